@@ -40,25 +40,29 @@ pub(crate) const IN_FLIGHT_MAX: usize = 32;
 
 /// Whether the caller may see the reasons in health responses.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Trusted(pub(crate) bool);
+pub(crate) struct ShowReasons(pub(crate) bool);
 
 /// Middleware for startup: sets [`ShowReasons`] on each request, and rejects none.
-pub(crate) async fn mark_trusted(
+pub(crate) async fn set_show_reasons(
     State(token): State<Option<Token>>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let trusted = match &token {
+    let show_reasons = match &token {
         Some(token) => bearer(&request).is_some_and(|presented| token.matches(presented)),
         None => reject_foreign_host(&request).is_none(),
     };
-    request.extensions_mut().insert(Trusted(trusted));
+    request.extensions_mut().insert(ShowReasons(show_reasons));
     next.run(request).await
 }
 
 /// The access that the bearer token or the session of a request gives. Logs an invalid token.
-fn grant(app: &App, request: &Request, caller: Option<&Caller>) -> Option<(Grant, Credential)> {
-    let (tokens, now_ms) = (app.tokens.as_ref()?, app.txns.now_ms());
+fn authenticate(
+    app: &App,
+    request: &Request,
+    caller: Option<&Caller>,
+) -> Option<(Grant, Credential)> {
+    let (tokens, now_ms) = (app.tokens.as_ref()?, app.gateway.now_ms());
     if let Some(presented) = bearer(request) {
         if let Some(grant) = tokens.grant(presented) {
             return Some((grant, Credential::Bearer));
@@ -111,26 +115,26 @@ fn rejection(app: &App, request: &Request, auth: Option<(Role, Credential)>) -> 
 /// Middleware that authorizes a request, reads its body, and applies the concurrency limit and the
 /// timeout.
 pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Next) -> Response {
-    let probe = matches!(request.uri().path(), "/livez" | "/readyz");
+    let is_probe = matches!(request.uri().path(), "/livez" | "/readyz");
     let connect_info = request.extensions().get::<ConnectInfo<Caller>>();
     let caller = connect_info.map(|ConnectInfo(caller)| caller);
     let connection = caller.map(|caller| Arc::clone(&caller.connection));
-    let granted = grant(&app, &request, caller);
-    let auth = granted
+    let access = authenticate(&app, &request, caller);
+    let auth = access
         .as_ref()
         .map(|(grant, credential)| (grant.role, *credential));
-    let rejected = rejection(&app, &request, auth);
-    let trusted = Trusted(rejected.is_none());
-    if let Some(problem) = rejected.filter(|_| !probe) {
+    let denial = rejection(&app, &request, auth);
+    let show_reasons = ShowReasons(denial.is_none());
+    if let Some(problem) = denial.filter(|_| !is_probe) {
         // The body is not read, so stop the timer for the request's arrival.
         drop(connection.as_ref().map(ConnectionState::begin_request));
         if problem.status() == 401 && console::is_navigation(&request) {
-            return console::sign_in::required(&request);
+            return console::sign_in::prompt(&request);
         }
         return problem.into_response();
     }
-    request.extensions_mut().insert(trusted);
-    if let Some((grant, _)) = granted {
+    request.extensions_mut().insert(show_reasons);
+    if let Some((grant, _)) = access {
         request.extensions_mut().insert(grant);
     }
     let permits = Arc::clone(&app.request_permits);
@@ -139,16 +143,20 @@ pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Ne
         let _in_flight = connection.as_ref().map(ConnectionState::begin_request);
         let _permit = match permits.try_acquire() {
             Ok(permit) => Some(permit),
-            Err(_) if probe => None,
-            Err(_) => return Err(Problem::later("too many concurrent requests; retry later")),
+            Err(_) if is_probe => None,
+            Err(_) => {
+                return Err(Problem::retry_later(
+                    "too many concurrent requests; retry later",
+                ));
+            }
         };
         Ok(next.run(request).await)
     };
-    let timeout = app.txns.sleep(REQUEST_TIMEOUT);
+    let timeout = app.gateway.sleep(REQUEST_TIMEOUT);
     let result = tokio::select! {
         biased;
         result = result => result,
-        () = timeout => Err(Problem::later(
+        () = timeout => Err(Problem::retry_later(
             "the request timed out after 30 s; an action that it started may still complete",
         )),
     };
@@ -188,11 +196,11 @@ fn reject_foreign_host(request: &Request) -> Option<Problem> {
         .filter(|text| !text.contains('@'))
         .and_then(|text| text.parse::<Authority>().ok());
     let host = host.as_ref().map_or("", Authority::host);
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    let address = bare.parse::<IpAddr>();
+    let unbracketed_host = host.trim_start_matches('[').trim_end_matches(']');
+    let address = unbracketed_host.parse::<IpAddr>();
     let loopback = match address {
         Ok(address) => address.to_canonical().is_loopback(),
-        Err(_) => bare.eq_ignore_ascii_case("localhost"),
+        Err(_) => unbracketed_host.eq_ignore_ascii_case("localhost"),
     };
     (!loopback).then(|| {
         Problem::forbidden(

@@ -14,16 +14,16 @@ use crate::views::{TxnViews, Views};
 #[derive(Clone)]
 pub(crate) struct App {
     /// The broker's health and metrics.
-    pub(crate) views: Arc<dyn Views>,
+    pub(crate) monitoring: Arc<dyn Views>,
     /// The broker's transactions and actions. Also gives access to its data, configs and cluster.
-    pub(crate) txns: Arc<dyn TxnViews>,
+    pub(crate) gateway: Arc<dyn TxnViews>,
     pub(crate) tokens: Option<Tokens>,
     /// A token is required but none is configured, so requests for record contents and actions are
     /// rejected.
     pub(crate) is_restricted: bool,
     pub(crate) invalid_bearer_log: Arc<InvalidTokenLog>,
     pub(crate) invalid_sign_in_log: Arc<InvalidTokenLog>,
-    pub(crate) faults: bool,
+    pub(crate) faults_enabled: bool,
     pub(crate) audit: Arc<AuditLog>,
     /// Permits for concurrent requests.
     pub(crate) request_permits: Arc<Semaphore>,
@@ -34,7 +34,7 @@ pub(crate) struct App {
 
 impl FromRef<App> for Arc<dyn Views> {
     fn from_ref(app: &App) -> Self {
-        Arc::clone(&app.views)
+        Arc::clone(&app.monitoring)
     }
 }
 
@@ -45,7 +45,7 @@ impl App {
 
     /// The value of a boolean config that is true by default.
     pub(crate) fn is_enabled(&self, key: &str) -> bool {
-        let value = self.txns.data().setting(key);
+        let value = self.gateway.data().setting(key);
         value.is_none_or(|value| value.eq_ignore_ascii_case("true"))
     }
 }

@@ -16,7 +16,7 @@ use crate::listener::{BoundedListener, ConnectionState};
 use crate::model::AuditEntry;
 
 /// Maximum entries kept in memory.
-const KEPT_MAX: usize = 1000;
+const ENTRIES_MAX: usize = 1000;
 
 /// The address of a caller, and its connection.
 #[derive(Debug, Clone)]
@@ -50,13 +50,13 @@ pub(crate) fn caller(parts: &Parts) -> Option<String> {
 /// The details of an audited request.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AuditedRequest {
-    pub(crate) who: Option<String>,
+    pub(crate) caller: Option<String>,
     pub(crate) action: &'static str,
     pub(crate) target: Option<String>,
     pub(crate) reason: Option<String>,
     /// The transaction's state before and after an abort.
-    pub(crate) before: Option<String>,
-    pub(crate) after: Option<String>,
+    pub(crate) state_before: Option<String>,
+    pub(crate) state_after: Option<String>,
 }
 
 /// Whether a request changed state.
@@ -95,7 +95,7 @@ impl AuditLog {
     ) {
         tracing::info!(
             action = request.action,
-            who = request.who.as_deref().unwrap_or("unknown"),
+            who = request.caller.as_deref().unwrap_or("unknown"),
             target_of_it = request.target.as_deref().unwrap_or("-"),
             reason = request.reason.as_deref().unwrap_or("-"),
             status,
@@ -111,16 +111,16 @@ impl AuditLog {
             broker: None,
             at: rfc3339(now_ms),
             at_ms: now_ms,
-            who: request.who,
+            who: request.caller,
             action: request.action.into(),
             target: request.target,
             reason: request.reason,
             status,
             outcome: outcome.to_owned(),
-            before: request.before,
-            after: request.after,
+            before: request.state_before,
+            after: request.state_after,
         });
-        entries.truncate(KEPT_MAX);
+        entries.truncate(ENTRIES_MAX);
     }
 
     /// Visits the entries, newest first. Returns how many older ones have been dropped.
@@ -128,7 +128,7 @@ impl AuditLog {
         let log = self.0.lock();
         let (seq, entries) = &*log;
         entries.iter().for_each(visitor);
-        let kept = u64::try_from(entries.len()).unwrap_or(u64::MAX);
-        seq.saturating_sub(kept)
+        let in_memory = u64::try_from(entries.len()).unwrap_or(u64::MAX);
+        seq.saturating_sub(in_memory)
     }
 }

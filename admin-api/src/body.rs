@@ -19,7 +19,7 @@ pub(crate) const REASON_MAX: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct Body<T> {
     pub(crate) content: T,
-    pub(crate) who: Option<String>,
+    pub(crate) caller: Option<String>,
 }
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
@@ -44,20 +44,20 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
             .map_err(|error| Problem::bad_request(format!("invalid request body: {error}")))?;
         Ok(Self {
             content,
-            who: audit::caller(&parts),
+            caller: audit::caller(&parts),
         })
     }
 }
 
 /// Validates a reason for the audit log. A blank one counts as absent.
-pub(crate) fn validate_reason(given: Option<String>) -> Result<Option<String>, Problem> {
-    let given = given.filter(|reason| !reason.trim().is_empty());
-    if given
+pub(crate) fn validate_reason(text: Option<String>) -> Result<Option<String>, Problem> {
+    let text = text.filter(|reason| !reason.trim().is_empty());
+    if text
         .as_ref()
         .is_some_and(|reason| reason.len() > REASON_MAX)
     {
         let message = format!("must be at most {REASON_MAX} bytes");
         return Err(Problem::invalid("reason", message));
     }
-    Ok(given)
+    Ok(text)
 }

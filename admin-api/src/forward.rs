@@ -23,7 +23,7 @@ use crate::views::Responder;
 /// The broker that owns the transactional ID, group or partition in the path, unless it is this
 /// broker.
 fn other_owner(app: &App, path: &BTreeMap<String, String>) -> Option<i32> {
-    let assignment = &app.txns.cluster()?.node().view().assignment;
+    let assignment = &app.gateway.cluster()?.node().view().assignment;
     // An ID hashes to a slot, like a partition of Kafka's internal topics. `.1` is the slot's
     // owner.
     let owner = match (path.get("id"), path.get("group")) {
@@ -31,7 +31,7 @@ fn other_owner(app: &App, path: &BTreeMap<String, String>) -> Option<i32> {
         (_, Some(group)) => assignment.group_slot(group)?.1,
         _ => assignment.leader(path.get("topic")?, path.get("partition")?.parse().ok()?)?,
     };
-    Some(owner.broker.0).filter(|owner| *owner != app.txns.broker())
+    Some(owner.broker.0).filter(|owner| *owner != app.gateway.broker())
 }
 
 /// Forwards the request if another broker owns its target. The unused `Arc` keeps alive this
@@ -65,20 +65,21 @@ async fn send(app: &App, owner: i32, request: Request) -> Result<Response, Probl
         client: audit::caller(&parts),
         hides_contents: app.hides_contents(),
     });
-    let returned: ForwardedResponse = app.query_peer(owner, &query).await.map_err(|error| {
-        let caution = if parts.method.is_safe() {
-            ""
-        } else {
-            "; the action may still complete"
-        };
-        Problem::later(format!(
-            "broker {owner}, the owner, did not respond: {error}{caution}"
-        ))
-    })?;
-    let mut response = Response::builder().status(returned.status);
-    for (name, value) in returned.headers {
+    let peer_response: ForwardedResponse =
+        app.query_peer(owner, &query).await.map_err(|error| {
+            let caution = if parts.method.is_safe() {
+                ""
+            } else {
+                "; the action may still complete"
+            };
+            Problem::retry_later(format!(
+                "broker {owner}, the owner, did not respond: {error}{caution}"
+            ))
+        })?;
+    let mut response = Response::builder().status(peer_response.status);
+    for (name, value) in peer_response.headers {
         response = response.header(name, value);
     }
-    let response = response.body(returned.body.into());
+    let response = response.body(peer_response.body.into());
     response.map_err(|error| Problem::internal(error.to_string()))
 }

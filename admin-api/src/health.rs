@@ -14,7 +14,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 
-use crate::access::Trusted;
+use crate::access::ShowReasons;
 use crate::params::Params;
 use crate::problem::Problem;
 use crate::views::{Check, Views};
@@ -29,28 +29,30 @@ pub(crate) async fn livez(
     State(views): State<Arc<dyn Views>>,
     uri: Uri,
 ) -> Result<Response, Problem> {
-    let verbose = Params::read(&uri, &["verbose"])?.one("verbose")?.is_some();
+    let verbose = Params::read(&uri, &["verbose"])?
+        .single("verbose")?
+        .is_some();
     match views.live() {
         Ok(()) if verbose => Ok("[+]workers ok\nlive\n".into_response()),
         Ok(()) => Ok("ok".into_response()),
-        Err(why) => Err(Problem::unavailable("Not live", why)),
+        Err(reason) => Err(Problem::unavailable("Not live", reason)),
     }
 }
 
 pub(crate) async fn readyz(
     State(views): State<Arc<dyn Views>>,
-    Extension(Trusted(trusted)): Extension<Trusted>,
+    Extension(ShowReasons(show_reasons)): Extension<ShowReasons>,
     uri: Uri,
 ) -> Result<Response, Problem> {
     let params = Params::read(&uri, &["verbose", "exclude"])?;
-    let verbose = params.one("verbose")?.is_some();
+    let verbose = params.single("verbose")?.is_some();
     let mut checks = views.checks();
     let unknown: Vec<&str> = params
         .all("exclude")
         .filter(|name| checks.iter().all(|check| check.name != *name))
         .collect();
     checks.retain(|check| params.all("exclude").all(|name| name != check.name));
-    if !trusted {
+    if !show_reasons {
         let reasons = checks
             .iter_mut()
             .flat_map(|check| [&mut check.failed, &mut check.degraded]);
@@ -58,22 +60,22 @@ pub(crate) async fn readyz(
             .flatten()
             .for_each(|reason| WITHHELD.clone_into(reason));
     }
-    let failed: Vec<_> = checks.iter().filter_map(reason).collect();
+    let failed: Vec<_> = checks.iter().filter_map(failure_message).collect();
     if verbose {
         let status = if failed.is_empty() {
             StatusCode::OK
         } else {
             StatusCode::SERVICE_UNAVAILABLE
         };
-        let list = list(&checks, &unknown, failed.is_empty());
+        let list = verbose_report(&checks, &unknown, failed.is_empty());
         return Ok((status, list).into_response());
     }
     if !failed.is_empty() {
         return Err(Problem::unavailable("Not ready", failed.join("; ")));
     }
     let degraded = checks.iter().filter_map(|check| {
-        let why = check.degraded.as_ref()?;
-        Some(format!("\n{}: {why}", check.name))
+        let reason = check.degraded.as_ref()?;
+        Some(format!("\n{}: {reason}", check.name))
     });
     let degraded: String = degraded.collect();
     let unknown = unknown
@@ -87,18 +89,18 @@ pub(crate) async fn readyz(
     Ok(body.into_response())
 }
 
-fn reason(check: &Check) -> Option<String> {
-    let why = check.failed.as_ref()?;
-    Some(format!("{}: {why}", check.name))
+fn failure_message(check: &Check) -> Option<String> {
+    let reason = check.failed.as_ref()?;
+    Some(format!("{}: {reason}", check.name))
 }
 
-fn list(checks: &[Check], unknown: &[&str], ready: bool) -> String {
+fn verbose_report(checks: &[Check], unknown: &[&str], ready: bool) -> String {
     let mut text = String::new();
     for check in checks {
         let line = match (&check.failed, &check.degraded) {
             (None, None) => writeln!(text, "[+]{} ok", check.name),
-            (None, Some(why)) => writeln!(text, "[~]{} degraded: {why}", check.name),
-            (Some(why), _) => writeln!(text, "[-]{} failed: {why}", check.name),
+            (None, Some(reason)) => writeln!(text, "[~]{} degraded: {reason}", check.name),
+            (Some(reason), _) => writeln!(text, "[-]{} failed: {reason}", check.name),
         };
         // Writing to a string cannot fail.
         line.unwrap_or_default();

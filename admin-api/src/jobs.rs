@@ -13,17 +13,19 @@ impl App {
         &self,
         job: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, Problem> {
-        let (done, wait) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let app = self.clone();
         let job = move || {
-            if !done.is_closed() && done.send(job(&app)).is_err() {
+            if !sender.is_closed() && sender.send(job(&app)).is_err() {
                 tracing::debug!("admin request was canceled; discarding the response");
             }
         };
-        if !self.txns.work(Box::new(job)) {
-            return Err(Problem::later("too many queued requests; retry later"));
+        if !self.gateway.work(Box::new(job)) {
+            return Err(Problem::retry_later(
+                "too many queued requests; retry later",
+            ));
         }
-        wait.await.map_err(|_| shutting_down())
+        receiver.await.map_err(|_| shutting_down())
     }
 
     /// Runs an action to completion, including its audit entry, even if the request is canceled.
@@ -31,17 +33,17 @@ impl App {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Problem> {
-        let (done, wait) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let task = async move {
-            if done.send(work.await).is_err() {
+            if sender.send(work.await).is_err() {
                 tracing::debug!("admin action finished after its request was canceled");
             }
         };
-        self.txns.spawn(Box::pin(task));
-        wait.await.map_err(|_| shutting_down())
+        self.gateway.spawn(Box::pin(task));
+        receiver.await.map_err(|_| shutting_down())
     }
 }
 
 fn shutting_down() -> Problem {
-    Problem::later("the broker is shutting down")
+    Problem::retry_later("the broker is shutting down")
 }

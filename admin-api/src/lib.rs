@@ -85,12 +85,16 @@ pub use views::{Check, TxnViews, Views};
 use app::App;
 use audit::Caller;
 use listener::BoundedListener;
-use params::Segments;
+use params::PathParams;
+
+// Released names.
+#[doc(hidden)]
+pub use self::Dependencies as Parts;
 
 /// The dependencies and settings of the admin server.
 #[derive(Clone)]
 #[doc(hidden)]
-pub struct Parts {
+pub struct Dependencies {
     /// Health and metrics.
     pub views: Arc<dyn Views>,
     /// Transactions.
@@ -101,9 +105,9 @@ pub struct Parts {
     pub faults: bool,
 }
 
-impl std::fmt::Debug for Parts {
+impl std::fmt::Debug for Dependencies {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Parts")
+        f.debug_struct("Dependencies")
             .field("token", &self.token)
             .field("faults", &self.faults)
             .finish_non_exhaustive()
@@ -112,21 +116,21 @@ impl std::fmt::Debug for Parts {
 
 /// Builds the router with default options.
 #[doc(hidden)]
-pub fn router(parts: Parts) -> Router {
-    routes_with(parts, &Options::default())
+pub fn router(deps: Dependencies) -> Router {
+    routes_with(deps, &Options::default())
 }
 
-fn routes_with(parts: Parts, options: &Options) -> Router {
-    let fixed = || Some(Tokens::new(parts.token?, &options.read_tokens));
-    let tokens = options.tokens.clone().or_else(fixed);
+fn routes_with(deps: Dependencies, options: &Options) -> Router {
+    let static_tokens = || Some(Tokens::new(deps.token?, &options.read_tokens));
+    let tokens = options.tokens.clone().or_else(static_tokens);
     let app = App {
-        views: parts.views,
-        txns: parts.txns,
+        monitoring: deps.views,
+        gateway: deps.txns,
         is_restricted: options.needs_token && tokens.is_none(),
         tokens,
         invalid_bearer_log: Arc::default(),
         invalid_sign_in_log: Arc::default(),
-        faults: parts.faults,
+        faults_enabled: deps.faults,
         audit: Arc::default(),
         request_permits: Arc::new(Semaphore::new(access::IN_FLIGHT_MAX)),
         stream_permits: Arc::new(Semaphore::new(routes::events::STREAMS_MAX)),
@@ -146,7 +150,7 @@ fn routes_with(parts: Parts, options: &Options) -> Router {
         .with_state(app)
 }
 
-async fn problem_type(Segments(kind): Segments<String>) -> Result<String, Problem> {
+async fn problem_type(PathParams(kind): PathParams<String>) -> Result<String, Problem> {
     problem::describe(&kind)
 }
 
@@ -157,19 +161,19 @@ async fn problem_type(Segments(kind): Segments<String>) -> Result<String, Proble
 #[doc(hidden)]
 pub async fn serve(
     listener: TcpListener,
-    parts: Parts,
+    deps: Dependencies,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    Options::default().serve(listener, parts, stop).await
+    Options::default().serve(listener, deps, stop).await
 }
 
 /// The router during startup: it serves the probes, and a retriable 503 for everything else.
-fn router_starting(views: Arc<dyn Views>, token: Option<Token>) -> Router {
+fn startup_router(views: Arc<dyn Views>, token: Option<Token>) -> Router {
     Router::new()
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
-        .fallback(|| async { Problem::later("the broker is still starting; see /readyz") })
-        .layer(from_fn_with_state(token, access::mark_trusted))
+        .fallback(|| async { Problem::retry_later("the broker is still starting; see /readyz") })
+        .layer(from_fn_with_state(token, access::set_show_reasons))
         .with_state(views)
 }
 
@@ -218,12 +222,12 @@ impl Options {
     pub async fn serve(
         self,
         listener: TcpListener,
-        parts: Parts,
+        deps: Dependencies,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
-        let txns = Arc::clone(&parts.txns);
+        let txns = Arc::clone(&deps.txns);
         let listener = self.bounded_listener(listener, Arc::new(move |time| txns.sleep(time)))?;
-        let router = routes_with(parts, &self);
+        let router = routes_with(deps, &self);
         let service = router.into_make_service_with_connect_info::<Caller>();
         axum::serve(listener, service)
             .with_graceful_shutdown(stop)
@@ -242,7 +246,7 @@ impl Options {
         sleep: Sleep,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
-        let service = router_starting(views, token).into_make_service();
+        let service = startup_router(views, token).into_make_service();
         axum::serve(self.bounded_listener(listener, sleep)?, service)
             .with_graceful_shutdown(stop)
             .await

@@ -34,7 +34,7 @@ pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 struct ConnectionTable {
     connections: Mutex<BTreeMap<u64, Arc<ConnectionState>>>,
-    freed: Notify,
+    capacity_freed: Notify,
     /// A logical clock that orders connections by when they began to wait for their clients.
     clock: AtomicU64,
 }
@@ -47,7 +47,7 @@ impl ConnectionTable {
     /// Waits until a connection can be added, evicting one that waits for its client if necessary.
     async fn wait_for_capacity(&self) {
         while !self.try_free_capacity() {
-            self.freed.notified().await;
+            self.capacity_freed.notified().await;
         }
     }
 
@@ -138,7 +138,7 @@ impl Listener for BoundedListener {
         let (stream, peer) = Listener::accept(&mut self.inner).await;
         self.table.wait_for_capacity().await;
         let id = self.table.tick();
-        let (close, closed) = oneshot::channel();
+        let (close, eviction) = oneshot::channel();
         let state = Arc::new(ConnectionState {
             table: Arc::clone(&self.table),
             in_flight: AtomicBool::new(false),
@@ -151,8 +151,8 @@ impl Listener for BoundedListener {
             stream: Stream::new(stream, self.tls.as_ref()),
             id,
             state,
-            closed,
-            idle: (self.sleep)(IDLE_TIMEOUT),
+            eviction,
+            idle_timeout: (self.sleep)(IDLE_TIMEOUT),
             read_timeout: None,
             sleep: Arc::clone(&self.sleep),
         };
@@ -170,9 +170,9 @@ pub(crate) struct Connection {
     id: u64,
     state: Arc<ConnectionState>,
     /// Completes when the connection is evicted.
-    closed: oneshot::Receiver<()>,
+    eviction: oneshot::Receiver<()>,
     /// Completes at the idle timeout.
-    idle: BoxFuture<'static, ()>,
+    idle_timeout: BoxFuture<'static, ()>,
     /// While a request is arriving: the number of earlier requests, and its timeout.
     read_timeout: Option<(u64, BoxFuture<'static, ()>)>,
     sleep: Sleep,
@@ -196,19 +196,19 @@ impl Connection {
     }
 
     /// With TLS, a flush or a shutdown can wait for the client too.
-    fn limit_flush(
+    fn apply_flush_timeouts(
         &mut self,
         cx: &mut Context<'_>,
-        polled: Option<Poll<io::Result<()>>>,
+        result: Option<Poll<io::Result<()>>>,
     ) -> Poll<io::Result<()>> {
-        match polled {
+        match result {
             Some(Poll::Pending) => self.apply_timeouts(cx, Poll::Pending),
-            polled => polled.unwrap_or(Poll::Ready(Ok(()))),
+            result => result.unwrap_or(Poll::Ready(Ok(()))),
         }
     }
 
     /// Applies the timeouts and eviction to an I/O poll. Progress restarts the idle timeout.
-    fn apply_timeouts<T>(&mut self, cx: &mut Context<'_>, polled: Poll<T>) -> Poll<io::Result<T>> {
+    fn apply_timeouts<T>(&mut self, cx: &mut Context<'_>, result: Poll<T>) -> Poll<io::Result<T>> {
         let timed_out = || Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         let received = self.state.requests_received.load(Ordering::Relaxed);
         self.read_timeout.take_if(|(before, _)| *before != received);
@@ -217,15 +217,15 @@ impl Connection {
         {
             return timed_out();
         }
-        if let Poll::Ready(polled) = polled {
-            self.idle = (self.sleep)(IDLE_TIMEOUT);
-            return Poll::Ready(Ok(polled));
+        if let Poll::Ready(result) = result {
+            self.idle_timeout = (self.sleep)(IDLE_TIMEOUT);
+            return Poll::Ready(Ok(result));
         }
         // A request in flight has its own timeout, so eviction does not interrupt it.
-        if !self.state.is_in_flight() && Pin::new(&mut self.closed).poll(cx).is_ready() {
+        if !self.state.is_in_flight() && Pin::new(&mut self.eviction).poll(cx).is_ready() {
             return timed_out();
         }
-        ready!(self.idle.as_mut().poll(cx));
+        ready!(self.idle_timeout.as_mut().poll(cx));
         timed_out()
     }
 }
@@ -233,7 +233,7 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.state.table.connections.lock().remove(&self.id);
-        self.state.table.freed.notify_one();
+        self.state.table.capacity_freed.notify_one();
     }
 }
 
@@ -244,12 +244,12 @@ impl AsyncRead for Connection {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        let polled = self.stream.poll(cx, |it, cx| it.poll_read(cx, buf));
+        let result = self.stream.poll(cx, |it, cx| it.poll_read(cx, buf));
         if buf.filled().len() > before {
             self.start_read_timeout();
         }
-        let polled = ready!(self.apply_timeouts(cx, polled))?;
-        Poll::Ready(polled)
+        let result = ready!(self.apply_timeouts(cx, result))?;
+        Poll::Ready(result)
     }
 }
 
@@ -259,18 +259,18 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let polled = self.stream.poll(cx, |it, cx| it.poll_write(cx, buf));
-        let polled = ready!(self.apply_timeouts(cx, polled))?;
-        Poll::Ready(polled)
+        let result = self.stream.poll(cx, |it, cx| it.poll_write(cx, buf));
+        let result = ready!(self.apply_timeouts(cx, result))?;
+        Poll::Ready(result)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = self.stream.open().map(|it| it.poll_flush(cx));
-        self.limit_flush(cx, polled)
+        let result = self.stream.open().map(|it| it.poll_flush(cx));
+        self.apply_flush_timeouts(cx, result)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = self.stream.open().map(|it| it.poll_shutdown(cx));
-        self.limit_flush(cx, polled)
+        let result = self.stream.open().map(|it| it.poll_shutdown(cx));
+        self.apply_flush_timeouts(cx, result)
     }
 }

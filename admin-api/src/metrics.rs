@@ -74,7 +74,7 @@ impl Gauges {
             "Longest time that a decided transaction has waited for its markers",
             seconds_since(stats.prepared_since_ms, now_ms),
         );
-        let queued = stats.queued.iter();
+        let queued = stats.marker_queues.iter();
         self.family(
             (
                 "fencepost_marker_queue_entries",
@@ -85,12 +85,12 @@ impl Gauges {
         self.single(
             "fencepost_marker_queue_oldest_age_seconds",
             "Age of the oldest unconfirmed entry queued for another broker",
-            seconds_since(stats.queued.values().map(|it| it.1).min(), now_ms),
+            seconds_since(stats.marker_queues.values().map(|it| it.1).min(), now_ms),
         );
     }
 
     fn broker(&mut self, app: &App, stats: &TxnStats) {
-        let ages = app.txns.data().poll_ages().into_iter();
+        let ages = app.gateway.data().poll_ages().into_iter();
         self.family(
             (
                 "fencepost_watcher_poll_age_seconds",
@@ -100,34 +100,37 @@ impl Gauges {
         );
         let faults = faults::active(app).len();
         self.single("fencepost_faults_active", "Active injected faults", faults);
-        let cluster = app.txns.cluster();
-        let cluster = cluster.map(|it| Cluster::of(Source::file(&*app.txns), it));
+        let cluster = app.gateway.cluster();
+        let cluster = cluster.map(|it| Cluster::of(Source::file(&*app.gateway), it));
         let dead = cluster.iter().flat_map(|it| &it.members);
         let dead = dead.filter(|it| it.state == "dead");
         // Slots (partitions of coordinator state) and shards (sets of topic partitions) are
         // unavailable until they move off a dead broker.
         let orphans = dead.map(|it| it.txn_slots.len() + it.group_slots.len() + it.shards.len());
-        let unready = stats.gaps.iter().filter(|gap| gap.state != "elsewhere");
+        let unready = stats
+            .missing_slots
+            .iter()
+            .filter(|gap| gap.state != "elsewhere");
         self.single(
             "fencepost_ownerless_slots",
             "Slots and shards of dead brokers, and own transaction slots that are not loaded",
             orphans.sum::<usize>() + unready.count(),
         );
         self.single("kafka_brokers", "Live brokers", app.live_peers().len() + 1);
-        let address = label("address", app.txns.kafka_address());
-        let labels = format!("{address},{}", label("id", app.txns.broker()));
+        let address = label("address", app.gateway.kafka_address());
+        let labels = format!("{address},{}", label("id", app.gateway.broker()));
         self.family(("kafka_broker_info", "This broker"), [(labels, 1)]);
     }
 
     fn late_transactions(&mut self, app: &App, local: &TopicOffsets, now_ms: i64) {
-        let timeout = app.txns.data().setting("transaction.max.timeout.ms");
+        let timeout = app.gateway.data().setting("transaction.max.timeout.ms");
         let timeout: i64 = timeout.and_then(|it| it.parse().ok()).unwrap_or(0);
         let is_late = |since| age(since, now_ms) > timeout.saturating_add(LATE_PADDING_MS);
-        let late = local.0.iter().flat_map(|(topic, led)| {
-            let late = led
+        let late = local.0.iter().flat_map(|(topic, partitions)| {
+            let late = partitions
                 .iter()
                 .filter(move |it| it.held_since_ms.is_some_and(is_late));
-            late.filter(|_| !app.txns.data().is_mirror(topic))
+            late.filter(|_| !app.gateway.data().is_mirror(topic))
         });
         self.single(
             "kafka_server_replicamanager_partitionswithlatetransactionscount",
@@ -154,15 +157,15 @@ impl Gauges {
             ),
             ("under_replicated_partition", "1 if under-replicated", |_| 0),
         ];
-        let rows = local.0.iter().flat_map(|(topic, led)| {
-            let (is_mirror, topic) = (app.txns.data().is_mirror(topic), label("topic", topic));
+        let rows = local.0.iter().flat_map(|(topic, partitions)| {
+            let (is_mirror, topic) = (app.gateway.data().is_mirror(topic), label("topic", topic));
             let labels = move |it: &LedPartition| format!("partition=\"{}\",{topic}", it.partition);
-            led.iter().map(move |it| (labels(it), it, is_mirror))
+            partitions.iter().map(move |it| (labels(it), it, is_mirror))
         });
         let rows: Vec<_> = rows.collect();
         // Only the leader of partition 0 reports a topic, so that it is counted once.
-        let firsts = local.0.keys().filter(|topic| local.get(topic, 0).is_some());
-        let topics = firsts.filter_map(|topic| app.txns.data().topic(topic).ok());
+        let local_topics = local.0.keys().filter(|topic| local.get(topic, 0).is_some());
+        let topics = local_topics.filter_map(|topic| app.gateway.data().topic(topic).ok());
         self.family(
             ("kafka_topic_partitions", "Partitions of a topic"),
             topics.map(|it| (label("topic", it.name), it.partition_count)),
@@ -195,9 +198,9 @@ impl Gauges {
         let (mut rows, mut sums) = (Vec::new(), BTreeMap::new());
         for group in groups {
             let name = label("consumergroup", &group.id);
-            for (topic, partition, offset) in group.committed() {
-                let led = offsets.get(topic, partition);
-                let lags = led.map(|it| [it.high_watermark, it.last_stable_offset]);
+            for (topic, partition, offset) in group.committed_offsets() {
+                let end_offsets = offsets.get(topic, partition);
+                let lags = end_offsets.map(|it| [it.high_watermark, it.last_stable_offset]);
                 let [lag, to_lso] = [0, 1].map(|n| lags.map(|ends| lag(offset, ends[n])));
                 let (topic, values) = (label("topic", topic), [Some(offset), lag, to_lso]);
                 rows.push((format!("{name},partition=\"{partition}\",{topic}"), values));
@@ -267,14 +270,14 @@ async fn gauges(app: &App) -> Result<String, Problem> {
         only_hanging: true,
         ..Search::default()
     };
-    let ((groups, offsets), found) = tokio::try_join!(lags, stuck::local(app, search))?;
+    let ((groups, offsets), findings) = tokio::try_join!(lags, stuck::local(app, search))?;
     app.run_blocking(move |app| {
-        let (stats, now_ms) = (TxnStats::collect(app), app.txns.now_ms());
+        let (stats, now_ms) = (TxnStats::collect(app), app.gateway.now_ms());
         let mut gauges = Gauges::default();
-        let local = TopicOffsets::local(app, app.txns.data().topic_names());
+        let local = TopicOffsets::local(app, app.gateway.data().topic_names());
         gauges.transactions(&stats, now_ms);
         let help = "Transactions on this broker's partitions that no coordinator will end";
-        gauges.single("fencepost_transactions_hanging", help, found.hanging);
+        gauges.single("fencepost_transactions_hanging", help, findings.hanging);
         gauges.broker(app, &stats);
         gauges.late_transactions(app, &local, now_ms);
         if is_detailed {
@@ -301,9 +304,9 @@ pub(crate) async fn metrics(
     let mut text = tokio::select! {
         biased;
         gauges = gauges(&app) => gauges.unwrap_or_default(),
-        () = app.txns.sleep(GAUGES_TIMEOUT) => String::new(),
+        () = app.gateway.sleep(GAUGES_TIMEOUT) => String::new(),
     };
-    text += &app.views.metrics().map_err(Problem::internal)?;
+    text += &app.monitoring.metrics().map_err(Problem::internal)?;
     let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
     let classic = |accept: &str| accept.contains("text/plain") && !accept.contains("openmetrics");
     let format = if accept.is_some_and(classic) {

@@ -35,8 +35,8 @@ impl Params {
         let query = Query::<Vec<(String, String)>>::try_from_uri(uri);
         let Query(pairs) = query.map_err(|error| Problem::bad_request(error.body_text()))?;
         if pairs.len() > PARAMS_MAX {
-            let why = format!("the query has more than {PARAMS_MAX} parameters");
-            return Err(Problem::bad_request(why));
+            let detail = format!("the query has more than {PARAMS_MAX} parameters");
+            return Err(Problem::bad_request(detail));
         }
         let mut raw = uri.query().unwrap_or_default().split('&');
         let not_text = |pair: &&str| percent_decode_str(pair).decode_utf8().is_err();
@@ -63,7 +63,7 @@ impl Params {
     }
 
     /// The value of a parameter that may be given once.
-    pub(crate) fn one<'a>(&'a self, name: &'a str) -> Result<Option<&'a str>, Problem> {
+    pub(crate) fn single<'a>(&'a self, name: &'a str) -> Result<Option<&'a str>, Problem> {
         let mut values = self.all(name);
         let first = values.next();
         match values.next() {
@@ -77,7 +77,7 @@ impl Params {
     where
         T: FromStr + PartialOrd + Default,
     {
-        self.one(name)?
+        self.single(name)?
             .map(|text| parse_non_negative(name, text))
             .transpose()
     }
@@ -94,13 +94,13 @@ impl Params {
 
     /// A number that may be negative.
     pub(crate) fn signed(&self, name: &str) -> Result<Option<i64>, Problem> {
-        let number = self.one(name)?.map(str::parse::<i64>).transpose();
+        let number = self.single(name)?.map(str::parse::<i64>).transpose();
         number.map_err(|_| Problem::invalid(name, "must be an integer"))
     }
 
     /// A boolean parameter: false if absent, true if it has no value.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
-        match self.one(name)? {
+        match self.single(name)? {
             None | Some("false") => Ok(false),
             Some("" | "true") => Ok(true),
             Some(_) => Err(Problem::invalid(name, "must be true or false")),
@@ -114,17 +114,17 @@ impl Params {
             let message = format!("must be between 1 and {PAGE_SIZE_MAX}");
             return Err(Problem::invalid("page_size", message));
         }
-        let after = self.after(order)?;
-        Ok(PageParams { size, after })
+        let start_after = self.start_after(order)?;
+        Ok(PageParams { size, start_after })
     }
 
     /// Decodes `page_token`: the key after which the page begins, in a list sorted by `order`.
-    pub(crate) fn after(&self, order: &str) -> Result<Option<Key>, Problem> {
-        match self.one("page_token")? {
+    pub(crate) fn start_after(&self, order: &str) -> Result<Option<SortKey>, Problem> {
+        match self.single("page_token")? {
             None | Some("") => Ok(None),
             Some(token) => {
                 let message = "must be the nextPageToken from a response to the same query";
-                let key = Key::from_token(order, token);
+                let key = SortKey::from_token(order, token);
                 key.map(Some)
                     .ok_or_else(|| Problem::invalid("page_token", message))
             }
@@ -145,9 +145,9 @@ fn parse_non_negative<T: FromStr + PartialOrd + Default>(
 
 /// The sort key of a list entry: a rank, then a name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key(pub(crate) i64, pub(crate) String);
+pub(crate) struct SortKey(pub(crate) i64, pub(crate) String);
 
-impl Key {
+impl SortKey {
     pub(crate) fn token(&self, order: &str) -> String {
         let text = format!("{order} {} {}", self.0, self.1);
         let mut token = String::with_capacity(text.len() * 2);
@@ -181,14 +181,14 @@ impl Key {
 #[derive(Debug, Clone)]
 pub(crate) struct PageParams {
     size: usize,
-    after: Option<Key>,
+    start_after: Option<SortKey>,
 }
 
 /// Collects one page from entries offered in any order. It keeps at most one extra entry.
 #[derive(Debug)]
 pub(crate) struct Page<T> {
     params: PageParams,
-    kept: BTreeMap<Key, T>,
+    entries: BTreeMap<SortKey, T>,
     /// How many entries were offered, on all pages.
     pub(crate) matched: usize,
     /// Whether a merged page had a next one.
@@ -199,37 +199,37 @@ impl<T> Page<T> {
     pub(crate) fn new(params: PageParams) -> Self {
         Self {
             params,
-            kept: BTreeMap::new(),
+            entries: BTreeMap::new(),
             matched: 0,
             has_more: false,
         }
     }
 
     /// Offers an entry. `make` is called only if the entry may belong on the page.
-    pub(crate) fn offer(&mut self, Key(rank, name): Key, make: impl FnOnce() -> T) {
+    pub(crate) fn offer(&mut self, SortKey(rank, name): SortKey, make: impl FnOnce() -> T) {
         self.offer_named(rank, &name, make);
     }
 
     /// Like [`Self::offer`], but copies the name only if the entry is kept.
     pub(crate) fn offer_named(&mut self, rank: i64, name: &str, make: impl FnOnce() -> T) {
         self.matched += 1;
-        let is_after = |key: &Key| (rank, name) > (key.0, &key.1);
-        if !self.params.after.as_ref().is_none_or(is_after) {
+        let is_after = |key: &SortKey| (rank, name) > (key.0, &key.1);
+        if !self.params.start_after.as_ref().is_none_or(is_after) {
             return;
         }
-        let last = self.kept.last_key_value().map(|(last, _)| last);
-        if self.kept.len() > self.params.size && last.is_some_and(is_after) {
+        let last = self.entries.last_key_value().map(|(last, _)| last);
+        if self.entries.len() > self.params.size && last.is_some_and(is_after) {
             return;
         }
-        self.kept.insert(Key(rank, name.to_owned()), make());
+        self.entries.insert(SortKey(rank, name.to_owned()), make());
         // One extra entry shows that there is a next page.
-        if self.kept.len() > self.params.size + 1 {
-            self.kept.pop_last();
+        if self.entries.len() > self.params.size + 1 {
+            self.entries.pop_last();
         }
     }
 
     /// Adds one broker's page of the same query.
-    pub(crate) fn add(&mut self, entries: Vec<T>, has_next: bool, key: impl Fn(&T) -> Key) {
+    pub(crate) fn merge(&mut self, entries: Vec<T>, has_next: bool, key: impl Fn(&T) -> SortKey) {
         self.has_more |= has_next;
         for entry in entries {
             self.offer(key(&entry), || entry);
@@ -237,22 +237,22 @@ impl<T> Page<T> {
     }
 
     /// The entries, and the token of the next page.
-    pub(crate) fn take(self, order: &str) -> (Vec<T>, Option<String>) {
-        let (kept, token) = self.take_keyed(order);
-        (kept.into_values().collect(), token)
+    pub(crate) fn finish(self, order: &str) -> (Vec<T>, Option<String>) {
+        let (entries, token) = self.finish_keyed(order);
+        (entries.into_values().collect(), token)
     }
 
     /// Like [`Self::finish`], with the sort keys of the entries.
-    pub(crate) fn take_keyed(mut self, order: &str) -> (BTreeMap<Key, T>, Option<String>) {
-        let more = self.kept.len() > self.params.size;
+    pub(crate) fn finish_keyed(mut self, order: &str) -> (BTreeMap<SortKey, T>, Option<String>) {
+        let more = self.entries.len() > self.params.size;
         if more {
-            self.kept.pop_last();
+            self.entries.pop_last();
         }
-        let last = self.kept.last_key_value().map(|(last, _)| last);
+        let last = self.entries.last_key_value().map(|(last, _)| last);
         let token = last
             .filter(|_| more || self.has_more)
             .map(|last| last.token(order));
-        (self.kept, token)
+        (self.entries, token)
     }
 }
 
@@ -281,9 +281,9 @@ pub(crate) fn page_response<T: Serialize>(uri: &Uri, next: Option<&String>, page
 
 /// Extracts path parameters, and rejects a malformed one with a [`Problem`].
 #[derive(Debug)]
-pub(crate) struct Segments<T>(pub(crate) T);
+pub(crate) struct PathParams<T>(pub(crate) T);
 
-impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Segments<T> {
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for PathParams<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
@@ -321,10 +321,10 @@ mod tests {
             let params = Params::read(&uri.parse().unwrap(), &["page_size", "page_token"]);
             let mut page = Page::new(params.unwrap().page("id").unwrap());
             for id in &ids {
-                page.offer(Key(0, id.clone()), || id.clone());
+                page.offer(SortKey(0, id.clone()), || id.clone());
             }
             assert_eq!(page.matched, 25);
-            let (entries, next) = page.take("id");
+            let (entries, next) = page.finish("id");
             seen.extend(entries);
             let Some(next) = next else {
                 assert_eq!(page_index, 2);

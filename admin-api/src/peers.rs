@@ -17,12 +17,12 @@ use crate::views::Responder;
 
 /// Makes this broker respond to the others for as long as the result lives.
 pub(crate) fn responder(app: &App) -> Arc<Responder> {
-    let (own, routes) = (app.clone(), routes::router().with_state(app.clone()));
+    let (local_app, routes) = (app.clone(), routes::router().with_state(app.clone()));
     let responder: Arc<Responder> = Arc::new(move |query| {
-        let (app, routes) = (own.clone(), routes.clone());
+        let (app, routes) = (local_app.clone(), routes.clone());
         Box::pin(async move { respond(&app, routes, &query).await.unwrap_or_default() })
     });
-    if let Some(cluster) = app.txns.cluster() {
+    if let Some(cluster) = app.gateway.cluster() {
         cluster.respond_with(Arc::downgrade(&responder));
     }
     responder
@@ -30,30 +30,32 @@ pub(crate) fn responder(app: &App) -> Arc<Responder> {
 
 /// Runs a JSON-encoded [`Query`]; `None` if it is malformed or fails.
 async fn respond(app: &App, routes: Router, query: &str) -> Option<String> {
-    fn json(part: Result<impl Serialize, Problem>) -> Option<String> {
-        serde_json::to_string(&part.ok()?).ok()
+    fn json(result: Result<impl Serialize, Problem>) -> Option<String> {
+        serde_json::to_string(&result.ok()?).ok()
     }
     match serde_json::from_str(query).ok()? {
         Query::Http(request) => json(Ok(request.serve(routes).await?)),
         Query::Transactions(uri) => json(transactions::local(app, uri.parse().ok()?).await),
         Query::Audit(uri) => json(audit::local(app, &uri.parse().ok()?)),
-        Query::Owners(wanted) => json(
-            app.run_blocking(move |app| CoordinatorState::local(app, &wanted))
+        Query::Owners(pids) => json(
+            app.run_blocking(move |app| CoordinatorState::local(app, &pids))
                 .await,
         ),
         Query::Partitions(partitions, pid) => {
-            let states = move |app: &App| detail::local_states(&*app.txns, partitions, pid).0;
+            let states = move |app: &App| detail::local_states(&*app.gateway, partitions, pid).0;
             json(app.run_blocking(states).await)
         }
-        Query::Staged(groups, pid) => json(Ok(detail::staged(&*app.txns, groups, pid))),
+        Query::Staged(groups, pid) => {
+            json(Ok(detail::local_staged_offsets(&*app.gateway, groups, pid)))
+        }
         Query::Stuck(search) => json(stuck::local(app, search).await),
         Query::Stagers(search) => json(
             app.run_blocking(move |app| stuck::staging_producers(app, &search))
                 .await
                 .flatten(),
         ),
-        Query::Readers(wanted) => json(
-            app.run_blocking(move |app| groups::readers(app, &wanted))
+        Query::Readers(partitions) => json(
+            app.run_blocking(move |app| groups::consuming_groups(app, &partitions))
                 .await
                 .flatten(),
         ),
@@ -66,11 +68,11 @@ async fn respond(app: &App, routes: Router, query: &str) -> Option<String> {
             app.run_blocking(move |app| summary::local(app, now_ms))
                 .await,
         ),
-        Query::Traces(wanted) => json(Ok(wanted.traces(app))),
-        Query::Events(cursor, otherwise) => {
-            json(Ok(events::local_events(app, &cursor, otherwise)?))
+        Query::Traces(trace_query) => json(Ok(trace_query.traces(app))),
+        Query::Events(cursor, default_from) => {
+            json(Ok(events::local_events(app, &cursor, default_from)?))
         }
         Query::Health => json(Ok(health::local(app))),
-        Query::Run(run) => json(passes::run_local(app, run).await),
+        Query::Run(request) => json(passes::run_local(app, request).await),
     }
 }

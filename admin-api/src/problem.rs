@@ -113,7 +113,7 @@ fn slug(title: &str) -> String {
 /// The explanation of a problem type.
 pub(crate) fn describe(kind: &str) -> Result<String, Problem> {
     let found = KINDS.iter().find(|(title, _)| slug(title) == kind);
-    let (title, text) = found.ok_or_else(|| Problem::no_such("unknown problem type"))?;
+    let (title, text) = found.ok_or_else(|| Problem::resource_not_found("unknown problem type"))?;
     Ok(format!("{title}\n\n{text}\n"))
 }
 
@@ -152,12 +152,17 @@ impl Problem {
     /// 404: the path is unknown.
     pub fn not_found() -> Self {
         let detail = "unknown path; try /, /api/v1/..., /openapi.json, /livez, /readyz or /metrics";
-        Self::no_such(detail)
+        Self::resource_not_found(detail)
     }
 
     /// 404: the resource does not exist.
-    pub fn no_such(detail: impl Into<String>) -> Self {
+    pub fn resource_not_found(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "Not found", detail)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn no_such(detail: impl Into<String>) -> Self {
+        Self::resource_not_found(detail)
     }
 
     /// 405: the path does not support the method.
@@ -216,9 +221,14 @@ impl Problem {
     }
 
     /// 412: the resource has changed since the caller read it.
-    pub fn changed(detail: impl Into<String>) -> Self {
+    pub fn precondition_failed(detail: impl Into<String>) -> Self {
         let status = StatusCode::PRECONDITION_FAILED;
         Self::new(status, "Precondition failed", detail)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn changed(detail: impl Into<String>) -> Self {
+        Self::precondition_failed(detail)
     }
 
     /// 503: the broker cannot serve the request now.
@@ -227,11 +237,16 @@ impl Problem {
     }
 
     /// 503, marked as retriable.
-    pub fn later(detail: impl Into<String>) -> Self {
+    pub fn retry_later(detail: impl Into<String>) -> Self {
         let mut problem = Self::unavailable("Not available now", detail.into());
         problem.retriable = Some(true);
         problem.also = ExtraHeader::RetryAfter;
         problem
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn later(detail: impl Into<String>) -> Self {
+        Self::retry_later(detail)
     }
 
     /// 500: an internal error.
@@ -249,13 +264,13 @@ impl Problem {
             }
             TxnError::InvalidProducerIdMapping
             | TxnError::ProducerFenced
-            | TxnError::InvalidProducerEpoch => Self::changed(detail),
+            | TxnError::InvalidProducerEpoch => Self::precondition_failed(detail),
             TxnError::ConcurrentTransactions
             | TxnError::InvalidTxnState
             | TxnError::UnknownServerError => Self::conflict(detail),
             TxnError::CoordinatorLoading
             | TxnError::CoordinatorNotAvailable
-            | TxnError::NotCoordinator => Self::later(detail),
+            | TxnError::NotCoordinator => Self::retry_later(detail),
         };
         problem.kafka_error_code = Some(code.code);
         problem.kafka_error_name = Some(code.name);
@@ -268,7 +283,7 @@ impl Problem {
         match error {
             GroupError::CoordinatorLoading
             | GroupError::CoordinatorNotAvailable
-            | GroupError::NotCoordinator => Self::later(error.to_string()),
+            | GroupError::NotCoordinator => Self::retry_later(error.to_string()),
             error => Self::bad_request(error.to_string()),
         }
     }
@@ -287,13 +302,15 @@ impl Problem {
 impl From<NoPartition> for Problem {
     fn from(reason: NoPartition) -> Self {
         match reason {
-            NoPartition::UnknownTopic => Self::no_such("the topic does not exist"),
-            NoPartition::UnknownPartition => Self::no_such("the partition does not exist"),
+            NoPartition::UnknownTopic => Self::resource_not_found("the topic does not exist"),
+            NoPartition::UnknownPartition => {
+                Self::resource_not_found("the partition does not exist")
+            }
             NoPartition::Damaged => Self::unavailable(
                 "Damaged",
                 "the topic's files are corrupt; see /readyz?verbose".to_owned(),
             ),
-            NoPartition::Unavailable(why) => Self::later(why),
+            NoPartition::Unavailable(detail) => Self::retry_later(detail),
         }
     }
 }

@@ -56,8 +56,8 @@ impl Sessions {
         let cookie = set_cookie(headers, &secret, LIFETIME_S);
         let mut sessions = self.0.lock();
         sessions.retain(|it| !it.2.revoked.is_cancelled());
-        let mut of_role = (0..sessions.len()).filter(|at| sessions[*at].2.role == grant.role);
-        if let Some(oldest) = of_role.nth(SESSIONS_MAX - 1) {
+        let mut same_role = (0..sessions.len()).filter(|at| sessions[*at].2.role == grant.role);
+        if let Some(oldest) = same_role.nth(SESSIONS_MAX - 1) {
             sessions.remove(oldest);
         }
         sessions.push_front((secret, now_ms + LIFETIME_S * 1000, grant));

@@ -13,11 +13,11 @@ use tokio_util::either::Either;
 /// Returns the TLS settings for a new connection.
 pub type CurrentTls = Arc<dyn Fn() -> TlsAcceptor + Send + Sync>;
 
-type Open = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+type OpenStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 pub(crate) enum Stream {
     Handshaking(Box<Accept<TcpStream>>),
-    Open(Open),
+    Open(OpenStream),
     Failed,
 }
 
@@ -33,7 +33,7 @@ impl Stream {
     pub(crate) fn poll<T>(
         &mut self,
         cx: &mut Context<'_>,
-        io: impl FnOnce(Pin<&mut Open>, &mut Context<'_>) -> Poll<io::Result<T>>,
+        io: impl FnOnce(Pin<&mut OpenStream>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         if let Self::Handshaking(accept) = self {
             let accepted = ready!(Pin::new(accept).poll(cx));
@@ -46,7 +46,7 @@ impl Stream {
     }
 
     /// `None` until the handshake is complete.
-    pub(crate) fn open(&mut self) -> Option<Pin<&mut Open>> {
+    pub(crate) fn open(&mut self) -> Option<Pin<&mut OpenStream>> {
         match self {
             Self::Open(stream) => Some(Pin::new(stream)),
             _ => None,

@@ -97,18 +97,21 @@ impl Tokens {
     }
 
     fn set(&self, role: Role, tokens: &[Token]) {
-        let mut all = self.0.write();
-        let gone = all.extract_if(.., |it| it.1.role == role && !tokens.contains(&it.0));
-        let removed = gone.map(|(_, grant)| grant.revoked.cancel()).count();
-        let kept = all.len();
+        let mut entries = self.0.write();
+        let removed_entries =
+            entries.extract_if(.., |it| it.1.role == role && !tokens.contains(&it.0));
+        let removed = removed_entries
+            .map(|(_, grant)| grant.revoked.cancel())
+            .count();
+        let retained_count = entries.len();
         for token in tokens {
-            if !all.iter().any(|it| it.1.role == role && it.0 == *token) {
+            if !entries.iter().any(|it| it.1.role == role && it.0 == *token) {
                 let revoked = CancellationToken::new();
-                all.push((token.clone(), Grant { role, revoked }));
+                entries.push((token.clone(), Grant { role, revoked }));
             }
         }
-        let added = all.len() - kept;
-        drop(all);
+        let added = entries.len() - retained_count;
+        drop(entries);
         if added + removed > 0 {
             tracing::info!(?role, added, removed, "loaded tokens for the admin port");
         }
@@ -116,8 +119,8 @@ impl Tokens {
 
     /// The access that a token gives, if it is valid. If it has both roles, `Admin` wins.
     pub(crate) fn grant(&self, presented: &str) -> Option<Grant> {
-        let all = self.0.read();
-        let grants = all
+        let entries = self.0.read();
+        let grants = entries
             .iter()
             .filter(|it| it.0.matches(presented))
             .map(|it| &it.1);
@@ -132,10 +135,13 @@ pub(crate) struct InvalidTokenLog(Mutex<(i64, u64)>);
 
 impl InvalidTokenLog {
     /// `attempt_kind` is a noun phrase, such as "an admin request".
-    pub(crate) fn log(&self, now_ms: i64, what: &str, who: Option<&str>) {
-        let (count, who) = (self.count(now_ms), who.unwrap_or("unknown"));
+    pub(crate) fn log(&self, now_ms: i64, attempt_kind: &str, caller: Option<&str>) {
+        let (count, caller) = (self.count(now_ms), caller.unwrap_or("unknown"));
         if count <= LOG_LINES {
-            tracing::warn!(who, "rejected {what} with an invalid token");
+            tracing::warn!(
+                who = caller,
+                "rejected {attempt_kind} with an invalid token"
+            );
         } else if count == LOG_LINES + 1 {
             tracing::warn!(
                 "many tokens were invalid; further messages are suppressed for a few seconds"

@@ -16,15 +16,17 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use store_adapter::conformance::{Harness, points};
 use store_adapter::ids::ShardId;
-use store_adapter::remote::{Claim, Engine, Head, Logs, RemoteStore, Round, Row, Span};
+use store_adapter::remote::{
+    Claim, Engine, GroupCommit, LogMetadata, Logs, RemoteStore, Row, RowSpan,
+};
 use store_adapter::runtime::Env;
-use store_adapter::store::{LogStore, Piece, StoreError, StoreFuture};
+use store_adapter::store::{BatchRange, LogStore, StoreError, StoreFuture};
 
 #[derive(Debug)]
 struct Log {
-    head: Head,
+    head: LogMetadata,
     rows: BTreeMap<i64, Row>,
-    parts: BTreeMap<i64, Piece>,
+    parts: BTreeMap<i64, BatchRange>,
 }
 
 #[derive(Debug, Default)]
@@ -61,7 +63,7 @@ impl Engine for InMemory {
         })
     }
 
-    fn commit<'a>(&'a self, round: &'a Round) -> StoreFuture<'a, ()> {
+    fn commit<'a>(&'a self, round: &'a GroupCommit) -> StoreFuture<'a, ()> {
         self.with(round.claim.shard, |shard| {
             if shard.claim != Some(round.claim) {
                 return Err(StoreError::Fenced);
@@ -90,7 +92,7 @@ impl Engine for InMemory {
         })
     }
 
-    fn fetch(&self, span: Span) -> StoreFuture<'_, Vec<Row>> {
+    fn fetch(&self, span: RowSpan) -> StoreFuture<'_, Vec<Row>> {
         self.with(span.shard, |shard| {
             let rows = shard
                 .logs

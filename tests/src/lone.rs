@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinator::service::groups::GroupConfig;
 use coordinator::service::txns::TxnConfig;
 use gateway::boot::{BootConfig, NamedListener, StoreKind};
-use gateway::broker::{Advertised, BrokerConfig, CleanerConfig};
+use gateway::broker::{AdvertisedAddress, BrokerConfig, CleanerConfig};
 use gateway::partition::validate::TopicRules;
 use store_adapter::ids::BrokerId;
 use store_adapter::journal::FlushPolicy;
@@ -29,7 +29,7 @@ pub fn config() -> BootConfig {
         reserve: Reserve::None,
         listeners: vec![NamedListener {
             name: "PLAINTEXT".to_owned(),
-            advertised: Advertised {
+            advertised: AdvertisedAddress {
                 host: "localhost".to_owned(),
                 port: 9092,
             },

@@ -6,11 +6,11 @@
 use maud::{Markup, html};
 
 use super::components::{group_link, partition_link};
-use super::text::{counted, duration, number};
+use super::text::{duration, number, pluralize};
 use crate::model::{Lane, Outcomes, Timeline};
 
 /// `part` of `whole` in percent, from 0 to 100.
-fn share(part: i64, whole: i64) -> f64 {
+fn percent_of(part: i64, whole: i64) -> f64 {
     (part as f64 * 100.0 / whole.max(1) as f64).clamp(0.0, 100.0)
 }
 
@@ -20,7 +20,7 @@ fn percent(value: f64) -> String {
 
 /// The age of a transaction against its timeout.
 pub(super) fn age_bar(age_ms: i64, timeout_ms: i32) -> Markup {
-    let used = share(age_ms, timeout_ms.into());
+    let used = percent_of(age_ms, timeout_ms.into());
     let tone = match used {
         ..75.0 => "info",
         ..100.0 => "warn",
@@ -35,20 +35,24 @@ pub(super) fn age_bar(age_ms: i64, timeout_ms: i32) -> Markup {
     }
 }
 
-fn stable_share(start: i64, stable: i64, end: i64) -> f64 {
+fn lso_percent(start: i64, stable: i64, end: i64) -> f64 {
     match (stable > start, end > stable) {
         // Keep a non-empty part wide enough to see.
-        (true, true) => share(stable - start, end - start).clamp(2.0, 98.0),
+        (true, true) => percent_of(stable - start, end - start).clamp(2.0, 98.0),
         (is_readable, _) => f64::from(u8::from(is_readable)) * 100.0,
     }
 }
 
 /// The label of the last stable offset, drawn below its position in a [`offset_bar`].
 pub(super) fn lso_label(start: i64, stable: i64, end: i64) -> Markup {
-    let at = stable_share(start, stable, end);
+    let position = lso_percent(start, stable, end);
     let (x, (anchor, gap)) = (
-        percent(at),
-        if at < 50.0 { ("start", 8) } else { ("end", -8) },
+        percent(position),
+        if position < 50.0 {
+            ("start", 8)
+        } else {
+            ("end", -8)
+        },
     );
     html! {
         svg.pointer aria-hidden="true" {
@@ -60,7 +64,7 @@ pub(super) fn lso_label(start: i64, stable: i64, end: i64) -> Markup {
 
 /// A partition from its log start to its high watermark, split at the last stable offset.
 pub(super) fn offset_bar(start: i64, stable: i64, end: i64) -> Markup {
-    let readable = stable_share(start, stable, end);
+    let readable = lso_percent(start, stable, end);
     let label = format!("Log start {start}, last stable offset {stable}, high watermark {end}");
     html! {
         svg.strip role="img" aria-label=(label) {
@@ -111,8 +115,8 @@ struct Scale<'a> {
 }
 
 impl Scale<'_> {
-    fn at(&self, ms: i64) -> f64 {
-        share(
+    fn position(&self, ms: i64) -> f64 {
+        percent_of(
             ms - self.timeline.start_ms,
             self.end_ms - self.timeline.start_ms,
         )
@@ -131,7 +135,7 @@ impl Scale<'_> {
     }
 
     /// One row: a bar from `first` to `last`, or to the end while the transaction is active.
-    fn lane(
+    fn row(
         &self,
         name: &Markup,
         first: Option<i64>,
@@ -145,18 +149,20 @@ impl Scale<'_> {
                 svg aria-hidden="true" {
                     line.rail x1="0" x2="100%" y1="50%" y2="50%" {}
                     @if let (Some(from), Some(to)) = (first, until) {
-                        rect.span.(self.tone()) x=(percent(self.at(from))) y="35%" height="30%"
-                            width=(percent((self.at(to) - self.at(from)).max(0.0))) rx="3" {}
+                        rect.span.(self.tone()) x=(percent(self.position(from)))
+                            y="35%" height="30%"
+                            width=(percent((self.position(to) - self.position(from)).max(0.0)))
+                            rx="3" {}
                     }
                     @if let Some(ms) = self.timeline.decision_ms {
-                        @let x = percent(self.at(ms));
+                        @let x = percent(self.position(ms));
                         line.decision x1=(x) x2=(x) y1="0" y2="100%" {}
                     }
                     @if let Some(ms) = first {
-                        circle.(self.tone()) cx=(percent(self.at(ms))) cy="50%" r="6" {}
+                        circle.(self.tone()) cx=(percent(self.position(ms))) cy="50%" r="6" {}
                     }
                     @if let Some(ms) = last {
-                        rect.marker.(self.tone()) x=(percent(self.at(ms))) y="50%" width="12"
+                        rect.marker.(self.tone()) x=(percent(self.position(ms))) y="50%" width="12"
                             height="12" transform="translate(-6 -6)" {}
                     }
                 }
@@ -169,28 +175,32 @@ impl Scale<'_> {
     }
 
     fn coordinator(&self) -> Markup {
-        let it = self.timeline;
-        let decided = it
+        let timeline = self.timeline;
+        let decided = timeline
             .decision_ms
             .map(|ms| format!("decided {}", self.elapsed(ms)));
-        let complete = it
+        let complete = timeline
             .complete_ms
             .map(|ms| format!("complete {}", self.elapsed(ms)));
-        let open = it.commit.is_none().then(|| "not decided".to_owned());
+        let open = timeline.commit.is_none().then(|| "not decided".to_owned());
         let steps: Vec<_> = [open, decided, complete].into_iter().flatten().collect();
-        self.lane(
+        self.row(
             &html! { "Coordinator" },
-            Some(it.start_ms),
-            it.complete_ms,
+            Some(timeline.start_ms),
+            timeline.complete_ms,
             &steps,
         )
     }
 
-    fn participant(&self, lane: &Lane) -> Markup {
-        let (name, first, last) = match (lane.partition, self.timeline.commit) {
-            (Some(n), _) => (partition_link(&lane.name, n), "first write", "marker"),
+    fn participant(&self, participant: &Lane) -> Markup {
+        let (name, first, last) = match (participant.partition, self.timeline.commit) {
+            (Some(n), _) => (
+                partition_link(&participant.name, n),
+                "first write",
+                "marker",
+            ),
             (None, commit) => (
-                html! { span.muted { "group " } (group_link(&lane.name)) },
+                html! { span.muted { "group " } (group_link(&participant.name)) },
                 "offsets staged",
                 if commit == Some(true) {
                     "committed"
@@ -199,20 +209,25 @@ impl Scale<'_> {
                 },
             ),
         };
-        let step = |what: &str, ms: Option<i64>, offset: Option<i64>| {
-            let at = offset
+        let step = |label: &str, ms: Option<i64>, offset: Option<i64>| {
+            let offset_text = offset
                 .map(|it| format!(", offset {}", number(it)))
                 .unwrap_or_default();
-            Some(format!("{what} {}{at}", self.elapsed(ms?)))
+            Some(format!("{label} {}{offset_text}", self.elapsed(ms?)))
         };
         let is_pending = self.timeline.active && self.timeline.commit.is_some();
         let steps = [
-            step(first, lane.first_write_ms, lane.first_offset),
-            step(last, lane.marker_ms, lane.marker_offset)
+            step(first, participant.first_write_ms, participant.first_offset),
+            step(last, participant.marker_ms, participant.marker_offset)
                 .or(is_pending.then(|| "pending".to_owned())),
         ];
         let steps: Vec<_> = steps.into_iter().flatten().collect();
-        self.lane(&name, lane.first_write_ms, lane.marker_ms, &steps)
+        self.row(
+            &name,
+            participant.first_write_ms,
+            participant.marker_ms,
+            &steps,
+        )
     }
 }
 
@@ -242,7 +257,7 @@ pub(super) fn timeline(timeline: &Timeline) -> Markup {
             span.key.round.(scale.tone()) { "First write" }
             span.key.dashed { "Decision" }
             span.key.(scale.tone()) { "Marker" }
-            @if hidden > 0 { span { (counted(hidden, "more lane")) " not drawn" } }
+            @if hidden > 0 { span { (pluralize(hidden, "more lane")) " not drawn" } }
         }
     }
 }

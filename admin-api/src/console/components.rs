@@ -12,7 +12,7 @@ use crate::model::{ClientView, SlotGapView, TopicPartitions, age};
 use crate::params::encode_segment;
 
 /// Characters of an id that a table shows.
-const ID_SHOWN: usize = 120;
+const ID_CHARS_MAX: usize = 120;
 
 /// The path of a page about an ID. Browsers remove the segments `.` and `..`, so those IDs go in
 /// the query.
@@ -28,13 +28,13 @@ pub(super) fn txn_path(id: &str) -> String {
 }
 
 pub(super) fn txn_link(id: &str) -> Markup {
-    html! { a.id href=(txn_path(id)) { (truncate(id, ID_SHOWN)) } }
+    html! { a.id href=(txn_path(id)) { (truncate(id, ID_CHARS_MAX)) } }
 }
 
 pub(super) fn group_link(id: &str) -> Markup {
     html! {
         @if id.is_empty() { span.muted { "(empty id)" } }
-        @else { a.id href=(path_of("/ui/groups", id)) { (truncate(id, ID_SHOWN)) } }
+        @else { a.id href=(path_of("/ui/groups", id)) { (truncate(id, ID_CHARS_MAX)) } }
     }
 }
 
@@ -100,7 +100,7 @@ pub(super) fn time(at_ms: i64) -> Markup {
 pub(super) fn client(client: Option<&ClientView>) -> Markup {
     html! {
         @if let Some(client) = client {
-            span.id { (truncate(&client.id, ID_SHOWN)) }
+            span.id { (truncate(&client.id, ID_CHARS_MAX)) }
             .muted { (client.address) " " (client.software) }
         } @else { span.muted { "–" } }
     }
@@ -110,8 +110,8 @@ pub(super) fn producer(id: i64, epoch: i16) -> Markup {
     html! { span.mono { (id) } " " span.muted.nowrap { "epoch " (epoch) } }
 }
 
-pub(super) fn heading(title: &str, lead: &str) -> Markup {
-    html! { header.heading { h1 { (title) } p.muted { (lead) } } }
+pub(super) fn heading(title: &str, subtitle: &str) -> Markup {
+    html! { header.heading { h1 { (title) } p.muted { (subtitle) } } }
 }
 
 /// The heading of a detail page, with a breadcrumb.
@@ -119,7 +119,7 @@ pub(super) fn detail_heading(parent: &Markup, name: &str, extras: &Markup) -> Ma
     html! {
         header.heading {
             nav.crumbs aria-label="Breadcrumb" { (parent) }
-            .title { h1.id { (truncate(name, 3 * ID_SHOWN)) } (extras) }
+            .title { h1.id { (truncate(name, 3 * ID_CHARS_MAX)) } (extras) }
         }
     }
 }

@@ -11,7 +11,7 @@ use maud::{DOCTYPE, Markup, html};
 
 use super::components::{missing_brokers, notice};
 use super::page_request::{PageError, PageRequest, url};
-use super::text::{capitalize, counted};
+use super::text::{capitalize, pluralize};
 use crate::model::ClusterHealth;
 
 const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
@@ -143,7 +143,7 @@ fn banners(health: &ClusterHealth) -> Markup {
         @if faults > 0 {
             (notice("warn", &html! {
                 strong { "Fault injection is active. " }
-                a href="/ui/cluster#faults" { (counted(faults, "fault")) }
+                a href="/ui/cluster#faults" { (pluralize(faults, "fault")) }
                 " can make requests fail on purpose."
             }))
         }
@@ -195,7 +195,7 @@ fn error_page(request: &PageRequest, section: Section, error: &PageError) -> Pag
 }
 
 /// Renders a page, or the reason why it cannot be shown.
-pub(super) async fn show(
+pub(super) async fn render(
     request: &PageRequest,
     section: Section,
     page: impl Future<Output = Result<Page, PageError>>,

@@ -53,10 +53,10 @@ pub(super) fn optional<T>(response: Result<T, PageError>) -> Result<Option<T>, P
 
 pub(super) struct PageRequest {
     console: Console,
-    pub(super) who: Option<String>,
+    pub(super) caller: Option<String>,
     is_get: bool,
     path: String,
-    segments: BTreeMap<String, String>,
+    path_params: BTreeMap<String, String>,
     /// Without the empty fields that forms send.
     query: Vec<(String, String)>,
 }
@@ -74,10 +74,10 @@ impl FromRequestParts<Console> for PageRequest {
         let segments = parts.extract::<Path<_>>().await;
         Ok(Self {
             console: console.clone(),
-            who: audit::caller(parts),
+            caller: audit::caller(parts),
             is_get: parts.method == Method::GET,
             path: parts.uri.path().to_owned(),
-            segments: segments.map(|Path(it)| it).unwrap_or_default(),
+            path_params: segments.map(|Path(it)| it).unwrap_or_default(),
             query,
         })
     }
@@ -111,7 +111,7 @@ impl PageRequest {
     /// A path parameter. A query parameter of the same name takes precedence, because browsers
     /// remove the segments `.` and `..` even if they are percent-encoded.
     pub(super) fn path_param(&self, path_param: &str) -> &str {
-        let segment = self.segments.get(path_param).map(String::as_str);
+        let segment = self.path_params.get(path_param).map(String::as_str);
         self.param(path_param).or(segment).unwrap_or_default()
     }
 
@@ -156,7 +156,9 @@ impl PageRequest {
             .method(method)
             .uri(format!("/api/v1/{path}"));
         let request = request.header(CONTENT_TYPE, "application/json");
-        let request = request.extension(OnBehalfOf(self.who.clone())).body(body);
+        let request = request
+            .extension(OnBehalfOf(self.caller.clone()))
+            .body(body);
         let request = request.map_err(|error| PageError::new(400, "Bad request", &error))?;
         let Ok(response) = self.console.api.clone().oneshot(request).await;
         let status = response.status();

@@ -24,13 +24,13 @@ struct Form {
     next: String,
 }
 
-fn form(next: &str, is_wrong: bool) -> Response {
+fn form(next: &str, is_token_invalid: bool) -> Response {
     let body = html! {
         main.sign-in {
             form.card.padded method="post" action=(PATH) {
                 (brand())
                 h1 { "Sign in" }
-                @if is_wrong { p.notice.bad role="alert" { "That token is not valid." } }
+                @if is_token_invalid { p.notice.bad role="alert" { "That token is not valid." } }
                 input type="hidden" name="next" value=(next);
                 label {
                     "Admin token"
@@ -50,7 +50,7 @@ fn form(next: &str, is_wrong: bool) -> Response {
 }
 
 /// The response to a browser that is not signed in.
-pub(crate) fn required(request: &Request) -> Response {
+pub(crate) fn prompt(request: &Request) -> Response {
     let target = request
         .uri()
         .path_and_query()
@@ -73,21 +73,21 @@ pub(super) async fn sign_in(
     body: Bytes,
 ) -> Result<Response, Problem> {
     let submitted: Form = serde_urlencoded::from_bytes(&body).unwrap_or_default();
-    let (next, who) = (
+    let (next, caller) = (
         local_path(&submitted.next),
-        request.who.as_deref().unwrap_or("unknown"),
+        request.caller.as_deref().unwrap_or("unknown"),
     );
     let Some(tokens) = &app.tokens else {
         return Ok(Redirect::to(next).into_response());
     };
     let Some(grant) = tokens.grant(submitted.token.trim()) else {
-        (app.invalid_sign_in_log).log(app.txns.now_ms(), "a console sign-in", Some(who));
+        (app.invalid_sign_in_log).log(app.gateway.now_ms(), "a console sign-in", Some(caller));
         return Ok(form(next, true));
     };
     let role = grant.role;
-    let cookie = app.sessions.begin(&headers, grant, app.txns.now_ms());
+    let cookie = app.sessions.begin(&headers, grant, app.gateway.now_ms());
     let cookie = cookie.map_err(Problem::internal)?;
-    tracing::info!(who, ?role, "signed in to the console");
+    tracing::info!(who = caller, ?role, "signed in to the console");
     Ok(([(SET_COOKIE, cookie)], Redirect::to(next)).into_response())
 }
 

@@ -22,9 +22,9 @@ pub(super) fn or_dash(value: Option<impl Display>) -> String {
 }
 
 /// A count and a noun, which takes an "s" in the plural.
-pub(super) fn counted(count: impl Display, thing: &str) -> String {
+pub(super) fn pluralize(count: impl Display, noun: &str) -> String {
     let count = number(count);
-    format!("{count} {thing}{}", if count == "1" { "" } else { "s" })
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 /// A duration in at most two units.

@@ -84,8 +84,8 @@ impl Cluster {
     pub(crate) fn of(source: Source, views: &dyn ClusterViews) -> Self {
         let (view, roster) = (views.node().view(), views.node().roster().borrow().clone());
         let (assignment, unreachable) = (&view.assignment, views.unreachable());
-        let weights = view.topics.partitions_by_shard(assignment.shards.len());
-        let shards = (0..).zip(&assignment.shards).zip(weights);
+        let partition_counts = view.topics.partitions_by_shard(assignment.shards.len());
+        let shards = (0..).zip(&assignment.shards).zip(partition_counts);
         let shards = shards.map(|((shard, owner), partitions)| Shard {
             shard,
             broker: owner.broker.0,
@@ -101,9 +101,9 @@ impl Cluster {
         let (alive, leaving): (Vec<_>, Vec<_>) = members.iter().partition(|m| m.state == "alive");
         let total: usize = shards.iter().map(|shard| shard.partitions).sum();
         // Such a shard alone exceeds a broker's fair share, even with one partition fewer.
-        let is_crowded =
+        let is_oversized =
             |shard: &&Shard| (shard.partitions.saturating_sub(1)) * alive.len() > total;
-        let notes = shards.iter().filter(is_crowded).map(|shard| {
+        let notes = shards.iter().filter(is_oversized).map(|shard| {
             format!(
                 "Shard {} holds {} of {total} partitions. They move together and cannot be \
                  spread over the brokers; new partitions go to other shards.",
@@ -116,7 +116,10 @@ impl Cluster {
             controller: assignment.controller.0,
             controller_epoch: assignment.controller_epoch,
             assignment_version: assignment.version,
-            pending_moves: leaving.into_iter().flat_map(ClusterMember::areas).collect(),
+            pending_moves: leaving
+                .into_iter()
+                .flat_map(ClusterMember::slot_and_shard_names)
+                .collect(),
             notes: notes.collect(),
             members,
             shards,
@@ -126,11 +129,11 @@ impl Cluster {
 
 impl ClusterMember {
     fn of(member: &Member, assignment: &Assignment, shards: &[Shard]) -> Self {
-        let own = |areas: &[Ownership]| {
-            let own = (0..)
-                .zip(areas)
-                .filter(|(_, area)| area.broker == member.id);
-            own.map(|(number, _)| number).collect()
+        let owned_numbers = |owners: &[Ownership]| {
+            let matching = (0..)
+                .zip(owners)
+                .filter(|(_, owner)| owner.broker == member.id);
+            matching.map(|(number, _)| number).collect()
         };
         let state = match member.health {
             Some(Health::Alive) => "alive",
@@ -147,7 +150,7 @@ impl ClusterMember {
             };
             (listener.name.clone(), address)
         });
-        let led = shards.iter().filter(|shard| shard.broker == member.id.0);
+        let owned_shards = shards.iter().filter(|shard| shard.broker == member.id.0);
         Self {
             broker: member.id.0,
             state: state.to_owned(),
@@ -156,14 +159,14 @@ impl ClusterMember {
             listeners: listeners.collect(),
             peer: member.peer.clone(),
             unreachable: None,
-            txn_slots: own(&assignment.txn_slots),
-            group_slots: own(&assignment.group_slots),
-            shards: own(&assignment.shards),
-            partitions: led.map(|shard| shard.partitions).sum(),
+            txn_slots: owned_numbers(&assignment.txn_slots),
+            group_slots: owned_numbers(&assignment.group_slots),
+            shards: owned_numbers(&assignment.shards),
+            partitions: owned_shards.map(|shard| shard.partitions).sum(),
         }
     }
 
-    fn areas(&self) -> impl Iterator<Item = String> {
+    fn slot_and_shard_names(&self) -> impl Iterator<Item = String> {
         let kinds = [
             ("shard", &self.shards),
             ("txn-slot", &self.txn_slots),

@@ -44,7 +44,7 @@ pub(crate) struct HistoryEntry {
 
 impl HistoryEntry {
     /// Converts a history line. `previous` is the preceding line of the same ID, to detect a gap.
-    pub(crate) fn of(line: &HistoryLine, before: Option<&HistoryLine>) -> Self {
+    pub(crate) fn of(line: &HistoryLine, previous: Option<&HistoryLine>) -> Self {
         let partitions = line.partitions.iter().map(|topic| TopicPartitions {
             topic: topic.topic.clone(),
             partitions: topic.partitions.clone(),
@@ -55,7 +55,7 @@ impl HistoryEntry {
             from: line.from.name().into(),
             to: line.to.name().into(),
             cause: line.cause.clone(),
-            text: sentence(line).to_owned(),
+            text: describe(line).to_owned(),
             producer_id: line.pid,
             producer_epoch: line.epoch,
             txn_seq: line.txn_seq,
@@ -66,12 +66,12 @@ impl HistoryEntry {
             }),
             partitions: partitions.collect(),
             groups: line.groups.clone(),
-            gap_before: is_gap(line, before),
+            gap_before: is_gap(line, previous),
         }
     }
 }
 
-fn sentence(line: &HistoryLine) -> &'static str {
+fn describe(line: &HistoryLine) -> &'static str {
     match (&*line.cause, line.to) {
         ("expired", _) => "The transactional id expired because no producer used it.",
         ("reaper", _) => "The transaction exceeded its timeout, so the broker aborted it.",
@@ -93,16 +93,16 @@ fn sentence(line: &HistoryLine) -> &'static str {
 /// between repeats the transition and its line.
 pub(crate) fn dedup_transitions(lines: &mut Vec<HistoryLine>) {
     let step = |line: &HistoryLine| (line.from, line.to, line.pid, line.epoch, line.txn_seq);
-    lines.dedup_by(|line, before| line.from.prepared().is_some() && step(line) == step(before));
+    lines.dedup_by(|line, previous| line.from.prepared().is_some() && step(line) == step(previous));
 }
 
 /// Whether transitions are missing before `line`. Recreating an expired id is not a gap.
-fn is_gap(line: &HistoryLine, before: Option<&HistoryLine>) -> bool {
-    let Some(before) = before else {
+fn is_gap(line: &HistoryLine, previous: Option<&HistoryLine>) -> bool {
+    let Some(previous) = previous else {
         return line.from != TxnState::Empty;
     };
-    let recreated = before.cause == "expired" && line.from == TxnState::Empty;
-    before.to != line.from && !recreated
+    let recreated = previous.cause == "expired" && line.from == TxnState::Empty;
+    previous.to != line.from && !recreated
 }
 
 /// A page of the state transitions of a transactional id.

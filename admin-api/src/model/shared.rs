@@ -51,9 +51,12 @@ pub(crate) struct Fences {
 
 impl FenceFile {
     /// Converts a fence file, listing only the fences of `pids`.
-    pub(crate) fn of(found: &BrokerFile<FencesFile>, shown: impl Iterator<Item = i64>) -> Self {
-        let broker = found.broker.0;
-        let file = match &found.content {
+    pub(crate) fn of(
+        broker_file: &BrokerFile<FencesFile>,
+        pids: impl Iterator<Item = i64>,
+    ) -> Self {
+        let broker = broker_file.broker.0;
+        let file = match &broker_file.content {
             Ok(file) => file,
             Err(error) => {
                 return Self {
@@ -64,7 +67,7 @@ impl FenceFile {
                 };
             }
         };
-        let fences = shown.filter_map(|producer_id| {
+        let fences = pids.filter_map(|producer_id| {
             Some(FenceEntry {
                 producer_id,
                 producer_epoch: *file.fences.get(&producer_id)?,
@@ -120,7 +123,7 @@ impl MarkerEntry {
     /// Converts a marker queue entry.
     pub(crate) fn of(entry: QueuedMarkers, now_ms: i64) -> Self {
         // `entry.done` holds the transaction's number once its markers are confirmed.
-        let mut shown = Self {
+        let mut view = Self {
             to: entry.to.0,
             producer_id: entry.pid.0,
             record_epoch: entry.epoch.0,
@@ -135,22 +138,22 @@ impl MarkerEntry {
             age_ms: None,
         };
         match entry.content {
-            Err(error) => shown.error = Some(error),
+            Err(error) => view.error = Some(error),
             Ok(file) => {
-                shown.transactional_id = Some(file.transactional_id);
-                shown.marker_epoch = Some(file.producer_epoch);
-                shown.txn_seq = shown.txn_seq.or(file.txn_seq);
-                shown.commit = Some(file.commit);
+                view.transactional_id = Some(file.transactional_id);
+                view.marker_epoch = Some(file.producer_epoch);
+                view.txn_seq = view.txn_seq.or(file.txn_seq);
+                view.commit = Some(file.commit);
                 let partitions = file.partitions.into_iter().map(|topic| TopicPartitions {
                     topic: topic.topic,
                     partitions: topic.partitions,
                 });
-                shown.partitions = partitions.collect();
-                shown.groups = file.groups;
-                shown.age_ms = file.enqueued_ms.map(|at_ms| age(at_ms, now_ms));
+                view.partitions = partitions.collect();
+                view.groups = file.groups;
+                view.age_ms = file.enqueued_ms.map(|at_ms| age(at_ms, now_ms));
             }
         }
-        shown
+        view
     }
 }
 
@@ -204,11 +207,11 @@ pub(crate) struct ProducerIds {
 }
 
 impl From<BrokerFile<IdBlockFile>> for IdBlock {
-    fn from(found: BrokerFile<IdBlockFile>) -> Self {
-        let broker = found.broker.0;
+    fn from(broker_file: BrokerFile<IdBlockFile>) -> Self {
+        let broker = broker_file.broker.0;
         // Each broker has a range of 2^40 producer IDs. `next_block` counts the reserved ones.
         let first = (i64::from(broker) + 1).saturating_mul(1 << 40);
-        let (reserved, error) = match found.content {
+        let (reserved, error) = match broker_file.content {
             Ok(file) => (Some(file.next_block), None),
             Err(error) => (None, Some(error)),
         };

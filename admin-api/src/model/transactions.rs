@@ -142,11 +142,11 @@ pub(crate) fn is_active(state: TxnState) -> bool {
 
 /// Partitions by topic, as lists.
 pub(crate) fn partitions_of(partitions: &Partitions) -> Vec<TopicPartitions> {
-    let one = partitions.iter().map(|(topic, numbers)| TopicPartitions {
+    let topics = partitions.iter().map(|(topic, numbers)| TopicPartitions {
         topic: topic.to_string(),
         partitions: numbers.iter().copied().collect(),
     });
-    one.collect()
+    topics.collect()
 }
 
 pub(crate) fn client_of(client: &Client) -> ClientView {
@@ -161,29 +161,29 @@ impl Transaction {
     /// Converts a coordinator entry. Ages are relative to the time of `source`.
     pub(crate) fn of(views: &dyn TxnViews, source: &Source, id: &str, entry: &TxnEntry) -> Self {
         let now_ms = source.as_of_ms;
-        let shown = view_of(entry);
-        let active = is_active(shown.state);
+        let txn = view_of(entry);
+        let active = is_active(txn.state);
         let deadline_ms = deadline_ms(entry);
         let age_ms = entry.start_ms.map(|start| age(start, now_ms));
         let pending = entry.owed.iter().flat_map(|pending| {
-            pending.entries.iter().map(|(broker, one)| OwedView {
+            pending.entries.iter().map(|(broker, work)| OwedView {
                 broker: broker.0,
                 txn_seq: pending.txn_seq,
                 producer_id: pending.producer_id.0,
                 producer_epoch: pending.marker_epoch.0,
                 commit: pending.commit,
-                partitions: partitions_of(&one.partitions),
-                groups: one.groups.iter().map(ToString::to_string).collect(),
+                partitions: partitions_of(&work.partitions),
+                groups: work.groups.iter().map(ToString::to_string).collect(),
             })
         });
         Self {
             transactional_id: id.to_owned(),
             coordinator: source.broker,
             slot: views.slot_of(id),
-            state: shown.state.name().into(),
+            state: txn.state.name().into(),
             slot_state: entry.state.name().into(),
-            producer_id: shown.pid.0,
-            producer_epoch: shown.epoch.0,
+            producer_id: txn.pid.0,
+            producer_epoch: txn.epoch.0,
             txn_seq: entry.txn_seq,
             timeout_ms: entry.timeout_ms,
             start_ms: entry.start_ms,
@@ -191,8 +191,8 @@ impl Transaction {
             age_ms: age_ms.filter(|_| active),
             deadline_ms,
             last_update_ms: entry.last_update_ms,
-            partitions: partitions_of(&shown.partitions),
-            groups: shown.groups.iter().map(ToString::to_string).collect(),
+            partitions: partitions_of(&txn.partitions),
+            groups: txn.groups.iter().map(ToString::to_string).collect(),
             client: entry.client.as_ref().map(client_of),
             transaction_version: entry.txn_version,
             owed: pending.collect(),
@@ -215,16 +215,18 @@ pub(crate) fn next_step(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms
         let retry_note = "Every reconcile pass retries failed writes.";
         // A hold is an injected fault that delays markers.
         let holds = views.holds();
-        let held = holds.iter().find(|hold| hold.holds(Some(id)));
-        let text = match (held.map(|hold| hold.number), views.why_stuck(id)) {
+        let marker_hold = holds.iter().find(|hold| hold.applies_to(Some(id)));
+        let text = match (marker_hold.map(|hold| hold.number), views.why_stuck(id)) {
             (Some(fault), _) => {
                 format!("Fault {fault} is holding the markers until it is released.")
             }
-            (None, Some(why)) => format!("Failed to complete the transaction: {why}. {retry_note}"),
+            (None, Some(reason)) => {
+                format!("Failed to complete the transaction: {reason}. {retry_note}")
+            }
             (None, None) => format!("The markers are being written. {retry_note}"),
         };
         ("write-markers", None, text)
-    } else if entry.is_gated() {
+    } else if entry.awaits_markers() {
         let brokers: Vec<String> = entry
             .owed
             .iter()
@@ -299,11 +301,13 @@ impl SlotGapView {
     /// slot's owner reports.
     pub(crate) fn merge(gaps: &mut Vec<Self>, remote: &[Self]) {
         gaps.retain_mut(|gap| {
-            let same = remote.iter().find(|other| other.slot == gap.slot);
-            if let Some(same) = same.filter(|same| same.state != "elsewhere") {
-                gap.clone_from(same);
+            let remote_gap = remote.iter().find(|other| other.slot == gap.slot);
+            if let Some(remote_gap) =
+                remote_gap.filter(|remote_gap| remote_gap.state != "elsewhere")
+            {
+                gap.clone_from(remote_gap);
             }
-            same.is_some()
+            remote_gap.is_some()
         });
     }
 }

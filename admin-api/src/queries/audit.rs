@@ -6,22 +6,22 @@ use axum::http::Uri;
 use super::remote::Query;
 use crate::app::App;
 use crate::model::{Audit, AuditEntry, Source};
-use crate::params::{Key, Page, Params};
+use crate::params::{Page, Params, SortKey};
 use crate::problem::Problem;
 
 /// The log of the whole cluster.
 pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<Audit, Problem> {
     let mut audit = local(app, uri)?;
-    let (parts, missing) = app
+    let (responses, missing) = app
         .query_peers::<Audit>(Query::Audit(uri.to_string()))
         .await;
     let mut page = page(uri)?;
-    page.add(audit.entries, audit.next_page_token.is_some(), key);
-    for part in parts {
-        audit.forgotten += part.forgotten;
-        page.add(part.entries, part.next_page_token.is_some(), key);
+    page.merge(audit.entries, audit.next_page_token.is_some(), key);
+    for response in responses {
+        audit.forgotten += response.forgotten;
+        page.merge(response.entries, response.next_page_token.is_some(), key);
     }
-    (audit.entries, audit.next_page_token) = page.take("audit");
+    (audit.entries, audit.next_page_token) = page.finish("audit");
     audit.missing_brokers = missing;
     Ok(audit)
 }
@@ -30,17 +30,20 @@ pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<Audit, Problem> {
 pub(crate) fn local(app: &App, uri: &Uri) -> Result<Audit, Problem> {
     let mut page = page(uri)?;
     // Entries name their broker only if the cluster has ever had several live brokers.
-    let is_shared = app.txns.cluster().is_some_and(|it| it.node().is_shared());
-    let forgotten = app.audit.visit(|entry| {
+    let is_shared = app
+        .gateway
+        .cluster()
+        .is_some_and(|it| it.node().is_shared());
+    let evicted_count = app.audit.visit(|entry| {
         let mut entry = entry.clone();
-        entry.broker = is_shared.then(|| app.txns.broker());
+        entry.broker = is_shared.then(|| app.gateway.broker());
         page.offer(key(&entry), || entry);
     });
-    let (entries, next_page_token) = page.take("audit");
+    let (entries, next_page_token) = page.finish("audit");
     Ok(Audit {
-        source: Source::owner(&*app.txns),
+        source: Source::owner(&*app.gateway),
         entries,
-        forgotten,
+        forgotten: evicted_count,
         next_page_token,
         missing_brokers: Vec::new(),
     })
@@ -52,13 +55,13 @@ fn page(uri: &Uri) -> Result<Page<AuditEntry>, Problem> {
 }
 
 /// Newest first. Each broker numbers its own entries, so a cluster's are ordered by time.
-fn key(entry: &AuditEntry) -> Key {
+fn key(entry: &AuditEntry) -> SortKey {
     match entry.broker {
-        Some(broker) => Key(
+        Some(broker) => SortKey(
             -entry.at_ms,
             format!("{:020} {broker}", u64::MAX - entry.seq),
         ),
-        None => Key(
+        None => SortKey(
             i64::try_from(entry.seq).map_or(i64::MIN, |seq| -seq),
             String::new(),
         ),

@@ -23,18 +23,18 @@ type States = (Vec<PartitionState>, Vec<MissingPartition>);
 
 /// Finds a transactional ID, or returns the error response.
 pub(crate) fn find(app: &App, id: &str) -> Result<TxnEntry, Problem> {
-    match app.txns.transaction(id) {
+    match app.gateway.transaction(id) {
         Ok(Some(entry)) => Ok(entry),
-        Ok(None) => Err(Problem::no_such(format!(
+        Ok(None) => Err(Problem::resource_not_found(format!(
             "transactional id {id:?} does not exist"
         ))),
         Err(error) => {
             // The slot is the ID's partition of the coordinator's state.
-            let slot = app.txns.slot_of(id);
+            let slot = app.gateway.slot_of(id);
             let detail = format!("coordinator slot {slot}: {error}; see /readyz?verbose");
             Err(Problem::transaction(
                 error,
-                app.txns.kafka_code(error),
+                app.gateway.kafka_code(error),
                 detail,
             ))
         }
@@ -44,25 +44,29 @@ pub(crate) fn find(app: &App, id: &str) -> Result<TxnEntry, Problem> {
 /// A transaction's staged offsets, according to the coordinators of its groups.
 pub(crate) async fn groups_of(app: &App, txn: &TxnView) -> Vec<StagedGroup> {
     let groups: Vec<String> = txn.groups.iter().map(ToString::to_string).collect();
-    let mut all = staged(&*app.txns, groups.clone(), txn.pid.0);
-    if all.iter().any(|group| group.offsets.is_none()) {
-        let (parts, _) = app
+    let mut results = local_staged_offsets(&*app.gateway, groups.clone(), txn.pid.0);
+    if results.iter().any(|group| group.offsets.is_none()) {
+        let (responses, _) = app
             .query_peers::<Vec<StagedGroup>>(Query::Staged(groups, txn.pid.0))
             .await;
-        for part in parts {
-            let known = all
+        for response in responses {
+            let known = results
                 .iter_mut()
-                .zip(part)
+                .zip(response)
                 .filter(|(_, remote)| remote.offsets.is_some());
-            known.for_each(|(own, remote)| *own = remote);
+            known.for_each(|(local, remote)| *local = remote);
         }
     }
-    all
+    results
 }
 
 /// A producer's staged offsets in those of `groups` that this broker coordinates.
-pub(crate) fn staged(views: &dyn TxnViews, groups: Vec<String>, pid: i64) -> Vec<StagedGroup> {
-    let one = |group: String| {
+pub(crate) fn local_staged_offsets(
+    views: &dyn TxnViews,
+    groups: Vec<String>,
+    pid: i64,
+) -> Vec<StagedGroup> {
+    let read_group = |group: String| {
         let mut pending = Vec::new();
         let offsets = views.group(&group).map(|table| {
             let mut staged = table.iter().flat_map(|table| table.staged());
@@ -79,27 +83,28 @@ pub(crate) fn staged(views: &dyn TxnViews, groups: Vec<String>, pid: i64) -> Vec
             pending,
         }
     };
-    groups.into_iter().map(one).collect()
+    groups.into_iter().map(read_group).collect()
 }
 
 /// The partitions of a transaction as their leaders see them.
 pub(crate) async fn partitions_of(app: &App, txn: &TxnView) -> Result<States, Problem> {
-    let all = txn.partitions.iter();
-    let all = all.flat_map(|(topic, numbers)| numbers.iter().map(|n| (topic.to_string(), *n)));
-    let (all, pid) = (all.take(PARTITIONS_SHOWN_MAX).collect(), txn.pid.0);
-    let (mut found, mut missing) = app
-        .run_blocking(move |app| local_states(&*app.txns, all, pid))
+    let partitions = txn.partitions.iter();
+    let partitions =
+        partitions.flat_map(|(topic, numbers)| numbers.iter().map(|n| (topic.to_string(), *n)));
+    let (partitions, pid) = (partitions.take(PARTITIONS_SHOWN_MAX).collect(), txn.pid.0);
+    let (mut states, mut missing) = app
+        .run_blocking(move |app| local_states(&*app.gateway, partitions, pid))
         .await?;
     let key = |one: &MissingPartition| (one.topic.clone(), one.partition);
     let mut remote = remote_states(app, missing.iter().map(key).collect(), pid).await;
     missing.retain(|one| {
         remote
             .remove(&key(one))
-            .map(|state| found.push(state))
+            .map(|state| states.push(state))
             .is_none()
     });
-    found.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    Ok((found, missing))
+    states.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok((states, missing))
 }
 
 /// The state of those of `partitions` that other brokers lead.
@@ -111,11 +116,11 @@ pub(crate) async fn remote_states(
     if partitions.is_empty() {
         return BTreeMap::new();
     }
-    let (parts, _) = app
+    let (responses, _) = app
         .query_peers::<Vec<PartitionState>>(Query::Partitions(partitions, pid))
         .await;
     let keyed = |state: PartitionState| ((state.topic.clone(), state.partition), state);
-    parts.into_iter().flatten().map(keyed).collect()
+    responses.into_iter().flatten().map(keyed).collect()
 }
 
 /// The state of each partition, with the producer's open transaction on it. Partitions that this
@@ -125,22 +130,23 @@ pub(crate) fn local_states(
     partitions: Vec<(String, i32)>,
     pid: i64,
 ) -> States {
-    let (mut shown, mut missing) = (Vec::new(), Vec::new());
+    let (mut states, mut missing) = (Vec::new(), Vec::new());
     for (topic, partition) in partitions {
         let mut first_offset = None;
         let view = views.partition(&topic, partition, &mut |producers| {
-            let own = producers.open_txns().find(|(_, other)| other.0 == pid);
-            first_offset = own.map(|(first_offset, _)| first_offset);
+            let open_txn = producers.open_txns().find(|(_, other)| other.0 == pid);
+            first_offset = open_txn.map(|(first_offset, _)| first_offset);
         });
         match view {
             Ok(view) => {
-                let holds = first_offset == Some(view.last_stable);
-                shown.push(PartitionState {
+                let starts_at_lso = first_offset == Some(view.last_stable);
+                states.push(PartitionState {
                     topic,
                     partition,
                     open: first_offset.is_some(),
                     first_offset,
-                    holds_last_stable_offset: holds && view.last_stable < view.high_watermark,
+                    holds_last_stable_offset: starts_at_lso
+                        && view.last_stable < view.high_watermark,
                     last_stable_offset: view.last_stable,
                     high_watermark: view.high_watermark,
                 });
@@ -152,5 +158,5 @@ pub(crate) fn local_states(
             }),
         }
     }
-    (shown, missing)
+    (states, missing)
 }

@@ -16,8 +16,8 @@ pub(crate) type BrokerEvents = (i32, Vec<HistoryLine>, u64);
 /// This broker's transitions from its position in `cursor`, or from `default_from` if it has none.
 /// Returns `None` at shutdown.
 pub(crate) fn local_events(app: &App, cursor: &Cursor, default_from: u64) -> Option<BrokerEvents> {
-    let broker = app.txns.broker();
+    let broker = app.gateway.broker();
     let from = cursor.get(&broker).copied().unwrap_or(default_from);
-    let (lines, next) = app.txns.data().events(from)?;
+    let (lines, next) = app.gateway.data().events(from)?;
     Some((broker, lines, next))
 }

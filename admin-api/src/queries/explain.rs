@@ -12,7 +12,7 @@ use coordinator::machine::txn::{TxnEntry, TxnState};
 use coordinator::volume::format::{Extra, TxnEntryFile, rfc3339};
 use serde::{Deserialize, Serialize};
 
-use super::remedy::{Target, describe_holder, remedies};
+use super::remedy::{Target, describe_blocking_txn, remedies};
 use super::remote::Query;
 use crate::app::App;
 use crate::model::{
@@ -22,7 +22,7 @@ use crate::problem::{NoPartition, Problem};
 use crate::views::{PartitionView, TxnViews};
 
 /// Maximum open transactions examined per partition. The rest are only counted.
-const OPEN_MAX: usize = 1000;
+const OPEN_TXNS_MAX: usize = 1000;
 /// Maximum rechecks of partitions that change while they are examined.
 const RECHECKS_MAX: usize = 3;
 
@@ -43,7 +43,7 @@ pub(crate) struct PartitionSnapshot {
     pub(crate) partition: i32,
     pub(crate) view: PartitionView,
     /// Sorted by first offset.
-    pub(crate) open: Vec<OpenTxnState>,
+    pub(crate) open_txns: Vec<OpenTxnState>,
     pub(crate) open_count: usize,
     /// Whether the topic is copied from another cluster. No coordinator of this cluster knows its
     /// transactions, yet they do not hang.
@@ -56,11 +56,11 @@ impl PartitionSnapshot {
         topic: &str,
         partition: i32,
     ) -> Result<Self, NoPartition> {
-        let (mut open, mut open_count) = (Vec::new(), 0);
+        let (mut open_txns, mut open_count) = (Vec::new(), 0);
         let view = views.partition(topic, partition, &mut |producers| {
             open_count = producers.open_txns().count();
-            let first = producers.open_txns().take(OPEN_MAX);
-            open.extend(first.filter_map(|(first_offset, pid)| {
+            let first = producers.open_txns().take(OPEN_TXNS_MAX);
+            open_txns.extend(first.filter_map(|(first_offset, pid)| {
                 let entry = producers.producer(pid)?;
                 Some(OpenTxnState {
                     pid: pid.0,
@@ -75,7 +75,7 @@ impl PartitionSnapshot {
             topic: topic.to_owned(),
             partition,
             view,
-            open,
+            open_txns,
             open_count,
             is_mirror: views.data().is_mirror(topic),
         })
@@ -85,13 +85,13 @@ impl PartitionSnapshot {
     fn has_open(&self, txn: &OpenTxnState) -> bool {
         let same =
             |open: &OpenTxnState| (open.pid, open.first_offset) == (txn.pid, txn.first_offset);
-        self.open.iter().any(same)
+        self.open_txns.iter().any(same)
     }
 }
 
 /// The transactional id of a producer, as its coordinator describes it.
 #[derive(Serialize, Deserialize)]
-struct Owner {
+struct TxnIdState {
     id: String,
     entry: Entry,
     next: Next,
@@ -120,7 +120,7 @@ impl From<Entry> for TxnEntryFile {
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct CoordinatorState {
     /// The transactional ID that owns each producer ID.
-    owners: BTreeMap<i64, Owner>,
+    owners: BTreeMap<i64, TxnIdState>,
     /// The slots (partitions of coordinator state) that could not be read.
     missing_slots: Vec<SlotGapView>,
     /// The partitions kept changing while they were examined.
@@ -131,24 +131,24 @@ pub(crate) struct CoordinatorState {
 impl CoordinatorState {
     /// Queries every coordinator of the cluster.
     async fn fetch(app: &App, snapshots: &[PartitionSnapshot]) -> Result<Self, Problem> {
-        let open = snapshots.iter().flat_map(|snapshot| &snapshot.open);
+        let open = snapshots.iter().flat_map(|snapshot| &snapshot.open_txns);
         let pids: BTreeSet<i64> = open.map(|txn| txn.pid).collect();
         if pids.is_empty() {
             return Ok(Self::default());
         }
-        let (parts, _) = app.query_peers::<Self>(Query::Owners(pids.clone())).await;
+        let (responses, _) = app.query_peers::<Self>(Query::Owners(pids.clone())).await;
         let mut coordinators = app.run_blocking(move |app| Self::local(app, &pids)).await?;
-        for part in parts {
-            SlotGapView::merge(&mut coordinators.missing_slots, &part.missing_slots);
-            for (pid, owner) in part.owners {
+        for response in responses {
+            SlotGapView::merge(&mut coordinators.missing_slots, &response.missing_slots);
+            for (pid, id_state) in response.owners {
                 // Two brokers may report a slot that has just moved. The newer entry wins.
-                let age = |owner: &Owner| owner.entry.0.last_update_ms;
+                let updated_ms = |id_state: &TxnIdState| id_state.entry.0.last_update_ms;
                 if coordinators
                     .owners
                     .get(&pid)
-                    .is_none_or(|other| age(other) < age(&owner))
+                    .is_none_or(|other| updated_ms(other) < updated_ms(&id_state))
                 {
-                    coordinators.owners.insert(pid, owner);
+                    coordinators.owners.insert(pid, id_state);
                 }
             }
         }
@@ -157,36 +157,36 @@ impl CoordinatorState {
 
     /// Searches the active transactional ids of this broker, then all if a producer is missing.
     pub(crate) fn local(app: &App, pids: &BTreeSet<i64>) -> Self {
-        let (views, mut found) = (&*app.txns, BTreeMap::new());
-        let record = |found: &mut BTreeMap<_, _>, id: &Arc<str>, entry: &TxnEntry| {
+        let (views, mut by_pid) = (&*app.gateway, BTreeMap::new());
+        let record = |by_pid: &mut BTreeMap<_, _>, id: &Arc<str>, entry: &TxnEntry| {
             // `owed` lists the markers that other brokers have yet to confirm.
             let pending = entry.owed.iter().map(|pending| pending.producer_id.0);
             let previous_pid = entry.prev_pid.map(|pid| pid.0);
             // A match on the current producer ID wins over a previous ID or a pending marker.
             for pid in pending.chain(previous_pid).filter(|pid| pids.contains(pid)) {
-                found
+                by_pid
                     .entry(pid)
                     .or_insert_with(|| (id.clone(), entry.clone()));
             }
             if pids.contains(&entry.pid.0) {
-                found.insert(entry.pid.0, (id.clone(), entry.clone()));
+                by_pid.insert(entry.pid.0, (id.clone(), entry.clone()));
             }
         };
-        let mut gaps = views.visit_active(&mut |id, entry| record(&mut found, id, entry));
-        if found.len() < pids.len() {
-            found.clear();
-            gaps = views.visit(&mut |id, entry| record(&mut found, id, entry));
+        let mut gaps = views.visit_active(&mut |id, entry| record(&mut by_pid, id, entry));
+        if by_pid.len() < pids.len() {
+            by_pid.clear();
+            gaps = views.visit(&mut |id, entry| record(&mut by_pid, id, entry));
         }
         let holds = views.holds();
-        let owners = found.into_iter().map(|(pid, (id, entry))| {
-            let held = holds.iter().find(|hold| hold.holds(Some(&id)));
-            let owner = Owner {
+        let owners = by_pid.into_iter().map(|(pid, (id, entry))| {
+            let marker_hold = holds.iter().find(|hold| hold.applies_to(Some(&id)));
+            let id_state = TxnIdState {
                 id: id.to_string(),
                 next: next_step(views, &id, &entry, views.now_ms()),
-                held: held.map(|hold| hold.number),
+                held: marker_hold.map(|hold| hold.number),
                 entry: Entry(entry),
             };
-            (pid, owner)
+            (pid, id_state)
         });
         Self {
             owners: owners.collect(),
@@ -203,7 +203,7 @@ impl CoordinatorState {
     ) -> Result<Self, Problem> {
         let mut coordinators = Self::fetch(app, snapshots).await?;
         for _ in 0..RECHECKS_MAX {
-            if !coordinators.recheck(&*app.txns, snapshots) {
+            if !coordinators.recheck(&*app.gateway, snapshots) {
                 return Ok(coordinators);
             }
             coordinators = Self::fetch(app, snapshots).await?;
@@ -223,35 +223,31 @@ impl CoordinatorState {
             id: txn.transactional_id.as_deref(),
             producer_id: txn.producer_id,
             txn_seq: txn.txn_seq,
-            at: Some((&snapshot.topic, snapshot.partition, txn.first_offset)),
+            first_record: Some((&snapshot.topic, snapshot.partition, txn.first_offset)),
         };
-        let held = self.owners.get(&txn.producer_id).and_then(|it| it.held);
-        remedies(&txn.standing, &target, held, &views.kafka_address())
+        let hold_id = self.owners.get(&txn.producer_id).and_then(|it| it.held);
+        remedies(&txn.standing, &target, hold_id, &views.kafka_address())
     }
 
     /// Classifies an open transaction by comparing it with its coordinator's state. The API calls
     /// this status `standing`.
-    pub(crate) fn standing(
-        &self,
-        snapshot: &PartitionSnapshot,
-        open: &OpenTxnState,
-    ) -> &'static str {
+    pub(crate) fn status(&self, snapshot: &PartitionSnapshot, open: &OpenTxnState) -> &'static str {
         if snapshot.is_mirror {
             return "mirrored";
         }
-        let Some(Entry(entry)) = self.owners.get(&open.pid).map(|owner| &owner.entry) else {
-            let is_sure = self.missing_slots.is_empty() && !self.is_unsure;
-            return if is_sure { "hanging" } else { "unknown" };
+        let Some(Entry(entry)) = self.owners.get(&open.pid).map(|id_state| &id_state.entry) else {
+            let is_conclusive = self.missing_slots.is_empty() && !self.is_unsure;
+            return if is_conclusive { "hanging" } else { "unknown" };
         };
-        let has = |partitions: &coordinator::machine::txn::TopicPartitions| {
+        let has_partition = |partitions: &coordinator::machine::txn::TopicPartitions| {
             let numbers = partitions.get(snapshot.topic.as_str());
             numbers.is_some_and(|numbers| numbers.contains(&snapshot.partition))
         };
         let is_queued = entry.owed.iter().any(|pending| {
             let mut entries = pending.entries.values();
-            pending.producer_id.0 == open.pid && entries.any(|txn| has(&txn.partitions))
+            pending.producer_id.0 == open.pid && entries.any(|txn| has_partition(&txn.partitions))
         });
-        let is_participant = entry.pid.0 == open.pid && has(&entry.partitions);
+        let is_participant = entry.pid.0 == open.pid && has_partition(&entry.partitions);
         match entry.state {
             _ if is_queued => "queued",
             TxnState::Ongoing if is_participant => "ongoing",
@@ -266,21 +262,21 @@ impl CoordinatorState {
     fn recheck(&self, views: &dyn TxnViews, snapshots: &mut [PartitionSnapshot]) -> bool {
         let mut changed = false;
         for snapshot in snapshots {
-            let open = snapshot.open.iter();
+            let open = snapshot.open_txns.iter();
             let hanging: Vec<_> = open
-                .filter(|txn| self.standing(snapshot, txn) == "hanging")
+                .filter(|txn| self.status(snapshot, txn) == "hanging")
                 .copied()
                 .collect();
             if hanging.is_empty() {
                 continue;
             }
             // If the partition is now deleted or closed, keep its earlier snapshot.
-            let Ok(now) = PartitionSnapshot::read(views, &snapshot.topic, snapshot.partition)
+            let Ok(current) = PartitionSnapshot::read(views, &snapshot.topic, snapshot.partition)
             else {
                 continue;
             };
-            if hanging.iter().any(|txn| !now.has_open(txn)) {
-                *snapshot = now;
+            if hanging.iter().any(|txn| !current.has_open(txn)) {
+                *snapshot = current;
                 changed = true;
             }
         }
@@ -293,11 +289,11 @@ impl CoordinatorState {
         open: &OpenTxnState,
         now_ms: i64,
     ) -> OpenTxn {
-        let standing = self.standing(snapshot, open);
-        let owner = self.owners.get(&open.pid).filter(|_| !snapshot.is_mirror);
-        let live = matches!(standing, "ongoing" | "deciding" | "queued");
-        let next = match (owner, standing) {
-            (Some(owner), _) if live => owner.next.clone(),
+        let status = self.status(snapshot, open);
+        let id_state = self.owners.get(&open.pid).filter(|_| !snapshot.is_mirror);
+        let is_in_progress = matches!(status, "ongoing" | "deciding" | "queued");
+        let next = match (id_state, status) {
+            (Some(id_state), _) if is_in_progress => id_state.next.clone(),
             (_, "mirrored") => {
                 Next::nothing("It ends when its marker is copied from the source cluster.")
             }
@@ -307,17 +303,19 @@ impl CoordinatorState {
                  partition.",
             ),
         };
-        let entry = owner.map(|owner| &owner.entry.0).filter(|_| live);
+        let entry = id_state
+            .map(|id_state| &id_state.entry.0)
+            .filter(|_| is_in_progress);
         let start_ms = entry.and_then(|entry| entry.start_ms);
         OpenTxn {
             producer_id: open.pid,
             producer_epoch: open.epoch,
             first_offset: open.first_offset,
             last_timestamp_ms: open.last_timestamp_ms,
-            standing: standing.into(),
-            transactional_id: owner.map(|owner| owner.id.clone()),
+            standing: status.into(),
+            transactional_id: id_state.map(|id_state| id_state.id.clone()),
             txn_seq: entry.map(|entry| entry.txn_seq),
-            state: owner.map(|owner| reported_state(&owner.entry.0).name().into()),
+            state: id_state.map(|id_state| reported_state(&id_state.entry.0).name().into()),
             start_ms,
             start: start_ms.map(rfc3339),
             age_ms: start_ms.map(|start| age(start, now_ms)),
@@ -330,7 +328,7 @@ impl CoordinatorState {
     fn lso_view(&self, views: &dyn TxnViews, snapshot: &PartitionSnapshot) -> LsoView {
         let source = Source::owner(views);
         let view = &snapshot.view;
-        let open = snapshot.open.iter();
+        let open = snapshot.open_txns.iter();
         let open_transactions: Vec<_> = open
             .map(|txn| self.open_txn(snapshot, txn, source.as_of_ms))
             .collect();
@@ -342,7 +340,7 @@ impl CoordinatorState {
                 "Nothing is held back. The last stable offset equals the high watermark ({}).",
                 view.last_stable
             ),
-            Some(holder) => describe_holder(holder, held_back),
+            Some(holder) => describe_blocking_txn(holder, held_back),
         };
         let remedies = holder
             .as_ref()
@@ -369,9 +367,9 @@ impl CoordinatorState {
 
 /// Explains the last stable offset of a partition that this broker leads.
 pub(crate) async fn explain(app: &App, topic: String, partition: i32) -> Result<LsoView, Problem> {
-    let read_snapshot = move |app: &App| PartitionSnapshot::read(&*app.txns, &topic, partition);
+    let read_snapshot = move |app: &App| PartitionSnapshot::read(&*app.gateway, &topic, partition);
     let mut snapshots = [app.run_blocking(read_snapshot).await??];
     let coordinators = CoordinatorState::fetch_consistent(app, &mut snapshots).await?;
-    let explained = move |app: &App| coordinators.lso_view(&*app.txns, &snapshots[0]);
-    app.run_blocking(explained).await
+    let build_view = move |app: &App| coordinators.lso_view(&*app.gateway, &snapshots[0]);
+    app.run_blocking(build_view).await
 }

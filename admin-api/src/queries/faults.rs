@@ -27,8 +27,8 @@ pub(crate) fn hold_rule(transactional_id: Option<String>) -> FaultRule {
 }
 
 pub(crate) fn active(app: &App) -> Vec<Fault> {
-    let mut faults: Vec<Fault> = app.txns.holds().into_iter().map(Fault::from).collect();
-    faults.extend(app.txns.faults().into_iter().flat_map(Faults::list));
+    let mut faults: Vec<Fault> = app.gateway.holds().into_iter().map(Fault::from).collect();
+    faults.extend(app.gateway.faults().into_iter().flat_map(Faults::list));
     faults.sort_by_key(|fault| fault.id);
     faults
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::http::Uri;
-use coordinator::machine::group::classic::{Described, DescribedMember};
+use coordinator::machine::group::classic::{ClassicDescription, DescribedMember};
 use coordinator::machine::group::consumer::{Member, Roster};
 use coordinator::machine::group::offsets::OffsetTable;
 use coordinator::machine::group::{GroupError, GroupType};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::offsets::{TopicOffsets, lag};
 use crate::app::App;
 use crate::model::{GroupDetail, GroupList, GroupMember, GroupSummary, Source, TopicPartitions};
-use crate::params::{Key, Page, Params};
+use crate::params::{Page, Params, SortKey};
 use crate::problem::Problem;
 use crate::views::LedPartition;
 
@@ -29,11 +29,11 @@ const TOPICS_MAX: usize = 100;
 pub(crate) struct Group {
     pub(crate) id: String,
     membership: Membership,
-    table: Arc<OffsetTable>,
+    offset_table: Arc<OffsetTable>,
 }
 
 enum Membership {
-    Classic(Described),
+    Classic(ClassicDescription),
     /// The members of a KIP-848 group, and the coordinator, which maps their topic IDs to names.
     Consumer(Arc<Roster>, Groups),
 }
@@ -49,33 +49,37 @@ impl Membership {
 
 impl Group {
     pub(crate) fn read(app: &App, id: &str) -> Result<Self, Problem> {
-        let found = app.txns.data().groups().map(|it| Membership::read(it, id));
+        let found = app
+            .gateway
+            .data()
+            .groups()
+            .map(|it| Membership::read(it, id));
         let found = found.transpose().map_err(Problem::group)?.flatten();
-        let both = found.zip(app.txns.group(id).map_err(Problem::group)?);
-        let missing = || Problem::no_such(format!("group {id:?} does not exist"));
-        let (membership, table) = both.ok_or_else(missing)?;
+        let state = found.zip(app.gateway.group(id).map_err(Problem::group)?);
+        let missing = || Problem::resource_not_found(format!("group {id:?} does not exist"));
+        let (membership, offset_table) = state.ok_or_else(missing)?;
         Ok(Self {
             id: id.to_owned(),
             membership,
-            table,
+            offset_table,
         })
     }
 
     /// The groups whose ID passes `is_wanted`, except those that cannot be read.
     pub(crate) fn all(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Self>, Problem> {
-        let Some(groups) = app.txns.data().groups() else {
+        let Some(groups) = app.gateway.data().groups() else {
             return Ok(Vec::new());
         };
-        let listed = groups.list().map_err(Problem::group)?;
-        let wanted = listed.iter().filter(|it| is_wanted(&it.group));
+        let listing = groups.list().map_err(Problem::group)?;
+        let wanted = listing.iter().filter(|it| is_wanted(&it.group));
         Ok(wanted
             .filter_map(|it| Self::read(app, &it.group).ok())
             .collect())
     }
 
     /// Topic, partition and committed offset.
-    pub(crate) fn committed(&self) -> impl Iterator<Item = (&str, i32, i64)> {
-        self.table
+    pub(crate) fn committed_offsets(&self) -> impl Iterator<Item = (&str, i32, i64)> {
+        self.offset_table
             .committed()
             .iter()
             .flat_map(|(topic, partitions)| {
@@ -86,15 +90,18 @@ impl Group {
     }
 
     /// Producer ID, topic and partition of each offset that waits for its transaction to end.
-    pub(crate) fn staged(&self) -> impl Iterator<Item = (i64, &str, i32)> {
-        self.table.staged().iter().flat_map(|(pid, txn)| {
+    pub(crate) fn staged_offsets(&self) -> impl Iterator<Item = (i64, &str, i32)> {
+        self.offset_table.staged().iter().flat_map(|(pid, txn)| {
             let topics = txn.offsets.iter();
             topics.flat_map(move |(topic, all)| all.keys().map(move |n| (pid.0, &**topic, *n)))
         })
     }
 
     pub(crate) fn topics(&self) -> impl Iterator<Item = String> {
-        self.table.committed().keys().map(ToString::to_string)
+        self.offset_table
+            .committed()
+            .keys()
+            .map(ToString::to_string)
     }
 
     pub(crate) fn member_count(&self) -> usize {
@@ -107,12 +114,12 @@ impl Group {
     fn members(&self) -> Box<dyn Iterator<Item = GroupMember> + '_> {
         match &self.membership {
             Membership::Classic(group) => {
-                let consumes = group.protocol_type.as_deref() == Some("consumer");
+                let is_consumer = group.protocol_type.as_deref() == Some("consumer");
                 Box::new(
                     group
                         .members
                         .iter()
-                        .map(move |it| classic_member(it, consumes)),
+                        .map(move |it| classic_member(it, is_consumer)),
                 )
             }
             Membership::Consumer(roster, groups) => Box::new(
@@ -124,13 +131,13 @@ impl Group {
         }
     }
 
-    fn assigned(&self) -> impl Iterator<Item = TopicPartitions> {
+    fn assignments(&self) -> impl Iterator<Item = TopicPartitions> {
         self.members().flat_map(|it| it.assignment)
     }
 
     fn summary(&self, app: &App, offsets: &TopicOffsets) -> GroupSummary {
         let sum = |end: fn(&LedPartition) -> i64| {
-            let mut committed = self.committed().peekable();
+            let mut committed = self.committed_offsets().peekable();
             committed.peek()?;
             committed.try_fold(0_i64, |sum, (topic, n, offset)| {
                 Some(sum.saturating_add(lag(offset, end(offsets.get(topic, n)?))))
@@ -146,7 +153,7 @@ impl Group {
         };
         GroupSummary {
             group: self.id.clone(),
-            coordinator: app.txns.broker(),
+            coordinator: app.gateway.broker(),
             group_type: group_type.name().to_owned(),
             state: state.to_owned(),
             protocol_type: protocol_type.unwrap_or_default().to_owned(),
@@ -154,7 +161,7 @@ impl Group {
             topics: self.topics().take(TOPICS_MAX).collect(),
             lag: sum(|it| it.high_watermark),
             lag_to_last_stable: sum(|it| it.last_stable_offset),
-            pending_count: self.table.staged().len(),
+            pending_count: self.offset_table.staged().len(),
         }
     }
 
@@ -164,7 +171,7 @@ impl Group {
             Membership::Consumer(it, _) => (Some(it.assignor.name()), Some(it)),
         };
         GroupDetail {
-            source: Source::owner(&*app.txns),
+            source: Source::owner(&*app.gateway),
             summary: self.summary(app, offsets),
             protocol: protocol.map(str::to_owned),
             group_epoch: roster.map(|it| it.epoch),
@@ -174,17 +181,18 @@ impl Group {
     }
 
     fn reads(&self, topic: &str) -> bool {
-        self.table.committed().contains_key(topic) || self.assigned().any(|it| it.topic == topic)
+        self.offset_table.committed().contains_key(topic)
+            || self.assignments().any(|it| it.topic == topic)
     }
 }
 
-fn classic_member(member: &DescribedMember, consumes: bool) -> GroupMember {
+fn classic_member(member: &DescribedMember, is_consumer: bool) -> GroupMember {
     GroupMember {
         member_id: member.member_id.as_str().to_owned(),
         instance_id: member.instance_id.as_deref().map(str::to_owned),
         client_id: member.client_id.to_string(),
         host: member.client_host.trim_start_matches('/').to_owned(),
-        assignment: by_topic(if consumes {
+        assignment: by_topic(if is_consumer {
             member.partitions()
         } else {
             BTreeMap::new()
@@ -206,7 +214,7 @@ fn consumer_member(member: &Member, groups: &Groups) -> GroupMember {
         instance_id: member.instance_id.as_deref().map(str::to_owned),
         client_id: member.client_id.to_string(),
         host: member.client_host.trim_start_matches('/').to_owned(),
-        assignment: by_topic(groups.by_name(member.holds().collect::<BTreeSet<_>>())),
+        assignment: by_topic(groups.by_name(member.owned_partitions().collect::<BTreeSet<_>>())),
         member_type: member_type.name().to_owned(),
         member_epoch: Some(member.epoch),
         target_assignment: Some(by_topic(groups.by_name(member.target.iter().copied()))),
@@ -224,57 +232,62 @@ fn by_topic(topics: BTreeMap<impl ToString, Vec<i32>>) -> Vec<TopicPartitions> {
 
 /// A group that consumes some of the requested partitions.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Reader {
+pub(crate) struct ConsumingGroup {
     pub(crate) group: String,
     pub(crate) members: usize,
     /// Committed offsets, and -1 for an assigned partition without one.
     pub(crate) offsets: BTreeMap<String, BTreeMap<i32, i64>>,
 }
 
-pub(crate) fn readers(
+pub(crate) fn consuming_groups(
     app: &App,
-    wanted: &BTreeMap<String, BTreeSet<i32>>,
-) -> Result<Vec<Reader>, Problem> {
-    let reader = |group: Group| {
+    requested: &BTreeMap<String, BTreeSet<i32>>,
+) -> Result<Vec<ConsumingGroup>, Problem> {
+    let select = |group: Group| {
         let mut offsets: BTreeMap<String, BTreeMap<_, _>> = BTreeMap::new();
         let mut record = |topic: &str, partition, offset| {
-            if wanted.get(topic).is_some_and(|it| it.contains(&partition)) {
+            if requested
+                .get(topic)
+                .is_some_and(|it| it.contains(&partition))
+            {
                 (offsets.entry(topic.to_owned()).or_default()).insert(partition, offset);
             }
         };
-        for TopicPartitions { topic, partitions } in group.assigned() {
+        for TopicPartitions { topic, partitions } in group.assignments() {
             for n in partitions {
                 record(&topic, n, -1);
             }
         }
-        (group.committed()).for_each(|(topic, n, offset)| record(topic, n, offset));
-        (!offsets.is_empty()).then(|| Reader {
+        (group.committed_offsets()).for_each(|(topic, n, offset)| record(topic, n, offset));
+        (!offsets.is_empty()).then(|| ConsumingGroup {
             group: group.id.clone(),
             members: group.member_count(),
             offsets,
         })
     };
     let groups = Group::all(app, |_| true)?;
-    Ok(groups.into_iter().filter_map(reader).collect())
+    Ok(groups.into_iter().filter_map(select).collect())
 }
 
 /// The requested page of the groups that this broker coordinates.
 pub(crate) async fn local(app: &App, uri: Uri) -> Result<GroupList, Problem> {
     let select = move |app: &App| {
         let params = Params::read(&uri, &FILTERS)?;
-        let (part, topic) = (params.one("id_contains")?, params.one("topic")?);
+        let (substring, topic) = (params.single("id_contains")?, params.single("topic")?);
         let mut page = Page::new(params.page("id")?);
-        for group in Group::all(app, |id| part.is_none_or(|part| id.contains(part)))? {
+        for group in Group::all(app, |id| {
+            substring.is_none_or(|substring| id.contains(substring))
+        })? {
             if topic.is_none_or(|topic| group.reads(topic)) {
-                page.offer(Key(0, group.id.clone()), || group);
+                page.offer(SortKey(0, group.id.clone()), || group);
             }
         }
-        Ok::<_, Problem>((page.matched, page.take("id")))
+        Ok::<_, Problem>((page.matched, page.finish("id")))
     };
     let (matched, (groups, next_page_token)) = app.run_blocking(select).await??;
     let offsets = TopicOffsets::fetch(app, groups.iter().flat_map(Group::topics).collect()).await?;
     app.run_blocking(move |app| GroupList {
-        source: Source::owner(&*app.txns),
+        source: Source::owner(&*app.gateway),
         matched,
         groups: groups.iter().map(|it| it.summary(app, &offsets)).collect(),
         next_page_token,

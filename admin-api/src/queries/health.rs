@@ -6,7 +6,7 @@ use crate::app::App;
 use crate::model::{BrokerHealth, CheckResult};
 
 pub(crate) fn local(app: &App) -> BrokerHealth {
-    let problems = app.views.checks().into_iter().filter_map(|check| {
+    let problems = app.monitoring.checks().into_iter().filter_map(|check| {
         Some(CheckResult {
             name: check.name.to_owned(),
             failed: check.failed.is_some(),
@@ -14,7 +14,7 @@ pub(crate) fn local(app: &App) -> BrokerHealth {
         })
     });
     BrokerHealth {
-        broker: app.txns.broker(),
+        broker: app.gateway.broker(),
         problems: problems.collect(),
         faults: faults::active(app),
     }

@@ -16,23 +16,24 @@ pub(crate) struct TopicOffsets(pub(crate) BTreeMap<String, Vec<LedPartition>>);
 
 impl TopicOffsets {
     pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&LedPartition> {
-        let all = self.0.get(topic)?;
-        all.get(
-            all.binary_search_by_key(&partition, |it| it.partition)
+        let partitions = self.0.get(topic)?;
+        partitions.get(
+            partitions
+                .binary_search_by_key(&partition, |it| it.partition)
                 .ok()?,
         )
     }
 
     /// The partitions that this broker leads.
     pub(crate) fn local(app: &App, topics: impl IntoIterator<Item = String>) -> Self {
-        let led = topics.into_iter().map(|topic| {
-            let mut led = app.txns.data().led(&topic);
-            for partition in &mut led {
-                partition.leader = app.txns.broker();
+        let by_topic = topics.into_iter().map(|topic| {
+            let mut partitions = app.gateway.data().led(&topic);
+            for partition in &mut partitions {
+                partition.leader = app.gateway.broker();
             }
-            (topic, led)
+            (topic, partitions)
         });
-        Self(led.collect())
+        Self(by_topic.collect())
     }
 
     /// Queries every leader.
@@ -40,17 +41,17 @@ impl TopicOffsets {
         if topics.is_empty() {
             return Ok(Self::default());
         }
-        let others = app.query_peers::<BTreeMap<String, Vec<_>>>(Query::Ends(topics.clone()));
-        let (local, (parts, _)) =
-            tokio::join!(app.run_blocking(|app| Self::local(app, topics)), others);
+        let peer_query = app.query_peers::<BTreeMap<String, Vec<_>>>(Query::Ends(topics.clone()));
+        let (local, (responses, _)) =
+            tokio::join!(app.run_blocking(|app| Self::local(app, topics)), peer_query);
         let mut offsets = local?;
-        for (topic, remote) in parts.into_iter().flatten() {
-            let all = offsets.0.entry(topic).or_default();
-            all.extend(remote);
+        for (topic, remote) in responses.into_iter().flatten() {
+            let partitions = offsets.0.entry(topic).or_default();
+            partitions.extend(remote);
             // Two brokers can report a partition that has just moved. The higher high watermark
             // wins.
-            all.sort_by_key(|it| (it.partition, -it.high_watermark));
-            all.dedup_by_key(|it| it.partition);
+            partitions.sort_by_key(|it| (it.partition, -it.high_watermark));
+            partitions.dedup_by_key(|it| it.partition);
         }
         Ok(offsets)
     }

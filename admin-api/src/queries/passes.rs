@@ -7,7 +7,7 @@ use crate::app::App;
 use crate::audit::{AuditedRequest, Effect};
 use crate::model::{PassOutcome, Source, Unfinished};
 use crate::problem::Problem;
-use crate::views::Pass;
+use crate::views::PassResult;
 
 /// The pass to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,30 +27,34 @@ pub(crate) struct PassRequest {
     pub(crate) reason: Option<String>,
 }
 
-pub(crate) async fn run_local(app: &App, run: PassRequest) -> Result<PassOutcome, Problem> {
-    let PassRequest { which, who, reason } = run;
-    let action = match which {
+pub(crate) async fn run_local(app: &App, request: PassRequest) -> Result<PassOutcome, Problem> {
+    let PassRequest {
+        which: kind,
+        who: caller,
+        reason,
+    } = request;
+    let action = match kind {
         PassKind::Reaper => "reaper-run",
         PassKind::Reconcile => "reconcile-run",
     };
     let audit = AuditedRequest {
-        who,
+        caller,
         action,
         reason,
         ..AuditedRequest::default()
     };
     let task_app = app.clone();
-    let run = async move {
-        let pass = match which {
-            PassKind::Reaper => task_app.txns.reap().await,
-            PassKind::Reconcile => task_app.txns.reconcile().await,
+    let task = async move {
+        let pass = match kind {
+            PassKind::Reaper => task_app.gateway.reap().await,
+            PassKind::Reconcile => task_app.gateway.reconcile().await,
         };
         audit_pass(&task_app, audit, pass)
     };
-    app.run_to_completion(run).await
+    app.run_to_completion(task).await
 }
 
-fn audit_pass(app: &App, audit: AuditedRequest, pass: Pass) -> PassOutcome {
+fn audit_pass(app: &App, audit: AuditedRequest, pass: PassResult) -> PassOutcome {
     let outcome = format!(
         "{} completed, {} unfinished, {} left for the next pass",
         pass.done.len(),
@@ -64,14 +68,14 @@ fn audit_pass(app: &App, audit: AuditedRequest, pass: Pass) -> PassOutcome {
         (true, true) => Effect::Unchanged,
     };
     app.audit
-        .record(app.txns.now_ms(), audit, effect, 200, &outcome);
+        .record(app.gateway.now_ms(), audit, effect, 200, &outcome);
     let failed = pass.failed.into_iter();
     let unfinished = failed.map(|(transactional_id, reason)| Unfinished {
         transactional_id,
         reason,
     });
     PassOutcome {
-        source: Source::owner(&*app.txns),
+        source: Source::owner(&*app.gateway),
         done: pass.done,
         unfinished: unfinished.collect(),
         remaining: pass.remaining,

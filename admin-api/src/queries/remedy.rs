@@ -22,13 +22,13 @@ pub(crate) fn shell_quote(text: &str) -> Option<String> {
 }
 
 /// A count followed by the singular or plural phrase.
-pub(crate) fn counted(count: i64, one: &str, many: &str) -> String {
+pub(crate) fn pluralize(count: i64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
 /// The noun phrase for a transaction with this status.
-pub(crate) fn describe_standing(standing: &str) -> &'static str {
-    match standing {
+pub(crate) fn describe_status(status: &str) -> &'static str {
+    match status {
         "ongoing" => "an open transaction",
         "deciding" | "queued" => "a decided but incomplete transaction",
         "hanging" => "a hanging transaction",
@@ -46,16 +46,16 @@ pub(crate) fn describe_producer(id: Option<&str>, pid: i64) -> String {
 }
 
 /// Describes the transaction that holds a partition back, its age, and what happens next.
-pub(crate) fn describe_holder(holder: &OpenTxn, held_back: i64) -> String {
-    let producer = describe_producer(holder.transactional_id.as_deref(), holder.producer_id);
-    let since = holder
+pub(crate) fn describe_blocking_txn(txn: &OpenTxn, held_back: i64) -> String {
+    let producer = describe_producer(txn.transactional_id.as_deref(), txn.producer_id);
+    let since = txn
         .age_ms
         .map_or_else(String::new, |age_ms| format!(" {} ago", Age(age_ms)));
-    let description = describe_standing(&holder.standing);
-    let offsets = counted(held_back, "offset is", "offsets are");
+    let description = describe_status(&txn.standing);
+    let offsets = pluralize(held_back, "offset is", "offsets are");
     format!(
         "{offsets} held back by {description} of {producer}. It started{since} at offset {}. {}",
-        holder.first_offset, holder.next.text
+        txn.first_offset, txn.next.text
     )
 }
 
@@ -83,23 +83,23 @@ pub(crate) struct Target<'a> {
     pub(crate) producer_id: i64,
     pub(crate) txn_seq: Option<u64>,
     /// The topic, partition and offset of its first record.
-    pub(crate) at: Option<(&'a str, i32, i64)>,
+    pub(crate) first_record: Option<(&'a str, i32, i64)>,
 }
 
 /// The remedies for a transaction. `hold_id` is the injected fault that delays its markers, if any,
 /// and `address` is where Kafka clients connect.
 pub(crate) fn remedies(
-    standing: &str,
+    status: &str,
     txn: &Target<'_>,
-    held: Option<u64>,
+    hold_id: Option<u64>,
     address: &str,
 ) -> Vec<Remedy> {
-    let command = txn.at.and_then(|(topic, partition, offset)| {
+    let command = txn.first_record.and_then(|(topic, partition, offset)| {
         let (address, topic) = (shell_quote(address)?, shell_quote(topic)?);
         let flags = format!("--topic {topic} --partition {partition} --start-offset {offset}");
         Some(format!("fencepost txn -b {address} abort {flags}"))
     });
-    match standing {
+    match status {
         "ongoing" => {
             let id = encode_segment(txn.id.unwrap_or_default());
             let body =
@@ -121,7 +121,7 @@ pub(crate) fn remedies(
             "End the transaction on the source cluster, and keep fencepost mirror running.",
         )],
         "deciding" | "queued" => {
-            let release = held.map(|number| {
+            let release = hold_id.map(|number| {
                 let request = format!("DELETE /api/v1/faults/{number}");
                 let text = format!("Release fault {number}, which is holding the markers.");
                 Remedy::request(&text, request)

@@ -59,13 +59,13 @@ pub(crate) enum Query {
 impl App {
     /// The other live brokers.
     pub(crate) fn live_peers(&self) -> Vec<i32> {
-        let Some(cluster) = self.txns.cluster() else {
+        let Some(cluster) = self.gateway.cluster() else {
             return Vec::new();
         };
         let roster = cluster.node().roster().borrow().clone();
         let live = roster.members.iter().filter(|member| member.is_live());
         let ids = live.map(|member| member.id.0);
-        ids.filter(|id| *id != self.txns.broker()).collect()
+        ids.filter(|id| *id != self.gateway.broker()).collect()
     }
 
     pub(crate) async fn query_peer<T: DeserializeOwned>(
@@ -74,7 +74,7 @@ impl App {
         query: &Query,
     ) -> Result<T, String> {
         let cluster = self
-            .txns
+            .gateway
             .cluster()
             .ok_or("this broker is not in a cluster")?;
         let timeout = match query {
@@ -91,16 +91,15 @@ impl App {
         &self,
         query: Query,
     ) -> (Vec<T>, Vec<i32>) {
-        let others = self.live_peers();
-        let responses =
-            join_all(others.iter().map(|broker| self.query_peer(*broker, &query))).await;
-        let (mut parts, mut missing) = (Vec::new(), Vec::new());
-        for (broker, response) in others.into_iter().zip(responses) {
-            match response {
-                Ok(part) => parts.push(part),
+        let peers = self.live_peers();
+        let results = join_all(peers.iter().map(|broker| self.query_peer(*broker, &query))).await;
+        let (mut responses, mut missing) = (Vec::new(), Vec::new());
+        for (broker, result) in peers.into_iter().zip(results) {
+            match result {
+                Ok(response) => responses.push(response),
                 Err(_) => missing.push(broker),
             }
         }
-        (parts, missing)
+        (responses, missing)
     }
 }

@@ -23,19 +23,19 @@ pub(crate) struct Search {
 impl Search {
     /// The number of matching partitions in the cluster, and of those that this broker leads.
     /// Comparing the totals shows how many partitions no broker searched.
-    pub(super) fn count(&self, app: &App) -> (usize, usize) {
-        let (data, mut all, mut served) = (app.txns.data(), 0, 0);
+    pub(super) fn count_partitions(&self, app: &App) -> (usize, usize) {
+        let (data, mut total, mut local) = (app.gateway.data(), 0, 0);
         for name in data.topic_names() {
             let count = data.topic(&name).map_or(0, |it| it.partition_count);
-            all += (0..count)
+            total += (0..count)
                 .filter(|n| self.matches_partition(&name, *n))
                 .count();
-            let led = data.led(&name).into_iter();
-            served += led
+            let partitions = data.led(&name).into_iter();
+            local += partitions
                 .filter(|it| self.matches_partition(&name, it.partition))
                 .count();
         }
-        (all, served)
+        (total, local)
     }
 
     pub(super) fn matches_partition(&self, topic: &str, partition: i32) -> bool {

@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::explain::{CoordinatorState, OpenTxnState, PartitionSnapshot};
-use super::groups::{self, Group, Reader};
-use super::remedy::{Target, counted, describe_producer, describe_standing, remedies};
+use super::groups::{self, ConsumingGroup, Group};
+use super::remedy::{Target, describe_producer, describe_status, pluralize, remedies};
 use super::remote::Query;
 use super::search::Search;
 use crate::app::App;
@@ -46,7 +46,7 @@ fn limit_producers(snapshots: &mut [PartitionSnapshot]) -> bool {
     let mut ranks: BTreeMap<i64, (bool, i64)> = BTreeMap::new();
     for (position, open) in snapshots
         .iter()
-        .flat_map(|snapshot| snapshot.open.iter().enumerate())
+        .flat_map(|snapshot| snapshot.open_txns.iter().enumerate())
     {
         let rank = (position > 0, open.last_append_ms);
         let best = ranks.entry(open.pid).or_insert(rank);
@@ -56,23 +56,25 @@ fn limit_producers(snapshots: &mut [PartitionSnapshot]) -> bool {
     ranked.sort_unstable();
     let dropped: BTreeSet<_> = ranked.iter().skip(PRODUCERS_MAX).map(|it| it.1).collect();
     for snapshot in &mut *snapshots {
-        snapshot.open.retain(|open| !dropped.contains(&open.pid));
+        snapshot
+            .open_txns
+            .retain(|open| !dropped.contains(&open.pid));
     }
     snapshots
         .iter()
-        .any(|snapshot| snapshot.open.len() < snapshot.open_count)
+        .any(|snapshot| snapshot.open_txns.len() < snapshot.open_count)
 }
 
-fn finding(
+fn new_finding(
     app: &App,
     coordinators: &CoordinatorState,
     snapshot: &PartitionSnapshot,
     open: &OpenTxnState,
 ) -> Finding {
-    let now_ms = app.txns.now_ms();
+    let now_ms = app.gateway.now_ms();
     let txn = coordinators.open_txn(snapshot, open, now_ms);
     Finding {
-        remedies: coordinators.remedies(&*app.txns, snapshot, &txn),
+        remedies: coordinators.remedies(&*app.gateway, snapshot, &txn),
         cause: txn.standing,
         summary: String::new(),
         transactional_id: txn.transactional_id,
@@ -95,29 +97,29 @@ fn partition_findings(
     coordinators: &CoordinatorState,
     snapshots: &[PartitionSnapshot],
 ) -> Vec<Finding> {
-    let mut found = BTreeMap::new();
+    let mut findings = BTreeMap::new();
     for (index, snapshot) in snapshots.iter().enumerate() {
-        for open in &snapshot.open {
+        for open in &snapshot.open_txns {
             // A hanging transaction is aborted per partition, so each gets its own finding.
             let hanging_partition =
-                (coordinators.standing(snapshot, open) == "hanging").then_some(index);
-            let entry = found.entry((open.pid, hanging_partition));
-            let one = entry.or_insert_with(|| finding(app, coordinators, snapshot, open));
-            let held = HeldPartition {
+                (coordinators.status(snapshot, open) == "hanging").then_some(index);
+            let entry = findings.entry((open.pid, hanging_partition));
+            let finding = entry.or_insert_with(|| new_finding(app, coordinators, snapshot, open));
+            let partition = HeldPartition {
                 topic: snapshot.topic.clone(),
                 partition: snapshot.partition,
                 first_offset: open.first_offset,
                 last_stable_offset: snapshot.view.last_stable,
                 high_watermark: snapshot.view.high_watermark,
             };
-            one.held_back += held.held_back();
-            one.partition_count += 1;
-            if one.partitions.len() < LISTED_MAX {
-                one.partitions.push(held);
+            finding.held_back += partition.held_back();
+            finding.partition_count += 1;
+            if finding.partitions.len() < LISTED_MAX {
+                finding.partitions.push(partition);
             }
         }
     }
-    found.into_values().collect()
+    findings.into_values().collect()
 }
 
 /// A transaction that commits offsets blocks its groups even if it has written no record.
@@ -127,14 +129,18 @@ fn group_finding(app: &App, txn: Transaction) -> Finding {
         "await-brokers" => "queued",
         _ => "deciding",
     };
-    let (id, address) = (Some(&*txn.transactional_id), app.txns.kafka_address());
+    let (id, address) = (Some(&*txn.transactional_id), app.gateway.kafka_address());
     // A hold is an injected fault that delays markers.
-    let hold = app.txns.holds().into_iter().find(|hold| hold.holds(id));
+    let hold = app
+        .gateway
+        .holds()
+        .into_iter()
+        .find(|hold| hold.applies_to(id));
     let target = Target {
         id,
         txn_seq: Some(txn.txn_seq),
         producer_id: txn.producer_id,
-        at: None,
+        first_record: None,
     };
     let remedies = remedies(cause, &target, hold.map(|hold| hold.number), &address);
     let groups = txn.groups.into_iter().take(LISTED_MAX);
@@ -166,20 +172,24 @@ fn group_finding(app: &App, txn: Transaction) -> Finding {
 /// Merges the findings of each transaction and keeps the oldest. Returns whether any are omitted.
 fn merge(findings: &mut Vec<Finding>) -> bool {
     let mut merged: BTreeMap<_, Finding> = BTreeMap::new();
-    for one in findings.drain(..) {
-        let hanging_partition = one.partitions.first().filter(|_| one.cause == "hanging");
+    for finding in findings.drain(..) {
+        let hanging_partition = finding
+            .partitions
+            .first()
+            .filter(|_| finding.cause == "hanging");
         let hanging_partition = hanging_partition.map(|it| (it.topic.clone(), it.partition));
-        match merged.entry((one.producer_id, one.txn_seq, hanging_partition)) {
-            Entry::Vacant(entry) => drop(entry.insert(one)),
+        match merged.entry((finding.producer_id, finding.txn_seq, hanging_partition)) {
+            Entry::Vacant(entry) => drop(entry.insert(finding)),
             Entry::Occupied(entry) => {
-                let all = entry.into_mut();
-                all.held_back += one.held_back;
-                all.partition_count += one.partition_count;
-                all.groups.extend(one.groups);
-                all.partitions.extend(one.partitions);
-                all.partitions
+                let existing = entry.into_mut();
+                existing.held_back += finding.held_back;
+                existing.partition_count += finding.partition_count;
+                existing.groups.extend(finding.groups);
+                existing.partitions.extend(finding.partitions);
+                existing
+                    .partitions
                     .sort_by_key(|it| (it.topic.clone(), it.partition));
-                all.partitions.truncate(LISTED_MAX);
+                existing.partitions.truncate(LISTED_MAX);
             }
         }
     }
@@ -191,11 +201,11 @@ fn merge(findings: &mut Vec<Finding>) -> bool {
 pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, Problem> {
     let scope = search.clone();
     let take_snapshots = move |app: &App| {
-        let (mut partitions, _) = app.txns.held_back(usize::MAX);
+        let (mut partitions, _) = app.gateway.held_back(usize::MAX);
         partitions.retain(|(topic, n)| scope.matches_partition(topic, *n));
         // A topic may have been deleted since.
         let read_snapshot =
-            |(topic, n): &(String, i32)| PartitionSnapshot::read(&*app.txns, topic, *n).ok();
+            |(topic, n): &(String, i32)| PartitionSnapshot::read(&*app.gateway, topic, *n).ok();
         let mut snapshots: Vec<_> = partitions.iter().filter_map(read_snapshot).collect();
         (limit_producers(&mut snapshots), snapshots)
     };
@@ -204,27 +214,27 @@ pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, P
     app.run_blocking(move |app| {
         let mut findings = partition_findings(app, &coordinators, &snapshots);
         let hanging = findings.iter().filter(|it| it.cause == "hanging").count();
-        let (source, mut staging) = (Source::owner(&*app.txns), BTreeMap::new());
-        let gaps = app.txns.visit_active(&mut |id, entry| {
+        let (source, mut offset_txns) = (Source::owner(&*app.gateway), BTreeMap::new());
+        let gaps = app.gateway.visit_active(&mut |id, entry| {
             // `owed` lists the markers and offset commits that other brokers have yet to confirm.
             let mut pending = entry
                 .owed
                 .iter()
                 .flat_map(|pending| pending.entries.values());
             let has_groups = !entry.groups.is_empty() || pending.any(|it| !it.groups.is_empty());
-            let stagers = search.stagers.as_ref();
-            let is_wanted =
-                stagers.is_none_or(|it| it.contains(&entry.pid.0)) && search.matches_id(Some(id));
+            let staging_pids = search.stagers.as_ref();
+            let is_wanted = staging_pids.is_none_or(|it| it.contains(&entry.pid.0))
+                && search.matches_id(Some(id));
             if has_groups && is_wanted && is_active(reported_state(entry)) {
-                staging.insert((entry.start_ms, id.clone()), entry.clone());
+                offset_txns.insert((entry.start_ms, id.clone()), entry.clone());
                 // One extra entry lets `merge` detect truncation.
-                if staging.len() > LISTED_MAX + 1 {
-                    staging.pop_last();
+                if offset_txns.len() > LISTED_MAX + 1 {
+                    offset_txns.pop_last();
                 }
             }
         });
-        findings.extend(staging.iter().map(|((_, id), entry)| {
-            group_finding(app, Transaction::of(&*app.txns, &source, id, entry))
+        findings.extend(offset_txns.iter().map(|((_, id), entry)| {
+            group_finding(app, Transaction::of(&*app.gateway, &source, id, entry))
         }));
         findings.retain(|it| search.matches(it));
         BrokerFindings {
@@ -232,7 +242,7 @@ pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, P
             findings,
             missing_slots: gaps.into_iter().map(Into::into).collect(),
             hanging,
-            searched: Some(search.count(app).1),
+            searched: Some(search.count_partitions(app).1),
         }
     })
     .await
@@ -241,7 +251,7 @@ pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, P
 /// The producers with a staged offset for a matching partition, in the groups of this broker.
 pub(crate) fn staging_producers(app: &App, search: &Search) -> Result<BTreeSet<i64>, Problem> {
     let groups = Group::all(app, |_| true)?;
-    let staged = groups.iter().flat_map(Group::staged);
+    let staged = groups.iter().flat_map(Group::staged_offsets);
     let wanted = staged.filter(|(_, topic, n)| search.matches_partition(topic, *n));
     Ok(wanted.map(|(pid, ..)| pid).collect())
 }
@@ -254,36 +264,36 @@ async fn query_groups<T: DeserializeOwned + Send + 'static>(
     local: impl FnOnce(&App) -> Result<T, Problem> + Send + 'static,
     missing: &mut Vec<i32>,
 ) -> Result<Vec<T>, Problem> {
-    let (local, (mut parts, unresponsive)) =
+    let (local, (mut responses, unresponsive)) =
         tokio::join!(app.run_blocking(local), app.query_peers::<T>(query));
     missing.extend(unresponsive);
     match local? {
-        Ok(local) => parts.push(local),
-        Err(_) => missing.push(app.txns.broker()),
+        Ok(local) => responses.push(local),
+        Err(_) => missing.push(app.gateway.broker()),
     }
-    Ok(parts)
+    Ok(responses)
 }
 
-fn add_readers(finding: &mut Finding, readers: &[Reader]) {
-    for reader in readers {
-        let waits_for = |it: &&HeldPartition| {
-            let offset = reader
+fn add_blocked_groups(finding: &mut Finding, consumers: &[ConsumingGroup]) {
+    for consumer in consumers {
+        let waits_for = |partition: &&HeldPartition| {
+            let offset = consumer
                 .offsets
-                .get(&it.topic)
-                .and_then(|of| of.get(&it.partition));
-            offset.is_some_and(|offset| *offset <= it.last_stable_offset)
+                .get(&partition.topic)
+                .and_then(|of| of.get(&partition.partition));
+            offset.is_some_and(|offset| *offset <= partition.last_stable_offset)
         };
         let blocked = finding.partitions.iter().filter(waits_for);
         let held_back = blocked.map(HeldPartition::held_back).sum();
-        let member_count = Some(reader.members);
+        let member_count = Some(consumer.members);
         match finding
             .groups
             .iter_mut()
-            .find(|it| it.group == reader.group)
+            .find(|it| it.group == consumer.group)
         {
             Some(group) => (group.held_back, group.member_count) = (held_back, member_count),
             None if held_back > 0 => finding.groups.push(HeldGroup {
-                group: reader.group.clone(),
+                group: consumer.group.clone(),
                 member_count,
                 held_back,
                 staged: false,
@@ -295,24 +305,24 @@ fn add_readers(finding: &mut Finding, readers: &[Reader]) {
     finding.groups.truncate(LISTED_MAX);
 }
 
-fn summary(it: &Finding) -> String {
-    let description = describe_standing(&it.cause);
-    let producer = describe_producer(it.transactional_id.as_deref(), it.producer_id);
-    let effect = match i64::try_from(it.partition_count).unwrap_or(i64::MAX) {
+fn summary(finding: &Finding) -> String {
+    let description = describe_status(&finding.cause);
+    let producer = describe_producer(finding.transactional_id.as_deref(), finding.producer_id);
+    let effect = match i64::try_from(finding.partition_count).unwrap_or(i64::MAX) {
         0 => "Consumer offsets are pending in".to_owned(),
         partitions => format!(
             "{} on {} {} held back by",
-            counted(it.held_back, "offset", "offsets"),
-            counted(partitions, "partition", "partitions"),
-            if it.held_back == 1 { "is" } else { "are" }
+            pluralize(finding.held_back, "offset", "offsets"),
+            pluralize(partitions, "partition", "partitions"),
+            if finding.held_back == 1 { "is" } else { "are" }
         ),
     };
-    let verb = if it.txn_seq.is_some() {
+    let verb = if finding.txn_seq.is_some() {
         "started"
     } else {
         "last wrote"
     };
-    let (age, next) = (Age(it.age_ms), &it.next.text);
+    let (age, next) = (Age(finding.age_ms), &finding.next.text);
     format!("{effect} {description} of {producer}. It {verb} {age} ago. {next}")
 }
 
@@ -321,50 +331,54 @@ pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Prob
     let (min_age_ms, mut missing_brokers) = (search.min_age_ms, Vec::new());
     if search.topic.is_some() || search.partition.is_some() {
         let (query, scope) = (Query::Stagers(search.clone()), search.clone());
-        let own = move |app: &App| staging_producers(app, &scope);
-        let parts = query_groups(app, query, own, &mut missing_brokers).await?;
-        search.stagers = Some(parts.into_iter().flatten().collect());
+        let local_query = move |app: &App| staging_producers(app, &scope);
+        let responses = query_groups(app, query, local_query, &mut missing_brokers).await?;
+        search.stagers = Some(responses.into_iter().flatten().collect());
     }
     // Counted first, so that a topic that is created meanwhile does not seem to be offline.
     let scope = search.clone();
-    let (wanted, _) = app.run_blocking(move |app| scope.count(app)).await?;
-    let others = app.query_peers::<BrokerFindings>(Query::Stuck(search.clone()));
-    let (all, (parts, missing)) = tokio::join!(local(app, search), others);
+    let (expected_count, _) = app
+        .run_blocking(move |app| scope.count_partitions(app))
+        .await?;
+    let peer_query = app.query_peers::<BrokerFindings>(Query::Stuck(search.clone()));
+    let (total, (responses, missing)) = tokio::join!(local(app, search), peer_query);
     missing_brokers.extend(missing);
-    let mut all = all?;
-    for part in parts {
-        all.findings.extend(part.findings);
-        all.truncated |= part.truncated;
-        all.searched = all.searched.zip(part.searched).map(|(a, b)| a + b);
-        SlotGapView::merge(&mut all.missing_slots, &part.missing_slots);
+    let mut total = total?;
+    for response in responses {
+        total.findings.extend(response.findings);
+        total.truncated |= response.truncated;
+        total.searched = total.searched.zip(response.searched).map(|(a, b)| a + b);
+        SlotGapView::merge(&mut total.missing_slots, &response.missing_slots);
     }
-    all.truncated |= merge(&mut all.findings);
+    total.truncated |= merge(&mut total.findings);
     let mut partitions: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
-    for held in all.findings.iter().flat_map(|it| &it.partitions) {
-        (partitions.entry(held.topic.clone()).or_default()).insert(held.partition);
+    for partition in total.findings.iter().flat_map(|it| &it.partitions) {
+        (partitions.entry(partition.topic.clone()).or_default()).insert(partition.partition);
     }
-    let mut readers = Vec::new();
+    let mut consumers = Vec::new();
     if !partitions.is_empty() {
         let query = Query::Readers(partitions.clone());
-        let local = move |app: &App| groups::readers(app, &partitions);
-        let parts = query_groups(app, query, local, &mut missing_brokers).await?;
-        readers.extend(parts.into_iter().flatten());
+        let local = move |app: &App| groups::consuming_groups(app, &partitions);
+        let responses = query_groups(app, query, local, &mut missing_brokers).await?;
+        consumers.extend(responses.into_iter().flatten());
     }
     missing_brokers.sort_unstable();
     missing_brokers.dedup();
     app.run_blocking(move |app| {
-        for finding in &mut all.findings {
-            add_readers(finding, &readers);
+        for finding in &mut total.findings {
+            add_blocked_groups(finding, &consumers);
             finding.summary = summary(finding);
         }
         Findings {
-            source: Source::owner(&*app.txns),
+            source: Source::owner(&*app.gateway),
             min_age_ms,
-            findings: all.findings,
-            truncated: all.truncated,
-            missing_slots: all.missing_slots,
+            findings: total.findings,
+            truncated: total.truncated,
+            missing_slots: total.missing_slots,
             missing_brokers,
-            missing_partitions: all.searched.map_or(0, |it| wanted.saturating_sub(it)),
+            missing_partitions: total
+                .searched
+                .map_or(0, |it| expected_count.saturating_sub(it)),
         }
     })
     .await

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coordinator::machine::txn::{TxnEntry, TxnState, is_overdue};
+use coordinator::machine::txn::{TxnEntry, TxnState, is_timed_out};
 
 use crate::app::App;
 use crate::model::{
@@ -25,39 +25,43 @@ pub(crate) struct TxnStats {
     pub(crate) prepared_since_ms: Option<i64>,
     /// For each other broker: how many transactions wait for it to confirm their markers
     /// (`TxnEntry::owed`), and since when the oldest has waited.
-    pub(crate) queued: BTreeMap<i32, (usize, i64)>,
+    pub(crate) marker_queues: BTreeMap<i32, (usize, i64)>,
     /// The slots (partitions of coordinator state) that this broker could not read.
-    pub(crate) gaps: Vec<SlotGapView>,
+    pub(crate) missing_slots: Vec<SlotGapView>,
 }
 
 impl TxnStats {
     pub(crate) fn collect(app: &App) -> Self {
-        let (mut stats, now_ms) = (Self::default(), app.txns.now_ms());
+        let (mut stats, now_ms) = (Self::default(), app.gateway.now_ms());
         let gaps = app
-            .txns
+            .gateway
             .visit(&mut |id, entry| stats.add(id, entry, now_ms));
-        stats.gaps = gaps.into_iter().map(Into::into).collect();
+        stats.missing_slots = gaps.into_iter().map(Into::into).collect();
         stats
     }
 
     fn add(&mut self, id: &Arc<str>, entry: &TxnEntry, now_ms: i64) {
-        let (state, changed) = (reported_state(entry), entry.last_update_ms);
+        let (state, updated_ms) = (reported_state(entry), entry.last_update_ms);
         for (count, other) in self.counts.iter_mut().zip(TxnState::ALL) {
             *count += usize::from(other == state);
         }
         if !is_active(state) {
             return;
         }
-        self.overdue += usize::from(is_overdue(entry, now_ms));
+        self.overdue += usize::from(is_timed_out(entry, now_ms));
         if (self.oldest.as_ref()).is_none_or(|(_, oldest)| entry.start_ms < oldest.start_ms) {
             self.oldest = Some((id.clone(), entry.clone()));
         }
         if state.prepared().is_some() {
-            self.prepared_since_ms = Some(changed.min(self.prepared_since_ms.unwrap_or(changed)));
+            self.prepared_since_ms =
+                Some(updated_ms.min(self.prepared_since_ms.unwrap_or(updated_ms)));
         }
         for broker in entry.owed.iter().flat_map(|pending| pending.entries.keys()) {
-            let (count, since) = self.queued.entry(broker.0).or_insert((0, changed));
-            (*count, *since) = (*count + 1, changed.min(*since));
+            let (count, since) = self
+                .marker_queues
+                .entry(broker.0)
+                .or_insert((0, updated_ms));
+            (*count, *since) = (*count + 1, updated_ms.min(*since));
         }
     }
 
@@ -71,7 +75,7 @@ impl TxnStats {
 
 /// This broker's summary, with intervals up to the one that contains `now_ms`.
 pub(crate) fn local(app: &App, now_ms: i64) -> Summary {
-    let (stats, source) = (TxnStats::collect(app), Source::owner(&*app.txns));
+    let (stats, source) = (TxnStats::collect(app), Source::owner(&*app.gateway));
     let first = now_ms / INTERVAL_MS - INTERVALS + 1;
     let outcomes = (first..first + INTERVALS).map(|interval| Outcomes {
         at_ms: interval * INTERVAL_MS,
@@ -79,7 +83,7 @@ pub(crate) fn local(app: &App, now_ms: i64) -> Summary {
         aborts: 0,
     });
     let mut outcomes: Vec<_> = outcomes.collect();
-    for (second, [commits, aborts]) in app.txns.data().outcomes() {
+    for (second, [commits, aborts]) in app.gateway.data().outcomes() {
         let index = usize::try_from(second * 1000 / INTERVAL_MS - first).ok();
         if let Some(interval) = index.and_then(|index| outcomes.get_mut(index)) {
             interval.commits += commits;
@@ -94,10 +98,10 @@ pub(crate) fn local(app: &App, now_ms: i64) -> Summary {
             .map(|(state, n)| (state.to_owned(), n))
             .collect(),
         overdue: stats.overdue,
-        oldest: oldest.map(|(id, entry)| Transaction::of(&*app.txns, &source, id, entry)),
+        oldest: oldest.map(|(id, entry)| Transaction::of(&*app.gateway, &source, id, entry)),
         interval_ms: INTERVAL_MS,
         outcomes,
-        missing_slots: stats.gaps,
+        missing_slots: stats.missing_slots,
         source,
     }
 }

@@ -22,10 +22,11 @@ pub(crate) struct TraceQuery {
 impl TraceQuery {
     /// One trace per partition or group, in order; `None` where this broker has none.
     pub(crate) fn traces(&self, app: &App) -> Vec<Option<Trace>> {
-        let (data, pid, seq, is_active) = (app.txns.data(), self.pid, self.txn_seq, self.is_active);
-        let trace = |lane: &Lane| match lane.partition {
-            Some(partition) => data.trace((&lane.name, partition), pid, seq, is_active),
-            None => data.groups()?.trace(&lane.name, pid, seq, is_active),
+        let (data, pid, seq, is_active) =
+            (app.gateway.data(), self.pid, self.txn_seq, self.is_active);
+        let trace = |participant: &Lane| match participant.partition {
+            Some(partition) => data.trace((&participant.name, partition), pid, seq, is_active),
+            None => data.groups()?.trace(&participant.name, pid, seq, is_active),
         };
         self.lanes.iter().map(trace).collect()
     }

@@ -10,7 +10,7 @@ use coordinator::volume::format::HistoryLine;
 use super::remote::Query;
 use crate::app::App;
 use crate::model::{SlotGapView, Source, Transaction, TransactionList, is_active, reported_state};
-use crate::params::{Key, Page, PageParams, Params};
+use crate::params::{Page, PageParams, Params, SortKey};
 use crate::problem::Problem;
 use crate::views::{IdPattern, TxnViews};
 
@@ -60,7 +60,7 @@ impl Order {
     }
 
     fn read(params: &Params) -> Result<Self, Problem> {
-        match params.one("sort")? {
+        match params.single("sort")? {
             None | Some("id") => Ok(Self::Id),
             Some("-age") => Ok(Self::Age),
             Some("-updated") => Ok(Self::Updated),
@@ -90,7 +90,7 @@ pub(crate) struct Filter {
 impl Filter {
     pub(crate) fn read(uri: &Uri, known: &[&str], views: &dyn TxnViews) -> Result<Self, Problem> {
         let params = Params::read(uri, known)?;
-        let text = |name| Ok::<_, Problem>(params.one(name)?.map(str::to_owned));
+        let text = |name| Ok::<_, Problem>(params.single(name)?.map(str::to_owned));
         let mut states = Vec::new();
         for name in params.all("state") {
             let names = TxnState::ALL.map(TxnState::name).join(", ");
@@ -99,10 +99,10 @@ impl Filter {
             states.push(state.ok_or_else(invalid)?);
         }
         let order = Order::read(&params)?;
-        let pattern = params.one("id_pattern")?.filter(|text| !text.is_empty());
+        let pattern = params.single("id_pattern")?.filter(|text| !text.is_empty());
         let pattern = pattern.map(|text| {
             let pattern = views.id_pattern(text);
-            pattern.map_err(|why| Problem::invalid("id_pattern", why))
+            pattern.map_err(|reason| Problem::invalid("id_pattern", reason))
         });
         let partition = params.number("partition")?;
         let topic = text("topic")?;
@@ -140,12 +140,12 @@ impl Filter {
     }
 
     pub(crate) fn matches_transition(&self, line: &HistoryLine) -> bool {
-        let topic_has = |topic: &String| {
+        let has_topic = |topic: &String| {
             let numbers = line.partitions.iter().find(|it| it.topic == *topic);
             numbers.is_some_and(|it| self.partition.is_none_or(|n| it.partitions.contains(&n)))
         };
         self.matches_id(&line.transactional_id, line.to, line.pid)
-            && self.topic.as_ref().is_none_or(topic_has)
+            && self.topic.as_ref().is_none_or(has_topic)
             && self
                 .group
                 .as_ref()
@@ -154,12 +154,12 @@ impl Filter {
 
     fn matches(&self, id: &str, entry: &TxnEntry, now_ms: i64) -> bool {
         // While other brokers have markers to write, match the transaction that those belong to.
-        let pending = entry.is_gated().then(|| view_of(entry));
+        let pending = entry.awaits_markers().then(|| view_of(entry));
         let (pid, partitions, groups) = match &pending {
-            Some(shown) => (shown.pid, &shown.partitions, &shown.groups),
+            Some(txn) => (txn.pid, &txn.partitions, &txn.groups),
             None => (entry.pid, &entry.partitions, &entry.groups),
         };
-        let topic_has = |topic: &String| {
+        let has_topic = |topic: &String| {
             let numbers = partitions.get(topic.as_str());
             let number = self.partition;
             numbers.is_some_and(|has| number.is_none_or(|number| has.contains(&number)))
@@ -171,13 +171,13 @@ impl Filter {
                 .is_none_or(|at| now_ms.saturating_sub(at) > min)
         };
         self.matches_id(id, reported_state(entry), pid.0)
-            && self.topic.as_ref().is_none_or(topic_has)
+            && self.topic.as_ref().is_none_or(has_topic)
             && self
                 .group
                 .as_ref()
                 .is_none_or(|group| groups.contains(group.as_str()))
             && self.min_age_ms.is_none_or(is_old_enough)
-            && (!self.overdue || coordinator::machine::txn::is_overdue(entry, now_ms))
+            && (!self.overdue || coordinator::machine::txn::is_timed_out(entry, now_ms))
     }
 }
 
@@ -199,16 +199,16 @@ fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
         }
     });
     let matched = page.matched;
-    let (found, next_page_token) = page.take(filter.order.name());
-    let shown = found.iter();
-    let shown = shown.map(|(id, entry)| Transaction::of(views, &source, id, entry));
+    let (entries, next_page_token) = page.finish(filter.order.name());
+    let txns = entries.iter();
+    let txns = txns.map(|(id, entry)| Transaction::of(views, &source, id, entry));
     TransactionList {
         matched,
         by_state: by_state
             .into_iter()
             .map(|(state, n)| (state.to_owned(), n))
             .collect(),
-        transactions: shown.collect(),
+        transactions: txns.collect(),
         next_page_token,
         missing_slots: gaps.into_iter().map(SlotGapView::from).collect(),
         source,
@@ -219,8 +219,8 @@ fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
 pub(crate) async fn local(app: &App, uri: Uri) -> Result<TransactionList, Problem> {
     app.run_blocking(move |app| {
         Ok(select(
-            &*app.txns,
-            &Filter::read(&uri, &FILTERS, &*app.txns)?,
+            &*app.gateway,
+            &Filter::read(&uri, &FILTERS, &*app.gateway)?,
         ))
     })
     .await?
@@ -229,25 +229,29 @@ pub(crate) async fn local(app: &App, uri: Uri) -> Result<TransactionList, Proble
 /// The list of the whole cluster.
 pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<TransactionList, Problem> {
     let mut list = local(app, uri.clone()).await?;
-    let (parts, _) = app
+    let (responses, _) = app
         .query_peers::<TransactionList>(Query::Transactions(uri.to_string()))
         .await;
     let params = Params::read(uri, &FILTERS)?;
     let order = Order::read(&params)?;
     let mut page = Page::new(params.page(order.name())?);
-    let key = |one: &Transaction| {
-        let rank = order.rank(one.age_ms.and(one.start_ms), one.last_update_ms);
-        Key(rank, one.transactional_id.clone())
+    let key = |txn: &Transaction| {
+        let rank = order.rank(txn.age_ms.and(txn.start_ms), txn.last_update_ms);
+        SortKey(rank, txn.transactional_id.clone())
     };
-    page.add(list.transactions, list.next_page_token.is_some(), key);
-    for part in parts {
-        list.matched += part.matched;
-        for (state, count) in part.by_state {
+    page.merge(list.transactions, list.next_page_token.is_some(), key);
+    for response in responses {
+        list.matched += response.matched;
+        for (state, count) in response.by_state {
             *list.by_state.entry(state).or_default() += count;
         }
-        SlotGapView::merge(&mut list.missing_slots, &part.missing_slots);
-        page.add(part.transactions, part.next_page_token.is_some(), key);
+        SlotGapView::merge(&mut list.missing_slots, &response.missing_slots);
+        page.merge(
+            response.transactions,
+            response.next_page_token.is_some(),
+            key,
+        );
     }
-    (list.transactions, list.next_page_token) = page.take(order.name());
+    (list.transactions, list.next_page_token) = page.finish(order.name());
     Ok(list)
 }

@@ -18,7 +18,7 @@ use crate::body::{Body, validate_reason};
 use crate::model::{
     AbortOutcome, AbortPlan, MarkedPartition, PassOutcome, Source, Transaction, reported_state,
 };
-use crate::params::{Params, Segments};
+use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::detail::{find, partitions_of};
 use crate::queries::passes::{PassKind, PassRequest, run_local};
@@ -77,14 +77,14 @@ pub(crate) struct RunRequest {
 )]
 pub(crate) async fn abort(
     State(app): State<App>,
-    Segments(id): Segments<String>,
+    PathParams(id): PathParams<String>,
     uri: Uri,
     headers: HeaderMap,
     body: Body<AbortRequest>,
 ) -> ApiResult<AbortOutcome> {
     let dry_run = Params::read(&uri, &["dry_run"])?.flag("dry_run")?;
     let audit = AuditedRequest {
-        who: body.who,
+        caller: body.caller,
         action: if dry_run { "abort-dry-run" } else { "abort" },
         target: Some(id.clone()),
         reason: validate_reason(body.content.reason.clone())?,
@@ -97,8 +97,8 @@ pub(crate) async fn abort(
         request: body.content,
     };
     let task_app = app.clone();
-    let audited = async move { abort.run_audited(&task_app, audit).await };
-    app.run_to_completion(audited).await?.map(Json)
+    let task = async move { abort.run_audited(&task_app, audit).await };
+    app.run_to_completion(task).await?.map(Json)
 }
 
 /// A parsed abort request.
@@ -117,12 +117,12 @@ impl Abort {
     ) -> Result<AbortOutcome, Problem> {
         let result = self.run(app, &mut audit).await;
         let (effect, status, outcome) = match &result {
-            Ok(done) => (Effect::Changed, 200, done.outcome.clone()),
+            Ok(abort) => (Effect::Changed, 200, abort.outcome.clone()),
             Err(problem) => {
                 let status = problem.status();
                 // The abort may have reached the coordinator, so a server error leaves it
                 // uncertain.
-                let unknown = status >= 500 && audit.before.is_some();
+                let unknown = status >= 500 && audit.state_before.is_some();
                 let effect = if unknown {
                     Effect::Unknown
                 } else {
@@ -137,7 +137,7 @@ impl Abort {
             effect
         };
         app.audit
-            .record(app.txns.now_ms(), audit, effect, status, &outcome);
+            .record(app.gateway.now_ms(), audit, effect, status, &outcome);
         result
     }
 
@@ -146,11 +146,11 @@ impl Abort {
             return Err(Problem::invalid("reason", "is required for the audit log"));
         }
         let entry = find(app, &self.id)?;
-        audit.before = Some(reported_state(&entry).name().to_owned());
-        let source = Source::owner(&*app.txns);
+        audit.state_before = Some(reported_state(&entry).name().to_owned());
+        let source = Source::owner(&*app.gateway);
         let before = self.view(app, &source, &entry);
         if !self.preconditions_hold(&entry, &before.etag) {
-            return Err(Problem::changed(format!(
+            return Err(Problem::precondition_failed(format!(
                 "txnSeq or If-Match does not match the current transaction, whose txnSeq is {} \
                  and whose ETag is {}; inspect it again",
                 entry.txn_seq, before.etag
@@ -158,7 +158,7 @@ impl Abort {
         }
         let plan = plan(app, &entry).await;
         let (outcome, after) = if self.dry_run {
-            validate_dry_run(app, &entry, self.session(&entry))?;
+            validate_dry_run(app, &entry, self.pid_epoch(&entry))?;
             ("would-abort", None)
         } else {
             self.execute(app, &entry, audit).await?
@@ -175,7 +175,7 @@ impl Abort {
     }
 
     /// The producer ID and epoch to abort: those in the request, or else the current ones.
-    fn session(&self, entry: &TxnEntry) -> (i64, i16) {
+    fn pid_epoch(&self, entry: &TxnEntry) -> (i64, i16) {
         (
             self.request.producer_id.unwrap_or(entry.pid.0),
             self.request.producer_epoch.unwrap_or(entry.epoch.0),
@@ -186,16 +186,18 @@ impl Abort {
     fn preconditions_hold(&self, entry: &TxnEntry, etag: &str) -> bool {
         let seq = self.request.txn_seq;
         let mut tags = self.headers.get_all(IF_MATCH).iter().peekable();
-        let tag = |tag: &[u8]| tag == b"*" || tag == etag.as_bytes();
-        let any = |value: &HeaderValue| {
+        let tag_matches =
+            |tag_matches: &[u8]| tag_matches == b"*" || tag_matches == etag.as_bytes();
+        let header_matches = |value: &HeaderValue| {
             let mut tags = value.as_bytes().split(|byte| *byte == b',');
-            tags.any(|one| tag(one.trim_ascii()))
+            tags.any(|one| tag_matches(one.trim_ascii()))
         };
-        seq.is_none_or(|seq| seq == entry.txn_seq) && (tags.peek().is_none() || tags.any(any))
+        seq.is_none_or(|seq| seq == entry.txn_seq)
+            && (tags.peek().is_none() || tags.any(header_matches))
     }
 
     fn view(&self, app: &App, source: &Source, entry: &TxnEntry) -> Transaction {
-        Transaction::of(&*app.txns, source, &self.id, entry)
+        Transaction::of(&*app.gateway, source, &self.id, entry)
     }
 
     /// Aborts only the transaction of `entry`, never the producer's next one.
@@ -205,25 +207,25 @@ impl Abort {
         entry: &TxnEntry,
         audit: &mut AuditedRequest,
     ) -> Result<(&'static str, Option<TxnEntry>), Problem> {
-        let (session, txn_seq) = (self.session(entry), entry.txn_seq);
-        let aborted = app.txns.abort(&self.id, session, txn_seq).await;
-        let lookup = app.txns.transaction(&self.id);
+        let (pid_epoch, txn_seq) = (self.pid_epoch(entry), entry.txn_seq);
+        let result = app.gateway.abort(&self.id, pid_epoch, txn_seq).await;
+        let lookup = app.gateway.transaction(&self.id);
         let is_known = lookup.is_ok();
         let after = lookup.ok().flatten();
         let state = after.as_ref().map(|after| reported_state(after).name());
-        audit.after = state.map(str::to_owned);
+        audit.state_after = state.map(str::to_owned);
         let is_next_txn = after.as_ref().is_some_and(|after| after.txn_seq != txn_seq);
-        match aborted {
+        match result {
             Ok(()) => Ok(("aborted", after)),
             // The abort is durable and only its markers are pending, so this is a success.
             Err(TxnError::CoordinatorNotAvailable) if is_decided(entry, after.as_ref()) => {
                 Ok(("deciding", after))
             }
             // Whether the abort was written is unknown until the coordinator reloads its state.
-            Err(TxnError::CoordinatorNotAvailable) if !is_known => Err(Problem::later(
+            Err(TxnError::CoordinatorNotAvailable) if !is_known => Err(Problem::retry_later(
                 "the outcome of the abort is unknown; check the state of the transaction",
             )),
-            Err(TxnError::InvalidTxnState) if is_next_txn => Err(Problem::changed(
+            Err(TxnError::InvalidTxnState) if is_next_txn => Err(Problem::precondition_failed(
                 "the inspected transaction has already ended; the next one was not aborted",
             )),
             Err(error) => Err(rejection(app, error)),
@@ -239,10 +241,10 @@ fn is_decided(before: &TxnEntry, after: Option<&TxnEntry>) -> bool {
 }
 
 /// For a dry run: returns the error with which the abort would be rejected.
-fn validate_dry_run(app: &App, entry: &TxnEntry, session: (i64, i16)) -> Result<(), Problem> {
-    let error = if session.0 != entry.pid.0 {
+fn validate_dry_run(app: &App, entry: &TxnEntry, pid_epoch: (i64, i16)) -> Result<(), Problem> {
+    let error = if pid_epoch.0 != entry.pid.0 {
         TxnError::InvalidProducerIdMapping
-    } else if session.1 != entry.epoch.0 {
+    } else if pid_epoch.1 != entry.epoch.0 {
         TxnError::ProducerFenced
     } else if reported_state(entry).prepared().is_some() {
         TxnError::ConcurrentTransactions
@@ -263,7 +265,7 @@ fn rejection(app: &App, error: TxnError) -> Problem {
         TxnError::CoordinatorNotAvailable => format!("{error}; see /readyz?verbose"),
         error => error.to_string(),
     };
-    Problem::transaction(error, app.txns.kafka_code(error), detail)
+    Problem::transaction(error, app.gateway.kafka_code(error), detail)
 }
 
 async fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
@@ -337,23 +339,23 @@ async fn run(
     app: App,
     uri: &Uri,
     body: Body<RunRequest>,
-    which: PassKind,
+    kind: PassKind,
 ) -> ApiResult<PassOutcome> {
     Params::read(uri, &[])?;
-    let run = PassRequest {
-        which,
-        who: body.who,
+    let request = PassRequest {
+        which: kind,
+        who: body.caller,
         reason: validate_reason(body.content.reason)?,
     };
-    let others = app.query_peers::<PassOutcome>(Query::Run(run.clone()));
-    let (own, (parts, missing)) = tokio::join!(run_local(&app, run), others);
-    let mut all = own?;
-    for part in parts {
-        all.done.extend(part.done);
-        all.unfinished.extend(part.unfinished);
-        all.remaining += part.remaining;
+    let peer_query = app.query_peers::<PassOutcome>(Query::Run(request.clone()));
+    let (local, (responses, missing)) = tokio::join!(run_local(&app, request), peer_query);
+    let mut total = local?;
+    for response in responses {
+        total.done.extend(response.done);
+        total.unfinished.extend(response.unfinished);
+        total.remaining += response.remaining;
     }
-    all.done.sort_unstable();
-    all.missing_brokers = missing;
-    Ok(Json(all))
+    total.done.sort_unstable();
+    total.missing_brokers = missing;
+    Ok(Json(total))
 }

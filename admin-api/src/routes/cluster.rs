@@ -24,9 +24,10 @@ use crate::queries::remote::Query;
 )]
 pub(crate) async fn cluster(State(app): State<App>, uri: Uri) -> ApiResult<Cluster> {
     Params::read(&uri, &[])?;
-    let views = app.txns.cluster();
-    let views = views.ok_or_else(|| Problem::no_such("this broker is not part of a cluster"))?;
-    Ok(Json(Cluster::of(Source::file(&*app.txns), views)))
+    let views = app.gateway.cluster();
+    let views =
+        views.ok_or_else(|| Problem::resource_not_found("this broker is not part of a cluster"))?;
+    Ok(Json(Cluster::of(Source::file(&*app.gateway), views)))
 }
 
 /// Get the failed readiness checks and the active faults of every live broker.
@@ -44,7 +45,7 @@ pub(crate) async fn health(State(app): State<App>, uri: Uri) -> ApiResult<Cluste
     brokers.push(health::local(&app));
     brokers.sort_by_key(|it| it.broker);
     Ok(Json(ClusterHealth {
-        source: Source::owner(&*app.txns),
+        source: Source::owner(&*app.gateway),
         brokers,
         missing_brokers,
     }))
@@ -62,7 +63,7 @@ pub(crate) async fn health(State(app): State<App>, uri: Uri) -> ApiResult<Cluste
 pub(crate) async fn config(State(app): State<App>, uri: Uri) -> ApiResult<Config> {
     Params::read(&uri, &[])?;
     Ok(Json(Config {
-        source: Source::owner(&*app.txns),
-        configs: app.txns.data().config(),
+        source: Source::owner(&*app.gateway),
+        configs: app.gateway.data().config(),
     }))
 }

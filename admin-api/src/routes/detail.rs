@@ -11,7 +11,7 @@ use coordinator::volume::format::{Extra, TxnEntryFile};
 
 use crate::app::App;
 use crate::model::{Source, Transaction, TransactionDetail};
-use crate::params::{Params, Segments};
+use crate::params::{Params, PathParams};
 use crate::problem::Problem;
 use crate::queries::detail::{find, groups_of, partitions_of};
 
@@ -29,24 +29,24 @@ use crate::queries::detail::{find, groups_of, partitions_of};
 )]
 pub(crate) async fn one(
     State(app): State<App>,
-    Segments(id): Segments<String>,
+    PathParams(id): PathParams<String>,
     uri: Uri,
 ) -> Result<Response, Problem> {
     Params::read(&uri, &[])?;
     let entry = find(&app, &id)?;
-    let source = Source::owner(&*app.txns);
-    let transaction = Transaction::of(&*app.txns, &source, &id, &entry);
+    let source = Source::owner(&*app.gateway);
+    let transaction = Transaction::of(&*app.gateway, &source, &id, &entry);
     // Include partitions whose markers other brokers have yet to write, even if the stored state is
     // already complete.
-    let shown = view_of(&entry);
-    let (partition_states, partitions_missing) = partitions_of(&app, &shown).await?;
+    let txn = view_of(&entry);
+    let (partition_states, partitions_missing) = partitions_of(&app, &txn).await?;
     let etag = HeaderValue::from_str(&transaction.etag).ok();
     let detail = TransactionDetail {
         source,
         transaction,
         partition_states,
         partitions_missing,
-        staged: groups_of(&app, &shown).await,
+        staged: groups_of(&app, &txn).await,
         // The entry in the format of the coordinator's state file, without unknown fields.
         slot_entry: serde_json::json!(TxnEntryFile::of(&entry, &Extra::new())),
     };

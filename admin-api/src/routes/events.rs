@@ -27,7 +27,7 @@ use crate::tokens::Grant;
 /// Maximum open streams. Together with other requests they must leave connections for the health
 /// probes.
 pub(crate) const STREAMS_MAX: usize = 16;
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Polls without an event after which a comment keeps the connection open.
 const QUIET_POLLS_MAX: usize = 150;
 const FILTERS: [&str; 9] = [
@@ -43,12 +43,12 @@ const FILTERS: [&str; 9] = [
 ];
 
 /// Parses an event ID: a comma-separated list of `BROKER:NEXT_SEQUENCE_NUMBER`.
-fn parse(id: &str) -> Option<Cursor> {
-    let one = |part: &str| {
+fn parse_cursor(id: &str) -> Option<Cursor> {
+    let parse_entry = |part: &str| {
         let (broker, next) = part.split_once(':')?;
         Some((broker.parse().ok()?, next.parse().ok()?))
     };
-    id.split(',').map(one).collect()
+    id.split(',').map(parse_entry).collect()
 }
 
 fn event(name: &str, cursor: &Cursor, data: &str) -> String {
@@ -64,7 +64,7 @@ struct Stream {
     filter: Filter,
     cursor: Cursor,
     /// Any replayed events and the `ready` event, until they are sent.
-    start: Option<String>,
+    first_chunk: Option<String>,
     is_finished: bool,
     connection: Option<Arc<ConnectionState>>,
     /// Stops the listener from closing this connection as idle.
@@ -80,19 +80,19 @@ impl Stream {
     async fn pull(&mut self, default_from: u64) -> Option<(String, bool)> {
         let local = local_events(&self.app, &self.cursor, default_from)?;
         let query = Query::Events(self.cursor.clone(), default_from);
-        let (parts, _) = self.app.query_peers::<BrokerEvents>(query).await;
-        let (mut all, mut is_missed) = (Vec::new(), false);
-        for (broker, lines, next) in parts.into_iter().chain([local]) {
+        let (responses, _) = self.app.query_peers::<BrokerEvents>(query).await;
+        let (mut by_broker, mut has_gap) = (Vec::new(), false);
+        for (broker, lines, next) in responses.into_iter().chain([local]) {
             let first = next.saturating_sub(lines.len() as u64);
-            is_missed |= (self.cursor.insert(broker, first)).is_some_and(|from| from != first);
-            all.push((broker, lines));
+            has_gap |= (self.cursor.insert(broker, first)).is_some_and(|from| from != first);
+            by_broker.push((broker, lines));
         }
         let mut text = String::new();
-        if is_missed {
+        if has_gap {
             let data = r#"{"detail":"events were missed; read the current state again"}"#;
             text = event("reset", &self.cursor, data);
         }
-        for (broker, lines) in all {
+        for (broker, lines) in by_broker {
             for line in lines {
                 self.cursor.entry(broker).and_modify(|next| *next += 1);
                 if self.filter.matches_transition(&line) {
@@ -109,22 +109,22 @@ impl Stream {
                 }
             }
         }
-        Some((text, is_missed))
+        Some((text, has_gap))
     }
 
     async fn next(&mut self) -> Option<String> {
-        if let Some(start) = self.start.take() {
+        if let Some(first_chunk) = self.first_chunk.take() {
             self.in_flight = self.connection.as_ref().map(ConnectionState::begin_request);
-            return Some(start);
+            return Some(first_chunk);
         }
         if self.is_finished {
             return None;
         }
         for _ in 0..QUIET_POLLS_MAX {
-            self.app.txns.sleep(POLL).await;
+            self.app.gateway.sleep(POLL_INTERVAL).await;
             // A broker that has joined since the last pull is read from its first event.
-            let (text, is_missed) = self.pull(0).await?;
-            if is_missed {
+            let (text, has_gap) = self.pull(0).await?;
+            if has_gap {
                 // Send only the `reset` event, whose id resumes at the oldest event still kept.
                 self.is_finished = true;
                 return text.split_inclusive("\n\n").next().map(str::to_owned);
@@ -170,26 +170,28 @@ pub(crate) async fn events(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let filter = Filter::read(&uri, &FILTERS, &*app.txns)?;
+    let filter = Filter::read(&uri, &FILTERS, &*app.gateway)?;
     let cursor = match headers.get("last-event-id").filter(|id| !id.is_empty()) {
-        Some(id) => id.to_str().ok().and_then(parse),
+        Some(id) => id.to_str().ok().and_then(parse_cursor),
         None => Some(Cursor::new()),
     };
     let invalid = || Problem::invalid("Last-Event-ID", "must be the id of an earlier event");
     let permit = Arc::clone(&app.stream_permits).try_acquire_owned();
     let mut stream = Stream {
         cursor: cursor.ok_or_else(invalid)?,
-        _permit: permit.map_err(|_| Problem::later("too many open event streams; retry later"))?,
+        _permit: permit
+            .map_err(|_| Problem::retry_later("too many open event streams; retry later"))?,
         app,
         filter,
-        start: None,
+        first_chunk: None,
         is_finished: false,
         connection: caller.map(|caller| Arc::clone(&caller.connection)),
         in_flight: None,
     };
-    let pulled = stream.pull(u64::MAX).await;
-    let (start, _) = pulled.ok_or_else(|| Problem::later("the broker is shutting down"))?;
-    stream.start = Some(start + &event("ready", &stream.cursor, "{}"));
+    let backlog = stream.pull(u64::MAX).await;
+    let (first_chunk, _) =
+        backlog.ok_or_else(|| Problem::retry_later("the broker is shutting down"))?;
+    stream.first_chunk = Some(first_chunk + &event("ready", &stream.cursor, "{}"));
     let chunks = stream::unfold(stream, async |mut stream| {
         Some((Ok::<_, Infallible>(stream.next().await?), stream))
     });

@@ -15,7 +15,7 @@ use crate::audit::{self, AuditedRequest, Effect};
 use crate::body::{Body, validate_reason};
 use crate::fault::{Fault, FaultError, FaultRule};
 use crate::model::{FaultList, Source};
-use crate::params::{Params, Segments};
+use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::faults::{HOLD_MARKERS, active, hold_rule};
 
@@ -31,9 +31,9 @@ pub(crate) struct FaultRequest {
 }
 
 fn inject(app: &App, rule: FaultRule) -> Result<Fault, FaultError> {
-    let invalid = |why: &str| Err(FaultError::Invalid("kind", why.to_owned()));
+    let invalid = |reason: &str| Err(FaultError::Invalid("kind", reason.to_owned()));
     if rule.kind != HOLD_MARKERS {
-        let faults = app.txns.faults();
+        let faults = app.gateway.faults();
         return faults.map_or_else(
             || invalid("must be hold-markers"),
             |faults| faults.add(rule),
@@ -42,15 +42,15 @@ fn inject(app: &App, rule: FaultRule) -> Result<Fault, FaultError> {
     if rule != hold_rule(rule.transactional_id.clone()) {
         return invalid("hold-markers takes only a transactional id");
     }
-    let hold = app.txns.hold(rule.transactional_id.as_deref());
+    let hold = app.gateway.hold(rule.transactional_id.as_deref());
     hold.map(Fault::from).ok_or(FaultError::TooMany)
 }
 
 fn require_enabled(app: &App) -> Result<(), Problem> {
-    if app.faults {
+    if app.faults_enabled {
         return Ok(());
     }
-    Err(Problem::no_such(
+    Err(Problem::resource_not_found(
         "fault injection is disabled; start the broker with --enable-faults",
     ))
 }
@@ -70,7 +70,7 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> ApiResult<FaultLis
     require_enabled(&app)?;
     Params::read(&uri, &[])?;
     Ok(Json(FaultList {
-        source: Source::owner(&*app.txns),
+        source: Source::owner(&*app.gateway),
         faults: active(&app),
     }))
 }
@@ -102,19 +102,19 @@ pub(crate) async fn add(
     let rule = FaultRule::deserialize(request.rule)
         .map_err(|error| Problem::bad_request(format!("invalid fault: {error}")))?;
     let request_audit = AuditedRequest {
-        who: body.who,
+        caller: body.caller,
         action: "fault-add",
         target: rule.transactional_id.clone(),
         reason: validate_reason(request.reason)?,
         ..AuditedRequest::default()
     };
     let fault = inject(&app, rule).map_err(|error| match error {
-        FaultError::Invalid(field, why) => Problem::invalid(field, why),
+        FaultError::Invalid(field, reason) => Problem::invalid(field, reason),
         FaultError::TooMany => Problem::conflict(error.to_string()),
     })?;
     let outcome = format!("injected fault {} ({})", fault.id, fault.rule.kind);
     app.audit.record(
-        app.txns.now_ms(),
+        app.gateway.now_ms(),
         request_audit,
         Effect::Changed,
         201,
@@ -138,12 +138,13 @@ pub(crate) async fn add(
 )]
 pub(crate) async fn release(
     State(app): State<App>,
-    Segments(id): Segments<u64>,
+    PathParams(id): PathParams<u64>,
     parts: Parts,
 ) -> Result<StatusCode, Problem> {
     require_enabled(&app)?;
     Params::read(&parts.uri, &[])?;
-    let found = app.txns.release(id) || app.txns.faults().is_some_and(|faults| faults.remove(id));
+    let found =
+        app.gateway.release(id) || app.gateway.faults().is_some_and(|faults| faults.remove(id));
     let (effect, status, outcome) = if found {
         (Effect::Changed, StatusCode::NO_CONTENT, "released")
     } else {
@@ -151,13 +152,13 @@ pub(crate) async fn release(
         (Effect::Unchanged, StatusCode::NOT_FOUND, outcome)
     };
     let request_audit = AuditedRequest {
-        who: audit::caller(&parts),
+        caller: audit::caller(&parts),
         action: "fault-release",
         target: Some(id.to_string()),
         ..AuditedRequest::default()
     };
     app.audit.record(
-        app.txns.now_ms(),
+        app.gateway.now_ms(),
         request_audit,
         effect,
         status.as_u16(),
@@ -166,6 +167,6 @@ pub(crate) async fn release(
     if found {
         Ok(status)
     } else {
-        Err(Problem::no_such(outcome))
+        Err(Problem::resource_not_found(outcome))
     }
 }

@@ -8,7 +8,7 @@ use axum::response::Response;
 
 use crate::app::App;
 use crate::model::{GroupDetail, GroupList, GroupSummary};
-use crate::params::{Key, Page, Params, Segments, page_response};
+use crate::params::{Page, Params, PathParams, SortKey, page_response};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::groups::{FILTERS, Group, local};
 use crate::queries::offsets::TopicOffsets;
@@ -32,17 +32,17 @@ use crate::queries::remote::Query;
 )]
 pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
     let mut list = local(&app, uri.clone()).await?;
-    let (parts, missing) = app
+    let (responses, missing) = app
         .query_peers::<GroupList>(Query::Groups(uri.to_string()))
         .await;
     let mut page = Page::new(Params::read(&uri, &FILTERS)?.page("id")?);
-    let key = |it: &GroupSummary| Key(0, it.group.clone());
-    page.add(list.groups, list.next_page_token.is_some(), key);
-    for part in parts {
-        list.matched += part.matched;
-        page.add(part.groups, part.next_page_token.is_some(), key);
+    let key = |it: &GroupSummary| SortKey(0, it.group.clone());
+    page.merge(list.groups, list.next_page_token.is_some(), key);
+    for response in responses {
+        list.matched += response.matched;
+        page.merge(response.groups, response.next_page_token.is_some(), key);
     }
-    (list.groups, list.next_page_token) = page.take("id");
+    (list.groups, list.next_page_token) = page.finish("id");
     list.missing_brokers = missing;
     Ok(page_response(&uri, list.next_page_token.as_ref(), &list))
 }
@@ -62,7 +62,7 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, P
 )]
 pub(crate) async fn one(
     State(app): State<App>,
-    Segments(id): Segments<String>,
+    PathParams(id): PathParams<String>,
     uri: Uri,
 ) -> ApiResult<GroupDetail> {
     Params::read(&uri, &[])?;

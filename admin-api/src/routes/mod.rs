@@ -30,7 +30,7 @@ use crate::params::Params;
 use crate::problem::Problem;
 
 /// Builds the router and its OpenAPI document.
-fn documented() -> (Router<App>, OpenApi) {
+fn router_and_document() -> (Router<App>, OpenApi) {
     let mut info = Info::new("Fencepost", env!("CARGO_PKG_VERSION"));
     info.description = Some(
         "The admin API of a Fencepost broker: inspect transactions and abort stuck ones."
@@ -107,7 +107,7 @@ fn add_common(document: &mut OpenApi) {
 
 /// The routes of the API.
 pub(crate) fn router() -> Router<App> {
-    documented()
+    router_and_document()
         .0
         .route("/openapi.json", axum::routing::get(openapi))
 }
@@ -117,7 +117,7 @@ pub(crate) fn router() -> Router<App> {
 /// # Errors
 /// If serialization fails.
 pub fn document() -> Result<String, String> {
-    let mut text = documented().1.to_pretty_json();
+    let mut text = router_and_document().1.to_pretty_json();
     if let Ok(text) = &mut text {
         text.push('\n');
     }
@@ -126,5 +126,5 @@ pub fn document() -> Result<String, String> {
 
 async fn openapi(State(_): State<App>, uri: Uri) -> Result<Response, Problem> {
     Params::read(&uri, &[])?;
-    Ok(Json(documented().1).into_response())
+    Ok(Json(router_and_document().1).into_response())
 }

@@ -8,7 +8,7 @@ use coordinator::machine::group::offsets::OffsetTable;
 
 use crate::app::App;
 use crate::model::{GroupOffset, GroupOffsets, PendingTxn, Source};
-use crate::params::{Key, Page, Params, Segments, page_response};
+use crate::params::{Page, Params, PathParams, SortKey, page_response};
 use crate::problem::Problem;
 use crate::queries::detail::remote_states;
 use crate::queries::offsets::{lag, staged_offsets};
@@ -36,22 +36,22 @@ const PENDING_SHOWN_MAX: usize = 1000;
 )]
 pub(crate) async fn offsets(
     State(app): State<App>,
-    Segments(group): Segments<String>,
+    PathParams(group): PathParams<String>,
     uri: Uri,
 ) -> Result<Response, Problem> {
     let request_uri = uri.clone();
     let mut page = app
         .run_blocking(move |app| page(app, group, &request_uri))
         .await??;
-    let key = |one: &GroupOffset| (one.topic.clone(), one.partition);
+    let key = |entry: &GroupOffset| (entry.topic.clone(), entry.partition);
     // Fill in the lag of partitions that other brokers lead. Only their end offsets are needed, so
     // the producer ID is -1 (none).
-    let unknown = page.offsets.iter().filter(|one| one.lag.is_none());
+    let unknown = page.offsets.iter().filter(|entry| entry.lag.is_none());
     let remote = remote_states(&app, unknown.map(key).collect(), -1).await;
-    for one in &mut page.offsets {
-        if let Some(state) = remote.get(&key(one)) {
-            one.lag = Some(lag(one.offset, state.high_watermark));
-            one.lag_to_last_stable = Some(lag(one.offset, state.last_stable_offset));
+    for entry in &mut page.offsets {
+        if let Some(state) = remote.get(&key(entry)) {
+            entry.lag = Some(lag(entry.offset, state.high_watermark));
+            entry.lag_to_last_stable = Some(lag(entry.offset, state.last_stable_offset));
         }
     }
     Ok(page_response(&uri, page.next_page_token.as_ref(), &page))
@@ -59,18 +59,19 @@ pub(crate) async fn offsets(
 
 fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
     let params = Params::read(uri, &["topic", "page_size", "page_token"])?;
-    let wanted = params.one("topic")?;
-    let is_wanted = |topic: &str| wanted.is_none_or(|wanted| wanted == topic);
+    let topic_filter = params.single("topic")?;
+    let is_wanted = |topic: &str| topic_filter.is_none_or(|wanted| wanted == topic);
     let mut page = Page::new(params.page("name")?);
-    let table = app.txns.group(&group).map_err(Problem::group)?;
-    let table = table.ok_or_else(|| Problem::no_such(format!("group {group:?} does not exist")))?;
+    let table = app.gateway.group(&group).map_err(Problem::group)?;
+    let table = table
+        .ok_or_else(|| Problem::resource_not_found(format!("group {group:?} does not exist")))?;
     let topics = table.committed().iter();
     for (topic, partitions) in topics.filter(|(topic, _)| is_wanted(topic)) {
         for (partition, committed) in partitions {
             // A topic name cannot contain a space, so the key is unambiguous.
-            let key = Key(0, format!("{topic} {partition:010}"));
+            let key = SortKey(0, format!("{topic} {partition:010}"));
             page.offer(key, || {
-                let bounds = app.txns.bounds(topic, *partition);
+                let bounds = app.gateway.bounds(topic, *partition);
                 let lag = |end| lag(committed.offset, end);
                 GroupOffset {
                     topic: topic.to_string(),
@@ -87,9 +88,9 @@ fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
         }
     }
     let matched = page.matched;
-    let (offsets, next_page_token) = page.take("name");
+    let (offsets, next_page_token) = page.finish("name");
     Ok(GroupOffsets {
-        source: Source::owner(&*app.txns),
+        source: Source::owner(&*app.gateway),
         pending_count: table.staged().len(),
         pending: pending(&table, &is_wanted),
         group,

@@ -8,7 +8,7 @@ use axum::{Extension, Json};
 
 use crate::app::App;
 use crate::model::{AbortedList, AbortedRange, LsoView, Producer, Producers, RecordList, Source};
-use crate::params::{Key, Page, Params, Segments, page_response};
+use crate::params::{Page, Params, PathParams, SortKey, page_response};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::explain::explain;
 use crate::queries::forwarded::HidesContents;
@@ -33,7 +33,7 @@ const RECORDS_MAX: usize = 500;
 )]
 pub(crate) async fn lso(
     State(app): State<App>,
-    Segments((topic, partition)): Segments<(String, i32)>,
+    PathParams((topic, partition)): PathParams<(String, i32)>,
     uri: Uri,
 ) -> ApiResult<LsoView> {
     Params::read(&uri, &[])?;
@@ -62,30 +62,30 @@ pub(crate) async fn lso(
 )]
 pub(crate) async fn producers(
     State(app): State<App>,
-    Segments((topic, partition)): Segments<(String, i32)>,
+    PathParams((topic, partition)): PathParams<(String, i32)>,
     uri: Uri,
 ) -> Result<Response, Problem> {
     let known = ["producer_id", "open", "page_size", "page_token"];
     let params = Params::read(&uri, &known)?;
-    let wanted: Option<i64> = params.number("producer_id")?;
-    let open = params.flag("open")?;
+    let pid_filter: Option<i64> = params.number("producer_id")?;
+    let only_open = params.flag("open")?;
     let mut page = Page::new(params.page("id")?);
     app.run_blocking(move |app| {
-        let view = app.txns.partition(&topic, partition, &mut |producers| {
+        let view = app.gateway.partition(&topic, partition, &mut |producers| {
             for (pid, entry) in producers.producers() {
-                let is_wanted = wanted.is_none_or(|wanted| wanted == pid.0);
-                if is_wanted && (!open || entry.current_txn_first_offset.is_some()) {
-                    page.offer(Key(pid.0, String::new()), || entry.clone());
+                let is_wanted = pid_filter.is_none_or(|wanted| wanted == pid.0);
+                if is_wanted && (!only_open || entry.current_txn_first_offset.is_some()) {
+                    page.offer(SortKey(pid.0, String::new()), || entry.clone());
                 }
             }
         })?;
         let matched = page.matched;
-        let (found, next_page_token) = page.take_keyed("id");
-        let producers = found.iter();
+        let (entries, next_page_token) = page.finish_keyed("id");
+        let producers = entries.iter();
         let producers =
             producers.map(|(key, entry)| Producer::of(key.0, entry, view.expiration_ms));
         let producers = Producers {
-            source: Source::owner(&*app.txns),
+            source: Source::owner(&*app.gateway),
             topic,
             partition,
             matched,
@@ -122,7 +122,7 @@ pub(crate) async fn producers(
 )]
 pub(crate) async fn aborted(
     State(app): State<App>,
-    Segments((topic, partition)): Segments<(String, i32)>,
+    PathParams((topic, partition)): PathParams<(String, i32)>,
     uri: Uri,
 ) -> Result<Response, Problem> {
     let params = Params::read(&uri, &["from", "to", "page_size", "page_token"])?;
@@ -130,22 +130,22 @@ pub(crate) async fn aborted(
     let to = params.number("to")?.unwrap_or(i64::MAX);
     let mut page = Page::new(params.page("offset")?);
     app.run_blocking(move |app| {
-        let mut found = Vec::new();
-        app.txns.partition(&topic, partition, &mut |producers| {
+        let mut aborted_txns = Vec::new();
+        app.gateway.partition(&topic, partition, &mut |producers| {
             let all = producers.all_aborted();
             let later = &all[all.partition_point(|it| it.last_offset < from)..];
-            found.extend(later.iter().filter(|it| it.first_offset < to).copied());
+            aborted_txns.extend(later.iter().filter(|it| it.first_offset < to).copied());
         })?;
-        for txn in found {
-            page.offer(Key(txn.last_offset, String::new()), || AbortedRange {
+        for txn in aborted_txns {
+            page.offer(SortKey(txn.last_offset, String::new()), || AbortedRange {
                 producer_id: txn.producer_id.0,
                 first_offset: txn.first_offset,
                 last_offset: txn.last_offset,
             });
         }
-        let (matched, (aborted, next_page_token)) = (page.matched, page.take("offset"));
+        let (matched, (aborted, next_page_token)) = (page.matched, page.finish("offset"));
         let list = AbortedList {
-            source: Source::owner(&*app.txns),
+            source: Source::owner(&*app.gateway),
             matched,
             aborted,
             next_page_token,
@@ -180,8 +180,8 @@ pub(crate) async fn aborted(
 )]
 pub(crate) async fn records(
     State(app): State<App>,
-    Segments((topic, partition)): Segments<(String, i32)>,
-    hides: Option<Extension<HidesContents>>,
+    PathParams((topic, partition)): PathParams<(String, i32)>,
+    forwarder_hides: Option<Extension<HidesContents>>,
     uri: Uri,
 ) -> ApiResult<RecordList> {
     let params = Params::read(&uri, &["offset", "limit", "isolation"])?;
@@ -190,15 +190,15 @@ pub(crate) async fn records(
     if !(1..=RECORDS_MAX).contains(&limit) {
         return Err(Problem::invalid("limit", "must be between 1 and 500"));
     }
-    let only_committed = match params.one("isolation")? {
+    let only_committed = match params.single("isolation")? {
         None | Some("read_uncommitted") => false,
         Some("read_committed") => true,
         Some(_) => {
-            let why = "must be read_committed or read_uncommitted";
-            return Err(Problem::invalid("isolation", why));
+            let reason = "must be read_committed or read_uncommitted";
+            return Err(Problem::invalid("isolation", reason));
         }
     };
-    let view = app.txns.partition(&topic, partition, &mut |_| ())?;
+    let view = app.gateway.partition(&topic, partition, &mut |_| ())?;
     let end = if only_committed {
         view.last_stable
     } else {
@@ -207,11 +207,11 @@ pub(crate) async fn records(
     let (mut records, mut next) = (Vec::new(), offset.max(view.log_start));
     // `read_committed` may filter out every record of a read, so try a few reads to fill the page.
     for _ in 0..4 {
-        let wanted = if only_committed { RECORDS_MAX } else { limit };
+        let read_limit = if only_committed { RECORDS_MAX } else { limit };
         let read = app
-            .txns
+            .gateway
             .data()
-            .records((&topic, partition), next..end, wanted);
+            .records((&topic, partition), next..end, read_limit);
         let (mut more, after) = read.await?;
         more.retain(|it| !only_committed || it.status == "committed");
         records.extend(more);
@@ -221,12 +221,12 @@ pub(crate) async fn records(
         }
     }
     records.truncate(limit);
-    let contents_hidden = hides.is_some() || app.hides_contents();
+    let contents_hidden = forwarder_hides.is_some() || app.hides_contents();
     for record in &mut records {
         record.contents.take_if(|_| contents_hidden);
     }
     Ok(Json(RecordList {
-        source: Source::owner(&*app.txns),
+        source: Source::owner(&*app.gateway),
         log_start_offset: view.log_start,
         last_stable_offset: view.last_stable,
         high_watermark: view.high_watermark,

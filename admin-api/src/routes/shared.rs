@@ -11,7 +11,7 @@ use coordinator::volume::format::FencesFile;
 
 use crate::app::App;
 use crate::model::{FenceFile, Fences, IdBlock, MarkerEntry, MarkerQueue, ProducerIds, Source};
-use crate::params::{Key, Page, Params, page_response};
+use crate::params::{Page, Params, SortKey, page_response};
 use crate::problem::{ApiResult, Problem};
 
 /// List the markers and offset decisions that coordinators have queued for other brokers.
@@ -33,24 +33,33 @@ use crate::problem::{ApiResult, Problem};
 )]
 pub(crate) async fn marker_queue(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
     let params = Params::read(&uri, &["broker", "page_size", "page_token"])?;
-    let wanted: Option<i32> = params.number("broker")?;
+    let broker_filter: Option<i32> = params.number("broker")?;
     let mut page = Page::new(params.page("entry")?);
-    let (found, not_shown) = app.txns.marker_queue().await.map_err(Problem::later)?;
+    let (queue_entries, not_shown) = app
+        .gateway
+        .marker_queue()
+        .await
+        .map_err(Problem::retry_later)?;
     app.run_blocking(move |app| {
-        let source = Source::file(&*app.txns);
+        let source = Source::file(&*app.gateway);
         let mut confirmed = 0;
-        let found = found.into_iter();
-        for entry in found.filter(|entry| wanted.is_none_or(|wanted| wanted == entry.to.0)) {
+        let queue_entries = queue_entries.into_iter();
+        for entry in
+            queue_entries.filter(|entry| broker_filter.is_none_or(|wanted| wanted == entry.to.0))
+        {
             // `done` holds the transaction's sequence number once its markers are confirmed.
             confirmed += usize::from(entry.done.is_some());
-            let (pid, epoch, done) = (entry.pid.0, entry.epoch.0, entry.done);
-            let sort_key = format!("{pid:020} {epoch:06} {:021}", done.map_or(0, |seq| seq + 1));
-            page.offer(Key(entry.to.0.into(), sort_key), || {
+            let (pid, epoch, confirmed_seq) = (entry.pid.0, entry.epoch.0, entry.done);
+            let sort_key = format!(
+                "{pid:020} {epoch:06} {:021}",
+                confirmed_seq.map_or(0, |seq| seq + 1)
+            );
+            page.offer(SortKey(entry.to.0.into(), sort_key), || {
                 MarkerEntry::of(entry, source.as_of_ms)
             });
         }
         let waiting = page.matched - confirmed;
-        let (entries, next_page_token) = page.take("entry");
+        let (entries, next_page_token) = page.finish("entry");
         let queue = MarkerQueue {
             source,
             waiting,
@@ -84,28 +93,28 @@ pub(crate) async fn marker_queue(State(app): State<App>, uri: Uri) -> Result<Res
 )]
 pub(crate) async fn fences(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
     let params = Params::read(&uri, &["broker", "producer_id", "page_size", "page_token"])?;
-    let wanted: Option<i32> = params.number("broker")?;
+    let broker_filter: Option<i32> = params.number("broker")?;
     let producer: Option<i64> = params.number("producer_id")?;
     let mut page = Page::new(params.page("fence")?);
-    let mut files = app.txns.fences().await.map_err(Problem::later)?;
+    let mut files = app.gateway.fences().await.map_err(Problem::retry_later)?;
     app.run_blocking(move |app| {
-        files.retain(|file| wanted.is_none_or(|wanted| wanted == file.broker.0));
+        files.retain(|file| broker_filter.is_none_or(|wanted| wanted == file.broker.0));
         for file in &files {
             let fences = file.content.iter().flat_map(|file| &file.fences);
             let fences = fences.filter(|(pid, _)| producer.is_none_or(|wanted| wanted == **pid));
             for (pid, _) in fences {
-                page.offer(Key(file.broker.0.into(), format!("{pid:020}")), || *pid);
+                page.offer(SortKey(file.broker.0.into(), format!("{pid:020}")), || *pid);
             }
         }
-        let (shown, next_page_token) = page.take_keyed("fence");
-        let of = |file: &BrokerFile<FencesFile>| {
+        let (page_pids, next_page_token) = page.finish_keyed("fence");
+        let to_response = |file: &BrokerFile<FencesFile>| {
             let broker = i64::from(file.broker.0);
-            let shown = shown.iter().filter(|(key, _)| key.0 == broker);
-            FenceFile::of(file, shown.map(|(_, pid)| *pid))
+            let page_pids = page_pids.iter().filter(|(key, _)| key.0 == broker);
+            FenceFile::of(file, page_pids.map(|(_, pid)| *pid))
         };
         let fences = Fences {
-            source: Source::file(&*app.txns),
-            brokers: files.iter().map(of).collect(),
+            source: Source::file(&*app.gateway),
+            brokers: files.iter().map(to_response).collect(),
             next_page_token,
         };
         Ok(page_response(
@@ -129,9 +138,13 @@ pub(crate) async fn fences(State(app): State<App>, uri: Uri) -> Result<Response,
 )]
 pub(crate) async fn producer_ids(State(app): State<App>, uri: Uri) -> ApiResult<ProducerIds> {
     Params::read(&uri, &[])?;
-    let files = app.txns.id_blocks().await.map_err(Problem::later)?;
+    let files = app
+        .gateway
+        .id_blocks()
+        .await
+        .map_err(Problem::retry_later)?;
     Ok(Json(ProducerIds {
-        source: Source::file(&*app.txns),
+        source: Source::file(&*app.gateway),
         brokers: files.into_iter().map(IdBlock::from).collect(),
     }))
 }

@@ -10,7 +10,7 @@ use crate::app::App;
 use crate::audit::{AuditedRequest, Effect};
 use crate::body::{Body, validate_reason};
 use crate::model::{Findings, HangingAbort};
-use crate::params::{Params, Segments};
+use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::explain::explain;
 use crate::queries::search::Search;
@@ -41,8 +41,8 @@ pub(crate) async fn stuck(State(app): State<App>, uri: Uri) -> ApiResult<Finding
     )?;
     let search = Search {
         min_age_ms: params.number("min_age_ms")?.unwrap_or(MIN_AGE_MS),
-        transactional_id: params.one("transactional_id")?.map(str::to_owned),
-        topic: params.one("topic")?.map(str::to_owned),
+        transactional_id: params.single("transactional_id")?.map(str::to_owned),
+        topic: params.single("topic")?.map(str::to_owned),
         partition: params.number("partition")?,
         ..Search::default()
     };
@@ -108,14 +108,14 @@ pub(crate) struct HangingAbortRequest {
 )]
 pub(crate) async fn abort(
     State(app): State<App>,
-    Segments((topic, partition, pid)): Segments<(String, i32, i64)>,
+    PathParams((topic, partition, pid)): PathParams<(String, i32, i64)>,
     uri: Uri,
     body: Body<HangingAbortRequest>,
 ) -> ApiResult<HangingAbort> {
     let dry_run = Params::read(&uri, &["dry_run"])?.flag("dry_run")?;
     let offset = body.content.start_offset;
     let request_audit = AuditedRequest {
-        who: body.who,
+        caller: body.caller,
         action: if dry_run {
             "abort-hanging-dry-run"
         } else {
@@ -126,7 +126,7 @@ pub(crate) async fn abort(
         ..AuditedRequest::default()
     };
     let task_app = app.clone();
-    let audited = async move {
+    let task = async move {
         let result = if dry_run || request_audit.reason.is_some() {
             abort_hanging(&task_app, (&topic, partition), (pid, offset), dry_run).await
         } else {
@@ -134,12 +134,14 @@ pub(crate) async fn abort(
         };
         let (effect, status, outcome) = match &result {
             Ok(done) => (Effect::Changed, 200, &*done.outcome),
-            Err(why) if why.status() >= 500 => (Effect::Unknown, why.status(), why.detail()),
-            Err(why) => (Effect::Unchanged, why.status(), why.detail()),
+            Err(error) if error.status() >= 500 => {
+                (Effect::Unknown, error.status(), error.detail())
+            }
+            Err(error) => (Effect::Unchanged, error.status(), error.detail()),
         };
         let effect = if dry_run { Effect::Unchanged } else { effect };
         (task_app.audit).record(
-            task_app.txns.now_ms(),
+            task_app.gateway.now_ms(),
             request_audit,
             effect,
             status,
@@ -147,39 +149,43 @@ pub(crate) async fn abort(
         );
         result
     };
-    app.run_to_completion(audited).await?.map(Json)
+    app.run_to_completion(task).await?.map(Json)
 }
 
 /// The producer's state is read before the coordinators are queried, and the marker is written only
 /// if that state is unchanged. So the marker cannot end records that a coordinator may commit.
 async fn abort_hanging(
     app: &App,
-    at: (&str, i32),
+    partition: (&str, i32),
     (pid, offset): (i64, i64),
     dry_run: bool,
 ) -> Result<HangingAbort, Problem> {
-    let mut seen = None;
-    app.txns.partition(at.0, at.1, &mut |producers| {
-        let open = producers
-            .open_txns()
-            .find(|it| (it.1.0, it.0) == (pid, offset));
-        seen = open.and_then(|(_, pid)| producers.producer(pid).cloned());
-    })?;
-    let view = explain(app, at.0.to_owned(), at.1).await?;
+    let mut producer_state = None;
+    app.gateway
+        .partition(partition.0, partition.1, &mut |producers| {
+            let open = producers
+                .open_txns()
+                .find(|it| (it.1.0, it.0) == (pid, offset));
+            producer_state = open.and_then(|(_, pid)| producers.producer(pid).cloned());
+        })?;
+    let view = explain(app, partition.0.to_owned(), partition.1).await?;
     let mut open = view.open_transactions.into_iter();
     let open = open.find(|it| (it.producer_id, it.first_offset) == (pid, offset));
-    let (Some(seen), Some(transaction)) = (seen, open) else {
-        let why = format!("producer {pid} has no open transaction at offset {offset}");
-        return Err(Problem::changed(why));
+    let (Some(producer_state), Some(transaction)) = (producer_state, open) else {
+        let detail = format!("producer {pid} has no open transaction at offset {offset}");
+        return Err(Problem::precondition_failed(detail));
     };
     if transaction.standing != "hanging" {
-        let standing = &transaction.standing;
+        let status = &transaction.standing;
         return Err(Problem::conflict(format!(
-            "the transaction is not hanging; its standing is {standing}"
+            "the transaction is not hanging; its standing is {status}"
         )));
     }
     if !dry_run {
-        app.txns.data().abort_hanging(at, pid, seen).await?;
+        app.gateway
+            .data()
+            .abort_hanging(partition, pid, producer_state)
+            .await?;
     }
     Ok(HangingAbort {
         source: view.source,

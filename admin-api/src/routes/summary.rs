@@ -24,24 +24,25 @@ use crate::queries::summary::local;
 pub(crate) async fn summary(State(app): State<App>, uri: Uri) -> ApiResult<Summary> {
     Params::read(&uri, &[])?;
     // All brokers use this time, so that their intervals line up.
-    let now_ms = app.txns.now_ms();
-    let others = app.query_peers::<Summary>(Query::Summary(now_ms));
-    let (all, (parts, _)) = tokio::join!(app.run_blocking(move |app| local(app, now_ms)), others);
-    let mut all = all?;
-    for part in parts {
-        all.total += part.total;
-        all.overdue += part.overdue;
-        for (state, count) in part.by_state {
-            *all.by_state.entry(state).or_default() += count;
+    let now_ms = app.gateway.now_ms();
+    let peer_query = app.query_peers::<Summary>(Query::Summary(now_ms));
+    let (total, (responses, _)) =
+        tokio::join!(app.run_blocking(move |app| local(app, now_ms)), peer_query);
+    let mut total = total?;
+    for response in responses {
+        total.total += response.total;
+        total.overdue += response.overdue;
+        for (state, count) in response.by_state {
+            *total.by_state.entry(state).or_default() += count;
         }
-        for (sum, remote) in all.outcomes.iter_mut().zip(part.outcomes) {
+        for (sum, remote) in total.outcomes.iter_mut().zip(response.outcomes) {
             sum.commits += remote.commits;
             sum.aborts += remote.aborts;
         }
-        let both = all.oldest.into_iter().chain(part.oldest);
-        all.oldest = both.min_by_key(|it| it.start_ms);
+        let candidates = total.oldest.into_iter().chain(response.oldest);
+        total.oldest = candidates.min_by_key(|it| it.start_ms);
         // A slot (a partition of coordinator state) is missing only if no broker could read it.
-        SlotGapView::merge(&mut all.missing_slots, &part.missing_slots);
+        SlotGapView::merge(&mut total.missing_slots, &response.missing_slots);
     }
-    Ok(Json(all))
+    Ok(Json(total))
 }

@@ -10,7 +10,7 @@ use coordinator::volume::format::HistoryLine;
 
 use crate::app::App;
 use crate::model::{HistoryEntry, Lane, Source, Timeline, is_active};
-use crate::params::{Params, Segments};
+use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::detail::find;
 use crate::queries::remote::Query;
@@ -39,18 +39,19 @@ fn lanes<'a>(
 
 /// The timeline without the times of its lanes, and the producer ID. `entry` is set if `txn_seq` is
 /// the ID's latest transaction; `lines` are the transitions of `txn_seq`.
-fn outline(
+fn coordinator_timeline(
     source: Source,
     txn_seq: u64,
     entry: Option<&TxnEntry>,
     lines: &[&HistoryLine],
 ) -> Option<(Timeline, i64)> {
-    let last = |is: fn(&HistoryLine) -> bool| lines.iter().copied().rfind(|line| is(line));
-    let began = last(|it| it.to == TxnState::Ongoing);
-    let decided = last(|it| it.to.prepared().is_some());
-    let completed = last(|it| it.from.prepared().is_some() && it.to.completed().is_some());
+    let last =
+        |predicate: fn(&HistoryLine) -> bool| lines.iter().copied().rfind(|line| predicate(line));
+    let begin = last(|it| it.to == TxnState::Ongoing);
+    let decision = last(|it| it.to.prepared().is_some());
+    let completion = last(|it| it.from.prepared().is_some() && it.to.completed().is_some());
     let current = entry.map(view_of);
-    let (pid, (lanes, lane_count)) = match (decided.or(completed), &current) {
+    let (pid, (lanes, lane_count)) = match (decision.or(completion), &current) {
         (Some(line), _) => {
             let topics = line.partitions.iter();
             let all = topics.flat_map(|it| it.partitions.iter().map(|n| (&*it.topic, *n)));
@@ -67,25 +68,25 @@ fn outline(
         (None, None) => return None,
     };
     let state = current.as_ref().map(|current| current.state);
-    let mut states = decided
-        .or(completed)
+    let mut states = decision
+        .or(completion)
         .map(|it| it.to)
         .into_iter()
         .chain(state);
-    let start_ms = began
+    let start_ms = begin
         .map(|it| it.ts)
         .or(current.and_then(|current| current.start_ms));
     let timeline = Timeline {
         source,
         txn_seq,
         // A transaction stays active until other brokers have confirmed its markers.
-        active: completed.is_none() && state.is_some_and(is_active)
-            || entry.is_some_and(TxnEntry::is_gated),
-        start_ms: start_ms.or(decided.or(completed).map(|it| it.ts))?,
-        decision_ms: decided.map(|it| it.ts),
+        active: completion.is_none() && state.is_some_and(is_active)
+            || entry.is_some_and(TxnEntry::awaits_markers),
+        start_ms: start_ms.or(decision.or(completion).map(|it| it.ts))?,
+        decision_ms: decision.map(|it| it.ts),
         commit: states.find_map(|it| it.prepared().or(it.completed())),
-        reason: decided.map(|line| HistoryEntry::of(line, None).text),
-        complete_ms: completed.map(|it| it.ts),
+        reason: decision.map(|line| HistoryEntry::of(line, None).text),
+        complete_ms: completion.map(|it| it.ts),
         lane_count,
         lanes,
     };
@@ -109,26 +110,31 @@ fn outline(
 )]
 pub(crate) async fn timeline(
     State(app): State<App>,
-    Segments(id): Segments<String>,
+    PathParams(id): PathParams<String>,
     uri: Uri,
 ) -> ApiResult<Timeline> {
     let requested_seq: Option<u64> = Params::read(&uri, &["txn_seq"])?.number("txn_seq")?;
     let entry = find(&app, &id)?;
     let txn_seq = requested_seq.unwrap_or(entry.txn_seq);
-    let history = app.txns.history(&id).await.map_err(Problem::later)?;
+    let history = app
+        .gateway
+        .history(&id)
+        .await
+        .map_err(Problem::retry_later)?;
     // An ID that is reused after it expired numbers its transactions from the start again.
     let since_expiry = history.lines.rsplit(|line| line.cause == "expired").next();
     let lines = since_expiry
         .into_iter()
         .flatten()
         .filter(|it| it.txn_seq == txn_seq);
-    let (lines, source) = (lines.collect::<Vec<_>>(), Source::owner(&*app.txns));
+    let (lines, source) = (lines.collect::<Vec<_>>(), Source::owner(&*app.gateway));
     let entry = Some(&entry).filter(|entry| entry.txn_seq == txn_seq);
-    let (mut timeline, pid) = outline(source, txn_seq, entry, &lines).ok_or_else(|| {
-        Problem::no_such(format!(
-            "the history of {id:?} has no transaction {txn_seq}"
-        ))
-    })?;
+    let (mut timeline, pid) =
+        coordinator_timeline(source, txn_seq, entry, &lines).ok_or_else(|| {
+            Problem::resource_not_found(format!(
+                "the history of {id:?} has no transaction {txn_seq}"
+            ))
+        })?;
     let query = TraceQuery {
         lanes: timeline.lanes.clone(),
         pid,
@@ -136,10 +142,10 @@ pub(crate) async fn timeline(
         is_active: timeline.active,
     };
     let local = query.traces(&app);
-    let (parts, _) = app
+    let (responses, _) = app
         .query_peers::<Vec<Option<Trace>>>(Query::Traces(query))
         .await;
-    for traces in parts.into_iter().chain([local]) {
+    for traces in responses.into_iter().chain([local]) {
         for (lane, trace) in timeline.lanes.iter_mut().zip(traces) {
             if let Some((ms, offset)) = trace.and_then(|it| it.first) {
                 (lane.first_write_ms, lane.first_offset) = (Some(ms), offset);

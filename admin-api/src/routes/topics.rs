@@ -7,15 +7,15 @@ use axum::response::Response;
 
 use crate::app::App;
 use crate::model::{Source, TopicDetail, TopicList, TopicSummary};
-use crate::params::{Key, Page, Params, Segments, page_response};
+use crate::params::{Page, Params, PathParams, SortKey, page_response};
 use crate::problem::Problem;
 use crate::queries::offsets::TopicOffsets;
 use crate::views::{LedPartition, Topic};
 
 fn summary(topic: Topic, offsets: &TopicOffsets) -> TopicSummary {
-    let led = offsets.0.get(&topic.name).map_or(&[][..], Vec::as_slice);
-    let sum = |of: fn(&LedPartition) -> i64| led.iter().map(of).sum();
-    let available = i32::try_from(led.len()).unwrap_or(i32::MAX);
+    let partitions = offsets.0.get(&topic.name).map_or(&[][..], Vec::as_slice);
+    let sum = |value: fn(&LedPartition) -> i64| partitions.iter().map(value).sum();
+    let available = i32::try_from(partitions.len()).unwrap_or(i32::MAX);
     TopicSummary {
         offsets: sum(|it| it.high_watermark - it.log_start_offset),
         held_back: sum(|it| it.high_watermark - it.last_stable_offset),
@@ -41,21 +41,26 @@ fn summary(topic: Topic, offsets: &TopicOffsets) -> TopicSummary {
 )]
 pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
     let params = Params::read(&uri, &["name_contains", "page_size", "page_token"])?;
-    let part = params.one("name_contains")?.unwrap_or_default().to_owned();
+    let substring = params
+        .single("name_contains")?
+        .unwrap_or_default()
+        .to_owned();
     let mut page = Page::new(params.page("name")?);
     let select = move |app: &App| {
-        for name in app.txns.data().topic_names() {
-            if name.contains(&part) {
-                page.offer(Key(0, name.clone()), || name);
+        for name in app.gateway.data().topic_names() {
+            if name.contains(&substring) {
+                page.offer(SortKey(0, name.clone()), || name);
             }
         }
-        (page.matched, page.take("name"))
+        (page.matched, page.finish("name"))
     };
     let (matched, (names, next_page_token)) = app.run_blocking(select).await?;
     let offsets = TopicOffsets::fetch(&app, names.iter().cloned().collect()).await?;
-    let topics = names.iter().filter_map(|it| app.txns.data().topic(it).ok());
+    let topics = names
+        .iter()
+        .filter_map(|it| app.gateway.data().topic(it).ok());
     let list = TopicList {
-        source: Source::owner(&*app.txns),
+        source: Source::owner(&*app.gateway),
         matched,
         topics: topics.map(|topic| summary(topic, &offsets)).collect(),
         next_page_token,
@@ -81,19 +86,21 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, P
 )]
 pub(crate) async fn one(
     State(app): State<App>,
-    Segments(name): Segments<String>,
+    PathParams(name): PathParams<String>,
     uri: Uri,
 ) -> Result<Response, Problem> {
     let params = Params::read(&uri, &["page_size", "page_token"])?;
     let mut page = Page::new(params.page("partition")?);
-    let topic = app.txns.data().topic(&name)?;
+    let topic = app.gateway.data().topic(&name)?;
     let offsets = TopicOffsets::fetch(&app, [name].into()).await?;
-    for led in offsets.0.values().flatten() {
-        page.offer(Key(led.partition.into(), String::new()), || led.clone());
+    for entry in offsets.0.values().flatten() {
+        page.offer(SortKey(entry.partition.into(), String::new()), || {
+            entry.clone()
+        });
     }
-    let (partitions, next_page_token) = page.take("partition");
+    let (partitions, next_page_token) = page.finish("partition");
     let detail = TopicDetail {
-        source: Source::owner(&*app.txns),
+        source: Source::owner(&*app.gateway),
         summary: summary(topic, &offsets),
         partitions,
         next_page_token,

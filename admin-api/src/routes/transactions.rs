@@ -8,7 +8,7 @@ use coordinator::volume::format::HistoryLine;
 
 use crate::app::App;
 use crate::model::{History, HistoryEntry, Source, TransactionList, dedup_transitions};
-use crate::params::{Key, Params, Segments, page_response};
+use crate::params::{Params, PathParams, SortKey, page_response};
 use crate::problem::Problem;
 use crate::queries::detail::find;
 use crate::queries::transactions::merged;
@@ -78,7 +78,7 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, P
 )]
 pub(crate) async fn history(
     State(app): State<App>,
-    Segments(id): Segments<String>,
+    PathParams(id): PathParams<String>,
     uri: Uri,
 ) -> Result<Response, Problem> {
     let params = Params::read(&uri, &["since", "limit", "page_token"])?;
@@ -88,15 +88,19 @@ pub(crate) async fn history(
         return Err(Problem::invalid("limit", "must be between 1 and 1000"));
     }
     // Pages go back in time. The page token holds the index at which this page ends.
-    let before = params.after("history")?;
-    let mut read = app.txns.history(&id).await.map_err(Problem::later)?;
-    dedup_transitions(&mut read.lines);
-    if read.lines.is_empty() {
+    let end_key = params.start_after("history")?;
+    let mut stored_history = app
+        .gateway
+        .history(&id)
+        .await
+        .map_err(Problem::retry_later)?;
+    dedup_transitions(&mut stored_history.lines);
+    if stored_history.lines.is_empty() {
         // Without history, respond with 404 unless the ID exists.
         find(&app, &id)?;
     }
-    let end = before.and_then(|key| usize::try_from(key.0).ok());
-    let lines = &read.lines;
+    let end = end_key.and_then(|key| usize::try_from(key.0).ok());
+    let lines = &stored_history.lines;
     let lines = lines.get(..end.unwrap_or(lines.len())).unwrap_or(lines);
     let mut begin = lines.len().saturating_sub(limit);
     let is_recent = |line: &HistoryLine| line.ts >= since;
@@ -115,13 +119,13 @@ pub(crate) async fn history(
     let truncated = lines.iter().take(begin).any(is_recent);
     let token = i64::try_from(begin).unwrap_or(i64::MAX);
     let history = History {
-        source: Source::file(&*app.txns),
+        source: Source::file(&*app.gateway),
         transactional_id: id,
         transitions,
         truncated,
-        next_page_token: truncated.then(|| Key(token, String::new()).token("history")),
-        unreadable: read.unreadable,
-        lost: read.lost,
+        next_page_token: truncated.then(|| SortKey(token, String::new()).token("history")),
+        unreadable: stored_history.unreadable,
+        lost: stored_history.lost,
     };
     Ok(page_response(
         &uri,

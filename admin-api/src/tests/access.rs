@@ -10,7 +10,7 @@ use crate::*;
 const TOKEN: &str = "0123456789abcdef-secret";
 
 fn with_token() -> TestClient {
-    TestClient::of(Parts {
+    TestClient::of(Dependencies {
         token: Some(Token::new(&format!(" {TOKEN}\n")).unwrap()),
         ..parts(Arc::new(Ready))
     })
@@ -153,7 +153,7 @@ impl Views for Unhealthy {
 #[tokio::test]
 async fn probes_show_reasons_only_to_authorized_callers() {
     let get = async |token: Option<&str>, path: &str, name: &str, value: &str| {
-        let client = TestClient::of(Parts {
+        let client = TestClient::of(Dependencies {
             token: token.map(|token| Token::new(token).unwrap()),
             ..parts(Arc::new(Unhealthy))
         });
@@ -327,7 +327,7 @@ async fn starting_broker_shows_reasons_only_to_authorized_callers() {
         (token(), "authorization", bearer.as_str(), true),
         (token(), "host", "localhost:1", false),
     ] {
-        let client = TestClient::from_router(router_starting(Arc::new(Starting), token));
+        let client = TestClient::from_router(startup_router(Arc::new(Starting), token));
         for (path, status) in [("/livez", 200), ("/readyz", 503), ("/metrics", 503)] {
             let request = Request::get(path).header(name, value);
             let response = client.send(request.body(Body::empty()).unwrap()).await;

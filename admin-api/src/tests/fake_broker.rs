@@ -9,7 +9,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request};
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::offsets::{
-    Committed, OffsetTable, StagedOffset, StagedTxn, TableParts,
+    CommittedOffset, OffsetTable, StagedOffset, StagedTxn, TableParts,
 };
 use coordinator::machine::producer::id_block::{BLOCK_LEN, IdBlock};
 use coordinator::machine::producer::{BatchMeta, MarkerInfo, ProducerStates};
@@ -26,7 +26,7 @@ use tower::ServiceExt as _;
 
 use crate::views::{
     Bounds, BoxFuture, HistoryView, HoldView, IdPattern, Job, KafkaCode, NoPartition,
-    PartitionView, Pass, ProducerVisitor,
+    PartitionView, PassResult, ProducerVisitor,
 };
 use crate::*;
 
@@ -276,7 +276,7 @@ impl FakeBroker {
 }
 
 fn table() -> Arc<OffsetTable> {
-    let committed = Committed {
+    let committed = CommittedOffset {
         offset: 1,
         leader_epoch: None,
         metadata: "m".into(),
@@ -520,13 +520,13 @@ impl TxnViews for FakeBroker {
         })
     }
 
-    fn reap(&self) -> BoxFuture<'_, Pass> {
+    fn reap(&self) -> BoxFuture<'_, PassResult> {
         Box::pin(async move {
             if let Some(pause) = &self.pause {
                 pause.begun.notify_one();
                 pause.resume.notified().await;
             }
-            Pass {
+            PassResult {
                 done: vec![HOSTILE.to_owned()],
                 failed: vec![("x".to_owned(), "held".to_owned())],
                 remaining: 3,
@@ -534,8 +534,8 @@ impl TxnViews for FakeBroker {
         })
     }
 
-    fn reconcile(&self) -> BoxFuture<'_, Pass> {
-        ready(Pass::default())
+    fn reconcile(&self) -> BoxFuture<'_, PassResult> {
+        ready(PassResult::default())
     }
 
     fn hold(&self, transactional_id: Option<&str>) -> Option<HoldView> {
@@ -580,8 +580,8 @@ impl Views for Healthy {
 }
 
 /// Server dependencies with the given health views and the default fake broker.
-pub(super) fn parts(views: Arc<dyn Views>) -> Parts {
-    Parts {
+pub(super) fn parts(views: Arc<dyn Views>) -> Dependencies {
+    Dependencies {
         views,
         txns: Arc::new(FakeBroker::new()),
         token: None,
@@ -631,14 +631,14 @@ impl TestClient {
 
     /// A client for a fake broker that the test also inspects.
     pub(super) fn shared(broker: &Arc<FakeBroker>) -> Self {
-        Self::of(Parts {
+        Self::of(Dependencies {
             txns: Arc::<FakeBroker>::clone(broker),
             faults: true,
             ..parts(Arc::new(Healthy))
         })
     }
 
-    pub(super) fn of(parts: Parts) -> Self {
+    pub(super) fn of(parts: Dependencies) -> Self {
         Self(router(parts))
     }
 

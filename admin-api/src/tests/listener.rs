@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_mins(2);
 fn start_server(broker: FakeBroker) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let parts = Parts {
+    let parts = Dependencies {
         txns: Arc::new(broker),
         ..parts(Arc::new(Healthy))
     };

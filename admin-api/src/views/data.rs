@@ -39,29 +39,43 @@ pub trait DataViews: Send + Sync {
     }
 
     /// When a transaction wrote to a partition, if this broker saw that.
-    fn trace(&self, at: (&str, i32), pid: i64, txn_seq: u64, is_active: bool) -> Option<Trace> {
+    fn trace(
+        &self,
+        partition: (&str, i32),
+        pid: i64,
+        txn_seq: u64,
+        is_active: bool,
+    ) -> Option<Trace> {
         None
     }
 
     /// Up to `limit` records of a range of offsets, and the offset to continue from.
     fn records(
         &self,
-        at: (&str, i32),
+        partition: (&str, i32),
         offsets: Range<i64>,
         limit: usize,
     ) -> BoxFuture<'_, Result<(Vec<Record>, i64), Problem>> {
-        Box::pin(async { Err(Problem::no_such("this broker does not show records")) })
+        Box::pin(async {
+            Err(Problem::resource_not_found(
+                "this broker does not show records",
+            ))
+        })
     }
 
     /// Writes an abort marker, unless the producer's state on the partition is no longer
     /// `expected`.
     fn abort_hanging(
         &self,
-        at: (&str, i32),
+        partition: (&str, i32),
         pid: i64,
-        seen: ProducerEntry,
+        expected: ProducerEntry,
     ) -> BoxFuture<'_, Result<(), Problem>> {
-        Box::pin(async { Err(Problem::no_such("this broker does not write markers")) })
+        Box::pin(async {
+            Err(Problem::resource_not_found(
+                "this broker does not write markers",
+            ))
+        })
     }
 
     /// The configuration, without secrets.

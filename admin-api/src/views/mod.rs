@@ -30,7 +30,7 @@ pub use crate::problem::{KafkaCode, NoPartition};
 
 // Released names.
 #[doc(hidden)]
-pub use self::ProducerVisitor as Look;
+pub use self::{PassResult as Pass, ProducerVisitor as Look};
 
 /// The broker's health and metrics. Called on the admin thread, so no method may block.
 pub trait Views: Send + Sync + 'static {
@@ -124,7 +124,7 @@ pub struct HistoryView {
 
 /// The result of one run of [`TxnViews::reap`] or [`TxnViews::reconcile`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Pass {
+pub struct PassResult {
     /// The IDs whose transactions it completed.
     pub done: Vec<String>,
     /// Ids that are not finished yet, and why.
@@ -148,9 +148,9 @@ pub struct HoldView {
 
 impl HoldView {
     /// Whether this hold covers a transactional ID; `None` for a transaction without one.
-    pub(crate) fn holds(&self, id: Option<&str>) -> bool {
-        let held = self.transactional_id.as_deref();
-        held.is_none() || held == id
+    pub(crate) fn applies_to(&self, id: Option<&str>) -> bool {
+        let target = self.transactional_id.as_deref();
+        target.is_none() || target == id
     }
 }
 
@@ -252,18 +252,18 @@ pub trait TxnViews: Send + Sync + 'static {
     fn abort<'a>(
         &'a self,
         id: &'a str,
-        session: (i64, i16),
+        pid_epoch: (i64, i16),
         txn_seq: u64,
     ) -> BoxFuture<'a, Result<(), TxnError>>;
     /// Aborts the transactions that have timed out.
-    fn reap(&self) -> BoxFuture<'_, Pass>;
+    fn reap(&self) -> BoxFuture<'_, PassResult>;
     /// Completes the transactions that are decided.
-    fn reconcile(&self) -> BoxFuture<'_, Pass>;
+    fn reconcile(&self) -> BoxFuture<'_, PassResult>;
 
     /// Injects a fault that delays the markers of one ID, or of all; `None` if there are too many.
     fn hold(&self, transactional_id: Option<&str>) -> Option<HoldView>;
     /// Releases a hold and triggers the writes that it held. Returns whether the hold existed.
-    fn release(&self, number: u64) -> bool;
+    fn release(&self, fault_id: u64) -> bool;
     /// Every hold.
     fn holds(&self) -> Vec<HoldView>;
 

@@ -120,8 +120,8 @@ impl Acl {
             (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
         );
         let is_host = |host: IpAddr| {
-            let own = self.host.parse::<IpAddr>();
-            own.is_ok_and(|own| own.to_canonical() == host.to_canonical())
+            let acl_host = self.host.parse::<IpAddr>();
+            acl_host.is_ok_and(|acl_host| acl_host.to_canonical() == host.to_canonical())
         };
         ([All, operation].contains(&self.operation)
             || (is_implied && self.permission == Permission::Allow))
@@ -133,37 +133,37 @@ impl Acl {
 pub type Client<'a> = (&'a str, Option<IpAddr>);
 
 /// The ACLs of one pattern, by principal.
-type Grants = BTreeMap<String, Vec<Acl>>;
+type AclsByPrincipal = BTreeMap<String, Vec<Acl>>;
 
 /// The ACLs of one resource type.
 #[derive(Debug, Default)]
 struct Patterns {
-    literal: BTreeMap<String, Grants>,
-    prefixed: BTreeMap<String, Grants>,
+    literal: BTreeMap<String, AclsByPrincipal>,
+    prefixed: BTreeMap<String, AclsByPrincipal>,
     /// The lengths of the keys in `prefixed`. A lookup tries only prefixes of these lengths.
     prefix_lengths: BTreeSet<usize>,
 }
 
 impl Patterns {
-    fn covering(&self, name: &str) -> impl Iterator<Item = &Grants> {
+    fn covering(&self, name: &str) -> impl Iterator<Item = &AclsByPrincipal> {
         let lengths = self.prefix_lengths.range(..=name.len());
         let prefixed = lengths.filter_map(|len| self.prefixed.get(name.get(..*len)?));
         let literal = [name, WILDCARD].map(|name| self.literal.get(name));
         literal.into_iter().flatten().chain(prefixed)
     }
 
-    fn all(&self) -> impl Iterator<Item = &Grants> {
+    fn all(&self) -> impl Iterator<Item = &AclsByPrincipal> {
         self.literal.values().chain(self.prefixed.values())
     }
 }
 
 fn applicable_acls<'a>(
-    grants: &'a Grants,
+    by_principal: &'a AclsByPrincipal,
     (principal, host): Client<'_>,
     operation: Operation,
 ) -> impl Iterator<Item = &'a Acl> + use<'a> {
-    let of_client = [principal, EVERY_USER].map(|principal| grants.get(principal));
-    let acls = of_client.into_iter().flatten().flatten();
+    let client_acls = [principal, EVERY_USER].map(|principal| by_principal.get(principal));
+    let acls = client_acls.into_iter().flatten().flatten();
     acls.filter(move |acl| acl.applies_to(operation, host))
 }
 
@@ -183,8 +183,11 @@ impl FromIterator<Acl> for Acls {
                     &mut patterns.prefixed
                 }
             };
-            let grants = by_name.entry(acl.name.clone()).or_default();
-            grants.entry(acl.principal.clone()).or_default().push(acl);
+            let by_principal = by_name.entry(acl.name.clone()).or_default();
+            by_principal
+                .entry(acl.principal.clone())
+                .or_default()
+                .push(acl);
         }
         all
     }
@@ -193,8 +196,8 @@ impl FromIterator<Acl> for Acls {
 impl Acls {
     /// Every ACL. Those of one pattern are adjacent.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
-        let grants = self.0.values().flat_map(Patterns::all);
-        grants.flat_map(BTreeMap::values).flatten()
+        let by_principal = self.0.values().flat_map(Patterns::all);
+        by_principal.flat_map(BTreeMap::values).flatten()
     }
 
     /// Whether the ACLs allow an operation; `None` if no ACL of any principal covers the resource.
@@ -205,9 +208,9 @@ impl Acls {
         (resource, name): (Resource, &str),
     ) -> Option<bool> {
         let mut decision = None;
-        for grants in self.0.get(&resource)?.covering(name) {
+        for by_principal in self.0.get(&resource)?.covering(name) {
             let is_allowed = decision.get_or_insert(false);
-            for acl in applicable_acls(grants, client, operation) {
+            for acl in applicable_acls(by_principal, client, operation) {
                 if acl.permission == Permission::Deny {
                     return Some(false);
                 }
@@ -219,8 +222,9 @@ impl Acls {
 
     /// Whether an ACL allows the operation on some resource of a type, and none denies it there.
     pub fn allow_some(&self, client: Client<'_>, operation: Operation, resource: Resource) -> bool {
-        let grants = self.0.get(&resource).into_iter().flat_map(Patterns::all);
-        let mut acls = grants.flat_map(|grants| applicable_acls(grants, client, operation));
+        let by_principal = self.0.get(&resource).into_iter().flat_map(Patterns::all);
+        let mut acls =
+            by_principal.flat_map(|by_principal| applicable_acls(by_principal, client, operation));
         acls.any(|acl| {
             // Probe with a name that this ACL covers but no narrower ACL does, assuming that no
             // ACL's name contains NUL.
@@ -261,10 +265,10 @@ mod tests {
             .filter(|it| it.resource.code() == 2 && it.covers(name));
         let covering: Vec<_> = covering.collect();
         let has = |permission: i8, operations: &[i8]| {
-            let mut own = covering
+            let mut acl_host = covering
                 .iter()
                 .filter(|it| it.principal != "User:b" && it.host != "::1");
-            own.any(|it| {
+            acl_host.any(|it| {
                 it.permission.code() == permission && operations.contains(&it.operation.code())
             })
         };

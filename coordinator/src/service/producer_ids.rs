@@ -23,7 +23,7 @@ use crate::machine::producer::id_block::{IdBlock, IdBlockError, IdBlocks};
 /// Longest wait for a reservation. The reservation continues after this timeout.
 pub const WAIT_MAX: Duration = Duration::from_secs(5);
 /// A caller gives up after other callers have used up this many blocks while it waited.
-const WAITS_MAX: usize = 64;
+const ATTEMPTS_MAX: usize = 64;
 
 /// Why the block file could not be read or replaced.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -69,7 +69,7 @@ pub enum ProducerIdError {
 struct Reservation {
     /// Counts finished reservations, so that a waiter can recognize a new outcome.
     number: u64,
-    failed: Option<ProducerIdError>,
+    failure: Option<ProducerIdError>,
 }
 
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ impl ProducerIds {
             file,
             state: Arc::clone(&state),
             next_block: None,
-            publish,
+            outcomes: publish,
         };
         let detached = env
             .runtime
@@ -128,17 +128,17 @@ impl ProducerIds {
 
     async fn take_or_wait(&self) -> Result<ProducerId, ProducerIdError> {
         let mut reservations = self.reservations.clone();
-        for _ in 0..WAITS_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             // Read this before `take`, so that a reservation that ends in between is not missed.
-            let seen = reservations.borrow_and_update().number;
+            let last_number = reservations.borrow_and_update().number;
             if let Some(id) = self.take()? {
                 return Ok(id);
             }
             let reservation = reservations
-                .wait_for(|reservation| reservation.number > seen)
+                .wait_for(|reservation| reservation.number > last_number)
                 .await;
             let reservation = reservation.map_err(|_| ProducerIdError::Stopped)?.clone();
-            if let Some(error) = reservation.failed {
+            if let Some(error) = reservation.failure {
                 return Err(error);
             }
         }
@@ -171,7 +171,7 @@ struct Worker {
     state: Arc<Mutex<State>>,
     /// The value in the file; `None` before the first read and after a failure.
     next_block: Option<i64>,
-    publish: watch::Sender<Reservation>,
+    outcomes: watch::Sender<Reservation>,
 }
 
 impl Worker {
@@ -185,11 +185,11 @@ impl Worker {
                     "failed to reserve a producer id block"
                 );
             }
-            let (block, failed) = match outcome {
+            let (block, failure) = match outcome {
                 Ok(block) => (block, None),
                 Err(error) => (None, Some(error)),
             };
-            self.finish_reservation(block, failed, false);
+            self.finish_reservation(block, failure, false);
         }
     }
 
@@ -197,7 +197,7 @@ impl Worker {
     fn finish_reservation(
         &self,
         block: Option<IdBlock>,
-        failed: Option<ProducerIdError>,
+        failure: Option<ProducerIdError>,
         reserving: bool,
     ) {
         let mut state = self.state.lock();
@@ -205,9 +205,9 @@ impl Worker {
         if let Some(block) = block {
             state.blocks.add(block);
         }
-        self.publish.send_modify(|reservation| {
+        self.outcomes.send_modify(|reservation| {
             reservation.number += 1;
-            reservation.failed = failed;
+            reservation.failure = failure;
         });
     }
 

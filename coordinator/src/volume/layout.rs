@@ -197,8 +197,8 @@ fn parse_txn_path(parts: &[&str]) -> Option<StateFile> {
         }
         _ => return None,
     };
-    let written = file.path();
-    let name = written
+    let canonical = file.path();
+    let name = canonical
         .as_str()
         .strip_prefix(CLUSTER_DIR)?
         .strip_prefix('/')?;
@@ -282,7 +282,7 @@ pub fn offsets_dir() -> VolumePath {
 }
 
 /// Percent-encodes everything in a group's file name except `[a-zA-Z0-9._-]`.
-const OFFSETS_PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
+const OFFSETS_ESCAPE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
 /// Longest name of a group's file, in bytes. Leaves space for the longer names derived from it: the
 /// file that records its existence, which escapes it again, and its quarantine copy.
 const OFFSETS_NAME_MAX: usize = 200;
@@ -303,7 +303,7 @@ pub fn offsets_path(group: &str, number: u32) -> VolumePath {
 /// The percent-encoded name of a group's file. A name that is too long, or not the first, is
 /// truncated and gets two hashes: one selects the group's slot, the other makes the name unique.
 fn offsets_name(group: &str, number: u32) -> String {
-    let mut name: String = utf8_percent_encode(group, OFFSETS_PLAIN).collect();
+    let mut name: String = utf8_percent_encode(group, OFFSETS_ESCAPE_SET).collect();
     // The volume's temporary files start with `t-` and get deleted.
     if name.starts_with("t-") {
         name.replace_range(..1, "%74");

@@ -29,16 +29,16 @@ use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::{Reserve, SpaceWatch, Volume, VolumeError};
 
 use crate::app::admin::Transactions;
-pub use crate::app::cluster::Sharing;
+pub use crate::app::cluster::ClusterParams;
 use crate::app::store;
-use crate::broker::link::Link;
-use crate::broker::txns::activity::TimedSlots;
+use crate::broker::link::PeerLink;
+use crate::broker::txns::activity::TimedSlotFiles;
 use crate::broker::txns::history::History;
 use crate::broker::txns::hold::Holds;
-use crate::broker::txns::{self, NodeOwnerLookup, QueuePasses, start_passes};
+use crate::broker::txns::{self, MarkerQueuePoller, NodeOwnerLookup, start_txn_tasks};
 use crate::broker::{
-    Advertised, Broker, BrokerConfig, BrokerParts, NoPeers, NodeCatalogue, NodeSnapshots, Peers,
-    report_opened,
+    AdvertisedAddress, Broker, BrokerConfig, BrokerDeps, NoPeers, NodeCatalogue, NodeSnapshots,
+    Peers, log_shard_recovery,
 };
 pub use crate::config::StoreKind;
 use crate::config::groups;
@@ -46,7 +46,7 @@ use crate::protocol::features::{TRANSACTION_VERSION, transaction_version};
 
 // Released names.
 #[doc(hidden)]
-pub use self::BootDeps as Outside;
+pub use self::{BootDeps as Outside, ClusterParams as Sharing, RunningBroker as Running};
 
 /// How long shutdown waits for each flush of transaction state or history.
 pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,7 +57,7 @@ pub struct NamedListener {
     /// Its name (`PLAINTEXT`).
     pub name: String,
     /// Its advertised address.
-    pub advertised: Advertised,
+    pub advertised: AdvertisedAddress,
 }
 
 /// The settings needed to start a broker.
@@ -137,17 +137,22 @@ pub enum BootError {
 
 impl BootError {
     /// The path that could not be written, if the cause is a full disk.
-    pub fn no_space(&self) -> Option<&str> {
+    pub fn disk_full_path(&self) -> Option<&str> {
         match self {
             Self::Node(StartError::Volume(VolumeError::NoSpace { path })) => Some(path),
             Self::Node(_) | Self::Shard { .. } => None,
         }
     }
+
+    #[doc(hidden)] // Released name.
+    pub fn no_space(&self) -> Option<&str> {
+        self.disk_full_path()
+    }
 }
 
 /// A started broker, without its listeners.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningBroker {
     /// Its services.
     pub broker: Arc<Broker>,
     /// Its cluster membership.
@@ -158,7 +163,7 @@ pub struct Running {
     pub holds: Arc<Holds>,
 }
 
-impl Running {
+impl RunningBroker {
     /// Starts a broker on the configured store.
     ///
     /// # Errors
@@ -189,28 +194,28 @@ impl Running {
         env: Env,
         deps: BootDeps,
         mut config: BootConfig,
-        sharing: Option<Sharing>,
+        cluster: Option<ClusterParams>,
         store: Option<Arc<dyn LogStore>>,
     ) -> Result<Self, BootError> {
         let (mut index, peers) = (Arc::clone(&deps.index), Arc::clone(&deps.peers));
-        let membership = sharing.as_ref().map(|sharing| sharing.membership.clone());
+        let membership = cluster.as_ref().map(|cluster| cluster.membership.clone());
         // Start the node first: it rejects a second process with this broker ID, whereas opening
         // the index would wait for the other process.
         let node = start_node(&env, deps, &config, membership).await?;
-        if let Some(sharing) = sharing.as_ref().filter(|_| node.is_shared()) {
-            index = sharing.index.clone().unwrap_or(index);
-            let own = config.journal_segment_bytes;
-            config.journal_segment_bytes = sharing.segment_bytes.unwrap_or(own);
+        if let Some(cluster) = cluster.as_ref().filter(|_| node.is_shared()) {
+            index = cluster.index.clone().unwrap_or(index);
+            let configured = config.journal_segment_bytes;
+            config.journal_segment_bytes = cluster.segment_bytes.unwrap_or(configured);
         }
         let is_remote = store.is_none() && matches!(config.store, StoreKind::Remote(_));
         let store = match store {
             Some(store) => store::attach(store, &node).await?,
             None => store::open(&env, &config, &node, index).await?,
         };
-        let link = sharing.map(|sharing| Link::new(&env, &node, sharing.transport));
+        let link = cluster.map(|cluster| PeerLink::new(&env, &node, cluster.transport));
         let peers = link.clone().map_or(peers, |link| Arc::new(link));
         let open = match open_shards(&node, &*store).await {
-            Err(error) if is_remote => return Err(store::explain(error)),
+            Err(error) if is_remote => return Err(store::add_recovery_advice(error)),
             open => open?,
         };
         if is_remote {
@@ -225,7 +230,7 @@ impl Running {
         node: ClusterNode,
         config: BootConfig,
         (store, open): (Arc<dyn LogStore>, BTreeMap<ShardId, OwnerEpoch>),
-        (peers, link): (Arc<dyn Peers>, Option<Link>),
+        (peers, link): (Arc<dyn Peers>, Option<PeerLink>),
     ) -> Self {
         let block_file = Arc::new(node.block_file());
         let routing = Arc::new(node.clone());
@@ -237,7 +242,7 @@ impl Running {
         let offsets = Offsets::start(&env, &groups, &files, view, slots);
         let producer_ids = Arc::new(ProducerIds::start(&env, config.broker_id, block_file));
         let fences = start_fences(&env, &node, &config.broker).await;
-        let passes = queue_passes(&env, &node, &offsets);
+        let poller = queue_poller(&env, &node, &offsets);
         let ids = Arc::clone(&producer_ids);
         let version = transaction_version(&node.view().features);
         let txn_config = TxnConfig {
@@ -245,17 +250,17 @@ impl Running {
             ..config.broker.txns.clone()
         };
         let history = History::start(&env, node.volume(), node.txn_slots());
-        let files: Arc<dyn SlotFiles> = Arc::new(TimedSlots {
+        let files: Arc<dyn SlotFiles> = Arc::new(TimedSlotFiles {
             files: node.txn_files(),
             activity: Arc::clone(&history.activity),
             env: env.clone(),
         });
         let holds = Holds::new(&env);
-        let mut ports = txns::ports(ids, fences.clone(), &passes, history.clone());
+        let mut ports = txns::ports(ids, fences.clone(), &poller, history.clone());
         if let Some(link) = &link {
             ports = txns::hints::with_hints(ports, link);
         }
-        let ports = holds.around(ports);
+        let ports = holds.wrap(ports);
         let txns = Txns::start(
             &env,
             txn_config,
@@ -264,7 +269,7 @@ impl Running {
             u32::try_from(node.view().assignment.txn_slots.len()).unwrap_or(u32::MAX),
             node.txn_slots(),
         );
-        let parts = BrokerParts {
+        let parts = BrokerDeps {
             offsets,
             groups,
             producer_ids,
@@ -282,9 +287,9 @@ impl Running {
             volume: node.volume(),
             space: config.space,
         };
-        let broker = Broker::start_linked(parts, open, link).await;
-        passes.markers.bind(&broker);
-        start_passes(&broker, passes);
+        let broker = Broker::start_with_link(parts, open, link).await;
+        poller.markers.bind(&broker);
+        start_txn_tasks(&broker, poller);
         let running = Self {
             broker,
             node,
@@ -319,13 +324,13 @@ impl Running {
         if let Err(error) = self.node.drain().await {
             tracing::warn!(%error, "failed to mark this broker as draining");
         }
-        self.broker.txns().flushed(FLUSH_TIMEOUT).await;
+        self.broker.txns().flush_and_wait(FLUSH_TIMEOUT).await;
         tokio::select! {
             biased;
             () = self.history.flushed() => {}
             () = self.broker.env().clock.sleep(FLUSH_TIMEOUT) => {}
         }
-        self.broker.relinquish().await;
+        self.broker.close().await;
         if let Err(error) = self.node.stop().await {
             tracing::warn!(%error, "failed to release this broker's ownership at shutdown");
         }
@@ -343,7 +348,7 @@ async fn open_shards(
         .map(|(shard, owner)| store.open_shard(*shard, *owner));
     for (opened, (shard, _)) in join_all(opening).await.into_iter().zip(&shards) {
         match opened {
-            Ok(opened) => report_opened(&opened),
+            Ok(opened) => log_shard_recovery(&opened),
             Err(error) => tolerate_open_error(node, *shard, error).await?,
         }
     }
@@ -359,9 +364,9 @@ async fn tolerate_open_error(
 ) -> Result<(), BootError> {
     let shard = shard.0;
     match &error {
-        StoreError::Corrupt { path, why } => {
+        StoreError::Corrupt { path, why: reason } => {
             tracing::error!(shard, %error, "shard is corrupt and offline");
-            node.report_damage(path, why).await;
+            node.report_corruption(path, reason).await;
             Ok(())
         }
         // A full disk is logged once, where it is detected. The repair task retries.
@@ -375,9 +380,9 @@ async fn tolerate_open_error(
     }
 }
 
-fn queue_passes(env: &Env, node: &ClusterNode, offsets: &Offsets) -> QueuePasses {
+fn queue_poller(env: &Env, node: &ClusterNode, offsets: &Offsets) -> MarkerQueuePoller {
     let files: Arc<dyn QueueFiles> = node.queue_files();
-    QueuePasses {
+    MarkerQueuePoller {
         queues: MarkerQueues::start(env, files),
         homes: Arc::new(NodeOwnerLookup(node.clone())),
         markers: Arc::default(),
@@ -408,7 +413,7 @@ async fn start_node(
 ) -> Result<ClusterNode, StartError> {
     let node = NodeConfig {
         broker_id: config.broker_id,
-        listeners: config.listeners.iter().map(registered).collect(),
+        listeners: config.listeners.iter().map(registration_entry).collect(),
         version: config.version.clone(),
         shards: config.shards,
         assigned: config.assigned,
@@ -417,15 +422,15 @@ async fn start_node(
             config.broker.txns.version.into(),
         )]),
     };
-    let wanted = config.broker.settings.configured("cluster.id");
-    let wanted = wanted.filter(|id| !id.is_empty());
+    let configured_id = config.broker.settings.configured("cluster.id");
+    let configured_id = configured_id.filter(|id| !id.is_empty());
     let BootDeps {
         volume,
         host,
         identity,
         ..
     } = deps;
-    let new_id = wanted.map(str::to_owned);
+    let new_id = configured_id.map(str::to_owned);
     let node = ClusterNode::join(
         env.clone(),
         volume,
@@ -436,13 +441,17 @@ async fn start_node(
     )
     .await?;
     let actual = node.view().cluster_id.clone();
-    if wanted.is_some_and(|wanted| *wanted != *actual) {
-        tracing::warn!(wanted, %actual, "cluster.id is ignored: the data directory has another ID");
+    if configured_id.is_some_and(|configured_id| *configured_id != *actual) {
+        tracing::warn!(
+            wanted = configured_id,
+            %actual,
+            "cluster.id is ignored: the data directory has another ID"
+        );
     }
     Ok(node)
 }
 
-fn registered(listener: &NamedListener) -> Listener {
+fn registration_entry(listener: &NamedListener) -> Listener {
     Listener {
         name: listener.name.clone(),
         host: listener.advertised.host.clone(),

@@ -12,7 +12,7 @@ use store_adapter::runtime::Env;
 use store_adapter::volume::posix::Mount;
 use tokio_util::sync::CancellationToken;
 
-use super::boot::{FLUSH_TIMEOUT, Running};
+use super::boot::{FLUSH_TIMEOUT, RunningBroker};
 use super::gateway::StartError;
 use super::sockets::{bind_endpoint, host_and_port};
 use crate::broker::PeerTransport;
@@ -33,7 +33,7 @@ const LINGER: Duration = Duration::from_millis(300);
 /// What a broker needs to share a volume with others.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct Sharing {
+pub struct ClusterParams {
     /// Its cluster membership settings.
     pub membership: Membership,
     /// The transport to other brokers.
@@ -43,7 +43,7 @@ pub struct Sharing {
     pub(super) segment_bytes: Option<u64>,
 }
 
-impl Sharing {
+impl ClusterParams {
     /// Uses the same index and journal file size as a standalone broker.
     pub fn new(membership: Membership, transport: Arc<dyn PeerTransport>) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl Sharing {
         }
     }
 
-    pub(super) fn real(
+    pub(super) fn from_config(
         env: &Env,
         config: &Config,
         cluster: &ClusterConfig,
@@ -103,10 +103,10 @@ impl Sharing {
     }
 
     /// A broker on an unsafe mount runs alone: it neither joins another one nor admits it.
-    pub(super) fn adapt_to(&mut self, mount: &Mount, cluster: &ClusterConfig) {
+    pub(super) fn adapt_to_mount(&mut self, mount: &Mount, cluster: &ClusterConfig) {
         self.membership.polls_sparingly = mount.is_nfs();
-        if let Some(why) = mount.slow_takeover() {
-            tracing::warn!("{why}");
+        if let Some(warning) = mount.slow_takeover() {
+            tracing::warn!("{warning}");
         }
         if !mount.is_unsafe_to_share() {
             return;
@@ -126,7 +126,7 @@ impl Sharing {
 /// The port for other brokers. Unless it is configured, a lone broker does not open it.
 #[derive(Debug)]
 pub(super) struct PeerPort {
-    bound: Option<Listener>,
+    listener: Option<Listener>,
     listen: Endpoint,
     advertised: Option<Endpoint>,
 }
@@ -137,20 +137,20 @@ impl PeerPort {
             .listeners
             .first()
             .map(|first| first.bind.host.clone());
-        let free = Endpoint {
+        let any_port = Endpoint {
             host: first.unwrap_or_default(),
             port: 0,
         };
         let bind = |listen| bind_endpoint("peer.listen", listen, false);
         Ok(Self {
-            bound: cluster.peer_listen.as_ref().map(bind).transpose()?,
-            listen: cluster.peer_listen.clone().unwrap_or(free),
+            listener: cluster.peer_listen.as_ref().map(bind).transpose()?,
+            listen: cluster.peer_listen.clone().unwrap_or(any_port),
             advertised: cluster.peer_advertised.clone(),
         })
     }
 
     /// Serves peer requests, from when the volume becomes shared until `stop`.
-    pub(super) fn serve(mut self, running: &Running, stop: CancellationToken) {
+    pub(super) fn serve(mut self, running: &RunningBroker, stop: CancellationToken) {
         let (broker, node) = (running.broker.clone(), running.node.clone());
         let (clock, mut view) = (broker.env().clock.clone(), node.watch_view());
         let task = async move {
@@ -159,7 +159,7 @@ impl PeerPort {
                     view.changed().await.ok()?;
                 }
                 loop {
-                    let bound = self.bound.take();
+                    let bound = self.listener.take();
                     match bound
                         .map_or_else(|| bind_endpoint("peer.listen", &self.listen, false), Ok)
                     {
@@ -200,7 +200,7 @@ impl PeerPort {
     }
 }
 
-impl Running {
+impl RunningBroker {
     /// Asks the controller to move this broker's work to the others, and keeps serving until it
     /// has, or for at most `timeout`. Returns at once if no other broker is alive.
     pub async fn hand_over(&self, timeout: Duration) {
@@ -219,22 +219,22 @@ impl Running {
         };
         // Fresh snapshots shorten the new owners' recovery.
         broker.write_snapshots().await;
-        broker.txns().flushed(FLUSH_TIMEOUT).await;
+        broker.txns().flush_and_wait(FLUSH_TIMEOUT).await;
         let clock = &broker.env().clock;
-        let moved = async {
+        let hand_over = async {
             if let Err(error) = node.drain().await {
                 tracing::warn!(%error, "failed to mark this broker as draining");
             }
             node.refresh().await;
             link.hint_all(Hint::Assignment);
-            while !broker.holds_nothing(node) && has_live_peers() {
+            while !broker.owns_nothing(node) && has_live_peers() {
                 clock.sleep(HAND_OVER_POLL_INTERVAL).await;
             }
             clock.sleep(LINGER).await;
         };
         tokio::select! {
             biased;
-            () = moved => {}
+            () = hand_over => {}
             () = clock.sleep(timeout) => {
                 tracing::warn!("shutdown.drain.ms elapsed before the other brokers took over");
             }

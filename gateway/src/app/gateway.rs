@@ -23,14 +23,14 @@ use store_adapter::volume::posix::Mount;
 use store_adapter::volume::{MemoryVolume, PosixVolume, SpaceWatch, Volume, VolumeError};
 use tokio_util::sync::CancellationToken;
 
-use crate::app::admin::{self, Health, HealthParts, Transactions};
-use crate::app::boot::{BootConfig, BootDeps, BootError, NamedListener, Running, StoreKind};
+use crate::app::admin::{self, Health, HealthDeps, Transactions};
+use crate::app::boot::{BootConfig, BootDeps, BootError, NamedListener, RunningBroker, StoreKind};
 pub use crate::app::builder::Builder;
-use crate::app::cluster::{PeerPort, Sharing};
+use crate::app::cluster::{ClusterParams, PeerPort};
 use crate::app::security;
 use crate::app::sockets::{bind, host_and_port};
-use crate::app::starting::Starting;
-use crate::broker::{Advertised, Broker, NoPeers};
+use crate::app::starting::StartupContext;
+use crate::broker::{AdvertisedAddress, Broker, NoPeers};
 use crate::config::security::SecurityConfig;
 use crate::config::{ClusterConfig, Config, ConfigError};
 use crate::layers::faults::{FaultLayer, Injector};
@@ -114,7 +114,7 @@ pub struct Gateway {
     config: Config,
     addresses: Addresses,
     env: Env,
-    running: Running,
+    running: RunningBroker,
     server: Server,
     metrics: Arc<Metrics>,
     health: Arc<Health>,
@@ -171,7 +171,7 @@ impl Gateway {
         let (mut deps, mount) = boot_deps(&env, &config, volume)?;
         let space = SpaceWatch::with_reserve(&env, deps.volume, config.reserve);
         deps.volume = space.watched();
-        let starting = Starting {
+        let startup = StartupContext {
             env: &env,
             space: &space,
             sockets: &sockets,
@@ -181,21 +181,21 @@ impl Gateway {
             mount,
         };
         let (configs, storage) = ((&config, &cluster), (&deps, store));
-        let running = boot(&starting, configs, storage, listeners, &journal).await;
+        let running = boot(&startup, configs, storage, listeners, &journal).await;
         let dir = config.data_dir.display().to_string();
         let running = running.map_err(|error| StartError::Boot { dir, error })?;
         let security = security::start((&config, secured), &running).await?;
         let sources = sources(&config, &running, &space, &journal);
         let metrics = metrics(&sources, &running, &security);
-        let shared = shared(&env, &config, &running, &metrics);
-        let health = Health::new(HealthParts {
+        let shared = connection_state(&env, &config, &running, &metrics);
+        let health = Health::new(HealthDeps {
             env: env.clone(),
             node: running.node.clone(),
             broker: Arc::clone(&running.broker),
             journal,
             space,
             metrics: Arc::clone(&metrics),
-            requests: shared.budget.clone(),
+            request_budget: shared.budget.clone(),
         });
         let stop_admin = CancellationToken::new();
         health.start_heartbeat(stop_admin.clone());
@@ -211,7 +211,7 @@ impl Gateway {
         let service = Service(running.broker.clone());
         let guards = (Some(&running.broker), FaultLayer(faults.clone()));
         let stack = stack::compose_with_security(service, &metrics, &env.clock, guards);
-        security::watch(&running.broker, &security, stop_admin.clone());
+        security::start_reloading(&running.broker, &security, stop_admin.clone());
         let (stack, limits) = ((&stack, Some(security)), config.limits.clone());
         let server = Server::start_secured(sockets, stack, &env, shared, limits);
         Ok(Self {
@@ -311,7 +311,12 @@ impl ApiService for Service {
 }
 
 /// Builds the state that all connections share.
-fn shared(env: &Env, config: &Config, running: &Running, metrics: &Arc<Metrics>) -> Shared {
+fn connection_state(
+    env: &Env,
+    config: &Config,
+    running: &RunningBroker,
+    metrics: &Arc<Metrics>,
+) -> Shared {
     Shared {
         clock: Arc::clone(&env.clock),
         metrics: Arc::clone(metrics),
@@ -324,7 +329,7 @@ fn shared(env: &Env, config: &Config, running: &Running, metrics: &Arc<Metrics>)
     }
 }
 
-fn metrics(sources: &Sources, running: &Running, security: &Security) -> Arc<Metrics> {
+fn metrics(sources: &Sources, running: &RunningBroker, security: &Security) -> Arc<Metrics> {
     let metrics = Metrics::new(sources).with_store(running.broker.store());
     let metrics = metrics.with_transactions(&running.history.activity.metrics);
     Arc::new(metrics.with_security(&security.metrics))
@@ -333,18 +338,18 @@ fn metrics(sources: &Sources, running: &Running, security: &Security) -> Arc<Met
 /// Collects the counters that the metrics export.
 fn sources(
     config: &Config,
-    running: &Running,
+    running: &RunningBroker,
     space: &SpaceWatch,
     journal: &Arc<JournalCounters>,
 ) -> Sources {
     Sources {
         durability: config.durability(),
         store: config.store.label(),
-        produce_classified: Arc::clone(running.broker.produce_classified()),
+        produce_classified: Arc::clone(running.broker.produce_checks()),
         offsets: Arc::clone(running.broker.offsets().counters()),
         history: Arc::clone(running.history.counters()),
         syncs: Arc::clone(space.syncs()),
-        store_refusals: Arc::clone(running.broker.store_refusals()),
+        store_refusals: Arc::clone(running.broker.store_failures()),
         compactions: Arc::clone(running.broker.compactions()),
         journal: (config.store == StoreKind::Sled).then(|| Arc::clone(journal)),
     }
@@ -354,11 +359,11 @@ fn sources(
 fn admin_parts(
     env: &Env,
     config: &Config,
-    running: &Running,
+    running: &RunningBroker,
     health: &Arc<Health>,
     faults: Option<Arc<Injector>>,
-) -> admin_api::Parts {
-    admin_api::Parts {
+) -> admin_api::Dependencies {
+    admin_api::Dependencies {
         views: Arc::<Health>::clone(health),
         txns: Transactions::new(env, running, faults),
         token: config.admin_token.clone(),
@@ -367,7 +372,7 @@ fn admin_parts(
 }
 
 fn advertised_address(listener: &NamedListener) -> (String, String) {
-    let Advertised { host, port } = &listener.advertised;
+    let AdvertisedAddress { host, port } = &listener.advertised;
     (listener.name.clone(), host_and_port(host, *port))
 }
 
@@ -405,13 +410,13 @@ fn boot_deps(
 
 /// Starts the broker, waiting for free space if the disk is full.
 async fn boot(
-    starting: &Starting<'_>,
+    startup: &StartupContext<'_>,
     (config, cluster): (&Config, &ClusterConfig),
     (deps, custom_store): (&BootDeps, Option<Arc<dyn LogStore>>),
     listeners: Vec<NamedListener>,
     journal: &Arc<JournalCounters>,
-) -> Result<Running, BootError> {
-    let env = starting.env;
+) -> Result<RunningBroker, BootError> {
+    let env = startup.env;
     let boot = BootConfig {
         broker_id: config.broker_id,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -426,27 +431,27 @@ async fn boot(
         listeners,
         broker: config.broker.clone(),
         journal_counters: Arc::clone(journal),
-        space: Some(starting.space.clone()),
+        space: Some(startup.space.clone()),
         assigned: false,
         reserve: config.reserve,
     };
-    let sharing = Sharing::real(env, config, cluster, starting.security.encrypts_peers);
-    let mut sharing = sharing.map_err(|error| cluster::StartError::Identity(error.to_string()))?;
-    if let Some(mount) = &starting.mount {
-        sharing.adapt_to(mount, cluster);
+    let params = ClusterParams::from_config(env, config, cluster, startup.security.encrypts_peers);
+    let mut params = params.map_err(|error| cluster::StartError::Identity(error.to_string()))?;
+    if let Some(mount) = &startup.mount {
+        params.adapt_to_mount(mount, cluster);
     }
     let start = || -> BoxFuture<'static, _> {
         let (env, deps, boot) = (env.clone(), deps.clone(), boot.clone());
-        Box::pin(Running::join(
+        Box::pin(RunningBroker::join(
             env,
             deps,
             boot,
-            Some(sharing.clone()),
+            Some(params.clone()),
             custom_store.clone(),
         ))
     };
-    let running = starting.until_started(start).await?;
-    starting
+    let running = startup.retry_while_disk_full(start).await?;
+    startup
         .space
         .keep_reserve_file(disk_reserve_path(config.broker_id))
         .await;

@@ -8,7 +8,7 @@ use kafka_protocol::messages::AlterUserScramCredentialsRequest;
 use store_adapter::volume::VolumeError;
 use tokio_util::sync::CancellationToken;
 
-use super::boot::Running;
+use super::boot::RunningBroker;
 use super::gateway::StartError;
 use crate::broker::Broker;
 use crate::config::Config;
@@ -21,8 +21,8 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Loads the ACLs and credentials, and gives them to the broker. Stops it if that fails.
 pub(super) async fn start(
-    (config, own): (&Config, SecurityConfig),
-    running: &Running,
+    (config, security_config): (&Config, SecurityConfig),
+    running: &RunningBroker,
 ) -> Result<Arc<Security>, StartError> {
     let (broker, node) = (&running.broker, &running.node);
     let loaded = match node.follow_security().await {
@@ -39,23 +39,26 @@ pub(super) async fn start(
             }
             Ok(())
         }
-        Err(why) => Err(StartError::Volume(VolumeError::Io {
+        Err(reason) => Err(StartError::Volume(VolumeError::Io {
             path: format!("the security files in {}", config.data_dir.display()),
             what: "load",
-            cause: format!("{why}; restore the file from a backup"),
+            cause: format!("{reason}; restore the file from a backup"),
         })),
     };
     if let Err(error) = loaded {
         running.stop().await;
         return Err(error);
     }
-    let mut sasl = own.listeners.iter().filter_map(|it| it.sasl.as_ref());
+    let mut sasl = security_config
+        .listeners
+        .iter()
+        .filter_map(|it| it.sasl.as_ref());
     if sasl.any(|it| it.passwords.is_empty()) && node.security().credentials.is_none() {
         tracing::warn!("there is no SCRAM user; create the first one with --add-scram-file");
     }
     let clock = Arc::clone(&broker.env().clock);
-    let tokens = TokenFiles::new(config, &own.read_tokens);
-    let security = Arc::new(Security::new(own, tokens, node.clone(), clock));
+    let tokens = TokenFiles::new(config, &security_config.read_tokens);
+    let security = Arc::new(Security::new(security_config, tokens, node.clone(), clock));
     broker.set_security(Arc::clone(&security));
     Ok(security)
 }
@@ -75,8 +78,8 @@ async fn add_users(broker: &Arc<Broker>, config: &Config) -> Result<(), StartErr
     {
         for result in response.results {
             let user = result.user.as_str();
-            if let Some(why) = result.error_message {
-                let allowed = format!("a file of users that can be created; {user}: {why}");
+            if let Some(reason) = result.error_message {
+                let allowed = format!("a file of users that can be created; {user}: {reason}");
                 return Err(settings.invalid_value("add.scram.file", allowed).into());
             }
             tracing::info!(user, "created SCRAM credentials");
@@ -86,7 +89,7 @@ async fn add_users(broker: &Arc<Broker>, config: &Config) -> Result<(), StartErr
 }
 
 /// Reloads key stores, trust stores and tokens when their files change, until `stop`.
-pub(super) fn watch(broker: &Broker, security: &Arc<Security>, stop: CancellationToken) {
+pub(super) fn start_reloading(broker: &Broker, security: &Arc<Security>, stop: CancellationToken) {
     if security.config.all_tls().next().is_none() && security.tokens.is_none() {
         return;
     }

@@ -4,7 +4,7 @@ use std::io;
 
 use super::boot::NamedListener;
 use super::gateway::StartError;
-use crate::broker::Advertised;
+use crate::broker::AdvertisedAddress;
 use crate::config::{Endpoint, ListenerConfig};
 use crate::net::server::Listener;
 
@@ -24,8 +24,8 @@ pub(super) fn bind(
     let mut named = Vec::new();
     for listener in listeners {
         let port = listener.bind.port;
-        let sharing = listeners.iter().filter(|other| other.bind.port == port);
-        let shares_port = port != 0 && sharing.count() > 1;
+        let same_port = listeners.iter().filter(|other| other.bind.port == port);
+        let shares_port = port != 0 && same_port.count() > 1;
         let socket = bind_endpoint("listeners", &listener.bind, shares_port)?;
         let port = match listener.advertised.port {
             0 => socket.address.port(),
@@ -34,7 +34,7 @@ pub(super) fn bind(
         let host = listener.advertised.host.clone();
         named.push(NamedListener {
             name: listener.name.clone(),
-            advertised: Advertised { host, port },
+            advertised: AdvertisedAddress { host, port },
         });
         sockets.push(socket);
     }
@@ -48,14 +48,14 @@ pub(super) fn bind_endpoint(
     endpoint: &Endpoint,
     shares_port: bool,
 ) -> Result<Listener, StartError> {
-    let failed = |source| StartError::Bind {
+    let bind_error = |source| StartError::Bind {
         key,
         address: format!("{}:{}", endpoint.host, endpoint.port),
         source,
     };
     let mut bound = Err(io::ErrorKind::NotFound.into());
-    for address in endpoint.bind_addresses().map_err(failed)? {
+    for address in endpoint.bind_addresses().map_err(bind_error)? {
         bound = bound.or_else(|_| Listener::bind_family(address, shares_port));
     }
-    bound.map_err(failed)
+    bound.map_err(bind_error)
 }

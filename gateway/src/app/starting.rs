@@ -14,13 +14,13 @@ use store_adapter::volume::posix::Mount;
 use tokio_util::sync::CancellationToken;
 
 use crate::app::admin;
-use crate::app::boot::{BootError, Running};
+use crate::app::boot::{BootError, RunningBroker};
 use crate::config::security::SecurityConfig;
 use crate::net::server::Listener;
 
 /// The resources that exist before the broker has started.
 #[derive(Debug)]
-pub(crate) struct Starting<'a> {
+pub(crate) struct StartupContext<'a> {
     pub(crate) env: &'a Env,
     pub(crate) space: &'a SpaceWatch,
     pub(crate) sockets: &'a [Listener],
@@ -32,15 +32,15 @@ pub(crate) struct Starting<'a> {
     pub(crate) mount: Option<Mount>,
 }
 
-impl Starting<'_> {
+impl StartupContext<'_> {
     /// Calls `start`, and retries whenever it fails for lack of disk space.
-    pub(crate) async fn until_started(
+    pub(crate) async fn retry_while_disk_full(
         &self,
-        start: impl Fn() -> BoxFuture<'static, Result<Running, BootError>>,
-    ) -> Result<Running, BootError> {
+        start: impl Fn() -> BoxFuture<'static, Result<RunningBroker, BootError>>,
+    ) -> Result<RunningBroker, BootError> {
         loop {
             match start().await {
-                Err(error) => match error.no_space() {
+                Err(error) => match error.disk_full_path() {
                     Some(path) => self.wait_for_space(path).await,
                     None => return Err(error),
                 },
@@ -62,13 +62,13 @@ impl Starting<'_> {
             admin,
             "the disk is full; startup is waiting for free space"
         );
-        let why = format!("no space left for {path}; startup resumes when space is freed");
+        let reason = format!("no space left for {path}; startup resumes when space is freed");
         let stop = CancellationToken::new();
         // Stops the admin server even if startup is canceled.
-        let stopped = stop.clone().drop_guard();
+        let stop_guard = stop.clone().drop_guard();
         let admin = self.admin.try_clone();
         let token = (self.token.cloned(), self.security);
-        let serve = |listener| admin::serve_starting(self.env, listener, why, token, stop);
+        let serve = |listener| admin::serve_starting(self.env, listener, reason, token, stop);
         let admin = admin.map(serve);
         let sockets = self.sockets.iter();
         let rejecting = sockets.map(|socket| socket.reject_all(&*self.env.clock));
@@ -77,7 +77,7 @@ impl Starting<'_> {
             _ = changes.wait_for(|full| !*full) => {}
             _ = join_all(rejecting) => {}
         }
-        drop(stopped);
+        drop(stop_guard);
         match admin {
             Ok(ended) => ended.await,
             Err(error) => tracing::warn!(%error, "failed to serve the admin port during startup"),

@@ -20,7 +20,7 @@ use super::boot::{BootConfig, BootError, StoreKind};
 
 /// The empty marker file `__store/remote-LABEL` records that the volume is used with a remote store
 /// (PostgreSQL or S3).
-const MARK: &str = "remote-";
+const MARKER_PREFIX: &str = "remote-";
 
 /// The configured store, attached to its cluster.
 pub(super) async fn open(
@@ -30,28 +30,30 @@ pub(super) async fn open(
     index: Arc<dyn IndexStore>,
 ) -> Result<Arc<dyn LogStore>, BootError> {
     let (volume, kind) = (node.volume(), &config.store);
-    let is_marked = !kind.is_volatile() && check(env, Arc::clone(&volume), kind).await?;
-    let store = new(env, config, Arc::clone(&volume), index, is_marked).map_err(boot_error)?;
+    let has_marker =
+        !kind.is_volatile() && check_store_kind(env, Arc::clone(&volume), kind).await?;
+    let store =
+        new_store(env, config, Arc::clone(&volume), index, has_marker).map_err(boot_error)?;
     let store = attach(store, node)
         .await
         .map_err(|error| match (error, kind) {
-            (BootError::Node(StartError::Store(why)), StoreKind::Remote(server))
-                if !why.contains(&server.to_string()) =>
+            (BootError::Node(StartError::Store(reason)), StoreKind::Remote(server))
+                if !reason.contains(&server.to_string()) =>
             {
-                BootError::Node(StartError::Store(format!("{server}: {why}")))
+                BootError::Node(StartError::Store(format!("{server}: {reason}")))
             }
             (error, _) => error,
         })?;
     if let StoreKind::Remote(server) = kind
-        && !is_marked
+        && !has_marker
     {
         // Check the logs of every shard: a new volume has fewer shards than a used store, so it
         // would not open them all.
-        let whole = server.store(env.clone(), true).map_err(boot_error)?;
-        let shards = whole.inspect(&node.view().cluster_id).await;
+        let remote = server.store(env.clone(), true).map_err(boot_error)?;
+        let shards = remote.inspect(&node.view().cluster_id).await;
         let logs = shards.map_err(boot_error)?.into_iter().flat_map(|it| it.1);
         check_topics(node, logs.map(|(head, _)| (head.id, head.name)).collect()).await?;
-        mark(env, volume, kind).await?;
+        write_marker_file(env, volume, kind).await?;
     }
     Ok(store)
 }
@@ -71,7 +73,7 @@ async fn check_topics(node: &ClusterNode, logs: Vec<(LogId, String)>) -> Result<
         let topics = &node.view().topics;
         logs.iter().find(|(id, name)| {
             let known = topics.by_id(id.topic).and_then(|it| it.shard(id.partition));
-            known.is_none() && !topics.is_deleted(id.topic) && !topics.is_damaged(name)
+            known.is_none() && !topics.is_deleted(id.topic) && !topics.is_corrupt(name)
         })
     };
     if unknown().is_some() && node.is_shared() {
@@ -88,7 +90,7 @@ async fn check_topics(node: &ClusterNode, logs: Vec<(LogId, String)>) -> Result<
 }
 
 /// Adds recovery advice to the error of a standalone broker that a remote store fenced.
-pub(super) fn explain(error: BootError) -> BootError {
+pub(super) fn add_recovery_advice(error: BootError) -> BootError {
     match error {
         BootError::Shard {
             shard,
@@ -110,7 +112,7 @@ pub(super) async fn attach(
     Ok(store)
 }
 
-fn new(
+fn new_store(
     env: &Env,
     config: &BootConfig,
     volume: Arc<dyn Volume>,
@@ -118,9 +120,11 @@ fn new(
     must_exist: bool,
 ) -> Result<Arc<dyn LogStore>, StoreError> {
     Ok(match &config.store {
-        StoreKind::Remote(server) => {
-            Arc::new(server.store(env.clone(), must_exist)?.counted_on(volume))
-        }
+        StoreKind::Remote(server) => Arc::new(
+            server
+                .store(env.clone(), must_exist)?
+                .with_commit_counts(volume),
+        ),
         StoreKind::Memory => Arc::new(MemoryStore::new()),
         StoreKind::Strict { uncertain_every } => {
             let strict = StrictConfig {
@@ -158,7 +162,7 @@ fn new(
 
 fn boot_error(error: StoreError) -> BootError {
     BootError::Node(StartError::Store(match error {
-        StoreError::Offline(why) | StoreError::Unavailable(why) => why,
+        StoreError::Offline(reason) | StoreError::Unavailable(reason) => reason,
         error => error.to_string(),
     }))
 }
@@ -167,7 +171,7 @@ fn directory() -> VolumePath {
     VolumePath::root().join("__store")
 }
 
-async fn on_volume<T: Send + 'static>(
+async fn run_io<T: Send + 'static>(
     env: &Env,
     work: impl Future<Output = Result<T, VolumeError>> + Send + 'static,
 ) -> Result<T, BootError> {
@@ -180,31 +184,44 @@ async fn on_volume<T: Send + 'static>(
 
 /// Fails if the volume has been used with another kind of store. Returns whether it has a marker
 /// file.
-async fn check(env: &Env, volume: Arc<dyn Volume>, kind: &StoreKind) -> Result<bool, BootError> {
-    let entries = on_volume(env, async move {
+async fn check_store_kind(
+    env: &Env,
+    volume: Arc<dyn Volume>,
+    kind: &StoreKind,
+) -> Result<bool, BootError> {
+    let entries = run_io(env, async move {
         match volume.list(&directory()).await {
             Err(error) if error.is_not_found() => Ok(Vec::new()),
             entries => entries,
         }
     });
     let entries = entries.await?;
-    let marked = entries.iter().find_map(|it| it.name.strip_prefix(MARK));
+    let marker_kind = entries
+        .iter()
+        .find_map(|it| it.name.strip_prefix(MARKER_PREFIX));
     let has_shards = entries.iter().any(|it| it.name.starts_with("shard-"));
     // Shard directories without a marker file come from the embedded store.
-    let used = marked.or((has_shards && matches!(kind, StoreKind::Remote(_))).then_some("sled"));
-    if let Some(used) = used.filter(|used| *used != kind.label()) {
+    let previous_kind =
+        marker_kind.or((has_shards && matches!(kind, StoreKind::Remote(_))).then_some("sled"));
+    if let Some(previous_kind) =
+        previous_kind.filter(|previous_kind| *previous_kind != kind.label())
+    {
         return Err(BootError::Node(StartError::Store(format!(
-            "this data directory keeps its records in the {used} store; set --store to that, or \
-             use a new data directory"
+            "this data directory keeps its records in the {previous_kind} store; set --store to \
+             that, or use a new data directory"
         ))));
     }
-    Ok(marked.is_some())
+    Ok(marker_kind.is_some())
 }
 
 /// Records durably that the volume is used with a store on a server.
-async fn mark(env: &Env, volume: Arc<dyn Volume>, kind: &StoreKind) -> Result<(), BootError> {
-    let path = directory().join(&format!("{MARK}{}", kind.label()));
-    on_volume(env, async move {
+async fn write_marker_file(
+    env: &Env,
+    volume: Arc<dyn Volume>,
+    kind: &StoreKind,
+) -> Result<(), BootError> {
+    let path = directory().join(&format!("{MARKER_PREFIX}{}", kind.label()));
+    run_io(env, async move {
         volume.create_dir_all(&directory()).await?;
         match volume.create_new(&path).await {
             Ok(_) | Err(VolumeError::AlreadyExists { .. }) => {}

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::{Broker, BrokerConfig, CatalogueTopic, TopicError};
 use crate::config::topic_config::keys::{find, find_dynamic};
-use crate::config::topic_config::{self, Applied};
+use crate::config::topic_config::{self, ResolvedRules};
 use crate::config::{groups, mirror};
 use crate::partition::validate::TopicRules;
 use crate::protocol::features::{Features, group_version, transaction_version};
@@ -24,35 +24,35 @@ pub(super) struct TopicDefaults {
     /// The dynamic configs of all brokers.
     pub(super) configs: Arc<BrokerConfigs>,
     /// Those of them that apply to this broker.
-    pub(super) own: Configs,
+    pub(super) local_configs: Configs,
 }
 
 impl TopicDefaults {
     /// Resolves the defaults for broker `id` from its static and dynamic configs.
     pub(super) fn new(config: &BrokerConfig, id: i32, configs: Arc<BrokerConfigs>) -> Self {
-        let Applied {
+        let ResolvedRules {
             rules,
             refused: config_errors,
-        } = applied(config, id, &configs);
+        } = resolve_defaults(config, id, &configs);
         Self {
             rules,
             config_errors,
-            own: own(id, &configs),
+            local_configs: configs_for_broker(id, &configs),
             configs,
         }
     }
 
     /// Logs invalid configs, and those without effect that `before` did not have.
     pub(super) fn log_problems(&self, before: &Self) {
-        for (config, value) in &self.own {
+        for (config, value) in &self.local_configs {
             let key = find_dynamic(config);
             let no_effect = key.is_none_or(|key| topic_config::has_no_effect(key, value));
-            if no_effect && !before.own.contains_key(config) {
+            if no_effect && !before.local_configs.contains_key(config) {
                 tracing::warn!(config, "dynamic broker config is stored but has no effect");
             }
         }
-        for why in &self.config_errors {
-            tracing::error!(why, "{INVALID_BROKER_CONFIG}");
+        for reason in &self.config_errors {
+            tracing::error!(why = reason, "{INVALID_BROKER_CONFIG}");
         }
     }
 }
@@ -61,16 +61,16 @@ impl TopicDefaults {
 pub(super) const INVALID_BROKER_CONFIG: &str = "a stored broker config is invalid; retention and \
     compaction are paused for all topics until the config is corrected";
 
-fn applied(config: &BrokerConfig, id: i32, configs: &BrokerConfigs) -> Applied {
-    topic_config::applied_to_broker(&config.topic_defaults, &own(id, configs))
+fn resolve_defaults(config: &BrokerConfig, id: i32, configs: &BrokerConfigs) -> ResolvedRules {
+    topic_config::resolve_defaults(&config.topic_defaults, &configs_for_broker(id, configs))
 }
 
 /// The cluster-wide dynamic configs (stored under the empty name), overridden by those of broker
 /// `id`.
-fn own(id: i32, configs: &BrokerConfigs) -> Configs {
-    let mut both = configs.get("").cloned().unwrap_or_default();
-    both.extend(configs.get(&id.to_string()).cloned().unwrap_or_default());
-    both
+fn configs_for_broker(id: i32, configs: &BrokerConfigs) -> Configs {
+    let mut merged = configs.get("").cloned().unwrap_or_default();
+    merged.extend(configs.get(&id.to_string()).cloned().unwrap_or_default());
+    merged
 }
 
 impl Broker {
@@ -90,21 +90,21 @@ impl Broker {
         change: impl FnOnce(&Configs) -> Result<Configs, TopicError> + Send,
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        let _one_at_a_time = self.hosted.changing.lock().await;
-        let served = self.topic_by_id(id).ok_or(TopicError::Unknown)?;
-        let configs = mirror::preserve_mirror_configs(&served.configs, change(&served.configs)?);
+        let _one_at_a_time = self.registry.change_lock.lock().await;
+        let current = self.topic_by_id(id).ok_or(TopicError::Unknown)?;
+        let configs = mirror::preserve_mirror_configs(&current.configs, change(&current.configs)?);
         let configs = configs.map_err(TopicError::InvalidConfig)?;
         let rules = &self.topic_defaults().rules;
-        let applied = |configs| topic_config::applied(rules, configs);
-        topic_config::check_change(&applied(&served.configs), &applied(&configs))
+        let resolve = |configs| topic_config::resolve(rules, configs);
+        topic_config::check_change(&resolve(&current.configs), &resolve(&configs))
             .map_err(TopicError::InvalidConfig)?;
-        if validate_only || configs == served.configs {
+        if validate_only || configs == current.configs {
             return Ok(());
         }
         // On a full disk, use the reserved space: this change may lead to reclaiming more.
-        self.release_reserve().await;
+        self.release_disk_reserve().await;
         let topic = self.catalogue.alter_configs(id, configs).await?;
-        self.refresh(topic).await;
+        self.refresh_topic(topic).await;
         Ok(())
     }
 
@@ -116,24 +116,24 @@ impl Broker {
         change: impl FnOnce(&Configs) -> Result<Configs, TopicError> + Send,
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        let _one_at_a_time = self.hosted.changing.lock().await;
+        let _one_at_a_time = self.registry.change_lock.lock().await;
         let (before, id) = (self.catalogue.broker_configs(), broker.unwrap_or(self.id.0));
         let name = broker.map(|id| id.to_string()).unwrap_or_default();
         let current = before.get(&name).cloned().unwrap_or_default();
         let mut configs = change(&current)?;
         let sizes = configs.iter().map(|(key, value)| key.len() + value.len());
         if sizes.sum::<usize>() > CONFIGS_LEN_MAX {
-            let why = format!("the configs of a broker must not exceed {CONFIGS_LEN_MAX} bytes");
-            return Err(TopicError::NotDynamic(why));
+            let reason = format!("the configs of a broker must not exceed {CONFIGS_LEN_MAX} bytes");
+            return Err(TopicError::NotDynamic(reason));
         }
         // Erase the values of unknown configs, because they may be secrets.
         topic_config::hide_unknown(&mut configs);
         // Also validate them in isolation: a per-broker override can mask an invalid default.
         let isolated =
-            |configs| topic_config::applied_to_broker(&self.config.topic_defaults, configs);
+            |configs| topic_config::resolve_defaults(&self.config.topic_defaults, configs);
         let mut after = BrokerConfigs::clone(&before);
         after.insert(name.clone(), configs.clone());
-        let effective = |configs| applied(&self.config, id, configs);
+        let effective = |configs| resolve_defaults(&self.config, id, configs);
         topic_config::check_change(&effective(&before), &effective(&after))
             .and_then(|()| topic_config::check_change(&isolated(&current), &isolated(&configs)))
             .map_err(TopicError::NotDynamic)?;
@@ -141,9 +141,9 @@ impl Broker {
             return Ok(());
         }
         // On a full disk, use the reserved space: this change may lead to reclaiming more.
-        self.release_reserve().await;
+        self.release_disk_reserve().await;
         self.catalogue.alter_broker_configs(name, configs).await?;
-        self.follow_broker_configs().await;
+        self.apply_broker_configs().await;
         Ok(())
     }
 
@@ -155,13 +155,13 @@ impl Broker {
         total: u32,
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        let _one_at_a_time = self.hosted.changing.lock().await;
+        let _one_at_a_time = self.registry.change_lock.lock().await;
         self.catalogue.check_more_partitions(id, total)?;
         if validate_only {
             return Ok(());
         }
         let topic = self.catalogue.add_partitions(id, total).await?;
-        self.refresh(topic).await;
+        self.refresh_topic(topic).await;
         Ok(())
     }
 
@@ -188,7 +188,7 @@ impl Broker {
     /// return.
     pub(crate) async fn finalize_features(&self, levels: Levels) -> Result<(), TopicError> {
         self.catalogue.finalize(levels).await?;
-        self.follow_features();
+        self.apply_features();
         Ok(())
     }
 
@@ -196,9 +196,11 @@ impl Broker {
     pub(super) fn compression(&self, configs: &Configs) -> Option<Compression> {
         let defaults = self.topic_defaults();
         topic_config::compression(|name| {
-            let dynamic = configs.get(name).or_else(|| defaults.own.get(name));
-            let started = || self.config.settings.configured(name);
-            dynamic.map(String::as_str).or_else(started)
+            let dynamic = configs
+                .get(name)
+                .or_else(|| defaults.local_configs.get(name));
+            let static_value = || self.config.settings.configured(name);
+            dynamic.map(String::as_str).or_else(static_value)
         })
     }
 
@@ -206,7 +208,7 @@ impl Broker {
     pub(super) fn warn_of_no_effect(&self, topic: &CatalogueTopic) {
         for (config, value) in &topic.configs {
             let key = find(config).filter(|key| topic_config::has_no_effect(key, value));
-            if key.is_some_and(|key| self.hosted.warned.lock().insert(key.name)) {
+            if key.is_some_and(|key| self.registry.warned_configs.lock().insert(key.name)) {
                 let topic = topic.name.as_str();
                 tracing::warn!(topic, config, "topic config is stored but has no effect");
             }
@@ -220,7 +222,7 @@ impl Broker {
 
     /// The dynamic configs that apply to this broker.
     pub(crate) fn dynamic_configs(&self) -> Configs {
-        self.topic_defaults().own.clone()
+        self.topic_defaults().local_configs.clone()
     }
 
     /// The dynamic configs of all brokers, as last applied here.
@@ -230,7 +232,7 @@ impl Broker {
 
     /// Applies the catalogue's dynamic broker configs. The caller holds the registry's
     /// `change_lock`.
-    pub(super) async fn follow_broker_configs(&self) {
+    pub(super) async fn apply_broker_configs(&self) {
         let configs = self.catalogue.broker_configs();
         if configs == self.broker_configs() {
             return;
@@ -240,13 +242,13 @@ impl Broker {
         *self.topic_defaults.write() = Arc::new(defaults);
         for topic in self.catalogue.topics() {
             if self.topic_by_id(topic.id).is_some() {
-                self.refresh(topic).await;
+                self.refresh_topic(topic).await;
             }
         }
     }
 
     /// Applies the finalized transaction version to the coordinator.
-    pub(super) fn follow_features(&self) {
+    pub(super) fn apply_features(&self) {
         let version = transaction_version(&self.catalogue.features());
         self.txns().set_version(i8::try_from(version).unwrap_or(0));
     }

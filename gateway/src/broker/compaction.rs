@@ -10,10 +10,10 @@ use store_adapter::runtime::BoxFuture;
 
 use super::Broker;
 pub use crate::config::CleanerConfig;
-use crate::partition::{Compacted, CompactionPass, Partition, TrimError, compact_together};
+use crate::partition::{CompactionOutcome, CompactionPass, Partition, TrimError, compact_together};
 
 /// Minimum cleaner passes between seals, because each new file costs a handle and memory.
-const SEAL_EVERY: u32 = 4;
+const PASSES_PER_SEAL_MIN: u32 = 4;
 
 impl Broker {
     /// Runs a pass every `log.cleaner.backoff.ms`, on its own thread because it decompresses
@@ -27,7 +27,7 @@ impl Broker {
         let clock = self.env.clock.clone();
         let stopping = self.stopping.clone();
         let task: BoxFuture<'static, ()> = Box::pin(async move {
-            let (mut passes_since_seal, mut warned) = (SEAL_EVERY, false);
+            let (mut passes_since_seal, mut warned) = (PASSES_PER_SEAL_MIN, false);
             loop {
                 tokio::select! {
                     biased;
@@ -39,7 +39,7 @@ impl Broker {
                 };
                 // Reload the assignment first: another broker may have acknowledged a config
                 // change that forbids deleting records.
-                if !broker.catch_up().await {
+                if !broker.refresh_assignment().await {
                     continue;
                 }
                 passes_since_seal = passes_since_seal.saturating_add(1);
@@ -47,7 +47,7 @@ impl Broker {
                 let sealed = tokio::select! {
                     biased;
                     () = stopping.cancelled() => return,
-                    sealed = broker.compact(passes_since_seal >= SEAL_EVERY) => sealed,
+                    sealed = broker.compact(passes_since_seal >= PASSES_PER_SEAL_MIN) => sealed,
                 };
                 if sealed {
                     passes_since_seal = 0;
@@ -59,20 +59,20 @@ impl Broker {
 
     /// Runs one pass over all compacted partitions. Returns whether it sealed a file.
     async fn compact(self: &Arc<Self>, may_seal: bool) -> bool {
-        let began = self.env.clock.monotonic();
+        let started_at = self.env.clock.monotonic();
         let (mut sealed, mut uncleanable) = (false, 0);
-        let mut report = |partition: &Partition, done| {
-            sealed |= matches!(&done, Ok(Some(Compacted { sealed: true, .. })));
+        let mut report = |partition: &Partition, outcome| {
+            sealed |= matches!(&outcome, Ok(Some(CompactionOutcome { sealed: true, .. })));
             uncleanable += i64::from(partition.is_uncleanable());
-            self.record_compaction(partition, done);
+            self.record_compaction(partition, outcome);
         };
         for partitions in self.compacted_partitions().into_values() {
             let broker = Arc::downgrade(self);
             let pass_lookup = move |log| broker.upgrade()?.compaction_pass(log, may_seal);
             compact_together(partitions, Arc::new(pass_lookup), &mut report).await;
         }
-        let took = self.env.clock.monotonic().saturating_sub(began);
-        self.compactions.record_pass(took, uncleanable);
+        let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
+        self.compactions.record_pass(elapsed, uncleanable);
         sealed
     }
 
@@ -85,9 +85,9 @@ impl Broker {
             let log = partition.id();
             // `settled` returns the end offset of the closed files. For an open log (one with
             // bounds), it is `None` only if the store cannot compact.
-            let unsettled = || self.store.settled(log).is_none();
+            let cannot_compact = || self.store.settled(log).is_none();
             // Check again: the shard may have opened between the first two calls.
-            unsettled() && self.store.bounds(log).is_some() && unsettled()
+            cannot_compact() && self.store.bounds(log).is_some() && cannot_compact()
         });
         if let Some(partition) = unsupported {
             let topic = partition.topic();
@@ -129,12 +129,16 @@ impl Broker {
         })
     }
 
-    fn record_compaction(&self, partition: &Partition, done: Result<Option<Compacted>, TrimError>) {
+    fn record_compaction(
+        &self,
+        partition: &Partition,
+        outcome: Result<Option<CompactionOutcome>, TrimError>,
+    ) {
         let log = partition.id();
-        match done {
-            Ok(Some(done)) => {
-                self.compactions.count(&done);
-                let upto = done.rewritten.upto;
+        match outcome {
+            Ok(Some(outcome)) => {
+                self.compactions.count(&outcome);
+                let upto = outcome.rewritten.upto;
                 tracing::debug!(topic = %partition.topic(), %log, upto, "compacted partition");
             }
             // Storage errors and lost leadership are logged elsewhere. An out-of-range offset means

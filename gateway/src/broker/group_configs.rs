@@ -34,7 +34,7 @@ impl Broker {
         change: impl FnOnce(&Configs) -> Result<Configs, TopicError> + Send,
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        let _one_at_a_time = self.hosted.changing.lock().await;
+        let _one_at_a_time = self.registry.change_lock.lock().await;
         let current = self.group_configs(group);
         let configs = change(&current)?;
         check_group(self.groups().consumer_config(), &configs)
@@ -46,13 +46,13 @@ impl Broker {
             .filter(|it| it.0.starts_with(GROUP_CONFIGS_PREFIX) && *it.0 != name);
         let after: Vec<_> = others.chain([(&name, &configs)]).collect();
         if !configs.is_empty() && serde_json::to_vec(&after).is_ok_and(|it| it.len() > BYTES_MAX) {
-            let why = format!("The configs of all groups must not exceed {BYTES_MAX} bytes.");
-            return Err(TopicError::InvalidConfig(why));
+            let reason = format!("The configs of all groups must not exceed {BYTES_MAX} bytes.");
+            return Err(TopicError::InvalidConfig(reason));
         }
         if validate_only || configs == current {
             return Ok(());
         }
-        self.release_reserve().await;
+        self.release_disk_reserve().await;
         self.catalogue.alter_broker_configs(name, configs).await
     }
 }

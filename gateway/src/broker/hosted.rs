@@ -12,11 +12,11 @@ use store_adapter::ids::{OwnerEpoch, ShardId};
 use store_adapter::runtime::BoxFuture;
 use uuid::Uuid;
 
-use super::{Broker, CatalogueTopic, NoTopic, TopicError};
+use super::{Broker, CatalogueTopic, TopicError, TopicLookupError};
 use crate::config::mirror;
-use crate::config::topic_config::{self, Applied};
+use crate::config::topic_config::{self, ResolvedRules};
 use crate::partition::validate::TopicRules;
-use crate::partition::{AppendError, Lane, Partition};
+use crate::partition::{AppendError, CompletionQueue, Partition};
 
 /// The message for an invalid stored topic config.
 pub(super) const INVALID_TOPIC_CONFIG: &str = "a stored topic config is invalid; retention and \
@@ -70,7 +70,7 @@ impl HostedTopic {
         let partition = self.any_partition(index)?;
         Some(
             match partition
-                .unavailable()
+                .storage_error()
                 .or_else(|| partition.not_leader_error())
             {
                 None => Ok(partition.clone()),
@@ -111,20 +111,20 @@ struct Topics {
 
 /// The hosted topics and shards. Names are copied, so they never pin a request's buffer.
 #[derive(Debug, Default)]
-pub(super) struct Hosted {
+pub(super) struct TopicRegistry {
     topics: RwLock<Topics>,
     /// The shards that this broker has opened, or has tried to, with the epochs of its ownership.
-    pub(super) held: RwLock<BTreeMap<ShardId, OwnerEpoch>>,
+    pub(super) shard_epochs: RwLock<BTreeMap<ShardId, OwnerEpoch>>,
     /// The controller epoch and version of the last fully applied assignment.
     pub(super) applied_version: parking_lot::Mutex<(u64, u64)>,
-    pub(super) lanes: parking_lot::Mutex<BTreeMap<ShardId, Lane>>,
+    pub(super) completion_queues: parking_lot::Mutex<BTreeMap<ShardId, CompletionQueue>>,
     /// Topic configs that were logged as having no effect.
-    pub(super) warned: parking_lot::Mutex<BTreeSet<&'static str>>,
+    pub(super) warned_configs: parking_lot::Mutex<BTreeSet<&'static str>>,
     /// Serializes changes to topics, configs and shard ownership.
-    pub(super) changing: tokio::sync::Mutex<()>,
+    pub(super) change_lock: tokio::sync::Mutex<()>,
 }
 
-impl Hosted {
+impl TopicRegistry {
     /// Every partition, in order of topic names.
     pub(super) fn partitions(&self) -> Vec<Arc<Partition>> {
         let topics = self.topics.read();
@@ -135,7 +135,7 @@ impl Hosted {
     }
 
     pub(super) fn shards(&self) -> BTreeMap<ShardId, OwnerEpoch> {
-        self.held.read().clone()
+        self.shard_epochs.read().clone()
     }
 
     pub(super) fn insert(&self, topic: HostedTopic) {
@@ -163,28 +163,28 @@ impl Hosted {
 impl Broker {
     /// A topic by name.
     pub fn topic_by_name(&self, name: &StrBytes) -> Option<Arc<HostedTopic>> {
-        self.hosted.topics.read().by_name.get(name).cloned()
+        self.registry.topics.read().by_name.get(name).cloned()
     }
 
     /// A topic by name. The error distinguishes an unknown topic from a corrupt one.
-    pub fn find_topic(&self, name: &StrBytes) -> Result<Arc<HostedTopic>, NoTopic> {
+    pub fn find_topic(&self, name: &StrBytes) -> Result<Arc<HostedTopic>, TopicLookupError> {
         self.topic_by_name(name).ok_or_else(|| {
             if self.catalogue.is_damaged(name) {
-                NoTopic::Damaged
+                TopicLookupError::Damaged
             } else {
-                NoTopic::Unknown
+                TopicLookupError::Unknown
             }
         })
     }
 
     /// A topic by id.
     pub fn topic_by_id(&self, id: Uuid) -> Option<Arc<HostedTopic>> {
-        self.hosted.topics.read().by_id.get(&id).cloned()
+        self.registry.topics.read().by_id.get(&id).cloned()
     }
 
     /// Every topic, in order of names.
     pub fn topics(&self) -> Vec<Arc<HostedTopic>> {
-        self.hosted
+        self.registry
             .topics
             .read()
             .by_name
@@ -217,13 +217,13 @@ impl Broker {
         if validate_only {
             return Ok(None);
         }
-        let _one_at_a_time = self.hosted.changing.lock().await;
+        let _one_at_a_time = self.registry.change_lock.lock().await;
         let topic = self
             .catalogue
             .create(&new.name, new.partitions, new.configs)
             .await?;
         let id = topic.id;
-        self.host(topic).await;
+        self.open_topic(topic).await;
         Ok(Some(id))
     }
 
@@ -242,7 +242,7 @@ impl Broker {
     }
 
     /// Frees reserved space on a full disk, before a write that may lead to reclaiming more.
-    pub(super) async fn release_reserve(&self) {
+    pub(super) async fn release_disk_reserve(&self) {
         if let Some(space) = &self.space {
             space.release_reserve_file().await;
         }
@@ -250,16 +250,16 @@ impl Broker {
 
     /// Deletes a topic: the tombstone is durable before the topic stops being served.
     pub(crate) async fn delete_topic(&self, id: Uuid) -> Result<(), TopicError> {
-        self.release_reserve().await;
-        let _one_at_a_time = self.hosted.changing.lock().await;
+        self.release_disk_reserve().await;
+        let _one_at_a_time = self.registry.change_lock.lock().await;
         self.catalogue.delete(id).await?;
-        self.unhost(id).await;
+        self.close_topic(id).await;
         Ok(())
     }
 
     /// Stops serving a topic, and removes its records if it was deleted.
-    async fn unhost(&self, id: Uuid) {
-        let Some(topic) = self.hosted.remove(id) else {
+    async fn close_topic(&self, id: Uuid) {
+        let Some(topic) = self.registry.remove(id) else {
             return;
         };
         for partition in &topic.partitions {
@@ -275,7 +275,7 @@ impl Broker {
 
     /// Applies catalogue changes until shutdown. Requests alone are not enough: one may be canceled
     /// before its change is applied here, or fail with an unknown outcome.
-    pub(super) fn start_following(self: &Arc<Self>) {
+    pub(super) fn start_catalogue_sync(self: &Arc<Self>) {
         let broker = Arc::downgrade(self);
         let mut changes = self.catalogue.changes();
         let stopping = self.stopping.clone();
@@ -289,57 +289,61 @@ impl Broker {
                 let (Some(()), Some(broker)) = (changed, broker.upgrade()) else {
                     return;
                 };
-                broker.follow_catalogue().await;
+                broker.sync_with_catalogue().await;
             }
         });
         drop(self.env.runtime.spawn("topics", task));
     }
 
     /// Brings features, configs, topics and shard ownership in line with the catalogue.
-    pub(super) async fn follow_catalogue(self: &Arc<Self>) {
-        self.follow_features();
-        let _one_at_a_time = self.hosted.changing.lock().await;
+    pub(super) async fn sync_with_catalogue(self: &Arc<Self>) {
+        self.apply_features();
+        let _one_at_a_time = self.registry.change_lock.lock().await;
         let version = self.catalogue.assignment_version();
         self.release_shards().await;
-        self.follow_broker_configs().await;
+        self.apply_broker_configs().await;
         // In a cluster, close corrupt topics too: the assignment does not move their partitions
         // with their shards.
         let is_shared = self.cluster_link().is_some();
         for topic in self.topics() {
             let is_corrupt = is_shared && self.catalogue.is_damaged(&topic.name);
             if is_corrupt || self.catalogue.is_deleted(topic.id) {
-                self.unhost(topic.id).await;
+                self.close_topic(topic.id).await;
             }
         }
         for topic in self.catalogue.topics() {
             match self.topic_by_id(topic.id) {
-                None => self.host(topic).await,
-                Some(served) if served.is_up_to_date(&topic) => {}
-                Some(_) => self.refresh(topic).await,
+                None => self.open_topic(topic).await,
+                Some(current) if current.is_up_to_date(&topic) => {}
+                Some(_) => self.refresh_topic(topic).await,
             }
         }
         self.acquire_shards().await;
-        *self.hosted.applied_version.lock() = version;
+        *self.registry.applied_version.lock() = version;
     }
 
     /// Opens all partitions at startup in one call, so that their recovery shares reads and writes.
-    pub(super) async fn host_catalogue(self: &Arc<Self>) {
+    pub(super) async fn open_all_topics(self: &Arc<Self>) {
         let topics = self.catalogue.topics();
-        self.delete_leftovers(&topics).await;
-        let made = topics.into_iter().map(|topic| {
-            let partitions = self.unopened(&topic, 0);
+        self.remove_deleted_logs(&topics).await;
+        let new_topics = topics.into_iter().map(|topic| {
+            let partitions = self.new_partitions(&topic, 0);
             (topic, partitions)
         });
-        let made: Vec<_> = made.collect();
-        let all: Vec<_> = made.iter().flat_map(|(_, some)| some).cloned().collect();
-        self.open(&all).await;
-        for (topic, partitions) in made {
-            self.serve(topic, partitions);
+        let new_topics: Vec<_> = new_topics.collect();
+        let all: Vec<_> = new_topics
+            .iter()
+            .flat_map(|(_, partitions)| partitions)
+            .cloned()
+            .collect();
+        self.open_partitions(&all).await;
+        for (topic, partitions) in new_topics {
+            self.publish_topic(topic, partitions);
         }
     }
 
     /// Deletes logs that remain from deleted topics.
-    pub(super) async fn delete_leftovers(&self, topics: &[CatalogueTopic]) {
+    pub(super) async fn remove_deleted_logs(&self, topics: &[CatalogueTopic]) {
         let Ok(logs) = self.store.list().await else {
             return;
         };
@@ -355,27 +359,27 @@ impl Broker {
         }
     }
 
-    async fn host(&self, topic: CatalogueTopic) {
-        let partitions = self.unopened(&topic, 0);
-        self.open(&partitions).await;
-        self.serve(topic, partitions);
+    async fn open_topic(&self, topic: CatalogueTopic) {
+        let partitions = self.new_partitions(&topic, 0);
+        self.open_partitions(&partitions).await;
+        self.publish_topic(topic, partitions);
     }
 
     /// Publishes a topic with its current configs and the given partitions.
-    fn serve(&self, topic: CatalogueTopic, partitions: Vec<(Arc<Partition>, ShardId)>) {
+    fn publish_topic(&self, topic: CatalogueTopic, partitions: Vec<(Arc<Partition>, ShardId)>) {
         let defaults = self.topic_defaults();
-        let Applied {
+        let ResolvedRules {
             rules,
             refused: config_errors,
-        } = topic_config::applied(&defaults.rules, &topic.configs);
-        for why in &config_errors {
+        } = topic_config::resolve(&defaults.rules, &topic.configs);
+        for reason in &config_errors {
             let topic = topic.name.as_str();
-            tracing::error!(topic, why, "{INVALID_TOPIC_CONFIG}");
+            tracing::error!(topic, why = reason, "{INVALID_TOPIC_CONFIG}");
         }
         self.warn_of_no_effect(&topic);
         let compression = self.compression(&topic.configs);
         let (partitions, shards) = partitions.into_iter().unzip();
-        self.hosted.insert(HostedTopic {
+        self.registry.insert(HostedTopic {
             name: StrBytes::from_string(topic.name),
             id: topic.id,
             is_mirror: mirror::is_mirror(&topic.configs),
@@ -390,15 +394,15 @@ impl Broker {
     }
 
     /// Applies the catalogue's configs and new partitions to a hosted topic.
-    pub(super) async fn refresh(&self, topic: CatalogueTopic) {
-        let served = self.topic_by_id(topic.id);
-        let mut partitions: Vec<_> = served.map_or_else(Vec::new, |served| {
-            let partitions = served.partitions.iter().cloned();
-            partitions.zip(served.shards.iter().copied()).collect()
+    pub(super) async fn refresh_topic(&self, topic: CatalogueTopic) {
+        let current = self.topic_by_id(topic.id);
+        let mut partitions: Vec<_> = current.map_or_else(Vec::new, |current| {
+            let partitions = current.partitions.iter().cloned();
+            partitions.zip(current.shards.iter().copied()).collect()
         });
-        let more = self.unopened(&topic, partitions.len());
-        self.open(&more).await;
-        partitions.extend(more);
-        self.serve(topic, partitions);
+        let new_partitions = self.new_partitions(&topic, partitions.len());
+        self.open_partitions(&new_partitions).await;
+        partitions.extend(new_partitions);
+        self.publish_topic(topic, partitions);
     }
 }

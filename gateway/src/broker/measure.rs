@@ -12,15 +12,15 @@ use crate::partition::Partition;
 impl Broker {
     /// The data directory's disk space; `None` if it cannot be measured. The call blocks, so it
     /// runs in an I/O task.
-    pub(crate) async fn space(&self) -> Option<Space> {
-        let (sender, measured) = oneshot::channel();
+    pub(crate) async fn disk_space(&self) -> Option<Space> {
+        let (sender, receiver) = oneshot::channel();
         let volume = Arc::clone(&self.volume);
         let task = Box::pin(async move {
             // The caller may have been canceled.
             sender.send(volume.space().await.ok()).unwrap_or_default();
         });
         drop(self.env.runtime.spawn_io("measure", task));
-        measured.await.ok().flatten()
+        receiver.await.ok().flatten()
     }
 
     /// A partition's size as known without I/O; `None` if it is not open on this broker. It may

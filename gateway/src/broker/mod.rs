@@ -41,24 +41,25 @@ use tokio_util::sync::CancellationToken;
 
 pub use catalogue::{Catalogue, CatalogueTopic};
 pub use compaction::CleanerConfig;
-pub use error::NoTopic;
+pub use error::TopicLookupError;
 pub use hosted::{HostedTopic, NewTopic};
 pub use link::{PeerError, PeerTransport};
 pub use node::{NodeCatalogue, NodeSnapshots};
 pub(crate) use ownership::OwnershipChecks;
 pub use peers::{Coordinators, NoPeers, Peers};
 pub(crate) use placement::Routing;
-pub use repair::{StorageHealth, report_opened};
+pub use repair::{StorageHealth, log_shard_recovery};
 
 use self::alter::TopicDefaults;
-use self::hosted::Hosted;
-use self::link::Link;
-use self::txns::hints::Wakes;
+use self::hosted::TopicRegistry;
+use self::link::PeerLink;
+use self::txns::hints::Wakeups;
 use crate::broker::fetch_session::FetchSessions;
 pub use crate::config::BrokerConfig;
-use crate::metrics::{Compactions, ProduceClassified, StoreFailures};
+use crate::metrics::{CompactionMetrics, ProduceCheckCounters, StoreFailures};
 use crate::partition::{
-    DECOMPRESSION_PERMITS_MIN, Lane, Partition, PartitionDeps, SnapshotFiles, SnapshotPace,
+    CompletionQueue, DECOMPRESSION_PERMITS_MIN, Partition, PartitionDeps, SnapshotFiles,
+    SnapshotScheduler,
 };
 use crate::protocol::api::RequestContext;
 use crate::protocol::response_budget::ResponseBudget;
@@ -67,11 +68,14 @@ use crate::security::{Access, Security};
 
 // Released names.
 #[doc(hidden)]
-pub use self::StorageHealth as Condition;
+pub use self::{
+    AdvertisedAddress as Advertised, BrokerDeps as BrokerParts, StorageHealth as Condition,
+    TopicLookupError as NoTopic, log_shard_recovery as report_opened,
+};
 
 /// A listener's advertised address.
 #[derive(Debug, Clone)]
-pub struct Advertised {
+pub struct AdvertisedAddress {
     /// Host name or address.
     pub host: String,
     /// Port.
@@ -80,7 +84,7 @@ pub struct Advertised {
 
 /// The dependencies of a broker.
 #[derive(Debug)]
-pub struct BrokerParts {
+pub struct BrokerDeps {
     /// Clock, tasks, randomness.
     pub env: Env,
     /// The broker ID.
@@ -90,7 +94,7 @@ pub struct BrokerParts {
     /// Settings.
     pub config: BrokerConfig,
     /// Advertised addresses, by index of the listener.
-    pub listeners: Vec<Advertised>,
+    pub listeners: Vec<AdvertisedAddress>,
     /// Cluster metadata: topics, dynamic configs and features.
     pub catalogue: Arc<dyn Catalogue>,
     /// The log store. Its shards, which each hold many partition logs, are already open.
@@ -119,7 +123,7 @@ pub struct BrokerParts {
 type AdminQueries = dyn Fn(String) -> BoxFuture<'static, String> + Send + Sync;
 
 /// The size of [`Broker::wide_fetch_budget`].
-const WIDE_POLLS_KIB: usize = 64 << 10;
+const WIDE_FETCH_BUDGET_KIB: usize = 64 << 10;
 
 /// A running broker.
 #[derive(Debug)]
@@ -138,26 +142,26 @@ pub struct Broker {
     coordinators: Coordinators,
     fences: Fences,
     snapshots: Arc<dyn SnapshotFiles>,
-    snapshot_pace: Arc<SnapshotPace>,
+    snapshot_scheduler: Arc<SnapshotScheduler>,
     volume: Arc<dyn Volume>,
     space: Option<SpaceWatch>,
     sessions: Mutex<FetchSessions>,
     response_budget: ResponseBudget,
     /// Memory budget, in KiB, for waiting fetches that name many partitions.
-    wide_polls: Arc<Semaphore>,
-    hosted: Hosted,
+    wide_fetch_budget: Arc<Semaphore>,
+    registry: TopicRegistry,
     topic_defaults: RwLock<Arc<TopicDefaults>>,
     stopping: CancellationToken,
-    classified: Arc<ProduceClassified>,
-    rejections: Arc<StoreFailures>,
-    compactions: Arc<Compactions>,
+    produce_checks: Arc<ProduceCheckCounters>,
+    store_failures: Arc<StoreFailures>,
+    compactions: Arc<CompactionMetrics>,
     /// Wakes the repair task when a shard or partition goes offline.
     repair: Arc<Notify>,
     /// Limits concurrent decompression.
     decompression_permits: Arc<Semaphore>,
     /// The client for requests to other brokers; `None` if this broker cannot join a cluster.
-    link: Option<Link>,
-    wakes: Wakes,
+    link: Option<PeerLink>,
+    wakeups: Wakeups,
     admin: OnceLock<Weak<AdminQueries>>,
     security: OnceLock<Arc<Security>>,
 }
@@ -165,19 +169,19 @@ pub struct Broker {
 impl Broker {
     /// Opens every partition in the catalogue and starts the background tasks. A corrupt partition
     /// is logged and returns errors; the others are served.
-    pub async fn start(parts: BrokerParts) -> Arc<Self> {
-        let open = parts.catalogue.shards().into_iter().collect();
-        Self::start_linked(parts, open, None).await
+    pub async fn start(deps: BrokerDeps) -> Arc<Self> {
+        let open_shards = deps.catalogue.shards().into_iter().collect();
+        Self::start_with_link(deps, open_shards, None).await
     }
 
     /// Like [`Broker::start`], for a cluster member. The assignment may have changed since
     /// `open_shards` were opened, so each comes with the ownership epoch it was opened under.
-    pub(crate) async fn start_linked(
-        parts: BrokerParts,
-        open: BTreeMap<ShardId, OwnerEpoch>,
-        link: Option<Link>,
+    pub(crate) async fn start_with_link(
+        deps: BrokerDeps,
+        open_shards: BTreeMap<ShardId, OwnerEpoch>,
+        link: Option<PeerLink>,
     ) -> Arc<Self> {
-        let listeners = parts
+        let listeners = deps
             .listeners
             .into_iter()
             .map(|listener| {
@@ -187,49 +191,49 @@ impl Broker {
                 )
             })
             .collect();
-        let set = parts.catalogue.broker_configs();
-        let topic_defaults = TopicDefaults::new(&parts.config, parts.id.0, set);
+        let dynamic = deps.catalogue.broker_configs();
+        let topic_defaults = TopicDefaults::new(&deps.config, deps.id.0, dynamic);
         topic_defaults.log_problems(&TopicDefaults::default());
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let broker = Arc::new(Self {
             topic_defaults: RwLock::new(Arc::new(topic_defaults)),
-            sessions: Mutex::new(FetchSessions::new(parts.config.fetch_session_slots)),
-            response_budget: ResponseBudget::new(parts.config.queued_response_bytes),
-            wide_polls: Arc::new(Semaphore::new(WIDE_POLLS_KIB)),
-            env: parts.env,
-            id: parts.id,
-            cluster_id: StrBytes::from_string(parts.cluster_id),
-            config: parts.config,
+            sessions: Mutex::new(FetchSessions::new(deps.config.fetch_session_slots)),
+            response_budget: ResponseBudget::new(deps.config.queued_response_bytes),
+            wide_fetch_budget: Arc::new(Semaphore::new(WIDE_FETCH_BUDGET_KIB)),
+            env: deps.env,
+            id: deps.id,
+            cluster_id: StrBytes::from_string(deps.cluster_id),
+            config: deps.config,
             listeners,
-            catalogue: parts.catalogue,
-            store: parts.store,
-            producer_ids: parts.producer_ids,
-            groups: parts.groups,
-            offsets: parts.offsets,
-            coordinators: Coordinators::new(parts.txns, parts.peers),
-            fences: parts.fences,
-            snapshots: parts.snapshots,
-            snapshot_pace: Arc::default(),
-            volume: parts.volume,
-            space: parts.space,
-            hosted: Hosted::default(),
+            catalogue: deps.catalogue,
+            store: deps.store,
+            producer_ids: deps.producer_ids,
+            groups: deps.groups,
+            offsets: deps.offsets,
+            coordinators: Coordinators::new(deps.txns, deps.peers),
+            fences: deps.fences,
+            snapshots: deps.snapshots,
+            snapshot_scheduler: Arc::default(),
+            volume: deps.volume,
+            space: deps.space,
+            registry: TopicRegistry::default(),
             stopping: CancellationToken::new(),
-            classified: Arc::default(),
-            rejections: Arc::default(),
+            produce_checks: Arc::default(),
+            store_failures: Arc::default(),
             compactions: Arc::default(),
             repair: Arc::default(),
             decompression_permits: Arc::new(Semaphore::new(
                 cores.clamp(DECOMPRESSION_PERMITS_MIN, 16),
             )),
             link,
-            wakes: Wakes::default(),
+            wakeups: Wakeups::default(),
             admin: OnceLock::new(),
             security: OnceLock::new(),
         });
-        *broker.hosted.held.write() = open;
-        broker.host_catalogue().await;
-        broker.start_following();
-        broker.start_expiry();
+        *broker.registry.shard_epochs.write() = open_shards;
+        broker.open_all_topics().await;
+        broker.start_catalogue_sync();
+        broker.start_producer_expiry();
         broker.start_retention();
         broker.start_compaction();
         broker.start_repair();
@@ -244,11 +248,11 @@ impl Broker {
     }
 
     /// Snapshots the changed partitions and closes the store. Drain requests first.
-    pub async fn relinquish(&self) {
+    pub async fn close(&self) {
         self.begin_stop();
         if self.cluster_link().is_some() {
             // Wait for any takeover in progress: it must not open a shard after the store closes.
-            drop(self.hosted.changing.lock().await);
+            drop(self.registry.change_lock.lock().await);
         }
         self.write_snapshots().await;
         if let Err(error) = self.store.close().await {
@@ -256,18 +260,23 @@ impl Broker {
         }
     }
 
+    #[doc(hidden)] // Released name.
+    pub async fn relinquish(&self) {
+        self.close().await;
+    }
+
     /// Writes snapshots of the partitions that changed, for a bounded time.
     pub(crate) async fn write_snapshots(&self) {
-        let changed = self.hosted.partitions().into_iter();
-        let changed = changed.map(|partition| (partition.unsaved(), partition));
+        let changed = self.registry.partitions().into_iter();
+        let changed = changed.map(|partition| (partition.unsaved_bytes(), partition));
         let changed = changed.filter(|(bytes, _)| *bytes > 0).collect();
-        let write = async |partition: Arc<Partition>| partition.relinquish().await;
+        let write = async |partition: Arc<Partition>| partition.snapshot_if_changed().await;
         let clock = || self.env.clock.monotonic();
         let skipped = stopping::write_largest_first(changed, write, clock).await;
         if skipped > 0 {
-            let what = "the disk is too slow to snapshot every partition at shutdown; the next \
+            let message = "the disk is too slow to snapshot every partition at shutdown; the next \
                         startup will replay the remaining partitions from their previous snapshots";
-            tracing::warn!(partitions = skipped, "{what}");
+            tracing::warn!(partitions = skipped, "{message}");
         }
     }
 
@@ -277,12 +286,12 @@ impl Broker {
     }
 
     /// The link to the other brokers, once the volume is shared.
-    pub(crate) fn cluster_link(&self) -> Option<&Link> {
+    pub(crate) fn cluster_link(&self) -> Option<&PeerLink> {
         self.link.as_ref().filter(|link| link.node().is_shared())
     }
 
-    pub(crate) fn wakes(&self) -> &Wakes {
-        &self.wakes
+    pub(crate) fn wakeups(&self) -> &Wakeups {
+        &self.wakeups
     }
 
     /// Registers, by weak reference, the handler for admin API queries from other brokers.
@@ -372,22 +381,32 @@ impl Broker {
     }
 
     /// The memory budget, in KiB, for waiting fetches that name many partitions.
-    pub(crate) fn wide_polls(&self) -> &Arc<Semaphore> {
-        &self.wide_polls
+    pub(crate) fn wide_fetch_budget(&self) -> &Arc<Semaphore> {
+        &self.wide_fetch_budget
     }
 
     /// Counters of produced batches, by the result of the epoch and sequence checks.
-    pub fn produce_classified(&self) -> &Arc<ProduceClassified> {
-        &self.classified
+    pub fn produce_checks(&self) -> &Arc<ProduceCheckCounters> {
+        &self.produce_checks
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn produce_classified(&self) -> &Arc<ProduceCheckCounters> {
+        self.produce_checks()
     }
 
     /// Counters of failed store operations, by cause.
+    pub fn store_failures(&self) -> &Arc<StoreFailures> {
+        &self.store_failures
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn store_refusals(&self) -> &Arc<StoreFailures> {
-        &self.rejections
+        self.store_failures()
     }
 
     /// Compaction metrics.
-    pub fn compactions(&self) -> &Arc<Compactions> {
+    pub fn compactions(&self) -> &Arc<CompactionMetrics> {
         &self.compactions
     }
 
@@ -430,7 +449,7 @@ impl Broker {
             .unwrap_or_default()
     }
 
-    fn start_expiry(self: &Arc<Self>) {
+    fn start_producer_expiry(self: &Arc<Self>) {
         let broker = Arc::downgrade(self);
         let env = self.env.clone();
         let interval = self.config.producer_id_check_interval;
@@ -446,7 +465,7 @@ impl Broker {
                     return;
                 };
                 let now_ms = env.clock.wall_ms();
-                for partition in broker.hosted.partitions() {
+                for partition in broker.registry.partitions() {
                     partition.expire_producers(now_ms);
                 }
             }
@@ -454,16 +473,16 @@ impl Broker {
         drop(self.env.runtime.spawn("producer-expiry", task));
     }
 
-    fn deps(&self, lane: Lane) -> PartitionDeps {
+    fn partition_deps(&self, completions: CompletionQueue) -> PartitionDeps {
         PartitionDeps {
             env: self.env.clone(),
             store: self.store.clone(),
-            lane,
+            lane: completions,
             snapshots: self.snapshots.clone(),
-            snapshot_pace: self.snapshot_pace.clone(),
+            snapshot_pace: self.snapshot_scheduler.clone(),
             fences: self.fences.table().clone(),
-            classified: self.classified.clone(),
-            refusals: self.rejections.clone(),
+            classified: self.produce_checks.clone(),
+            refusals: self.store_failures.clone(),
             repair: self.repair.clone(),
             space: self.space.clone(),
             unpacking: self.decompression_permits.clone(),

@@ -10,7 +10,7 @@ use coordinator::service::cluster::{
     Topic, validate_topic_name,
 };
 use coordinator::volume::format::{
-    Extra, Manifest, ProducerSnapshot, Restored, SnapshotWriter, TxnIndexSnapshot, restore,
+    Extra, Manifest, ProducerSnapshot, RestoredState, SnapshotWriter, TxnIndexSnapshot, restore,
 };
 use futures_util::stream::{self, BoxStream};
 use store_adapter::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
@@ -60,7 +60,7 @@ impl NodeCatalogue {
                 partition,
             };
             // A partition that another broker leads gets its epoch when it is taken over.
-            (*shard, self.0.leads(log).unwrap_or(LeaderEpoch(0)))
+            (*shard, self.0.leader_epoch(log).unwrap_or(LeaderEpoch(0)))
         });
         CatalogueTopic {
             id: topic.id,
@@ -159,7 +159,7 @@ impl Catalogue for NodeCatalogue {
     fn finalize(&self, levels: Levels) -> BoxFuture<'_, Result<(), TopicError>> {
         Box::pin(async move {
             self.0
-                .finalize(levels)
+                .finalize_features(levels)
                 .await
                 .map_err(|error| to_topic_error(&error))
         })
@@ -189,7 +189,7 @@ impl Catalogue for NodeCatalogue {
     }
 
     fn is_damaged(&self, name: &str) -> bool {
-        self.0.view().topics.is_damaged(name)
+        self.0.view().topics.is_corrupt(name)
     }
 
     fn shards(&self) -> Vec<(ShardId, OwnerEpoch)> {
@@ -240,7 +240,7 @@ impl NodeSnapshots {
 }
 
 impl SnapshotFiles for NodeSnapshots {
-    fn read(&self, log: LogId) -> BoxFuture<'_, Option<Restored>> {
+    fn read(&self, log: LogId) -> BoxFuture<'_, Option<RestoredState>> {
         Box::pin(async move {
             let content = match self.0.read_partition(log).await {
                 Ok(content) => content,

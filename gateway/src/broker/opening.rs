@@ -12,14 +12,14 @@ use store_adapter::ids::{LogId, ShardId};
 use store_adapter::store::StoreError;
 
 use super::{Broker, CatalogueTopic};
-use crate::partition::{AppendError, Lane, Partition, Recovery};
+use crate::partition::{AppendError, CompletionQueue, Partition, Recovery};
 
 /// Maximum partitions opened concurrently.
-const OPENING_MAX: usize = 1024;
+const CONCURRENT_OPENS_MAX: usize = 1024;
 
 impl Broker {
     /// Creates a topic's partitions from index `from` on, unopened, each with its shard.
-    pub(super) fn unopened(
+    pub(super) fn new_partitions(
         &self,
         topic: &CatalogueTopic,
         from: usize,
@@ -32,9 +32,9 @@ impl Broker {
                     topic: topic.id,
                     partition,
                 };
-                let deps = self.deps(self.lane(*shard));
+                let deps = self.partition_deps(self.completion_queue(*shard));
                 let expiration = self.config.producer_id_expiration_ms;
-                let partition = Partition::unopened(id, name.clone(), *epoch, expiration, deps);
+                let partition = Partition::new_closed(id, name.clone(), *epoch, expiration, deps);
                 (partition, *shard)
             })
             .collect()
@@ -43,39 +43,39 @@ impl Broker {
     /// Opens the partitions whose shards this broker owns. They open concurrently so that the
     /// writes of their leader epochs share group commits, and in order so that startup is
     /// deterministic.
-    pub(super) async fn open(&self, partitions: &[(Arc<Partition>, ShardId)]) {
-        let shards = self.hosted.shards();
-        let (own, others): (Vec<_>, Vec<_>) = partitions
+    pub(super) async fn open_partitions(&self, partitions: &[(Arc<Partition>, ShardId)]) {
+        let shards = self.registry.shards();
+        let (local, remote): (Vec<_>, Vec<_>) = partitions
             .iter()
             .partition(|(_, shard)| shards.contains_key(shard));
-        for (partition, _) in others {
+        for (partition, _) in remote {
             // Only a shard's owner leads its partitions.
             partition.close(AppendError::NotLeader);
         }
-        let mut begun = Vec::with_capacity(own.len());
-        for chunk in own.chunks(OPENING_MAX) {
-            let mut beginning = FuturesOrdered::new();
+        let mut recoveries = Vec::with_capacity(local.len());
+        for chunk in local.chunks(CONCURRENT_OPENS_MAX) {
+            let mut tasks = FuturesOrdered::new();
             for (partition, shard) in chunk {
-                beginning.push_back(self.begin_opening(partition, *shard));
+                tasks.push_back(self.begin_opening(partition, *shard));
             }
-            while let Some(one) = beginning.next().await {
-                begun.push(one);
+            while let Some(recovery) = tasks.next().await {
+                recoveries.push(recovery);
             }
         }
-        self.replay_together(&own, &mut begun).await;
-        let mut begun = begun.into_iter();
-        for chunk in own.chunks(OPENING_MAX) {
-            let mut finishing = FuturesOrdered::new();
-            for ((partition, shard), begun) in chunk.iter().zip(begun.by_ref()) {
-                finishing.push_back(async move {
-                    let opened = match begun {
-                        Ok(begun) => partition.finish_opening(begun).await,
+        self.replay_together(&local, &mut recoveries).await;
+        let mut recoveries = recoveries.into_iter();
+        for chunk in local.chunks(CONCURRENT_OPENS_MAX) {
+            let mut tasks = FuturesOrdered::new();
+            for ((partition, shard), recovery) in chunk.iter().zip(recoveries.by_ref()) {
+                tasks.push_back(async move {
+                    let opened = match recovery {
+                        Ok(recovery) => partition.finish_opening(recovery).await,
                         Err(error) => Err(error),
                     };
                     (partition, *shard, opened)
                 });
             }
-            while let Some((partition, shard, opened)) = finishing.next().await {
+            while let Some((partition, shard, opened)) = tasks.next().await {
                 if let Err(error) = opened {
                     self.report_open_failure(partition, shard, &error);
                 }
@@ -97,27 +97,27 @@ impl Broker {
     async fn replay_together(
         &self,
         partitions: &[&(Arc<Partition>, ShardId)],
-        begun: &mut [Result<Recovery, StoreError>],
+        recoveries: &mut [Result<Recovery, StoreError>],
     ) {
         let ids = partitions.iter().map(|(partition, _)| partition.id());
-        let mut openings: BTreeMap<LogId, &mut Recovery> = ids
-            .zip(begun)
-            .filter_map(|(log, begun)| Some((log, begun.as_mut().ok()?)))
+        let mut by_log: BTreeMap<LogId, &mut Recovery> = ids
+            .zip(recoveries)
+            .filter_map(|(log, recovery)| Some((log, recovery.as_mut().ok()?)))
             .collect();
-        let replay_from = openings
+        let replay_from = by_log
             .iter()
-            .filter_map(|(log, opening)| Some((*log, opening.next()?)));
+            .filter_map(|(log, recovery)| Some((*log, recovery.next_offset()?)));
         let replay_from: Vec<_> = replay_from.collect();
         let Some(mut batches) = self.store.read_through(&replay_from) else {
             return;
         };
         while let Some(chunk) = batches.recv().await {
             for (log, batch) in chunk {
-                let opening = openings.get_mut(&log);
-                let outcome = opening.map(|opening| opening.replay(log, &batch));
+                let recovery = by_log.get_mut(&log);
+                let outcome = recovery.map(|recovery| recovery.replay(log, &batch));
                 if outcome.is_some_and(|outcome| outcome.is_err()) {
                     // `finish_opening` resumes from here and reports the error.
-                    openings.remove(&log);
+                    by_log.remove(&log);
                 }
             }
         }
@@ -129,8 +129,8 @@ impl Broker {
         partition: &Partition,
         shard: ShardId,
     ) -> Result<(), StoreError> {
-        let begun = self.begin_opening(partition, shard).await?;
-        partition.finish_opening(begun).await
+        let recovery = self.begin_opening(partition, shard).await?;
+        partition.finish_opening(recovery).await
     }
 
     async fn begin_opening(
@@ -140,16 +140,16 @@ impl Broker {
     ) -> Result<Recovery, StoreError> {
         let created = self.store.create(partition.id(), partition.topic(), shard);
         if let Err(error) = created.await {
-            partition.not_opened(&error);
+            partition.record_open_failure(&error);
             return Err(error);
         }
         partition.begin_opening().await
     }
 
     /// The shard's queue that applies the results of writes in order, started on first use.
-    fn lane(&self, shard: ShardId) -> Lane {
-        let mut lanes = self.hosted.lanes.lock();
-        let new = || Lane::start(&self.env, &format!("lane-{}", shard.0)).0;
-        lanes.entry(shard).or_insert_with(new).clone()
+    fn completion_queue(&self, shard: ShardId) -> CompletionQueue {
+        let mut queues = self.registry.completion_queues.lock();
+        let new = || CompletionQueue::start(&self.env, &format!("lane-{}", shard.0)).0;
+        queues.entry(shard).or_insert_with(new).clone()
     }
 }

@@ -18,13 +18,13 @@ use store_adapter::volume::owned::Area;
 
 use super::link::message::Hint;
 use super::txns::history::History;
-use super::{Broker, HostedTopic, report_opened};
+use super::{Broker, HostedTopic, log_shard_recovery};
 use crate::partition::{AppendError, ReadError};
 
 /// After a reassignment, the periodic transaction tasks are woken repeatedly while the new owners
 /// load their state. The delay doubles from the minimum, and the wake-ups end at the maximum.
-const WAKE_FIRST: Duration = Duration::from_millis(10);
-const WAKE_LAST: Duration = Duration::from_secs(2);
+const WAKE_DELAY_MIN: Duration = Duration::from_millis(10);
+const WAKE_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The results of one request's ownership checks, by shard.
 pub(crate) type OwnershipChecks = BTreeMap<ShardId, Result<(), ReadError>>;
@@ -34,7 +34,7 @@ impl Broker {
     /// to open, so `sync_with_catalogue` handles them.
     pub(crate) async fn follow_slots(&self, node: &ClusterNode, history: &History) {
         let mut view = node.watch_view();
-        let (mut owners, mut pause) = (None, WAKE_LAST);
+        let (mut owners, mut wake_delay) = (None, WAKE_DELAY_MAX);
         loop {
             let assignment = view.borrow_and_update().assignment.clone();
             let slots = node.txn_slots();
@@ -45,31 +45,33 @@ impl Broker {
                 // Notify the other brokers, so that they need not wait for their next poll.
                 link.hint_all(Hint::Assignment);
             }
-            let now = [
+            let current = [
                 &assignment.txn_slots,
                 &assignment.group_slots,
                 &assignment.shards,
             ];
-            let before = owners.replace(now.map(Clone::clone));
+            let before = owners.replace(current.map(Clone::clone));
             if before != owners && (before.is_some() || node.is_shared()) {
-                pause = WAKE_FIRST;
+                wake_delay = WAKE_DELAY_MIN;
             }
             loop {
                 tokio::select! {
                     biased;
                     changed = view.changed() => if changed.is_ok() { break } else { return },
-                    () = self.env.clock.sleep(pause), if pause < WAKE_LAST => pause *= 2,
+                    () = self.env.clock.sleep(wake_delay), if wake_delay < WAKE_DELAY_MAX => {
+                        wake_delay *= 2;
+                    }
                 }
-                self.wake_passes();
+                self.wake_txn_tasks();
             }
         }
     }
 
-    fn wake_passes(&self) {
+    fn wake_txn_tasks(&self) {
         for wake in [
-            &self.wakes.receive,
-            &self.wakes.settle,
-            &self.wakes.reconcile,
+            &self.wakeups.markers,
+            &self.wakeups.confirmations,
+            &self.wakeups.reconcile,
         ] {
             wake.notify_one();
         }
@@ -79,28 +81,29 @@ impl Broker {
     /// The caller holds the registry's `change_lock`.
     pub(super) async fn release_shards(&self) {
         let assigned = BTreeMap::from_iter(self.catalogue.shards());
-        let held = self.hosted.shards().into_iter();
-        let lost = held.filter(|(shard, epoch)| assigned.get(shard) != Some(epoch));
+        let owned = self.registry.shards().into_iter();
+        let lost = owned.filter(|(shard, epoch)| assigned.get(shard) != Some(epoch));
         let lost: BTreeSet<ShardId> = lost.map(|(shard, _)| shard).collect();
         if lost.is_empty() {
             return;
         }
         for topic in self.topics() {
             let shards = topic.partitions.iter().zip(&topic.shards);
-            let next = shards.clone().map(|(partition, shard)| {
+            let replacements = shards.clone().map(|(partition, shard)| {
                 if lost.contains(shard) {
-                    partition.successor()
+                    partition.to_placeholder()
                 } else {
                     partition.clone()
                 }
             });
-            self.hosted.insert(topic.with_partitions(next.collect()));
+            self.registry
+                .insert(topic.with_partitions(replacements.collect()));
             // Close after the swap, so that a fetch that this wakes finds the placeholder.
             for (partition, _) in shards.filter(|(_, shard)| lost.contains(shard)) {
                 partition.close(AppendError::NotLeader);
             }
         }
-        (self.hosted.held.write()).retain(|shard, _| !lost.contains(shard));
+        (self.registry.shard_epochs.write()).retain(|shard, _| !lost.contains(shard));
         let close = async |shard: ShardId| match self.store.close_shard(shard).await {
             Ok(()) => tracing::info!(shard = shard.0, "released shard"),
             Err(error) => tracing::warn!(shard = shard.0, %error, "failed to close shard"),
@@ -111,8 +114,8 @@ impl Broker {
     /// Takes over the newly assigned shards. Each serves as soon as it is open. The caller holds
     /// the registry's `change_lock`.
     pub(super) async fn acquire_shards(&self) {
-        let (mut gained, held) = (self.catalogue.shards(), self.hosted.shards());
-        gained.retain(|(shard, _)| !held.contains_key(shard));
+        let (mut gained, owned) = (self.catalogue.shards(), self.registry.shards());
+        gained.retain(|(shard, _)| !owned.contains_key(shard));
         if gained.is_empty() || self.stopping.is_cancelled() {
             return;
         }
@@ -122,44 +125,51 @@ impl Broker {
         // Read after the shards, so that no leader epoch is older than its shard's owner epoch.
         let topics = self.catalogue.topics();
         let acquire = async |(shard, epoch): (ShardId, OwnerEpoch)| {
-            let began = self.env.clock.monotonic();
-            self.hosted.held.write().insert(shard, epoch);
+            let started_at = self.env.clock.monotonic();
+            self.registry.shard_epochs.write().insert(shard, epoch);
             self.open_shard(shard, epoch).await;
-            let mut led = Vec::new();
+            let mut to_open = Vec::new();
             for topic in &topics {
                 let hosted = self.topic_by_id(topic.id);
                 let partitions = hosted.iter().flat_map(|hosted| &hosted.partitions);
-                for (partition, (of, epoch)) in partitions.zip(&topic.partitions) {
-                    if *of == shard {
-                        partition.lead(*epoch);
-                        led.push((partition.clone(), shard));
+                for (partition, (partition_shard, epoch)) in partitions.zip(&topic.partitions) {
+                    if *partition_shard == shard {
+                        partition.become_leader(*epoch);
+                        to_open.push((partition.clone(), shard));
                     }
                 }
             }
-            self.open(&led).await;
-            self.wake_passes();
-            let ms = self.env.clock.monotonic().saturating_sub(began).as_millis();
+            self.open_partitions(&to_open).await;
+            self.wake_txn_tasks();
+            let ms = self
+                .env
+                .clock
+                .monotonic()
+                .saturating_sub(started_at)
+                .as_millis();
             tracing::info!(
                 shard = shard.0,
-                partitions = led.len(),
+                partitions = to_open.len(),
                 ms,
                 "took over shard"
             );
         };
         join_all(gained.into_iter().map(acquire)).await;
-        self.delete_leftovers(&topics).await;
+        self.remove_deleted_logs(&topics).await;
     }
 
     /// Opens a shard. If that fails, the repair task retries.
     async fn open_shard(&self, shard: ShardId, epoch: OwnerEpoch) {
         match self.store.open_shard(shard, epoch).await {
-            Ok(opened) => report_opened(&opened),
+            Ok(opened) => log_shard_recovery(&opened),
             // Another broker has already taken it over.
             Err(StoreError::Fenced) => {}
             Err(error) => {
                 tracing::error!(shard = shard.0, %error, "failed to take over shard");
-                if let (StoreError::Corrupt { path, why }, Some(node)) = (&error, self.node()) {
-                    node.report_damage(path, why).await;
+                if let (StoreError::Corrupt { path, why: reason }, Some(node)) =
+                    (&error, self.node())
+                {
+                    node.report_corruption(path, reason).await;
                 }
                 self.repair.notify_one();
             }
@@ -167,8 +177,8 @@ impl Broker {
     }
 
     /// Whether this broker owns no shard and no slot.
-    pub(crate) fn holds_nothing(&self, node: &ClusterNode) -> bool {
-        self.hosted.shards().is_empty()
+    pub(crate) fn owns_nothing(&self, node: &ClusterNode) -> bool {
+        self.registry.shards().is_empty()
             && node.txn_slots().is_empty()
             && node.group_slots().is_empty()
     }
@@ -181,14 +191,14 @@ impl Broker {
 
     /// Reads the latest assignment from shared storage and applies it. Returns whether the read
     /// succeeded.
-    pub(crate) async fn catch_up(self: &Arc<Self>) -> bool {
+    pub(crate) async fn refresh_assignment(self: &Arc<Self>) -> bool {
         let Some(node) = self.node().filter(|node| node.is_shared()) else {
             return true;
         };
         let is_current = node.refresh().await;
         let version = self.catalogue.assignment_version();
-        if *self.hosted.applied_version.lock() != version {
-            self.follow_catalogue().await;
+        if *self.registry.applied_version.lock() != version {
+            self.sync_with_catalogue().await;
         }
         is_current
     }
@@ -200,7 +210,7 @@ impl Broker {
         &self,
         topic: &HostedTopic,
         partition: i32,
-        confirmed: &mut OwnershipChecks,
+        checks: &mut OwnershipChecks,
     ) -> Result<(), ReadError> {
         let shard = usize::try_from(partition)
             .ok()
@@ -208,30 +218,30 @@ impl Broker {
         let Some(&shard) = shard else {
             return Ok(());
         };
-        if let Some(known) = confirmed.get(&shard) {
-            return known.clone();
+        if let Some(cached) = checks.get(&shard) {
+            return cached.clone();
         }
-        let epoch = self.hosted.held.read().get(&shard).copied();
-        let outcome = match self.confirm(Area::Shard(shard), epoch).await {
+        let epoch = self.registry.shard_epochs.read().get(&shard).copied();
+        let outcome = match self.confirm_owner(Area::Shard(shard), epoch).await {
             Ok(()) => Ok(()),
             Err(NodeError::NotLeader | NodeError::Stopped) => Err(ReadError::NotLeader),
             Err(error) => Err(ReadError::Storage(error.to_string())),
         };
-        confirmed.insert(shard, outcome.clone());
+        checks.insert(shard, outcome.clone());
         outcome
     }
 
     /// Checks that this broker still coordinates a group, before its offsets are read (`INV-V2`).
     pub(crate) async fn confirm_coordinator(&self, group: &str) -> Result<(), GroupError> {
-        let (slot, epoch) = (self.offsets.held_slot(group)).ok_or(GroupError::NotCoordinator)?;
-        let confirmed = self.confirm(Area::GroupSlot(slot), Some(epoch)).await;
+        let (slot, epoch) = (self.offsets.owned_slot(group)).ok_or(GroupError::NotCoordinator)?;
+        let confirmed = self.confirm_owner(Area::GroupSlot(slot), Some(epoch)).await;
         confirmed.map_err(|error| match error {
             NodeError::NotLeader | NodeError::Stopped => GroupError::NotCoordinator,
             _ => GroupError::CoordinatorLoading,
         })
     }
 
-    async fn confirm(&self, area: Area, epoch: Option<OwnerEpoch>) -> Result<(), NodeError> {
+    async fn confirm_owner(&self, area: Area, epoch: Option<OwnerEpoch>) -> Result<(), NodeError> {
         match (self.node(), epoch) {
             (Some(node), Some(epoch)) if node.is_current() => node.confirm_owner(area, epoch).await,
             (None, Some(_)) => Ok(()),

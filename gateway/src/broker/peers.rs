@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use coordinator::machine::txn::{
-    AddClass, Added, Client, RequestedPartition, Session, TxnError, Verified,
+    AddKind, AddResult, Client, RequestedPartition, Session, TxnError, VerifyResult,
 };
 use coordinator::service::txns::{PendingMarkerReport, Txns};
 use store_adapter::fault::{Fault, planted};
@@ -25,7 +25,7 @@ pub trait Peers: Send + Sync + Debug + 'static {
         id: &str,
         session: Session,
         partitions: &[RequestedPartition],
-    ) -> BoxFuture<'static, Result<Verified, TxnError>>;
+    ) -> BoxFuture<'static, Result<VerifyResult, TxnError>>;
     /// As [`Txns::add_partitions`], on behalf of Produce.
     fn add_partitions(
         &self,
@@ -33,7 +33,7 @@ pub trait Peers: Send + Sync + Debug + 'static {
         session: Session,
         partitions: &[RequestedPartition],
         client: Option<&Client>,
-    ) -> BoxFuture<'static, Result<Added, TxnError>>;
+    ) -> BoxFuture<'static, Result<AddResult, TxnError>>;
     /// As [`Txns::verify_group`].
     fn verify_group(
         &self,
@@ -54,7 +54,7 @@ pub trait Peers: Send + Sync + Debug + 'static {
         session: Session,
         group: &Arc<str>,
         client: Option<&Client>,
-    ) -> BoxFuture<'static, Result<Added, TxnError>>;
+    ) -> BoxFuture<'static, Result<AddResult, TxnError>>;
 }
 
 /// The [`Peers`] of a standalone broker.
@@ -78,7 +78,7 @@ impl Peers for NoPeers {
         _: &str,
         _: Session,
         _: &[RequestedPartition],
-    ) -> BoxFuture<'static, Result<Verified, TxnError>> {
+    ) -> BoxFuture<'static, Result<VerifyResult, TxnError>> {
         not_coordinator()
     }
 
@@ -88,7 +88,7 @@ impl Peers for NoPeers {
         _: Session,
         _: &[RequestedPartition],
         _: Option<&Client>,
-    ) -> BoxFuture<'static, Result<Added, TxnError>> {
+    ) -> BoxFuture<'static, Result<AddResult, TxnError>> {
         not_coordinator()
     }
 
@@ -107,7 +107,7 @@ impl Peers for NoPeers {
         _: Session,
         _: &Arc<str>,
         _: Option<&Client>,
-    ) -> BoxFuture<'static, Result<Added, TxnError>> {
+    ) -> BoxFuture<'static, Result<AddResult, TxnError>> {
         not_coordinator()
     }
 }
@@ -138,7 +138,7 @@ impl Coordinators {
         id: &str,
         session: Session,
         partitions: &[RequestedPartition],
-    ) -> Result<Verified, TxnError> {
+    ) -> Result<VerifyResult, TxnError> {
         match self.local.verify_partitions(id, session, partitions).await {
             Err(TxnError::NotCoordinator) => {
                 let remote = self.peers.verify_partitions(id, session, partitions);
@@ -158,8 +158,8 @@ impl Coordinators {
         session: Session,
         partitions: &[RequestedPartition],
         client: Option<&Client>,
-    ) -> Result<Added, TxnError> {
-        let class = AddClass::Implicit;
+    ) -> Result<AddResult, TxnError> {
+        let class = AddKind::Implicit;
         let local = self
             .local
             .add_partitions(id, session, partitions, class, client);
@@ -197,7 +197,7 @@ impl Coordinators {
     /// # Errors
     /// If a coordinator fails. [`TxnError::CoordinatorNotAvailable`] if no broker responds for some
     /// slot (hash bucket of transactional IDs), since that slot's decisions are unknown.
-    pub async fn undecided(
+    pub async fn pending_markers(
         &self,
         producers: &BTreeSet<ProducerId>,
     ) -> Result<PendingMarkerReport, TxnError> {
@@ -211,12 +211,20 @@ impl Coordinators {
             self.peers.undecided(producers).await?
         };
         // Query the local coordinator last, so that its result does not age while peers respond.
-        let local = self.local.undecided(producers).await?;
-        let found = local.and(remote);
-        if (0..self.local.slot_count()).any(|slot| !found.slots.contains(&slot)) {
+        let local = self.local.pending_markers(producers).await?;
+        let report = local.and(remote);
+        if (0..self.local.slot_count()).any(|slot| !report.slots.contains(&slot)) {
             return Err(TxnError::CoordinatorNotAvailable);
         }
-        Ok(found)
+        Ok(report)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn undecided(
+        &self,
+        producers: &BTreeSet<ProducerId>,
+    ) -> Result<PendingMarkerReport, TxnError> {
+        self.pending_markers(producers).await
     }
 
     /// Adds a group to the transaction implicitly, for TxnOffsetCommit.
@@ -229,8 +237,8 @@ impl Coordinators {
         session: Session,
         group: &Arc<str>,
         client: Option<&Client>,
-    ) -> Result<Added, TxnError> {
-        let class = AddClass::Implicit;
+    ) -> Result<AddResult, TxnError> {
+        let class = AddKind::Implicit;
         let local = self.local.add_groups(id, session, group, class, client);
         match local.await {
             Err(TxnError::NotCoordinator) => {

@@ -23,7 +23,7 @@ pub(crate) struct Routing<'a> {
     broker: &'a Broker,
     view: Option<Arc<ClusterView>>,
     /// Sorted, and never empty.
-    live: Vec<BrokerId>,
+    live_ids: Vec<BrokerId>,
 }
 
 impl Broker {
@@ -38,13 +38,13 @@ impl Broker {
         Routing {
             broker: self,
             view,
-            live,
+            live_ids: live,
         }
     }
 }
 
 impl Routing<'_> {
-    fn own(&self) -> BrokerId {
+    fn local_id(&self) -> BrokerId {
         BrokerId(self.broker.id().0)
     }
 
@@ -54,26 +54,26 @@ impl Routing<'_> {
     }
 
     /// Whether the cluster has or had a broker with this id.
-    pub(crate) fn knows(&self, id: BrokerId) -> bool {
-        id == self.own() || self.entry(id).is_some()
+    pub(crate) fn is_known_broker(&self, id: BrokerId) -> bool {
+        id == self.local_id() || self.entry(id).is_some()
     }
 
     /// A broker's address on the listener whose name matches local listener number `listener`.
     pub(crate) fn address(&self, id: BrokerId, listener: usize) -> Option<(StrBytes, i32)> {
-        if id == self.own() {
+        if id == self.local_id() {
             return Some(self.broker.address(listener));
         }
-        let name = &self.entry(self.own())?.listeners.get(listener)?.name;
-        let theirs = self.entry(id)?.listeners.iter().find(|l| l.name == *name)?;
+        let name = &self.entry(self.local_id())?.listeners.get(listener)?.name;
+        let remote = self.entry(id)?.listeners.iter().find(|l| l.name == *name)?;
         Some((
-            StrBytes::from_string(theirs.host.clone()),
-            theirs.port.into(),
+            StrBytes::from_string(remote.host.clone()),
+            remote.port.into(),
         ))
     }
 
     /// The live brokers with their addresses.
     pub(crate) fn brokers(&self, listener: usize) -> Vec<(BrokerId, StrBytes, i32)> {
-        let located = self.live.iter().filter_map(|id| {
+        let located = self.live_ids.iter().filter_map(|id| {
             let (host, port) = self.address(*id, listener)?;
             Some((*id, host, port))
         });
@@ -82,51 +82,55 @@ impl Routing<'_> {
 
     pub(crate) fn controller(&self) -> BrokerId {
         let view = self.view.as_ref();
-        view.map_or(self.own(), |view| BrokerId(view.assignment.controller.0))
+        view.map_or(self.local_id(), |view| {
+            BrokerId(view.assignment.controller.0)
+        })
     }
 
     /// The broker that clients should send topic and config changes to. Any live one will do.
     pub(crate) fn admin_target(&self) -> BrokerId {
-        let preferred = [self.controller(), self.own(), self.live[0]];
-        let live = preferred.into_iter().find(|id| self.live.contains(id));
-        live.unwrap_or(self.own())
+        let preferred = [self.controller(), self.local_id(), self.live_ids[0]];
+        let live = preferred.into_iter().find(|id| self.live_ids.contains(id));
+        live.unwrap_or(self.local_id())
     }
 
     /// The leader of a partition, and its epoch.
     pub(crate) fn leader(&self, partition: &Partition) -> (BrokerId, i32) {
         let owner = self.view.as_ref().and_then(|v| v.leader(partition.id()));
-        let (id, epoch) = owner.map_or((self.own(), partition.epoch().0), |owner| {
+        let (id, epoch) = owner.map_or((self.local_id(), partition.epoch().0), |owner| {
             (BrokerId(owner.broker.0), owner.epoch)
         });
         (id, i32::try_from(epoch).unwrap_or(i32::MAX))
     }
 
     pub(crate) fn group_coordinator(&self, group: &str) -> Option<BrokerId> {
-        self.owner(|view| Some(view.assignment.group_slot(group)?.1.broker.0))
+        self.live_owner(|view| Some(view.assignment.group_slot(group)?.1.broker.0))
     }
 
     pub(crate) fn txn_coordinator(&self, id: &str) -> Option<BrokerId> {
-        self.owner(|view| Some(view.assignment.txn_slot(id)?.1.broker.0))
+        self.live_owner(|view| Some(view.assignment.txn_slot(id)?.1.broker.0))
     }
 
-    fn owner(&self, of: impl FnOnce(&ClusterView) -> Option<i32>) -> Option<BrokerId> {
+    fn live_owner(&self, find_owner: impl FnOnce(&ClusterView) -> Option<i32>) -> Option<BrokerId> {
         let Some(view) = &self.view else {
-            return Some(self.own());
+            return Some(self.local_id());
         };
-        of(view).map(BrokerId).filter(|id| self.live.contains(id))
+        find_owner(view)
+            .map(BrokerId)
+            .filter(|id| self.live_ids.contains(id))
     }
 
     pub(crate) fn replication_factor(&self) -> usize {
-        let wanted = usize::from(self.broker.config().virtual_replicas);
-        wanted.max(self.live.len().min(LIVE_REPLICAS_MAX))
+        let configured = usize::from(self.broker.config().virtual_replicas);
+        configured.max(self.live_ids.len().min(LIVE_REPLICAS_MAX))
     }
 
     /// The replicas of a partition: `leader`, the next live brokers by ID, and then virtual ones,
     /// which Metadata does not list as brokers.
     pub(crate) fn replicas(&self, leader: BrokerId) -> Vec<BrokerId> {
         let (lower, higher) = self
-            .live
-            .split_at(self.live.partition_point(|id| *id < leader));
+            .live_ids
+            .split_at(self.live_ids.partition_point(|id| *id < leader));
         let others = higher
             .iter()
             .chain(lower)
@@ -138,35 +142,35 @@ impl Routing<'_> {
     }
 
     fn unused_ids(&self) -> impl Iterator<Item = BrokerId> {
-        let ids = (self.live[0].0..i32::MAX).map(BrokerId);
-        ids.filter(|id| !self.knows(*id))
+        let ids = (self.live_ids[0].0..i32::MAX).map(BrokerId);
+        ids.filter(|id| !self.is_known_broker(*id))
     }
 
     /// Whether a requested replica assignment is valid: distinct brokers, live or virtual, with at
     /// least one live. The assignment does not affect the actual placement.
     pub(crate) fn can_place(&self, requested: &[BrokerId]) -> bool {
         let known: Vec<_> = self
-            .live
+            .live_ids
             .iter()
             .copied()
             .chain(self.virtual_ids())
             .collect();
         // The client controls the length, so check it before the quadratic comparison.
         requested.len() <= known.len()
-            && requested.iter().any(|id| self.live.contains(id))
+            && requested.iter().any(|id| self.live_ids.contains(id))
             && (0..)
                 .zip(requested)
                 .all(|(n, id)| known.contains(id) && !requested[..n].contains(id))
     }
 
     fn virtual_ids(&self) -> impl Iterator<Item = BrokerId> {
-        let real = self.live.len().min(LIVE_REPLICAS_MAX);
+        let real = self.live_ids.len().min(LIVE_REPLICAS_MAX);
         self.unused_ids().take(self.replication_factor() - real)
     }
 
     /// The error message for an assignment that [`can_place`](Self::can_place) rejects.
     pub(crate) fn placement_error(&self) -> String {
-        match (&self.live[..], self.virtual_ids().last()) {
+        match (&self.live_ids[..], self.virtual_ids().last()) {
             ([only], None) => {
                 format!(
                     "Each partition must have exactly one replica, on broker {}.",

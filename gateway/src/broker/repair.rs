@@ -45,7 +45,7 @@ pub struct StorageHealth {
 }
 
 /// Logs the corrupt partitions and the incomplete write, if any, found when a shard was opened.
-pub fn report_opened(opened: &ShardInfo) {
+pub fn log_shard_recovery(opened: &ShardInfo) {
     for (log, error) in &opened.damaged {
         tracing::error!(%log, %error, "partition log is corrupt and offline");
     }
@@ -74,45 +74,50 @@ impl Broker {
             .iter()
             .filter(|topic| !topic.config_errors.is_empty());
         let first = invalid.next()?;
-        let why = first.config_errors.join("; ");
+        let reason = first.config_errors.join("; ");
         let others = match invalid.count() {
             0 => String::new(),
             others => format!("; other topics affected: {others}"),
         };
         Some(format!(
-            "{}: {why}; {INVALID_TOPIC_CONFIG}{others}",
+            "{}: {reason}; {INVALID_TOPIC_CONFIG}{others}",
             first.name
         ))
     }
 
     /// Reports the health of shards and partitions, without I/O.
-    pub fn condition(&self) -> StorageHealth {
-        let mut condition = StorageHealth::default();
-        for shard in self.hosted.shards().into_keys() {
-            condition.shards += 1;
+    pub fn storage_health(&self) -> StorageHealth {
+        let mut health = StorageHealth::default();
+        for shard in self.registry.shards().into_keys() {
+            health.shards += 1;
             if let Err(error) = self.store.check_shard(shard) {
-                condition.closed.push(format!("shard {}: {error}", shard.0));
+                health.closed.push(format!("shard {}: {error}", shard.0));
             }
         }
-        condition.refused = self.invalid_configs();
-        let partitions = self.hosted.partitions().into_iter();
+        health.refused = self.invalid_configs();
+        let partitions = self.registry.partitions().into_iter();
         for partition in partitions.filter(|partition| partition.not_leader_error().is_none()) {
-            condition.partitions += 1;
+            health.partitions += 1;
             let number = partition.id().partition;
-            let missing = partition.missing();
+            let missing = partition.lost_offsets();
             if missing > 0 {
-                condition.cut += 1;
+                health.cut += 1;
                 let describe_loss =
                     || format!("{}-{number} lost {missing} offsets", partition.topic());
-                condition.cut_example.get_or_insert_with(describe_loss);
+                health.cut_example.get_or_insert_with(describe_loss);
             }
-            if let Some(reason) = partition.unavailable() {
-                condition.offline += 1;
+            if let Some(reason) = partition.storage_error() {
+                health.offline += 1;
                 let name = || format!("{}-{number}: {reason}", partition.topic());
-                condition.example.get_or_insert_with(name);
+                health.example.get_or_insert_with(name);
             }
         }
-        condition
+        health
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn condition(&self) -> StorageHealth {
+        self.storage_health()
     }
 
     pub(super) fn start_repair(self: &Arc<Self>) {
@@ -152,12 +157,15 @@ impl Broker {
         log_limiters: &mut BTreeMap<ShardId, LogLimiter>,
     ) -> Result<(), StoreError> {
         // The lock prevents recreating the logs of a topic that is being deleted.
-        let _one_at_a_time = self.hosted.changing.lock().await;
+        let _one_at_a_time = self.registry.change_lock.lock().await;
         let mut outcome = self.repair_shards(log_limiters).await;
         for topic in self.topics() {
             for (partition, shard) in topic.partitions.iter().zip(&topic.shards) {
-                let closed = partition.unavailable();
-                if !closed.as_ref().is_some_and(AppendError::is_transient) {
+                let offline_error = partition.storage_error();
+                if !offline_error
+                    .as_ref()
+                    .is_some_and(AppendError::is_transient)
+                {
                     continue;
                 }
                 let opened = match self.store.check_shard(*shard) {
@@ -184,7 +192,7 @@ impl Broker {
         log_limiters: &mut BTreeMap<ShardId, LogLimiter>,
     ) -> Result<(), StoreError> {
         let mut outcome = Ok(());
-        for (shard, owner) in self.hosted.shards() {
+        for (shard, owner) in self.registry.shards() {
             let Err(error) = self.store.check_shard(shard) else {
                 continue;
             };
@@ -195,15 +203,15 @@ impl Broker {
                 Ok(opened) => {
                     tracing::info!(shard = shard.0, "reopened shard");
                     log_limiters.remove(&shard);
-                    report_opened(&opened);
+                    log_shard_recovery(&opened);
                 }
                 Err(error) => {
                     let now = self.env.clock.monotonic();
                     // If a shard that is still assigned to this broker is fenced, the store may
                     // have a more specific error to log.
-                    let known = self.store.check_shard(shard).err();
-                    let known = known.filter(|_| error == StoreError::Fenced);
-                    let cause = known.as_ref().unwrap_or(&error);
+                    let detailed = self.store.check_shard(shard).err();
+                    let detailed = detailed.filter(|_| error == StoreError::Fenced);
+                    let cause = detailed.as_ref().unwrap_or(&error);
                     log_reopen_failure(shard, cause, || {
                         log_limiters.entry(shard).or_default().is_due(now)
                     });
@@ -215,9 +223,9 @@ impl Broker {
     }
 }
 
-fn log_reopen_failure(shard: ShardId, error: &StoreError, due: impl FnOnce() -> bool) {
+fn log_reopen_failure(shard: ShardId, error: &StoreError, may_warn: impl FnOnce() -> bool) {
     // A full disk is logged once, where it is detected.
-    if !matches!(error, StoreError::Full { .. }) && due() {
+    if !matches!(error, StoreError::Full { .. }) && may_warn() {
         tracing::warn!(shard = shard.0, %error, "failed to reopen shard; retrying");
     } else {
         tracing::debug!(shard = shard.0, %error, "failed to reopen shard");

@@ -29,7 +29,7 @@ impl Broker {
                 };
                 // Reload the assignment first: another broker may have acknowledged a config change
                 // that retains more records.
-                if !broker.catch_up().await {
+                if !broker.refresh_assignment().await {
                     continue;
                 }
                 for topic in broker.topics() {
@@ -52,8 +52,8 @@ impl Broker {
             // Reread the configs for each partition: a pass can be slow, and must respect a change
             // that was acknowledged in the meantime.
             let topic = self.topic_by_id(topic.id);
-            let reclaimed = topic.filter(|topic| topic.rules.delete && topic.may_delete_records());
-            let Some(topic) = reclaimed else {
+            let eligible = topic.filter(|topic| topic.rules.delete && topic.may_delete_records());
+            let Some(topic) = eligible else {
                 return;
             };
             let now_ms = self.env.clock.wall_ms();

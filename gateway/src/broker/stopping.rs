@@ -11,18 +11,18 @@ const SNAPSHOT_TIME_LIMIT: Duration = Duration::from_secs(5);
 /// Calls `write` for each `(bytes since its last snapshot, partition)`, largest first, which saves
 /// the most replay. Returns how many were skipped at the deadline.
 pub(super) async fn write_largest_first<T>(
-    mut changed: Vec<(u64, T)>,
+    mut partitions: Vec<(u64, T)>,
     write: impl AsyncFn(T),
     now: impl Fn() -> Duration,
 ) -> usize {
-    changed.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
+    partitions.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
     let deadline = now().saturating_add(SNAPSHOT_TIME_LIMIT);
-    let mut skipped = changed.len();
-    for (_, one) in changed {
+    let mut skipped = partitions.len();
+    for (_, partition) in partitions {
         if now() >= deadline {
             break;
         }
-        write(one).await;
+        write(partition).await;
         skipped -= 1;
     }
     skipped

@@ -27,8 +27,12 @@ pub async fn list(
     filter: DescribeAclsRequest,
 ) -> Result<Vec<AclCreation>, ClientError> {
     let response = client.call(None, |_| filter).await?;
-    let what = || "DescribeAcls".to_owned();
-    check_with_message(response.error_code, response.error_message.as_ref(), what)?;
+    let context = || "DescribeAcls".to_owned();
+    check_with_message(
+        response.error_code,
+        response.error_message.as_ref(),
+        context,
+    )?;
     let acls = response.resources.iter().flat_map(|resource| {
         resource.acls.iter().map(|acl| {
             AclCreation::default()
@@ -51,8 +55,8 @@ pub async fn create(client: &mut Client, acls: &[AclCreation]) -> Result<(), Cli
         let request = CreateAclsRequest::default().with_creations(acls.to_vec());
         let response = client.call(None, |_| request).await?;
         for (acl, result) in acls.iter().zip(response.results) {
-            let what = || format!("the ACL of {} on {}", acl.principal, acl.resource_name);
-            check_with_message(result.error_code, result.error_message.as_ref(), what)?;
+            let context = || format!("the ACL of {} on {}", acl.principal, acl.resource_name);
+            check_with_message(result.error_code, result.error_message.as_ref(), context)?;
         }
     }
     Ok(())

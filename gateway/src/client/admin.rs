@@ -111,11 +111,11 @@ impl Admin {
         .await?;
         match response.status {
             200..300 => Ok(serde_json::from_str(&response.body).unwrap_or_default()),
-            status => Err(self.failure(status, response.body.as_bytes())),
+            status => Err(self.status_error(status, response.body.as_bytes())),
         }
     }
 
-    pub fn failure(&self, status: u16, body: &[u8]) -> ClientError {
+    pub fn status_error(&self, status: u16, body: &[u8]) -> ClientError {
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         let detail = match status {
             401 => "missing or invalid token; pass --admin-token-file",

@@ -19,9 +19,9 @@ pub struct BatchBuilder {
     /// How many records there are.
     pub count: i32,
     /// The position of the first record in the caller's input, from 1, for error messages.
-    pub first: u64,
+    pub first_record: u64,
     /// The position of the last record.
-    pub last: u64,
+    pub last_record: u64,
     base_timestamp: i64,
     max_timestamp: i64,
 }
@@ -53,10 +53,10 @@ impl BatchBuilder {
         headers: &[Header],
     ) {
         if self.count == 0 {
-            (self.first, self.base_timestamp) = (number, timestamp);
+            (self.first_record, self.base_timestamp) = (number, timestamp);
             self.max_timestamp = timestamp;
         }
-        self.last = number;
+        self.last_record = number;
         let body = &mut self.scratch;
         body.clear();
         // Record attributes, which Kafka does not use.
@@ -108,17 +108,17 @@ impl BatchBuilder {
         }
         let batch = self.build(producer, Sequence(0));
         let records = Records::new(batch.header(), &self.records).ok()?;
-        let (mut one, mut two) = (Self::default(), Self::default());
-        for (number, record) in (self.first..).zip(records) {
+        let (mut first_half, mut second_half) = (Self::default(), Self::default());
+        for (number, record) in (self.first_record..).zip(records) {
             let record = record.ok()?;
             let headers = record.headers();
             let headers: Vec<Header> = headers
                 .map(|(name, value)| (name.to_vec(), value.map(<[u8]>::to_vec)))
                 .collect();
             let half = if record.offset_delta < self.count / 2 {
-                &mut one
+                &mut first_half
             } else {
-                &mut two
+                &mut second_half
             };
             half.push(
                 number,
@@ -127,7 +127,7 @@ impl BatchBuilder {
                 &headers,
             );
         }
-        Some((one, two))
+        Some((first_half, second_half))
     }
 }
 
@@ -226,8 +226,8 @@ mod tests {
         let batch = Batch::parse(batch.bytes().clone()).unwrap();
         assert_eq!(batch.header().max_timestamp, 990);
         let (one, two) = pending.halves(PRODUCER).unwrap();
-        assert_eq!((one.first, one.last, one.count), (10, 10, 1));
-        assert_eq!((two.first, two.last, two.count), (11, 12, 2));
+        assert_eq!((one.first_record, one.last_record, one.count), (10, 10, 1));
+        assert_eq!((two.first_record, two.last_record, two.count), (11, 12, 2));
         assert!(one.halves(PRODUCER).is_none());
         let mut seen = Vec::new();
         for half in [&one, &two] {

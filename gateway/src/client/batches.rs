@@ -62,7 +62,7 @@ pub struct ReadOptions {
     /// The first offset to show.
     pub position: i64,
     /// The end offset, exclusive.
-    pub stop: i64,
+    pub end_offset: i64,
     /// The last stable offset.
     pub last_stable_offset: i64,
     /// Aborted transactions: producer id and first offset, in order of offsets.
@@ -82,7 +82,7 @@ pub fn read(
 ) -> Result<i64, String> {
     let mut position = options.position;
     let mut tracker = TxnTracker::new(&options.aborted, options.last_stable_offset);
-    while position < options.stop {
+    while position < options.end_offset {
         let Some(batch) = split(&mut rest)? else {
             break;
         };
@@ -94,9 +94,9 @@ pub fn read(
         }
         let hidden = header.is_control() || txn_status == TxnStatus::Aborted;
         if options.shows_all || !hidden {
-            let shown = visit_records(&batch, options, position, txn_status, marker, &mut show);
-            let shown = shown.map_err(|error| format!("offset {offset}: {error}"))?;
-            if let ControlFlow::Break(next) = shown {
+            let flow = visit_records(&batch, options, position, txn_status, marker, &mut show);
+            let flow = flow.map_err(|error| format!("offset {offset}: {error}"))?;
+            if let ControlFlow::Break(next) = flow {
                 return Ok(next);
             }
         }
@@ -138,7 +138,7 @@ pub(crate) fn split_unchecked(rest: &mut Bytes) -> Result<Option<(BatchHeader, B
 }
 
 /// Producer id and first offset of the aborted transactions of a response, in order of offsets.
-pub fn aborted(data: &PartitionData) -> Vec<(i64, i64)> {
+pub fn aborted_transactions(data: &PartitionData) -> Vec<(i64, i64)> {
     let aborted = data.aborted_transactions.iter().flatten();
     let mut aborted: Vec<_> = aborted
         .map(|txn| (txn.producer_id.0, txn.first_offset))
@@ -152,16 +152,16 @@ pub(crate) struct TxnTracker<'a> {
     /// Producer ID and first offset of the aborted transactions that have not been reached yet.
     aborted: &'a [(i64, i64)],
     /// Producers with an aborted transaction that has begun and whose marker is still to come.
-    aborting: BTreeSet<i64>,
+    aborted_producers: BTreeSet<i64>,
     last_stable_offset: i64,
 }
 
 impl<'a> TxnTracker<'a> {
     pub(crate) fn new(aborted: &'a [(i64, i64)], last_stable_offset: i64) -> Self {
-        let aborting = BTreeSet::new();
+        let aborted_producers = BTreeSet::new();
         Self {
             aborted,
-            aborting,
+            aborted_producers,
             last_stable_offset,
         }
     }
@@ -176,13 +176,13 @@ impl<'a> TxnTracker<'a> {
         let (begun, later) = self
             .aborted
             .split_at(self.aborted.partition_point(|it| it.1 <= last));
-        self.aborting
+        self.aborted_producers
             .extend(begun.iter().map(|(producer, _)| producer));
         self.aborted = later;
         let marker = EndTxnMarker::read(batch).map(|marker| marker.commit);
         let txn_status = if !header.is_transactional() {
             TxnStatus::None
-        } else if marker == Some(false) || self.aborting.contains(&producer) {
+        } else if marker == Some(false) || self.aborted_producers.contains(&producer) {
             TxnStatus::Aborted
         } else if last < self.last_stable_offset {
             TxnStatus::Committed
@@ -190,7 +190,7 @@ impl<'a> TxnTracker<'a> {
             TxnStatus::Pending
         };
         if marker == Some(false) {
-            self.aborting.remove(&producer);
+            self.aborted_producers.remove(&producer);
         }
         (txn_status, marker)
     }
@@ -219,8 +219,8 @@ fn visit_records(
         if offset < position {
             continue;
         }
-        if offset >= options.stop {
-            return Ok(ControlFlow::Break(options.stop));
+        if offset >= options.end_offset {
+            return Ok(ControlFlow::Break(options.end_offset));
         }
         let sequence = match header.base_sequence.0 {
             none if none < 0 => none,

@@ -98,10 +98,10 @@ pub fn is_compacted(configs: &ConfigMap) -> bool {
 pub async fn list_for_topics(
     client: &mut Client,
     topics: &[String],
-    documented: bool,
+    with_docs: bool,
 ) -> Result<Vec<Config>, ClientError> {
     let mut rows = Vec::new();
-    for (_, configs) in describe(client, None, topics, documented).await? {
+    for (_, configs) in describe(client, None, topics, with_docs).await? {
         rows.extend(configs?.into_values());
     }
     Ok(rows)
@@ -124,15 +124,15 @@ pub async fn by_topic(
 
 /// The configs of one of the cluster's brokers.
 pub async fn for_any_broker(client: &mut Client) -> Result<ConfigMap, ClientError> {
-    let none = || ClientError::Rejected("the cluster describes no broker".to_owned());
-    let mut outcome = Err(none());
+    let no_broker = || ClientError::Rejected("the cluster describes no broker".to_owned());
+    let mut outcome = Err(no_broker());
     for (id, address) in client.brokers().await? {
         outcome = describe(client, Some(&address), &[id.to_string()], false).await;
         if outcome.is_ok() {
             break;
         }
     }
-    outcome?.pop().ok_or_else(none)?.1
+    outcome?.pop().ok_or_else(no_broker)?.1
 }
 
 /// The configs that were set on a group, as `KEY=VALUE`.
@@ -142,17 +142,19 @@ pub async fn group_overrides(client: &mut Client, group: &str) -> Result<Vec<Str
         .with_resource_name(str_bytes(group))
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let mut set = Vec::new();
+    let mut overrides = Vec::new();
     for result in client.call(None, |_| request).await?.results {
-        let what = || format!("configs of group {group}");
-        check_with_message(result.error_code, result.error_message.as_ref(), what)?;
-        let own = result
+        let context = || format!("configs of group {group}");
+        check_with_message(result.error_code, result.error_message.as_ref(), context)?;
+        let group_configs = result
             .configs
             .iter()
             .filter(|it| it.config_source == DYNAMIC_GROUP_CONFIG);
-        set.extend(own.map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or(""))));
+        overrides.extend(
+            group_configs.map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or(""))),
+        );
     }
-    Ok(set)
+    Ok(overrides)
 }
 
 /// Describes topics or, given its address, a broker.
@@ -160,7 +162,7 @@ async fn describe(
     client: &mut Client,
     broker: Option<&str>,
     names: &[String],
-    documented: bool,
+    with_docs: bool,
 ) -> Result<Vec<(String, Result<ConfigMap, ClientError>)>, ClientError> {
     let (kind, kind_name) =
         broker.map_or((TOPIC_RESOURCE, "topic"), |_| (BROKER_RESOURCE, "broker"));
@@ -173,23 +175,23 @@ async fn describe(
                 .with_configuration_keys(None)
         });
         let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-        let build = |version| request.with_include_documentation(documented && version >= 3);
+        let build = |version| request.with_include_documentation(with_docs && version >= 3);
         for result in client.call(broker, build).await?.results {
             let name = result.resource_name.as_str();
-            let what = || format!("configs of {kind_name} {name}");
+            let context = || format!("configs of {kind_name} {name}");
             let configs = result
                 .configs
                 .iter()
-                .map(|it| (it.name.to_string(), row(name, it)));
+                .map(|it| (it.name.to_string(), to_config(name, it)));
             let checked =
-                check_with_message(result.error_code, result.error_message.as_ref(), what);
+                check_with_message(result.error_code, result.error_message.as_ref(), context);
             all.push((name.to_owned(), checked.map(|()| configs.collect())));
         }
     }
     Ok(all)
 }
 
-fn row(topic: &str, config: &DescribeConfigsResourceResult) -> Config {
+fn to_config(topic: &str, config: &DescribeConfigsResourceResult) -> Config {
     let shown = config.value.as_ref().filter(|_| !config.is_sensitive);
     Config {
         topic: topic.to_owned(),

@@ -18,7 +18,7 @@ use super::security::Security;
 /// Longest response, in bytes.
 const RESPONSE_LEN_MAX: usize = 128 << 20;
 /// Maximum bytes allocated before a response arrives, because its length prefix may be garbage.
-const RESERVED_MAX: usize = 16 << 20;
+const PREALLOCATE_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -55,8 +55,8 @@ impl Connection {
             .collect();
         if let Some(sasl) = &security.sasl {
             let authenticated = Box::pin(sasl.authenticate(&mut connection)).await;
-            authenticated.map_err(|why| {
-                ClientError::Unreachable(format!("failed to authenticate to {address}: {why}"))
+            authenticated.map_err(|reason| {
+                ClientError::Unreachable(format!("failed to authenticate to {address}: {reason}"))
             })?;
         }
         Ok(connection)
@@ -66,17 +66,17 @@ impl Connection {
     pub(super) fn version<R: Request>(&self, limit: i16) -> Result<i16, ClientError> {
         let address = &self.address;
         let ours = <R as Message>::VERSIONS;
-        let unknown = || {
+        let unsupported = || {
             let key = R::KEY;
             let name = ApiKey::try_from(key).map_or("API".to_owned(), |api| format!("{api:?}"));
             ClientError::Rejected(format!(
                 "{address} supports no compatible version of {name} (key {key})"
             ))
         };
-        let (min, max) = self.versions.get(&R::KEY).ok_or_else(unknown)?;
+        let (min, max) = self.versions.get(&R::KEY).ok_or_else(unsupported)?;
         let version = ours.max.min(*max).min(limit);
         if version < ours.min.max(*min) {
-            return Err(unknown());
+            return Err(unsupported());
         }
         Ok(version)
     }
@@ -101,15 +101,15 @@ impl Connection {
                  listener, and set security.protocol in a client config file if it uses TLS"
             )));
         }
-        let mut body = Vec::with_capacity(length.min(RESERVED_MAX));
+        let mut body = Vec::with_capacity(length.min(PREALLOCATE_MAX));
         let mut rest = (&mut self.stream).take(u64::try_from(length).unwrap_or(0));
         rest.read_to_end(&mut body).await.map_err(broken)?;
         if body.len() < length {
-            let what = format!("{address} closed the connection in the middle of a response");
-            return Err(ClientError::Unreachable(what));
+            let message = format!("{address} closed the connection in the middle of a response");
+            return Err(ClientError::Unreachable(message));
         }
-        decode::<R>(Bytes::from(body), version, id).map_err(|why| {
-            ClientError::Unreachable(format!("invalid response from {address}: {why}"))
+        decode::<R>(Bytes::from(body), version, id).map_err(|reason| {
+            ClientError::Unreachable(format!("invalid response from {address}: {reason}"))
         })
     }
 }

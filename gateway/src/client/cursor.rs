@@ -14,7 +14,7 @@ use super::RETRY_BACKOFF;
 use super::batches::{self, TxnStatus, TxnTracker};
 use super::error::{ClientError, check};
 use super::list_offsets::Isolation;
-use super::remote::Remote;
+use super::remote::ClusterClient;
 use super::topics::PartitionId;
 
 /// The advice for a broker that returns no records below the end of a log.
@@ -29,7 +29,7 @@ pub struct Entry {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     /// A hash of the headers, in their order.
-    pub headers: u128,
+    pub headers_hash: u128,
     pub is_aborted: bool,
 }
 
@@ -43,12 +43,12 @@ pub fn hash<'a>(fields: impl IntoIterator<Item = Option<&'a [u8]>>) -> u128 {
 
 #[derive(Debug)]
 pub struct Cursor<'a> {
-    remote: &'a mut Remote,
+    remote: &'a mut ClusterClient,
     partition: &'a PartitionId,
     /// Its end must not exceed the last stable offset.
     range: Range<i64>,
     /// Where the next fetch starts.
-    next: i64,
+    fetch_offset: i64,
     is_compacted: bool,
     /// Data batches that are not checked and decoded yet, and whether each was aborted.
     batches: VecDeque<(BatchHeader, Bytes, bool)>,
@@ -57,7 +57,7 @@ pub struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     pub fn new(
-        remote: &'a mut Remote,
+        remote: &'a mut ClusterClient,
         partition: &'a PartitionId,
         range: Range<i64>,
         is_compacted: bool,
@@ -65,7 +65,7 @@ impl<'a> Cursor<'a> {
         Self {
             remote,
             partition,
-            next: range.start,
+            fetch_offset: range.start,
             range,
             is_compacted,
             batches: VecDeque::new(),
@@ -80,10 +80,11 @@ impl<'a> Cursor<'a> {
             let Some((header, bytes, is_aborted)) = self.batches.pop_front() else {
                 break;
             };
-            let batch = batches::check_crc((header, bytes)).map_err(|why| self.failure(&why))?;
+            let batch =
+                batches::check_crc((header, bytes)).map_err(|reason| self.read_error(&reason))?;
             let offset = header.base_offset;
             let decoded = self.decode(&batch, is_aborted);
-            decoded.map_err(|why| self.failure(&format!("offset {offset}: {why}")))?;
+            decoded.map_err(|reason| self.read_error(&format!("offset {offset}: {reason}")))?;
         }
         Ok(self.entries.pop_front())
     }
@@ -120,9 +121,9 @@ impl<'a> Cursor<'a> {
         if !self.entries.is_empty() || !other.entries.is_empty() {
             return Ok(None);
         }
-        let (one, two) = tokio::join!(self.fetch(), other.fetch());
-        one.and(two)?;
-        let (Some((header, one, aborted)), Some(two)) =
+        let (ours, theirs) = tokio::join!(self.fetch(), other.fetch());
+        ours.and(theirs)?;
+        let (Some((header, ours, aborted)), Some(theirs)) =
             (self.batches.front(), other.batches.front())
         else {
             return Ok(None);
@@ -130,8 +131,8 @@ impl<'a> Cursor<'a> {
         let inside =
             |it: &Range<i64>| it.start <= header.base_offset && header.last_offset() < it.end;
         // The leader epoch, which may differ, ends at byte 16.
-        let is_same = (header.base_offset, *aborted) == (two.0.base_offset, two.2)
-            && one[16..] == two.1[16..];
+        let is_same = (header.base_offset, *aborted) == (theirs.0.base_offset, theirs.2)
+            && ours[16..] == theirs.1[16..];
         if !(is_same && inside(&self.range) && inside(&other.range)) {
             return Ok(None);
         }
@@ -145,21 +146,21 @@ impl<'a> Cursor<'a> {
         Ok(Some(count.into()))
     }
 
-    fn failure(&self, why: &str) -> ClientError {
+    fn read_error(&self, reason: &str) -> ClientError {
         ClientError::Rejected(format!(
-            "failed to read {}-{}: {why}",
+            "failed to read {}-{}: {reason}",
             self.partition.0, self.partition.1
         ))
     }
 
-    fn stalled(&self) -> ClientError {
-        let (next, end) = (self.next, self.range.end);
+    fn stalled_error(&self) -> ClientError {
+        let (next, end) = (self.fetch_offset, self.range.end);
         let compacted = if self.is_compacted {
             "; if compaction removed the last records, write one more to the partition"
         } else {
             ""
         };
-        self.failure(&format!(
+        self.read_error(&format!(
             "the broker returns no records from offset {next}, below the end at {end}; \
              {SLOW_STORAGE_HINT}{compacted}"
         ))
@@ -167,41 +168,44 @@ impl<'a> Cursor<'a> {
 
     /// Fetches until there is a batch, or a batch shows that the range has ended.
     async fn fetch(&mut self) -> Result<(), ClientError> {
-        let mut since = None;
-        while self.batches.is_empty() && self.next < self.range.end {
+        let mut stalled_since = None;
+        while self.batches.is_empty() && self.fetch_offset < self.range.end {
             let client = &self.remote.client;
-            match since {
-                None => since = Some(client.monotonic()),
-                Some(since) if client.monotonic() > since + client.timeout() => {
-                    return Err(self.stalled());
+            match stalled_since {
+                None => stalled_since = Some(client.monotonic()),
+                Some(stalled_since) if client.monotonic() > stalled_since + client.timeout() => {
+                    return Err(self.stalled_error());
                 }
                 Some(_) => client.sleep(RETRY_BACKOFF).await,
             }
-            let fetch =
-                (self.remote).fetch_one(self.partition, self.next, Isolation::ReadCommitted);
+            let fetch = (self.remote).fetch_one(
+                self.partition,
+                self.fetch_offset,
+                Isolation::ReadCommitted,
+            );
             let Some(fetched) = fetch.await? else {
                 continue;
             };
             let (data, (topic, partition)) = (fetched.data, self.partition);
             check(data.error_code, || {
-                format!("offset {} of {topic}-{partition}", self.next)
+                format!("offset {} of {topic}-{partition}", self.fetch_offset)
             })?;
-            let aborted = batches::aborted(&data);
+            let aborted = batches::aborted_transactions(&data);
             let mut tracker = TxnTracker::new(&aborted, data.last_stable_offset);
             let mut rest = data.records.unwrap_or_default();
             while let Some((header, bytes)) =
-                batches::split_unchecked(&mut rest).map_err(|why| self.failure(&why))?
+                batches::split_unchecked(&mut rest).map_err(|reason| self.read_error(&reason))?
             {
                 if header.is_control() || header.records_count == 0 {
                     // `next` never sees this batch, so its CRC is checked here.
                     batches::check_crc((header, bytes.clone()))
-                        .map_err(|why| self.failure(&why))?;
+                        .map_err(|reason| self.read_error(&reason))?;
                 }
                 let (txn_status, _) = tracker.next_status(&header, &bytes);
-                if header.last_offset() < self.next {
+                if header.last_offset() < self.fetch_offset {
                     continue;
                 }
-                (self.next, since) = (header.last_offset().saturating_add(1), None);
+                (self.fetch_offset, stalled_since) = (header.last_offset().saturating_add(1), None);
                 let has_data = !header.is_control() && header.records_count != 0;
                 if has_data && header.base_offset < self.range.end {
                     self.batches
@@ -227,7 +231,9 @@ impl<'a> Cursor<'a> {
                     timestamp: record.timestamp,
                     key: record.key.map(|key| decompressed.slice_ref(key)),
                     value: record.value.map(|value| decompressed.slice_ref(value)),
-                    headers: hash(record.headers().flat_map(|(key, value)| [Some(key), value])),
+                    headers_hash: hash(
+                        record.headers().flat_map(|(key, value)| [Some(key), value]),
+                    ),
                     is_aborted,
                 });
             }

@@ -36,7 +36,7 @@ impl ClientError {
 }
 
 /// Converts a Kafka error code to an error. `context` describes the request.
-pub fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), ClientError> {
+pub fn check(code: i16, context: impl FnOnce() -> String) -> Result<(), ClientError> {
     match ResponseError::try_from_code(code) {
         None => Ok(()),
         Some(error) => {
@@ -51,7 +51,7 @@ pub fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), ClientError
             };
             Err(ClientError::Rejected(format!(
                 "{}: {name} ({code}){advice}",
-                what()
+                context()
             )))
         }
     }
@@ -61,10 +61,10 @@ pub fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), ClientError
 pub fn check_with_message(
     code: i16,
     message: Option<&StrBytes>,
-    what: impl FnOnce() -> String,
+    context: impl FnOnce() -> String,
 ) -> Result<(), ClientError> {
     let detail = message.map(StrBytes::as_str).unwrap_or_default();
-    check(code, what).map_err(|error| match error {
+    check(code, context).map_err(|error| match error {
         // The broker's message replaces the generic advice, unless it is a single word, which only
         // repeats the error code.
         ClientError::Rejected(text) if detail.contains(' ') => {

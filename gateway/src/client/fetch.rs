@@ -17,7 +17,7 @@ pub const OFFSET_OUT_OF_RANGE: i16 = 1;
 
 /// What a Fetch returned for one partition.
 #[derive(Debug)]
-pub struct Fetched {
+pub struct FetchedPartition {
     pub data: PartitionData,
     /// The topic id and leader epoch that were read.
     pub topic_id: Uuid,
@@ -25,7 +25,7 @@ pub struct Fetched {
     pub is_throttled: bool,
 }
 
-impl Fetched {
+impl FetchedPartition {
     /// Whether it has no records, although there was no error and no throttling. Records may still
     /// exist: a broker also responds this way when tiered storage is slow, even for the other
     /// partitions of the request.
@@ -57,7 +57,7 @@ impl Fetch {
         leader: &str,
         tps: &[&PartitionId],
         offset: impl Fn(&PartitionId) -> i64,
-    ) -> Result<Vec<(PartitionId, Fetched)>, ClientError> {
+    ) -> Result<Vec<(PartitionId, FetchedPartition)>, ClientError> {
         let build = |version| {
             let sends_epochs = self.checks_metadata && version >= 9;
             let topics = by_topic(cluster, tps, version).map(|(name, id, tps)| {
@@ -89,14 +89,16 @@ impl Fetch {
         } else {
             TOPIC_ID_VERSION - 1
         };
-        let response = client.call_upto(Some(leader), version_max, build).await?;
+        let response = client
+            .call_with_max_version(Some(leader), version_max, build)
+            .await?;
         check(response.error_code, || format!("Fetch from {leader}"))?;
         let mut results = Vec::new();
         for topic in response.responses {
             let name = topic_name(cluster, tps, &topic.topic, topic.topic_id);
             for data in topic.partitions {
                 let tp = (name.clone(), data.partition_index);
-                let fetched = Fetched {
+                let fetched = FetchedPartition {
                     data,
                     topic_id: cluster.topic_id(&name),
                     leader_epoch: cluster.leader_epoch(&tp),

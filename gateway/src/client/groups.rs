@@ -43,7 +43,7 @@ pub async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup
         check(described.error_code, || format!("group {group}"))?;
     }
     if described.group_state.as_str() == "Dead" {
-        return Ok(describe_consumers(client, group)
+        return Ok(describe_consumer_group(client, group)
             .await?
             .unwrap_or(described));
     }
@@ -51,7 +51,7 @@ pub async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup
 }
 
 /// A consumer group (KIP-848) in the form of a classic one.
-async fn describe_consumers(
+async fn describe_consumer_group(
     client: &mut Client,
     group: &str,
 ) -> Result<Option<DescribedGroup>, ClientError> {
@@ -107,7 +107,7 @@ async fn describe_consumers(
 
 /// An offset that a group has committed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedOffset {
     pub offset: i64,
     /// Leader epoch of the preceding record, if the group committed one.
     pub leader_epoch: Option<i32>,
@@ -116,17 +116,17 @@ pub struct Committed {
 
 /// Offsets that the group has committed. With `require_stable`, it fails if an open transaction has
 /// pending offsets.
-pub async fn committed(
+pub async fn committed_offsets(
     client: &mut Client,
     group: &str,
-    stable: bool,
-) -> Result<BTreeMap<PartitionId, Committed>, ClientError> {
+    require_stable: bool,
+) -> Result<BTreeMap<PartitionId, CommittedOffset>, ClientError> {
     let response = client
         .call_coordinator(
             CoordinatorKey::Group(group),
             |version| {
-                let request =
-                    OffsetFetchRequest::default().with_require_stable(stable && version >= 7);
+                let request = OffsetFetchRequest::default()
+                    .with_require_stable(require_stable && version >= 7);
                 if version >= 8 {
                     let mut entry = OffsetFetchRequestGroup::default();
                     entry.group_id = GroupId(str_bytes(group));
@@ -147,26 +147,24 @@ pub async fn committed(
     })?;
     let mut offsets = BTreeMap::new();
     // The versions have different types with the same fields.
-    macro_rules! keep {
+    macro_rules! collect_offsets {
         ($topics:expr) => {
             for topic in $topics {
                 for p in &topic.partitions {
-                    let place = (topic.name.to_string(), p.partition_index);
-                    check(p.error_code, || {
-                        format!("offset of {}-{}", place.0, place.1)
-                    })?;
-                    let committed = Committed {
+                    let tp = (topic.name.to_string(), p.partition_index);
+                    check(p.error_code, || format!("offset of {}-{}", tp.0, tp.1))?;
+                    let committed = CommittedOffset {
                         offset: p.committed_offset,
                         leader_epoch: Some(p.committed_leader_epoch).filter(|epoch| *epoch >= 0),
                         metadata: p.metadata.as_deref().unwrap_or_default().to_owned(),
                     };
-                    offsets.extend((committed.offset >= 0).then_some((place, committed)));
+                    offsets.extend((committed.offset >= 0).then_some((tp, committed)));
                 }
             }
         };
     }
-    keep!(response.groups.iter().flat_map(|group| &group.topics));
-    keep!(&response.topics);
+    collect_offsets!(response.groups.iter().flat_map(|group| &group.topics));
+    collect_offsets!(&response.topics);
     Ok(offsets)
 }
 
@@ -200,7 +198,7 @@ pub async fn commit(
                 .with_partitions(partitions)
         })
         .collect();
-    let codes = |response: &kafka_protocol::messages::OffsetCommitResponse| {
+    let first_error = |response: &kafka_protocol::messages::OffsetCommitResponse| {
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions
             .map(|p| p.error_code)
@@ -208,7 +206,7 @@ pub async fn commit(
             .unwrap_or(0)
     };
     let response = client
-        .call_coordinator_upto(
+        .call_coordinator_with_max_version(
             CoordinatorKey::Group(group),
             COMMIT_VERSION_MAX,
             |_| {
@@ -218,7 +216,7 @@ pub async fn commit(
                     .with_retention_time_ms(-1)
                     .with_topics(topics.clone())
             },
-            codes,
+            first_error,
         )
         .await?;
     let mut rejected = BTreeMap::new();

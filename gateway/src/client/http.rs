@@ -57,13 +57,13 @@ pub(super) async fn send(
     timeout: Duration,
 ) -> Result<HttpResponse, ClientError> {
     let (timer, mut text) = (Env::real().clock.sleep(timeout), Vec::new());
-    let keep = |chunk: &[u8]| {
+    let collect = |chunk: &[u8]| {
         text.extend_from_slice(chunk);
         ControlFlow::Continue(())
     };
     let (status, headers) = tokio::select! {
         biased;
-        head = Box::pin(stream(address, (head, body), RESPONSE_LEN_MAX, keep)) => head,
+        head = Box::pin(stream(address, (head, body), RESPONSE_LEN_MAX, collect)) => head,
         () = timer => {
             Err(ClientError::TimedOut(format!("{address}: no response within {timeout:?}")))
         }
@@ -83,14 +83,16 @@ pub async fn stream(
     len_max: u64,
     on_chunk: impl FnMut(&[u8]) -> ControlFlow<()>,
 ) -> Result<(u16, HeaderMap), ClientError> {
-    let failed = |why: &dyn std::fmt::Display| {
-        ClientError::Unreachable(format!("failed to reach the admin port {address}: {why}"))
+    let failed = |reason: &dyn std::fmt::Display| {
+        ClientError::Unreachable(format!(
+            "failed to reach the admin port {address}: {reason}"
+        ))
     };
-    let encrypted = address.strip_prefix("https://");
-    let address = encrypted.unwrap_or(address);
+    let tls_address = address.strip_prefix("https://");
+    let address = tls_address.unwrap_or(address);
     let stream = TcpStream::connect(address).await;
     let stream = stream.map_err(|error| failed(&error))?;
-    let stream = if encrypted.is_some() {
+    let stream = if tls_address.is_some() {
         let is_local = stream.peer_addr().is_ok_and(|it| it.ip().is_loopback());
         let tls = Tls::for_admin_port(is_local).map_err(|error| failed(&error))?;
         Either::Right(tls.connect(address, stream).await?)

@@ -89,17 +89,17 @@ impl Leaders {
             Scope::Cluster => None,
             Scope::Topic(name) | Scope::ExistingTopic(name) => Some(std::slice::from_ref(name)),
         };
-        let Ok(found) = Cluster::load(client, topics, false).await else {
+        let Ok(refreshed) = Cluster::load(client, topics, false).await else {
             return;
         };
         let is_usable = match self.scope {
-            Scope::Cluster => !self.cluster.is_replaced_by(&found),
+            Scope::Cluster => !self.cluster.is_replaced_by(&refreshed),
             Scope::Topic(_) => true,
-            Scope::ExistingTopic(_) => !found.partitions.is_empty(),
+            Scope::ExistingTopic(_) => !refreshed.partitions.is_empty(),
         };
         if is_usable {
-            client.add_bootstrap(found.brokers.values());
-            self.cluster = Rc::new(found);
+            client.add_bootstrap(refreshed.brokers.values());
+            self.cluster = Rc::new(refreshed);
         }
     }
 }

@@ -78,7 +78,7 @@ pub async fn query_offsets(
                 .with_timestamp(timestamp),
         );
     }
-    let mut found = BTreeMap::new();
+    let mut results = BTreeMap::new();
     for (leader, topics) in by_leader {
         let topics: Vec<ListOffsetsTopic> = topics
             .into_iter()
@@ -101,9 +101,9 @@ pub async fn query_offsets(
             for p in &topic.partitions {
                 let tp = (topic.name.to_string(), p.partition_index);
                 let offset = (p.offset >= 0).then_some(p.offset);
-                found.insert(tp, (p.error_code, offset));
+                results.insert(tp, (p.error_code, offset));
             }
         }
     }
-    Ok(found)
+    Ok(results)
 }

@@ -72,7 +72,7 @@ impl CoordinatorKey<'_> {
         StrBytes::from_string(name.to_owned())
     }
 
-    fn kind(self) -> i8 {
+    fn key_type(self) -> i8 {
         match self {
             Self::Group(_) => 0,
             Self::Transaction(_) => 1,
@@ -97,7 +97,7 @@ impl fmt::Display for CoordinatorKey<'_> {
 
 /// Which cluster, and how long to wait for it.
 #[derive(Debug, Clone)]
-pub struct Connect {
+pub struct ConnectOptions {
     /// A comma-separated list of brokers. The default is `bootstrap.servers` of `security`, or
     /// 127.0.0.1:9092.
     pub bootstrap: Option<String>,
@@ -106,13 +106,13 @@ pub struct Connect {
     pub timeout: Option<Duration>,
 }
 
-impl Connect {
+impl ConnectOptions {
     /// Options for connecting to `address`, with a timeout in milliseconds.
-    pub fn to(address: &str, security: Option<&Security>, timeout: u64) -> Self {
+    pub fn to(address: &str, security: Option<&Security>, timeout_ms: u64) -> Self {
         Self {
             bootstrap: Some(address.to_owned()),
             security: security.cloned(),
-            timeout: Some(Duration::from_millis(timeout)),
+            timeout: Some(Duration::from_millis(timeout_ms)),
         }
     }
 }
@@ -129,11 +129,11 @@ pub struct Client {
 
 impl Client {
     /// A client that has not connected yet. Must be called on a tokio runtime.
-    pub fn new(connect: &Connect) -> Self {
+    pub fn new(connect: &ConnectOptions) -> Self {
         let security = connect.security.clone().unwrap_or_default();
-        let listed = connect.bootstrap.as_ref().or(security.bootstrap.as_ref());
+        let servers = connect.bootstrap.as_ref().or(security.bootstrap.as_ref());
         Self {
-            bootstrap: split_addresses(listed.map_or("127.0.0.1:9092", String::as_str)),
+            bootstrap: split_addresses(servers.map_or("127.0.0.1:9092", String::as_str)),
             security,
             timeout: connect.timeout.unwrap_or(TIMEOUT),
             clock: Env::real().clock,
@@ -173,14 +173,14 @@ impl Client {
         address: Option<&str>,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        self.call_upto(address, i16::MAX, build).await
+        self.call_with_max_version(address, i16::MAX, build).await
     }
 
     /// Like [`Self::call`], but limits the version to `version_max`.
-    pub async fn call_upto<R: Request>(
+    pub async fn call_with_max_version<R: Request>(
         &mut self,
         address: Option<&str>,
-        max: i16,
+        version_max: i16,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
         let address = match address {
@@ -190,7 +190,7 @@ impl Client {
         let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
         let response = async {
             let connection = self.connection(&address).await?;
-            let version = connection.version::<R>(max)?;
+            let version = connection.version::<R>(version_max)?;
             connection.call(&build(version), version).await
         };
         let response = with_timeout(&clock, timeout, &address, response).await;
@@ -290,7 +290,7 @@ impl Client {
                 // Version 0 supports only groups and has no key type field.
                 let request = match key {
                     CoordinatorKey::Group(_) => request,
-                    CoordinatorKey::Transaction(_) => request.with_key_type(key.kind()),
+                    CoordinatorKey::Transaction(_) => request.with_key_type(key.key_type()),
                 };
                 if version >= 4 {
                     request.with_coordinator_keys(vec![key.name()])
@@ -319,14 +319,15 @@ impl Client {
         build: impl Fn(i16) -> R,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, ClientError> {
-        self.call_coordinator_upto(key, i16::MAX, build, code).await
+        self.call_coordinator_with_max_version(key, i16::MAX, build, code)
+            .await
     }
 
     /// Like [`Self::call_coordinator`], but limits the version to `version_max`.
-    pub async fn call_coordinator_upto<R: Request>(
+    pub async fn call_coordinator_with_max_version<R: Request>(
         &mut self,
         key: CoordinatorKey<'_>,
-        max: i16,
+        version_max: i16,
         build: impl Fn(i16) -> R,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, ClientError> {
@@ -334,15 +335,17 @@ impl Client {
         let retry_loop = async {
             loop {
                 let (_, coordinator) = self.coordinator(key).await?;
-                let response = self.call_upto(Some(&coordinator), max, &build).await?;
+                let response = self
+                    .call_with_max_version(Some(&coordinator), version_max, &build)
+                    .await?;
                 if !key.is_retriable(code(&response)) {
                     return Ok(response);
                 }
                 self.clock.sleep(RETRY_BACKOFF).await;
             }
         };
-        let what = format!("coordinator of {key}");
-        with_timeout(&clock, timeout, &what, retry_loop).await
+        let target = format!("coordinator of {key}");
+        with_timeout(&clock, timeout, &target, retry_loop).await
     }
 
     /// Sends a request to a broker, and retries while the error that `code` extracts means that a
@@ -366,27 +369,27 @@ impl Client {
     /// A bootstrap broker: one that is connected, else the first to respond. They are tried
     /// concurrently, because one that is down may not reject the connection.
     async fn bootstrap(&mut self) -> Result<String, ClientError> {
-        let listed = &self.bootstrap;
-        if let Some(address) = listed
+        let addresses = &self.bootstrap;
+        if let Some(address) = addresses
             .iter()
             .find(|one| self.connections.contains_key(*one))
         {
             return Ok(address.clone());
         }
-        if listed.is_empty() {
+        if addresses.is_empty() {
             return Err(ClientError::Usage(
                 "--bootstrap-server must list at least one HOST:PORT".to_owned(),
             ));
         }
         let security = &self.security;
-        let attempts = listed.iter().map(|address| {
+        let attempts = addresses.iter().map(|address| {
             Box::pin(
                 async move { Ok((address.clone(), Connection::open(address, security).await?)) },
             )
         });
         let first = async { select_ok(attempts).await.map(|(first, _)| first) };
         let (address, connection) =
-            with_timeout(&self.clock, self.timeout, &listed.join(","), first).await?;
+            with_timeout(&self.clock, self.timeout, &addresses.join(","), first).await?;
         self.connections.insert(address.clone(), connection);
         Ok(address)
     }
@@ -411,7 +414,7 @@ fn split_addresses(list: &str) -> Vec<String> {
 async fn with_timeout<T>(
     clock: &Arc<dyn Clock>,
     timeout: Duration,
-    what: &str,
+    target: &str,
     response: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
     let timer = clock.sleep(timeout);
@@ -419,6 +422,8 @@ async fn with_timeout<T>(
         biased;
         // Boxed, because some responses are large.
         response = Box::pin(response) => response,
-        () = timer => Err(ClientError::TimedOut(format!("{what}: no response within {timeout:?}"))),
+        () = timer => {
+            Err(ClientError::TimedOut(format!("{target}: no response within {timeout:?}")))
+        }
     }
 }

@@ -44,7 +44,7 @@ impl Produce<'_> {
                 .with_topic_data(topics.collect())
         };
         let response = client
-            .call_upto(Some(leader), self.version_max, build)
+            .call_with_max_version(Some(leader), self.version_max, build)
             .await?;
         let mut results = Vec::new();
         for topic in response.responses {

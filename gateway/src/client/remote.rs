@@ -10,13 +10,13 @@ use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::protocol::StrBytes;
 
 use super::error::{ClientError, check, check_with_message};
-use super::fetch::{Fetch, Fetched, OFFSET_OUT_OF_RANGE};
+use super::fetch::{Fetch, FetchedPartition, OFFSET_OUT_OF_RANGE};
 use super::leaders::{Leaders, RetryTimer, Scope};
 use super::list_offsets::{self, EARLIEST, Isolation, LATEST};
 use super::produce::Produce;
 use super::topic_ids::TOPIC_ID_VERSION;
 use super::topics::{Cluster, PartitionId};
-use super::{Client, Connect, RETRY_BACKOFF, is_retriable};
+use super::{Client, ConnectOptions, RETRY_BACKOFF, is_retriable};
 
 /// Bytes of a Fetch response, unless its first batch is larger.
 const FETCH_LEN: i32 = 4 << 20;
@@ -42,20 +42,20 @@ pub struct Bounds {
 }
 
 #[derive(Debug)]
-pub struct Remote {
+pub struct ClusterClient {
     pub client: Client,
     /// The last known metadata of all topics. Loading it never creates a topic.
     pub cluster: Rc<Cluster>,
 }
 
-impl Remote {
-    pub async fn open(connect: &Connect) -> Result<Self, ClientError> {
+impl ClusterClient {
+    pub async fn open(connect: &ConnectOptions) -> Result<Self, ClientError> {
         let mut remote = Self {
             client: Client::new(connect),
             cluster: Rc::default(),
         };
         let cluster = Cluster::load(&mut remote.client, None, false).await?;
-        remote.adopt(cluster).map(|()| remote)
+        remote.set_metadata(cluster).map(|()| remote)
     }
 
     /// Another client of the same cluster, with its own connections.
@@ -70,10 +70,10 @@ impl Remote {
         let cluster = self
             .with_retries(async |client| Cluster::load(client, None, false).await)
             .await?;
-        self.adopt(cluster)
+        self.set_metadata(cluster)
     }
 
-    fn adopt(&mut self, cluster: Cluster) -> Result<(), ClientError> {
+    fn set_metadata(&mut self, cluster: Cluster) -> Result<(), ClientError> {
         let (old, new) = (&self.cluster.id, &cluster.id);
         if self.cluster.is_replaced_by(&cluster) {
             return Err(ClientError::Rejected(format!(
@@ -124,9 +124,9 @@ impl Remote {
         loop {
             let (cluster, mut retriable) = (&leaders.cluster, BTreeMap::new());
             let routes = leaders.route(tps.iter().copied(), |_| ());
-            for (tp, why) in routes.leaderless {
+            for (tp, reason) in routes.leaderless {
                 if cluster.topics.contains_key(&tp.0) {
-                    let leaderless = check(LEADER_NOT_AVAILABLE, || why.to_string()).err();
+                    let leaderless = check(LEADER_NOT_AVAILABLE, || reason.to_string()).err();
                     retriable.extend(leaderless.map(|it| (tp.clone(), Err(it))));
                 } else {
                     // It has been deleted.
@@ -137,12 +137,12 @@ impl Remote {
             for (((), leader), leader_tps) in routes.requests {
                 let replies = Box::pin(send(&mut self.client, cluster, &leader, &leader_tps)).await;
                 let replies = replies.unwrap_or_else(|failure| {
-                    let to = if failure.is_connection_error() {
+                    let destination = if failure.is_connection_error() {
                         &mut retriable
                     } else {
                         &mut outcomes
                     };
-                    to.extend(
+                    destination.extend(
                         leader_tps
                             .iter()
                             .map(|tp| ((*tp).clone(), Err(failure.clone()))),
@@ -152,14 +152,15 @@ impl Remote {
                 for (tp, code, message, value) in replies {
                     // Callers handle this error themselves, from the code in `value`.
                     let code = if code == OFFSET_OUT_OF_RANGE { 0 } else { code };
-                    let what = || format!("{}-{} on {leader}", tp.0, tp.1);
-                    let outcome = check_with_message(code, message.as_ref(), what).map(|()| value);
-                    let to = if is_retriable(code) {
+                    let context = || format!("{}-{} on {leader}", tp.0, tp.1);
+                    let outcome =
+                        check_with_message(code, message.as_ref(), context).map(|()| value);
+                    let destination = if is_retriable(code) {
                         &mut retriable
                     } else {
                         &mut outcomes
                     };
-                    to.insert(tp, outcome);
+                    destination.insert(tp, outcome);
                 }
             }
             if retriable.is_empty() || timer.is_expired(&self.client) {
@@ -184,7 +185,7 @@ impl Remote {
                     .iter()
                     .map(|tp| ((*tp).clone(), leader.to_owned()))
                     .collect();
-                let mut found = Vec::new();
+                let mut responses = Vec::new();
                 // This order keeps start <= stable <= end while the offsets advance.
                 for (time, isolation) in [
                     (EARLIEST, Isolation::ReadUncommitted),
@@ -192,12 +193,12 @@ impl Remote {
                     (LATEST, Isolation::ReadUncommitted),
                 ] {
                     let tps = leader_tps.iter().copied();
-                    found.push(
+                    responses.push(
                         list_offsets::query_offsets(client, &leaders, tps, time, isolation).await?,
                     );
                 }
                 let bounds = |tp: &PartitionId| {
-                    let [start, stable, end] = [0, 1, 2].map(|at| match found[at].get(tp) {
+                    let [start, stable, end] = [0, 1, 2].map(|at| match responses[at].get(tp) {
                         Some((0, Some(offset))) => Ok(*offset),
                         Some((code, _)) if *code != 0 => Err(*code),
                         _ => Err(OFFSET_NOT_AVAILABLE),
@@ -225,21 +226,21 @@ impl Remote {
     /// Fetches from these offsets, which may be at the end of their logs.
     pub async fn fetch(
         &mut self,
-        wanted: &BTreeMap<PartitionId, i64>,
+        offsets: &BTreeMap<PartitionId, i64>,
         isolation: Isolation,
-    ) -> PerPartition<Fetched> {
-        self.fetch_within(POLL_WAIT_MS, wanted, isolation).await
+    ) -> PerPartition<FetchedPartition> {
+        self.fetch_within(POLL_WAIT_MS, offsets, isolation).await
     }
 
     /// Fetches from offsets below the end of their logs. The wait is long, because Kafka 3.6 and
     /// 3.7 cancel a read from tiered storage after it.
-    pub async fn fetch_stored(
+    pub async fn fetch_existing(
         &mut self,
-        wanted: &BTreeMap<PartitionId, i64>,
+        offsets: &BTreeMap<PartitionId, i64>,
         isolation: Isolation,
-    ) -> PerPartition<Fetched> {
+    ) -> PerPartition<FetchedPartition> {
         let wait_ms = self.client.timeout_ms() / 3;
-        self.fetch_within(wait_ms, wanted, isolation).await
+        self.fetch_within(wait_ms, offsets, isolation).await
     }
 
     /// Like [`Self::fetch_existing`], for one partition; `None` if the response omits it.
@@ -248,9 +249,9 @@ impl Remote {
         tp: &PartitionId,
         offset: i64,
         isolation: Isolation,
-    ) -> Result<Option<Fetched>, ClientError> {
-        let wanted = BTreeMap::from([(tp.clone(), offset)]);
-        let mut fetched = Box::pin(self.fetch_stored(&wanted, isolation)).await;
+    ) -> Result<Option<FetchedPartition>, ClientError> {
+        let offsets = BTreeMap::from([(tp.clone(), offset)]);
+        let mut fetched = Box::pin(self.fetch_existing(&offsets, isolation)).await;
         fetched.remove(tp).transpose()
     }
 
@@ -258,9 +259,9 @@ impl Remote {
     async fn fetch_within(
         &mut self,
         wait_ms: i32,
-        wanted: &BTreeMap<PartitionId, i64>,
+        offsets: &BTreeMap<PartitionId, i64>,
         isolation: Isolation,
-    ) -> PerPartition<Fetched> {
+    ) -> PerPartition<FetchedPartition> {
         let fetch = Fetch {
             wait_ms,
             max_bytes: FETCH_LEN,
@@ -271,12 +272,12 @@ impl Remote {
         let send =
             async |client: &mut Client, cluster: &Cluster, leader: &str, tps: &[&PartitionId]| {
                 let results = fetch
-                    .send(client, cluster, leader, tps, |tp| wanted[tp])
+                    .send(client, cluster, leader, tps, |tp| offsets[tp])
                     .await?;
-                let reply = |(tp, it): (_, Fetched)| (tp, it.data.error_code, None, it);
+                let reply = |(tp, it): (_, FetchedPartition)| (tp, it.data.error_code, None, it);
                 Ok(results.into_iter().map(reply).collect())
             };
-        self.call_leaders(wanted.keys().collect(), send).await
+        self.call_leaders(offsets.keys().collect(), send).await
     }
 
     /// Sends a Produce request to each leader. It may be applied more than once.

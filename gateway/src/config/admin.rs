@@ -14,7 +14,7 @@ const ANONYMOUS_ACCESS: &str = "admin.anonymous.access.enable";
 
 /// Reads the admin token from `admin.token.file`. Errors never include the token.
 pub(super) fn token(settings: &Settings) -> Result<Option<Token>, ConfigError> {
-    let invalid = |why: String| settings.invalid_value(TOKEN_FILE, why);
+    let invalid = |allowed: String| settings.invalid_value(TOKEN_FILE, allowed);
     let path = settings.get(TOKEN_FILE).value;
     if path.is_empty() {
         return Ok(None);
@@ -24,7 +24,7 @@ pub(super) fn token(settings: &Settings) -> Result<Option<Token>, ConfigError> {
     let token = Token::new(&text);
     token
         .map(Some)
-        .map_err(|why| invalid(format!("a file that contains a valid token; {why}")))
+        .map_err(|reason| invalid(format!("a file that contains a valid token; {reason}")))
 }
 
 /// Parses whitespace-separated tokens. A word that begins with `#` starts a comment.
@@ -35,7 +35,7 @@ pub(super) fn parse_tokens(text: &str) -> impl Iterator<Item = Result<Token, Str
 }
 
 pub(super) fn address(settings: &Settings, has_token: bool) -> Result<SocketAddr, ConfigError> {
-    let invalid = |why: &str| settings.invalid_value("admin.listen", why);
+    let invalid = |allowed: &str| settings.invalid_value("admin.listen", allowed);
     let text = settings.get("admin.listen").value;
     let address = text
         .to_socket_addrs()
@@ -57,7 +57,7 @@ fn has_authorizer(settings: &Settings) -> bool {
 
 /// Whether record contents and actions need a token, because they would bypass the ACLs.
 pub(crate) fn needs_token(settings: &Settings) -> bool {
-    has_authorizer(settings) && !settings.is(ANONYMOUS_ACCESS)
+    has_authorizer(settings) && !settings.is_true(ANONYMOUS_ACCESS)
 }
 
 /// The warning about an authorizer without an admin token.
@@ -78,7 +78,7 @@ pub(crate) struct TokenFiles {
     pub(crate) tokens: Tokens,
     admin: Option<PathBuf>,
     readers: Option<PathBuf>,
-    problem: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
 }
 
 impl TokenFiles {
@@ -93,7 +93,7 @@ impl TokenFiles {
             tokens: Tokens::new(config.admin_token.clone()?, readers),
             admin: file(TOKEN_FILE),
             readers: file(READ_TOKEN_FILE),
-            problem: Mutex::default(),
+            last_error: Mutex::default(),
         })
     }
 
@@ -112,7 +112,7 @@ impl TokenFiles {
             parsed.find_map(Result::err)
         });
         let problem = admin.or(readers);
-        let before = std::mem::replace(&mut *self.problem.lock(), problem.clone());
+        let before = std::mem::replace(&mut *self.last_error.lock(), problem.clone());
         if let Some(error) = problem.filter(|it| Some(it) != before.as_ref()) {
             tracing::error!(error, "failed to reload a token file");
         }
@@ -120,7 +120,7 @@ impl TokenFiles {
 
     /// The error of the last reload, if it failed.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.problem.lock().clone()
+        self.last_error.lock().clone()
     }
 }
 
@@ -128,7 +128,7 @@ impl TokenFiles {
 fn reload(path: Option<&Path>, apply: impl FnOnce(&str) -> Option<String>) -> Option<String> {
     let name = path?.display();
     match read_text(path?, 1) {
-        Ok(text) => apply(&text).map(|why| format!("{name} has an invalid token: {why}")),
+        Ok(text) => apply(&text).map(|reason| format!("{name} has an invalid token: {reason}")),
         Err(error) => Some(format!(
             "failed to read {name}, so its tokens stay valid: {error}"
         )),

@@ -42,8 +42,8 @@ impl ClusterConfig {
             heartbeat_interval,
             // One late heartbeat must not cause a failover.
             session_timeout: session_timeout.max(3 * heartbeat_interval),
-            rebalance: settings.is("auto.leader.rebalance.enable"),
-            allows_unsafe_mount: settings.is("volume.allow.unsafe.mount"),
+            rebalance: settings.is_true("auto.leader.rebalance.enable"),
+            allows_unsafe_mount: settings.is_true("volume.allow.unsafe.mount"),
         })
     }
 }

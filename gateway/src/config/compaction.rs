@@ -50,7 +50,7 @@ pub(super) fn cleaner(settings: &Settings) -> Result<CleanerConfig, ConfigError>
     )]
     let rate = rate as u64;
     Ok(CleanerConfig {
-        enable: settings.is("log.cleaner.enable"),
+        enable: settings.is_true("log.cleaner.enable"),
         backoff: Duration::from_millis(settings.number("log.cleaner.backoff.ms")?),
         dedupe_bytes: settings.number("log.cleaner.dedupe.buffer.size")?,
         // Kafka's default, the largest double, saturates to `u64::MAX` and means no limit.

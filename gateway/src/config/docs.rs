@@ -176,12 +176,12 @@ pub fn page() -> String {
     }
     write(format_args!("{IGNORED}"));
     for key in all() {
-        if let Effect::Ignored(why) = key.effect {
-            write(format_args!("| `{}` | {why} |", key.name));
+        if let Effect::Ignored(reason) = key.effect {
+            write(format_args!("| `{}` | {reason} |", key.name));
         }
     }
-    for (prefix, why) in FAMILIES {
-        write(format_args!("| other `{prefix}*` | {why} |"));
+    for (prefix, reason) in FAMILIES {
+        write(format_args!("| other `{prefix}*` | {reason} |"));
     }
     page.push_str(FOOT);
     page

@@ -103,13 +103,13 @@ const fn used(name: &'static str, kind: Kind, default: &'static str, doc: &'stat
     }
 }
 
-const fn ignored(name: &'static str, why: &'static str) -> Key {
+const fn ignored(name: &'static str, reason: &'static str) -> Key {
     Key {
         name,
         aliases: &[],
         kind: Kind::Any,
         default: "",
-        effect: Effect::Ignored(why),
+        effect: Effect::Ignored(reason),
         doc: "",
     }
 }

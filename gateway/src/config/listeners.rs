@@ -48,21 +48,21 @@ pub(super) fn validate(
 ) -> (Vec<ListenerConfig>, Vec<ConfigError>) {
     let mut errors = Vec::new();
     let controllers = names(&settings.get("controller.listener.names").value);
-    let bound = collect_error(endpoints(settings, "listeners", &controllers), &mut errors);
+    let bindings = collect_error(endpoints(settings, "listeners", &controllers), &mut errors);
     let advertised = endpoints(settings, "advertised.listeners", &controllers);
     let advertised = collect_error(advertised, &mut errors);
     let protocols = collect_error(protocols(settings), &mut errors);
-    if bound.is_empty() && errors.is_empty() {
+    if bindings.is_empty() && errors.is_empty() {
         let allowed = format!("{FORM} with at least one non-controller listener");
         errors.push(settings.invalid_value("listeners", allowed));
     }
     if !errors.is_empty() {
         return (Vec::new(), errors);
     }
-    collect_error(check_ports(settings, &bound), &mut errors);
+    collect_error(check_ports(settings, &bindings), &mut errors);
     let unknown = advertised
         .iter()
-        .filter(|(name, _)| !bound.iter().any(|(known, _)| known == name));
+        .filter(|(name, _)| !bindings.iter().any(|(known, _)| known == name));
     errors.extend(unknown.map(|(name, _)| {
         settings.invalid_value(
             "advertised.listeners",
@@ -71,7 +71,7 @@ pub(super) fn validate(
     }));
     let advertised: BTreeMap<_, _> = advertised.into_iter().collect();
     let mut listeners = Vec::new();
-    for (name, bind) in bound {
+    for (name, bind) in bindings {
         let requested = advertised.get(&name).cloned();
         let requested = requested.unwrap_or_else(|| bind.clone());
         let protocol_check = check_protocol(settings, &name, &protocols);
@@ -92,15 +92,15 @@ pub(super) fn validate(
 /// Derives `listeners` if `advertised.listeners` has names that the default listeners lack. As in
 /// Confluent's image, each binds its advertised port on all interfaces. A listener advertised on
 /// loopback binds the default listener's host instead, so that it is not exposed by accident.
-pub(super) fn derived(settings: &Settings) -> Option<String> {
+pub(super) fn derive_from_advertised(settings: &Settings) -> Option<String> {
     let controllers = names(&settings.get("controller.listener.names").value);
-    let bound = endpoints(settings, "listeners", &controllers).ok()?;
+    let bindings = endpoints(settings, "listeners", &controllers).ok()?;
     let advertised = endpoints(settings, "advertised.listeners", &controllers).ok()?;
-    let is_bound = |name: &String| bound.iter().any(|(known, _)| known == name);
+    let is_bound = |name: &String| bindings.iter().any(|(known, _)| known == name);
     if advertised.iter().all(|(name, _)| is_bound(name)) {
         return None;
     }
-    let default = &bound.first()?.1;
+    let default = &bindings.first()?.1;
     let derived = advertised.iter().map(|(name, Endpoint { host, port })| {
         let address = host.parse::<IpAddr>();
         if host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|ip| ip.is_loopback()) {
@@ -116,8 +116,8 @@ pub(super) fn derived(settings: &Settings) -> Option<String> {
 }
 
 /// Returns the value, or adds the error to `errors` and returns the default.
-fn collect_error<T: Default>(read: Result<T, ConfigError>, errors: &mut Vec<ConfigError>) -> T {
-    read.unwrap_or_else(|error| {
+fn collect_error<T: Default>(result: Result<T, ConfigError>, errors: &mut Vec<ConfigError>) -> T {
+    result.unwrap_or_else(|error| {
         errors.push(error);
         T::default()
     })
@@ -208,13 +208,13 @@ pub(super) fn host_port(address: &str) -> Option<Endpoint> {
     })
 }
 
-fn check_ports(settings: &Settings, bound: &[(String, Endpoint)]) -> Result<(), ConfigError> {
-    let mut taken = BTreeSet::new();
-    for (_, endpoint) in bound {
+fn check_ports(settings: &Settings, bindings: &[(String, Endpoint)]) -> Result<(), ConfigError> {
+    let mut used_ports = BTreeSet::new();
+    for (_, endpoint) in bindings {
         // As in Kafka, an IPv4 and an IPv6 address may share a port. A host name may be either.
         let is_v4 = endpoint.host.parse().ok().map(|ip: IpAddr| ip.is_ipv4());
         let mut families = [true, false].into_iter().filter(|v4| is_v4 != Some(!v4));
-        if endpoint.port != 0 && !families.all(|v4| taken.insert((endpoint.port, v4))) {
+        if endpoint.port != 0 && !families.all(|v4| used_ports.insert((endpoint.port, v4))) {
             let allowed = format!("a list with unique ports; {} is used twice", endpoint.port);
             return Err(settings.invalid_value("listeners", allowed));
         }

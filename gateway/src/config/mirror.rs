@@ -53,8 +53,8 @@ pub(crate) fn preserve_mirror_configs(
             "{PROMOTED_CONFIG} can be set only on a mirror topic"
         ));
     }
-    let kept = before.iter().filter(|(name, _)| is_mirror_config(name));
-    for (name, value) in kept {
+    let mirror_configs = before.iter().filter(|(name, _)| is_mirror_config(name));
+    for (name, value) in mirror_configs {
         after.entry(name.clone()).or_insert_with(|| value.clone());
     }
     Ok(after)

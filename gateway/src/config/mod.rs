@@ -46,13 +46,15 @@ pub use self::rules::{CompactionRules, RATIO_ONE, RetentionRules, TimestampType,
 pub use self::security::{jaas, keystore, principal, users};
 pub use self::services::{BrokerConfig, CleanerConfig, Limits, StoreKind};
 pub(crate) use self::settings::check_value;
-pub use self::settings::{ConfigError, Origin, Setting, Settings, Unused, UnusedReason};
+pub use self::settings::{ConfigError, Origin, Setting, Settings, UnusedKey, UnusedReason};
 pub use self::sources::{FileFormat, read_environment, read_file};
 pub use self::text::read_text;
 
 // Released names.
 #[doc(hidden)]
-pub use self::{FileFormat as FileForm, RATIO_ONE as WHOLE, UnusedReason as Unuse};
+pub use self::{
+    FileFormat as FileForm, RATIO_ONE as WHOLE, UnusedKey as Unused, UnusedReason as Unuse,
+};
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,7 +132,7 @@ impl Config {
         let broker = broker(settings, log_dir(&store, &data_dir))?;
         let index_dir = match settings.get("index.dir").value.as_str() {
             "" => data_dir.join("index"),
-            given => PathBuf::from(given),
+            path => PathBuf::from(path),
         };
         let listeners = listeners::listeners(settings, hostname)?;
         let security = security::SecurityConfig::new(settings, &listeners)?;
@@ -139,7 +141,7 @@ impl Config {
             listeners,
             admin: admin::address(settings, admin_token.is_some())?,
             admin_token,
-            enable_faults: settings.is("enable.faults"),
+            enable_faults: settings.is_true("enable.faults"),
             data_dir,
             index_dir,
             store,
@@ -184,8 +186,13 @@ impl Config {
     }
 
     /// All errors in the listener settings.
-    pub fn wrong_listeners(settings: &Settings) -> Vec<ConfigError> {
+    pub fn listener_errors(settings: &Settings) -> Vec<ConfigError> {
         listeners::validate(settings, hostname).1
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn wrong_listeners(settings: &Settings) -> Vec<ConfigError> {
+        Self::listener_errors(settings)
     }
 
     /// The durability of an acknowledged write: the `flush.policy` in effect, or `memory` for an
@@ -222,8 +229,8 @@ fn broker(settings: &Settings, log_dir: String) -> Result<BrokerConfig, ConfigEr
         settings: Arc::new(retention::with_effective_ms(settings)?),
         num_partitions: settings.number("num.partitions")?,
         virtual_replicas: settings.number("virtual.replicas")?,
-        auto_create_topics: settings.is("auto.create.topics.enable"),
-        delete_topics: settings.is("delete.topic.enable"),
+        auto_create_topics: settings.is_true("auto.create.topics.enable"),
+        delete_topics: settings.is_true("delete.topic.enable"),
         fetch_max_bytes: settings.number("fetch.max.bytes")?,
         queued_response_bytes: queued_bytes(settings, "queued.max.response.bytes")?,
         fetch_session_slots: settings.number("max.incremental.fetch.session.cache.slots")?,
@@ -258,7 +265,7 @@ fn broker(settings: &Settings, log_dir: String) -> Result<BrokerConfig, ConfigEr
             expiration_ms: settings.number("transactional.id.expiration.ms")?,
             version: settings.number("transaction.version")?,
         },
-        txn_partition_verification: settings.is("transaction.partition.verification.enable"),
+        txn_partition_verification: settings.is_true("transaction.partition.verification.enable"),
         txn_reap_interval: interval(
             settings,
             "transaction.abort.timed.out.transaction.cleanup.interval.ms",

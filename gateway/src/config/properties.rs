@@ -1,7 +1,7 @@
 //! Java's `.properties` format, as `java.util.Properties.load` reads it.
 
 /// What Java counts as white space here.
-const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
+const WHITESPACE: [char; 3] = [' ', '\t', '\u{c}'];
 
 /// Parses a file into the starting line number, key and value of each entry.
 ///
@@ -11,7 +11,7 @@ pub fn parse(text: &str) -> Result<Vec<(usize, String, String)>, String> {
     let text = text.replace("\r\n", "\n");
     let mut entries = Vec::new();
     let lines = text.split(['\n', '\r']);
-    let mut lines = (1..).zip(lines.map(|line| line.trim_start_matches(BLANKS)));
+    let mut lines = (1..).zip(lines.map(|line| line.trim_start_matches(WHITESPACE)));
     while let Some((number, line)) = lines.next() {
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
@@ -40,15 +40,15 @@ fn continues(line: &str) -> bool {
 fn split(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let is_separator = |c: char| {
-        let separates = !escaped && (c == '=' || c == ':' || BLANKS.contains(&c));
+        let separates = !escaped && (c == '=' || c == ':' || WHITESPACE.contains(&c));
         escaped = c == '\\' && !escaped;
         separates
     };
     let end = line.find(is_separator).unwrap_or(line.len());
     let (key, rest) = line.split_at(end);
-    let rest = rest.trim_start_matches(BLANKS);
+    let rest = rest.trim_start_matches(WHITESPACE);
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-    (key, rest.trim_start_matches(BLANKS))
+    (key, rest.trim_start_matches(WHITESPACE))
 }
 
 /// `None` if a `\u` is not followed by four hexadecimal digits.

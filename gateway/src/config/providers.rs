@@ -62,7 +62,7 @@ impl Providers<'_> {
             Some("EnvVarConfigProvider") => Err(format!("provider {name} takes no path")),
             Some("FileConfigProvider") => {
                 let entries = properties::parse(&self.read(name, Path::new(path))?);
-                let entries = entries.map_err(|why| format!("{path} {why}"))?;
+                let entries = entries.map_err(|reason| format!("{path} {reason}"))?;
                 let found = entries.into_iter().rfind(|(_, found, _)| found == key);
                 let value = found.map(|(.., value)| value);
                 value.ok_or_else(|| format!("{path} has no key {key}"))
@@ -87,15 +87,16 @@ impl Providers<'_> {
     }
 
     fn read(&self, name: &str, path: &Path) -> Result<String, String> {
-        let shown = path.display();
+        let display_path = path.display();
         let allowed = self.key(name, "param.allowed.paths");
         if let Some(allowed) = allowed.filter(|allowed| !allowed.is_empty()) {
             let mut roots = allowed.split(',').map(str::trim);
             let inside = roots.any(|root| !root.is_empty() && path.starts_with(root));
             if !inside || path.components().any(|part| part == Component::ParentDir) {
-                return Err(format!("{shown} is outside allowed.paths"));
+                return Err(format!("{display_path} is outside allowed.paths"));
             }
         }
-        read_text(path, FILE_MIB_MAX).map_err(|error| format!("failed to read {shown}: {error}"))
+        read_text(path, FILE_MIB_MAX)
+            .map_err(|error| format!("failed to read {display_path}: {error}"))
     }
 }

@@ -118,7 +118,12 @@ impl Default for CompactionRules {
 
 impl CompactionRules {
     /// Whether these rules allow removing every record that `other` allows removing.
-    pub fn allow(&self, other: &Self) -> bool {
+    pub fn allow_removals_of(&self, other: &Self) -> bool {
         self.min_lag_ms <= other.min_lag_ms && self.delete_retention_ms <= other.delete_retention_ms
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn allow(&self, other: &Self) -> bool {
+        self.allow_removals_of(other)
     }
 }

@@ -73,7 +73,7 @@ pub struct Setting {
 
 /// A key that was set but has no effect. Its value is not kept, because it may be a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unused {
+pub struct UnusedKey {
     /// The key as it was written.
     pub name: String,
     /// The source that set it.
@@ -94,7 +94,7 @@ pub enum UnusedReason {
 impl fmt::Display for UnusedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ignored(why) => write!(f, "is ignored because {why}"),
+            Self::Ignored(reason) => write!(f, "is ignored because {reason}"),
             Self::Unknown(Some(known)) => {
                 write!(f, "is not a known key; did you mean {known}?")
             }
@@ -103,7 +103,7 @@ impl fmt::Display for UnusedReason {
     }
 }
 
-impl fmt::Display for Unused {
+impl fmt::Display for UnusedKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({}) {}", self.name, self.origin, self.why)
     }
@@ -146,12 +146,12 @@ const NEAREST_APPLIES: &str = "that value is not supported; the nearest supporte
 /// All configured values, by key. A later source overrides an earlier one.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
-    given: BTreeMap<&'static str, Setting>,
+    values: BTreeMap<&'static str, Setting>,
     /// The name or alias by which each key was set.
-    named: BTreeMap<&'static str, String>,
+    aliases: BTreeMap<&'static str, String>,
     /// Two names of a key that disagree in one source, and placeholders without a value.
     conflicts: Vec<ConfigError>,
-    unused: Vec<Unused>,
+    unused: Vec<UnusedKey>,
     /// Values of Kafka's keys that have no effect, for DescribeConfigs. Never a password.
     ignored: BTreeMap<&'static str, Setting>,
     /// Values that another one overrides.
@@ -186,11 +186,11 @@ impl Settings {
         if let (Some(key), None) = (keys::find(name), ignored) {
             return self.set_used(key, name, value, origin);
         }
-        let why = ignored.map_or_else(
+        let reason = ignored.map_or_else(
             || UnusedReason::Unknown(keys::closest(name)),
             UnusedReason::Ignored,
         );
-        self.warn(name, &origin, why);
+        self.warn(name, &origin, reason);
         if let Some(key) = kafka::find(name).filter(|key| key.config_type != ConfigType::Password) {
             let value = value.to_owned();
             self.ignored.insert(key.name, Setting { value, origin });
@@ -207,16 +207,16 @@ impl Settings {
             (value, self.store_password) = hide_password(&value);
         }
         let mut new = Setting { value, origin };
-        let named = self.named.get(key.name).map(String::as_str);
+        let alias = self.aliases.get(key.name).map(String::as_str);
         // As in Kafka, `log.dirs` wins over `log.dir` in the same source.
-        let is_outranked = (named, name) == (Some("log.dirs"), "log.dir")
+        let is_outranked = (alias, name) == (Some("log.dirs"), "log.dir")
             && self.get(key.name).origin.has_same_precedence(&new.origin);
         if !is_outranked {
-            if (named, name) != (Some("log.dir"), "log.dirs") {
+            if (alias, name) != (Some("log.dir"), "log.dirs") {
                 self.note_conflict(key, name, &new.value, &new.origin);
             }
-            self.named.insert(key.name, name.to_owned());
-            match self.given.insert(key.name, new) {
+            self.aliases.insert(key.name, name.to_owned());
+            match self.values.insert(key.name, new) {
                 Some(old) => new = old,
                 None => return,
             }
@@ -239,19 +239,19 @@ impl Settings {
             *value = providers.resolve(value).unwrap_or_else(|_| value.clone());
         }
         self.security.resolve(|value| providers.resolve(value));
-        for (name, setting) in self.given.clone() {
+        for (name, setting) in self.values.clone() {
             match providers.resolve(&setting.value) {
                 // Reported later, and only if a listener uses the key.
                 Err(_) if RawSettings::is_security_key(name) => {}
                 Ok(value) if value == setting.value => {}
                 Ok(value) => {
-                    self.given.remove(name);
+                    self.values.remove(name);
                     self.set(name, &value, setting.origin);
                 }
-                Err(why) => {
+                Err(reason) => {
                     let error =
-                        self.invalid_value(name, format!("a resolvable placeholder; {why}"));
-                    self.given.remove(name);
+                        self.invalid_value(name, format!("a resolvable placeholder; {reason}"));
+                    self.values.remove(name);
                     self.conflicts.push(error);
                 }
             }
@@ -260,9 +260,9 @@ impl Settings {
         if !self.get("listeners").origin.is_default() {
             // A default advertised address does not apply to explicitly configured listeners.
             if advertised.origin.is_default() {
-                self.given.remove("advertised.listeners");
+                self.values.remove("advertised.listeners");
             }
-        } else if let Some(derived) = listeners::derived(self) {
+        } else if let Some(derived) = listeners::derive_from_advertised(self) {
             self.warnings.push(format!(
                 "listeners is not set, so it was derived from advertised.listeners: {derived} (an \
                  empty host binds all interfaces)"
@@ -274,25 +274,25 @@ impl Settings {
     /// Records an error if one source gives two aliases of a key different values. Kafka does the
     /// same for `node.id` and `broker.id`.
     fn note_conflict(&mut self, key: &Key, name: &str, value: &str, origin: &Origin) {
-        let (Some(before), Some(named)) = (self.given.get(key.name), self.named.get(key.name))
+        let (Some(before), Some(alias)) = (self.values.get(key.name), self.aliases.get(key.name))
         else {
             return;
         };
-        if named != name && before.value != value && before.origin.has_same_precedence(origin) {
+        if alias != name && before.value != value && before.origin.has_same_precedence(origin) {
             self.conflicts.push(ConfigError::Value {
                 key: name.to_owned(),
                 value: value.to_owned(),
                 origin: origin.clone(),
-                allowed: format!("{:?} to match {named} ({})", before.value, before.origin),
+                allowed: format!("{:?} to match {alias} ({})", before.value, before.origin),
             });
         }
     }
 
-    fn warn(&mut self, name: &str, origin: &Origin, why: UnusedReason) {
-        let unused = Unused {
+    fn warn(&mut self, name: &str, origin: &Origin, reason: UnusedReason) {
+        let unused = UnusedKey {
             name: name.to_owned(),
             origin: origin.clone(),
-            why,
+            why: reason,
         };
         if !self.unused.contains(&unused) {
             self.warnings.push(unused.to_string());
@@ -301,7 +301,7 @@ impl Settings {
     }
 
     /// Keys that were given and have no effect, once each.
-    pub fn unused(&self) -> &[Unused] {
+    pub fn unused(&self) -> &[UnusedKey] {
         &self.unused
     }
 
@@ -312,18 +312,23 @@ impl Settings {
 
     /// The value that was given for a key, whether or not it has an effect.
     pub(crate) fn configured(&self, name: &str) -> Option<&str> {
-        let setting = self.given.get(name).or_else(|| self.ignored.get(name));
+        let setting = self.values.get(name).or_else(|| self.ignored.get(name));
         setting.map(|setting| setting.value.as_str())
     }
 
     /// Every value that was given and is used, in order of keys.
     pub fn all_given(&self) -> impl Iterator<Item = (&'static str, &Setting)> {
-        self.given.iter().map(|(name, setting)| (*name, setting))
+        self.values.iter().map(|(name, setting)| (*name, setting))
     }
 
     /// The TLS and SASL keys that were set with a listener prefix. Secrets are masked.
-    pub fn of_listeners(&self) -> impl Iterator<Item = (&str, Setting)> {
+    pub fn listener_settings(&self) -> impl Iterator<Item = (&str, Setting)> {
         self.security.listener_settings()
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn of_listeners(&self) -> impl Iterator<Item = (&str, Setting)> {
+        self.listener_settings()
     }
 
     /// Warnings for the user, without duplicates.
@@ -333,7 +338,7 @@ impl Settings {
 
     /// The value in effect: the configured one, or else the default.
     pub fn get(&self, name: &str) -> Setting {
-        self.given.get(name).cloned().unwrap_or_else(|| Setting {
+        self.values.get(name).cloned().unwrap_or_else(|| Setting {
             value: keys::find(name).map_or("", |key| key.default).to_owned(),
             origin: Origin::Default,
         })
@@ -341,7 +346,7 @@ impl Settings {
 
     /// The value if one was given.
     pub fn given(&self, name: &str) -> Option<&Setting> {
-        self.given.get(name)
+        self.values.get(name)
     }
 
     /// Validates every configured value.
@@ -349,12 +354,12 @@ impl Settings {
     /// # Errors
     /// The first invalid value.
     pub fn check(&self) -> Result<(), ConfigError> {
-        self.wrong().next().map_or(Ok(()), Err)
+        self.errors().next().map_or(Ok(()), Err)
     }
 
     /// The errors of all invalid values, conflicting aliases and unresolved placeholders.
-    pub fn wrong(&self) -> impl Iterator<Item = ConfigError> {
-        let given = self.given.iter();
+    pub fn errors(&self) -> impl Iterator<Item = ConfigError> {
+        let given = self.values.iter();
         let invalid = given.filter_map(|(name, setting)| check(keys::find(name)?, setting).err());
         let ignored = self.ignored.iter().filter_map(|(name, setting)| {
             Some(ConfigError::Value {
@@ -365,6 +370,11 @@ impl Settings {
             })
         });
         invalid.chain(ignored).chain(self.conflicts.iter().cloned())
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn wrong(&self) -> impl Iterator<Item = ConfigError> {
+        self.errors()
     }
 
     /// Parses a value as an integer. [`Self::check`] validates the key's own range.
@@ -380,8 +390,13 @@ impl Settings {
     }
 
     /// Whether a value is `true`.
-    pub fn is(&self, name: &str) -> bool {
+    pub fn is_true(&self, name: &str) -> bool {
         self.get(name).value.eq_ignore_ascii_case("true")
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn is(&self, name: &str) -> bool {
+        self.is_true(name)
     }
 
     /// The error for the value of a key. `allowed` completes "must be".

@@ -57,15 +57,15 @@ impl FileFormat {
 pub fn read_file(
     settings: &mut Settings,
     path: &Path,
-    form: FileFormat,
+    file_format: FileFormat,
 ) -> Result<(), ConfigError> {
-    let fail = |why: String| ConfigError::File {
+    let fail = |reason: String| ConfigError::File {
         path: path.display().to_string(),
-        why,
+        why: reason,
     };
     let text = read_text(path, FILE_MIB_MAX).map_err(|error| fail(error.to_string()))?;
     let name = path.display().to_string();
-    if form == FileFormat::Properties {
+    if file_format == FileFormat::Properties {
         let mut entries = properties::parse(&text).map_err(fail)?.into_iter();
         while let Some((line, key, value)) = entries.next() {
             // Skip the rest of a PEM value that lacks line continuations, or warnings about
@@ -83,9 +83,9 @@ pub fn read_file(
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
         let before = text.bytes().take(error.span().map_or(0, |span| span.start));
         let line = 1 + before.filter(|byte| *byte == b'\n').count();
-        let why = error.message();
+        let reason = error.message();
         fail(format!(
-            "line {line}: invalid TOML: {why} (for a Java properties file, use --properties)"
+            "line {line}: invalid TOML: {reason} (for a Java properties file, use --properties)"
         ))
     })?;
     for (key, value) in flatten(&table).map_err(fail)? {

@@ -33,30 +33,33 @@ fn password_range(url: &str) -> Option<Range<usize>> {
 
 /// The URL without secrets, and its password. A placeholder is kept until it is resolved.
 pub(super) fn hide_password(url: &str) -> (String, Option<Password>) {
-    let mut shown = url.to_owned();
+    let mut masked_url = url.to_owned();
     if url.contains("${") {
-        return (shown, None);
+        return (masked_url, None);
     }
     // Such parameters are rejected, but must not appear in the error.
     let lower = url.to_ascii_lowercase();
     let secrets = ["password=", "secret=", "key=", "token="].into_iter();
     let secrets = secrets.filter_map(|name| Some(lower.find(name)? + name.len()));
     if let Some(at) = secrets.min().filter(|_| !url.starts_with("sled:")) {
-        shown.replace_range(at.., HIDDEN);
+        masked_url.replace_range(at.., HIDDEN);
     }
-    let password = password_range(&shown).map(|range| {
-        let password = Password(shown[range.clone()].to_owned());
-        shown.replace_range(range, HIDDEN);
+    let password = password_range(&masked_url).map(|range| {
+        let password = Password(masked_url[range.clone()].to_owned());
+        masked_url.replace_range(range, HIDDEN);
         password
     });
-    (shown, password)
+    (masked_url, password)
 }
 
 #[cfg(feature = "postgres")]
 fn postgres(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
-    let given = settings.store_password.as_ref();
-    let given = given.map(|it| percent_encoding::percent_decode_str(&it.0).decode_utf8_lossy());
-    let password = given.map(String::from).or(std::env::var("PGPASSWORD").ok());
+    let url_password = settings.store_password.as_ref();
+    let url_password =
+        url_password.map(|it| percent_encoding::percent_decode_str(&it.0).decode_utf8_lossy());
+    let password = url_password
+        .map(String::from)
+        .or(std::env::var("PGPASSWORD").ok());
     let url = url.replacen(&format!(":{HIDDEN}@"), "@", 1);
     // libpq's `PG*` variables come first, so that the URL's own parameters override them.
     let (base, query) = url.split_once('?').unwrap_or((&url, ""));
@@ -70,8 +73,8 @@ fn postgres(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
     let url = format!("{base}?{}{query}", defaults.concat());
     let read = |path: &str| super::read_text(Path::new(path), 1).map_err(|it| it.to_string());
     let config = store_adapter::postgres::PostgresConfig::parse(&url, password.as_deref(), read);
-    let config =
-        config.map_err(|why| settings.invalid_value("store", format!("a URL in which {why}")))?;
+    let config = config
+        .map_err(|reason| settings.invalid_value("store", format!("a URL in which {reason}")))?;
     Ok(StoreKind::Remote(store_adapter::server::Server::Postgres(
         Box::new(config),
     )))
@@ -82,8 +85,8 @@ fn s3(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
     let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     let config = store_adapter::s3::S3Config::parse(url, variables);
-    let config =
-        config.map_err(|why| settings.invalid_value("store", format!("a URL for which {why}")))?;
+    let config = config
+        .map_err(|reason| settings.invalid_value("store", format!("a URL for which {reason}")))?;
     Ok(StoreKind::Remote(store_adapter::server::Server::S3(
         Box::new(config),
     )))
@@ -112,16 +115,16 @@ pub(super) fn parse(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigE
         Some((path, option)) => (path, option.split_once('=').ok_or_else(invalid)?),
         None => (rest, ("", "")),
     };
-    let named = Path::new(path.strip_prefix("//").unwrap_or(path));
-    let names_another = !path.is_empty() && named != Path::new(&dirs);
-    if scheme == "sled" && names_another && settings.given("log.dirs").is_some() {
+    let url_dir = Path::new(path.strip_prefix("//").unwrap_or(path));
+    let dirs_differ = !path.is_empty() && url_dir != Path::new(&dirs);
+    if scheme == "sled" && dirs_differ && settings.given("log.dirs").is_some() {
         let allowed = format!("\"sled:\" or \"sled:{dirs}\" to match log.dirs");
         return Err(settings.invalid_value("store", allowed));
     }
     let data_dir = if path.is_empty() {
         PathBuf::from(dirs)
     } else {
-        named.to_owned()
+        url_dir.to_owned()
     };
     let kind = match (scheme, path, option) {
         ("sled", _, ("", "") | ("layout", "journal")) => StoreKind::Sled,

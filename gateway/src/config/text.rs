@@ -17,8 +17,8 @@ pub fn read_text(path: &Path, max_mib: u64) -> io::Result<String> {
     let max = max_mib << 20;
     File::open(path)?.take(max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > max {
-        let why = format!("the file is larger than {max_mib} MiB");
-        return Err(io::Error::new(ErrorKind::FileTooLarge, why));
+        let message = format!("the file is larger than {max_mib} MiB");
+        return Err(io::Error::new(ErrorKind::FileTooLarge, message));
     }
     decode(&bytes).ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "malformed UTF-16"))
 }

@@ -39,8 +39,9 @@ fn is_valid(filter: &DeleteAclsFilter) -> bool {
 }
 
 fn matches(filter: &DeleteAclsFilter, acl: &Acl) -> bool {
-    let code = |wanted: i8, own: i8| wanted == ANY || wanted == own;
-    let name = |wanted: &Option<StrBytes>, own: &str| wanted.as_deref().is_none_or(|it| it == own);
+    let code = |wanted: i8, actual: i8| wanted == ANY || wanted == actual;
+    let name =
+        |wanted: &Option<StrBytes>, actual: &str| wanted.as_deref().is_none_or(|it| it == actual);
     let pattern = match filter.pattern_type_filter {
         MATCH => (filter.resource_name_filter.as_deref()).is_none_or(|name| acl.covers(name)),
         wanted => code(wanted, acl.pattern.code()) && name(&filter.resource_name_filter, &acl.name),
@@ -125,15 +126,15 @@ pub(crate) fn change(broker: &Arc<Broker>, request: ApiRequest) -> Staged<ApiRes
     }))
 }
 
-fn create(acls: &mut BTreeSet<Acl>, it: &AclCreation) -> AclCreationResult {
+fn create(acls: &mut BTreeSet<Acl>, creation: &AclCreation) -> AclCreationResult {
     let acl = Acl::new(
         (
-            it.resource_type,
-            &it.resource_name,
-            it.resource_pattern_type,
+            creation.resource_type,
+            &creation.resource_name,
+            creation.resource_pattern_type,
         ),
-        (&it.principal, &it.host),
-        (it.operation, it.permission_type),
+        (&creation.principal, &creation.host),
+        (creation.operation, creation.permission_type),
     );
     let error = acl.map(|acl| acls.insert(acl)).err();
     AclCreationResult::default()

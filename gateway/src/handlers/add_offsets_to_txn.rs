@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use coordinator::machine::txn::{AddClass, TxnError};
+use coordinator::machine::txn::{AddKind, TxnError};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::shared::txn_request;
@@ -18,7 +18,7 @@ pub(crate) fn handle(
     request: &AddOffsetsToTxnRequest,
 ) -> Staged<ApiResponse> {
     let (broker, client) = (broker.clone(), txn_request::client(context));
-    let class = AddClass::Client(context.version);
+    let class = AddKind::Client(context.version);
     let id = txn_request::shared_id(&request.transactional_id);
     let session = txn_request::session(request.producer_id, request.producer_epoch);
     let group = shared_text(&request.group_id);

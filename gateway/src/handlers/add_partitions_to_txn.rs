@@ -8,7 +8,8 @@
 use std::sync::Arc;
 
 use coordinator::machine::txn::{
-    AddClass, Added, Client, RequestedPartition, Session, TopicPartitions, TxnError, partitions_of,
+    AddKind, AddResult, Client, RequestedPartition, Session, TopicPartitions, TxnError,
+    partitions_of,
 };
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -29,13 +30,13 @@ use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 struct TxnRequest {
     id: Arc<str>,
     session: Session,
-    class: Class,
+    kind: RequestKind,
     topics: Vec<AddPartitionsToTxnTopic>,
 }
 
 /// The sender and purpose of the request.
 #[derive(Clone, Copy)]
-enum Class {
+enum RequestKind {
     /// A client adds partitions, with this API version.
     Client(i16),
     /// A broker adds partitions implicitly for a client's Produce request (KIP-890).
@@ -58,7 +59,7 @@ pub(crate) fn handle(
         let txn = TxnRequest {
             id: txn_request::shared_id(&request.v3_and_below_transactional_id),
             session: txn_request::session(pid, epoch),
-            class: Class::Client(context.version),
+            kind: RequestKind::Client(context.version),
             topics: request.v3_and_below_topics,
         };
         return txn_request::start(async move {
@@ -68,7 +69,7 @@ pub(crate) fn handle(
             ApiResponse::AddPartitionsToTxn(Box::new(response))
         });
     }
-    if !txn_request::is_from_cluster(&broker, context) {
+    if !txn_request::is_cluster_admin(&broker, context) {
         let code = ResponseError::ClusterAuthorizationFailed.code();
         let response = AddPartitionsToTxnResponse::default().with_error_code(code);
         return Staged::Now(ApiResponse::AddPartitionsToTxn(Box::new(response)));
@@ -80,10 +81,10 @@ pub(crate) fn handle(
             let txn = TxnRequest {
                 id: txn_request::shared_id(&transaction.transactional_id),
                 session: txn_request::session(pid, epoch),
-                class: if transaction.verify_only {
-                    Class::Verify
+                kind: if transaction.verify_only {
+                    RequestKind::Verify
                 } else {
-                    Class::Add
+                    RequestKind::Add
                 },
                 topics: transaction.topics,
             };
@@ -110,7 +111,7 @@ async fn results(
     if partitions.iter().any(|one| one.topic_id.is_none()) {
         let missing = partitions_of(partitions.iter().filter(|one| one.topic_id.is_none()));
         let code = |topic: &str, partition| {
-            if has(&missing, topic, partition) {
+            if contains(&missing, topic, partition) {
                 ResponseError::UnknownTopicOrPartition.code()
             } else {
                 ResponseError::OperationNotAttempted.code()
@@ -135,16 +136,16 @@ async fn results(
     }
     match add_or_verify(broker, txn, client, &partitions).await {
         Ok(missing) => topic_results(topics, |topic, partition| {
-            if has(&missing, topic, partition) {
+            if contains(&missing, topic, partition) {
                 ResponseError::TransactionAbortable.code()
             } else {
                 0
             }
         }),
         Err(error) => {
-            let code = match txn.class {
-                Class::Client(_) => error_code::txn(error),
-                Class::Add | Class::Verify => error_code::inter_broker_txn(error),
+            let code = match txn.kind {
+                RequestKind::Client(_) => error_code::txn(error),
+                RequestKind::Add | RequestKind::Verify => error_code::inter_broker_txn(error),
             };
             topic_results(topics, |_, _| code.code())
         }
@@ -162,19 +163,19 @@ async fn add_or_verify(
     if id.is_empty() {
         return Err(TxnError::InvalidRequest);
     }
-    let (class, client) = match txn.class {
-        Class::Verify => {
+    let (class, client) = match txn.kind {
+        RequestKind::Verify => {
             let verified = txns.verify_partitions(id, session, partitions).await?;
             return Ok(verified.missing);
         }
-        Class::Client(version) => (AddClass::Client(version), Some(client)),
+        RequestKind::Client(version) => (AddKind::Client(version), Some(client)),
         // The sender is a broker, so it is not recorded as the transaction's client.
-        Class::Add => (AddClass::Implicit, None),
+        RequestKind::Add => (AddKind::Implicit, None),
     };
     let added = txns.add_partitions(id, session, partitions, class, client);
     match added.await? {
-        Added::InTxn(_) => Ok(TopicPartitions::new()),
-        Added::Missing(missing) => Ok(missing),
+        AddResult::InTxn(_) => Ok(TopicPartitions::new()),
+        AddResult::Missing(missing) => Ok(missing),
     }
 }
 
@@ -183,20 +184,21 @@ fn resolve_partitions<'a>(
     broker: &Broker,
     topic: &'a AddPartitionsToTxnTopic,
 ) -> impl Iterator<Item = RequestedPartition> + use<'a> {
-    let hosted = broker.topic_by_name(&topic.name);
+    let hosted_topic = broker.topic_by_name(&topic.name);
     let name = shared_text(&topic.name);
     topic.partitions.iter().map(move |partition| {
-        let hosted = hosted.as_ref();
-        let hosted = hosted.filter(|hosted| hosted.any_partition(*partition).is_some());
+        let hosted_topic = hosted_topic.as_ref();
+        let hosted_topic =
+            hosted_topic.filter(|hosted_topic| hosted_topic.any_partition(*partition).is_some());
         RequestedPartition {
             topic: name.clone(),
-            topic_id: hosted.map(|hosted| hosted.id),
+            topic_id: hosted_topic.map(|hosted_topic| hosted_topic.id),
             partition: *partition,
         }
     })
 }
 
-fn has(partitions: &TopicPartitions, topic: &str, partition: i32) -> bool {
+fn contains(partitions: &TopicPartitions, topic: &str, partition: i32) -> bool {
     let known = partitions.get(topic);
     known.is_some_and(|known| known.contains(&partition))
 }

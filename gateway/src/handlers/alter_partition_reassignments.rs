@@ -35,9 +35,9 @@ pub(crate) fn handle(
             let mut result = ReassignablePartitionResponse::default();
             result.partition_index = reassignment.partition_index;
             result.error_message = None;
-            if let Err((code, why)) = check_reassignment(broker, &topic.name, reassignment) {
+            if let Err((code, reason)) = check_reassignment(broker, &topic.name, reassignment) {
                 result.error_code = code.code();
-                result.error_message = Some(StrBytes::from_string(why));
+                result.error_message = Some(StrBytes::from_string(reason));
             }
             topic_response.partitions.push(result);
         }
@@ -55,19 +55,19 @@ fn check_reassignment(
         .topic_by_name(topic)
         .and_then(|topic| topic.any_partition(reassignment.partition_index).cloned());
     let Some(partition) = found else {
-        let why = "The topic or partition does not exist.".to_owned();
-        return Err((ResponseError::UnknownTopicOrPartition, why));
+        let reason = "The topic or partition does not exist.".to_owned();
+        return Err((ResponseError::UnknownTopicOrPartition, reason));
     };
     let (leader, _) = broker.routing().leader(&partition);
     match reassignment.replicas.as_deref() {
         None => {
-            let why = "No partition reassignment is in progress.".to_owned();
-            Err((ResponseError::NoReassignmentInProgress, why))
+            let reason = "No partition reassignment is in progress.".to_owned();
+            Err((ResponseError::NoReassignmentInProgress, reason))
         }
         Some(ids) if broker.routing().can_place(ids) && ids.contains(&leader) => Ok(()),
         Some(ids) if broker.routing().can_place(ids) => {
-            let why = "Partitions move only with their shard, and cannot be reassigned.";
-            Err((ResponseError::InvalidReplicaAssignment, why.to_owned()))
+            let reason = "Partitions move only with their shard, and cannot be reassigned.";
+            Err((ResponseError::InvalidReplicaAssignment, reason.to_owned()))
         }
         Some(_) => Err((
             ResponseError::InvalidReplicaAssignment,

@@ -45,8 +45,8 @@ pub fn build_response(
 
 /// The response to an unsupported version (KIP-511). It lists only this API, and is encoded as v0.
 pub fn unsupported_version_response() -> ApiVersionsResponse {
-    let own = ApiKey::ApiVersions as i16;
-    let rows = api_table().into_iter().filter(|api| api.key == own);
+    let own_key = ApiKey::ApiVersions as i16;
+    let rows = api_table().into_iter().filter(|api| api.key == own_key);
     ApiVersionsResponse::default()
         .with_error_code(ResponseError::UnsupportedVersion.code())
         .with_api_keys(rows.map(|api| advertised(&api)).collect())
@@ -110,7 +110,7 @@ mod tests {
 
     fn context(version: i16) -> RequestContext {
         RequestContext {
-            admitted: crate::protocol::admitted::Admitted::default(),
+            admitted: crate::protocol::admitted::RequestMemory::default(),
             connection: Arc::new(ConnectionContext {
                 id: 1,
                 peer: None,

@@ -45,25 +45,25 @@ fn describe_group(broker: &Broker, id: &str, is_enabled: bool) -> kp::DescribedG
     if !is_enabled {
         return group.with_error_code(error_code::NO_CONSUMER_PROTOCOL.code());
     }
-    let (error, why) = match broker.groups().roster(id) {
-        Ok(Some(roster)) => return described_group(broker, &roster),
+    let (error, reason) = match broker.groups().roster(id) {
+        Ok(Some(membership)) => return described_group(broker, &membership),
         Ok(None) => (
             GroupError::GroupIdNotFound,
             "The group is missing or is a classic group.",
         ),
         Err(error) => return group.with_error_code(error_code::group(error).code()),
     };
-    (group.with_error_code(error_code::group(error).code())).with_error_message(Some(text(why)))
+    (group.with_error_code(error_code::group(error).code())).with_error_message(Some(text(reason)))
 }
 
-fn described_group(broker: &Broker, roster: &Roster) -> kp::DescribedGroup {
+fn described_group(broker: &Broker, membership: &Roster) -> kp::DescribedGroup {
     kp::DescribedGroup::default()
-        .with_group_state(text(roster.state()))
-        .with_group_epoch(roster.epoch)
-        .with_assignment_epoch(roster.assignment_epoch)
-        .with_assignor_name(text(roster.assignor.name()))
+        .with_group_state(text(membership.state()))
+        .with_group_epoch(membership.epoch)
+        .with_assignment_epoch(membership.assignment_epoch)
+        .with_assignor_name(text(membership.assignor.name()))
         .with_members(
-            roster
+            membership
                 .members
                 .values()
                 .map(|it| member(broker, it))
@@ -84,7 +84,7 @@ fn member(broker: &Broker, member: &Member) -> kp::Member {
         .with_subscribed_topic_regex(Some(text(
             member.subscription.regex.as_deref().unwrap_or(""),
         )))
-        .with_assignment(assignment(broker, member.holds()))
+        .with_assignment(assignment(broker, member.owned_partitions()))
         .with_target_assignment(assignment(broker, member.target.iter().copied()))
         .with_member_type((!member.is_classic()).into())
 }

@@ -9,9 +9,9 @@ use coordinator::machine::acl::Operation::Describe;
 use coordinator::machine::acl::Resource::Topic;
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::consumer::{
-    Assignor, ConsumerError, Heartbeat, HeartbeatReply, Partitions, Resolved, by_topic,
+    Assignor, ConsumerError, Heartbeat, HeartbeatReply, Partitions, ResolvedRegex, by_topic,
 };
-use coordinator::service::groups::Pending;
+use coordinator::service::groups::PendingWrite;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -34,25 +34,25 @@ pub(crate) async fn handle(
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Staged<ApiResponse> {
     if !broker.has_consumer_groups() {
-        let off = ConsumerGroupHeartbeatResponse::default();
-        let off = off.with_error_code(error_code::NO_CONSUMER_PROTOCOL.code());
-        return Staged::Now(ApiResponse::ConsumerGroupHeartbeat(Box::new(off)));
+        let disabled = ConsumerGroupHeartbeatResponse::default();
+        let disabled = disabled.with_error_code(error_code::NO_CONSUMER_PROTOCOL.code());
+        return Staged::Now(ApiResponse::ConsumerGroupHeartbeat(Box::new(disabled)));
     }
-    let (member_id, beat, pending) = match apply_heartbeat(broker, context, request).await {
+    let (member_id, reply, pending) = match apply_heartbeat(broker, context, request).await {
         Ok(decided) => decided,
         Err(rejection) => return Staged::Now(response(Err(rejection))),
     };
     let (broker, group) = (broker.clone(), shared_text(&request.group_id));
     Staged::Later(Box::pin(async move {
         let mut outcome = pending.durable().await;
-        if outcome.is_ok() && beat.assignment.is_some() {
+        if outcome.is_ok() && reply.assignment.is_some() {
             // Only a write checks that this broker is still the coordinator. This heartbeat may
             // have written nothing, and a replaced coordinator would return a stale assignment.
             outcome = broker.confirm_coordinator(&group).await;
         }
         response(
             outcome
-                .map(|()| (member_id, beat))
+                .map(|()| (member_id, reply))
                 .map_err(|it| to_rejection(&it.into())),
         )
     }))
@@ -63,9 +63,9 @@ async fn apply_heartbeat(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
-) -> Result<(Arc<str>, HeartbeatReply, Pending), Rejection> {
-    if let Some(why) = validation_error(request, context.version) {
-        return Err(Rejection::new(ResponseError::InvalidRequest, why));
+) -> Result<(Arc<str>, HeartbeatReply, PendingWrite), Rejection> {
+    if let Some(reason) = validation_error(request, context.version) {
+        return Err(Rejection::new(ResponseError::InvalidRequest, reason));
     }
     let mut heartbeat = parse_heartbeat(broker, context, request)?;
     loop {
@@ -73,9 +73,9 @@ async fn apply_heartbeat(
             .groups()
             .consumer_heartbeat(&request.group_id, &heartbeat)
         {
-            Ok((beat, pending)) => return Ok((heartbeat.member_id, beat, pending)),
+            Ok((reply, pending)) => return Ok((heartbeat.member_id, reply, pending)),
             Err(ConsumerError::Unresolved(regex)) => {
-                heartbeat.resolved = Some(resolve(broker, context, regex).await?);
+                heartbeat.resolved = Some(resolve_regex(broker, context, regex).await?);
             }
             Err(error) => return Err(to_rejection(&error)),
         }
@@ -113,49 +113,49 @@ fn parse_heartbeat(
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Result<Heartbeat, Rejection> {
-    let mut it = Heartbeat::default();
+    let mut heartbeat = Heartbeat::default();
     if let Some(name) = &request.server_assignor {
         let allowed = &broker.groups().consumer_config().assignors;
-        it.assignor = Assignor::named(name).filter(|it| allowed.contains(it));
-        if it.assignor.is_none() {
+        heartbeat.assignor = Assignor::named(name).filter(|it| allowed.contains(it));
+        if heartbeat.assignor.is_none() {
             let names: Vec<_> = allowed.iter().map(|it| it.name()).collect();
             let (name, names) = (name.as_str(), names.join(", "));
-            let why = format!("The assignor {name:.100} is not supported. Use one of: {names}.");
-            return Err(Rejection::new(ResponseError::UnsupportedAssignor, why));
+            let reason = format!("The assignor {name:.100} is not supported. Use one of: {names}.");
+            return Err(Rejection::new(ResponseError::UnsupportedAssignor, reason));
         }
     }
-    it.member_id = match request.member_id.as_str() {
+    heartbeat.member_id = match request.member_id.as_str() {
         "" => broker.env().uuid().to_string().into(),
         id => id.into(),
     };
-    it.epoch = request.member_epoch;
-    it.instance_id = request.instance_id.as_ref().map(shared_text);
-    it.rack_id = request.rack_id.as_ref().map(shared_text);
-    it.client_id = context.client_id.as_deref().unwrap_or_default().into();
-    it.client_host = client_host(context);
-    it.rebalance_timeout_ms = request.rebalance_timeout_ms.try_into().ok();
+    heartbeat.epoch = request.member_epoch;
+    heartbeat.instance_id = request.instance_id.as_ref().map(shared_text);
+    heartbeat.rack_id = request.rack_id.as_ref().map(shared_text);
+    heartbeat.client_id = context.client_id.as_deref().unwrap_or_default().into();
+    heartbeat.client_host = client_host(context);
+    heartbeat.rebalance_timeout_ms = request.rebalance_timeout_ms.try_into().ok();
     let names = request.subscribed_topic_names.as_ref();
-    it.names = names.map(|names| names.iter().map(|name| shared_text(name)).collect());
-    it.regex = request.subscribed_topic_regex.as_ref().map(shared_text);
-    it.owned = request.topic_partitions.as_ref().map(|topics| {
+    heartbeat.names = names.map(|names| names.iter().map(|name| shared_text(name)).collect());
+    heartbeat.regex = request.subscribed_topic_regex.as_ref().map(shared_text);
+    heartbeat.owned = request.topic_partitions.as_ref().map(|topics| {
         let owned = topics.iter();
         (owned.flat_map(|it| it.partitions.iter().map(|number| (it.topic_id, *number)))).collect()
     });
-    Ok(it)
+    Ok(heartbeat)
 }
 
 /// Finds the topics that match the regex and that the client may describe. Matching can be slow, so
 /// it runs on a separate thread.
-async fn resolve(
+async fn resolve_regex(
     broker: &Arc<Broker>,
     context: &RequestContext,
     regex: Arc<str>,
-) -> Result<Resolved, Rejection> {
+) -> Result<ResolvedRegex, Rejection> {
     let (groups, access) = (broker.groups().clone(), broker.access(context));
     let (done, resolved) = oneshot::channel();
     let task = async move {
         let matched = re2::compile(&regex).map(|compiled| {
-            groups.resolve(regex, |name| {
+            groups.resolve_regex(regex, |name| {
                 compiled.is_match(name) && access.allows(Describe, Topic, name)
             })
         });
@@ -165,8 +165,8 @@ async fn resolve(
     let resolved = resolved.await;
     let resolved =
         resolved.map_err(|_| to_rejection(&GroupError::CoordinatorNotAvailable.into()))?;
-    let why = "SubscribedTopicRegex is not a valid RE2 pattern, or is too large.";
-    resolved.ok_or_else(|| Rejection::new(ResponseError::InvalidRegularExpression, why))
+    let reason = "SubscribedTopicRegex is not a valid RE2 pattern, or is too large.";
+    resolved.ok_or_else(|| Rejection::new(ResponseError::InvalidRegularExpression, reason))
 }
 
 fn to_rejection(error: &ConsumerError) -> Rejection {
@@ -176,11 +176,11 @@ fn to_rejection(error: &ConsumerError) -> Rejection {
 fn response(outcome: Result<(Arc<str>, HeartbeatReply), Rejection>) -> ApiResponse {
     let mut response = ConsumerGroupHeartbeatResponse::default();
     match outcome {
-        Ok((member_id, beat)) => {
+        Ok((member_id, reply)) => {
             response.member_id = Some(text(&member_id));
-            response.member_epoch = beat.epoch;
-            response.heartbeat_interval_ms = beat.interval_ms.try_into().unwrap_or(i32::MAX);
-            response.assignment = beat.assignment.map(assignment);
+            response.member_epoch = reply.epoch;
+            response.heartbeat_interval_ms = reply.interval_ms.try_into().unwrap_or(i32::MAX);
+            response.assignment = reply.assignment.map(assignment);
         }
         Err(rejection) => {
             response.error_code = rejection.code.code();

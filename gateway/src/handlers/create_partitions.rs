@@ -88,19 +88,19 @@ async fn grow(
 fn check_assignments(
     broker: &Broker,
     assignments: &[CreatePartitionsAssignment],
-    more: u32,
+    added_count: u32,
 ) -> Result<(), Rejection> {
     let reject = |message: String| Err((ResponseError::InvalidReplicaAssignment, message));
-    if u32::try_from(assignments.len()) != Ok(more) {
+    if u32::try_from(assignments.len()) != Ok(added_count) {
         let given = assignments.len();
         return reject(format!(
-            "Attempted to add {more} partition(s), but {given} assignment(s) were specified."
+            "Attempted to add {added_count} partition(s), but {given} assignment(s) were specified."
         ));
     }
-    let known = assignments
+    let is_valid = assignments
         .iter()
         .all(|one| broker.routing().can_place(&one.broker_ids));
-    if known {
+    if is_valid {
         return Ok(());
     }
     reject(broker.routing().placement_error())

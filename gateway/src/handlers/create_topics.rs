@@ -93,9 +93,9 @@ async fn create(
     let configs = configs(&requested)?;
     broker.check_topic_configs(&configs).map_err(reject)?;
     let partitions = partitions(broker, &requested)?;
-    let mut described = Vec::new();
+    let mut effective = Vec::new();
     if with_configs {
-        described = effective_configs(broker, &configs);
+        effective = effective_configs(broker, &configs);
     }
     let topic = NewTopic {
         name: requested.name.to_string(),
@@ -111,7 +111,7 @@ async fn create(
         i16::try_from(broker.routing().replication_factor()).unwrap_or(i16::MAX);
     // The crate's default is an empty message; Kafka sends none.
     result.error_message = None;
-    result.configs = Some(described.into_iter().map(config).collect());
+    result.configs = Some(effective.into_iter().map(config).collect());
     Ok(result)
 }
 
@@ -177,11 +177,11 @@ fn partitions(broker: &Broker, requested: &CreatableTopic) -> Result<u32, Reject
             "Partitions must be numbered consecutively, starting at 0.",
         ));
     }
-    let known = requested
+    let is_valid = requested
         .assignments
         .iter()
         .all(|a| broker.routing().can_place(&a.broker_ids));
-    if !known {
+    if !is_valid {
         return Err(Rejection::new(
             ResponseError::InvalidReplicaAssignment,
             broker.routing().placement_error(),

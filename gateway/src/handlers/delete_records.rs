@@ -50,12 +50,12 @@ pub(crate) fn handle(
 /// Resolves -1 to the current high watermark, so that a deletion that continues after the response
 /// cannot remove newer records.
 fn resolve_high_watermarks(broker: &Broker, topic: &mut DeleteRecordsTopic) {
-    let Ok(hosted) = broker.find_topic(&topic.name) else {
+    let Ok(hosted_topic) = broker.find_topic(&topic.name) else {
         return;
     };
     let all = topic.partitions.iter_mut();
     for requested in all.filter(|requested| requested.offset == HIGH_WATERMARK) {
-        if let Some(Ok(partition)) = hosted.partition(requested.partition_index) {
+        if let Some(Ok(partition)) = hosted_topic.partition(requested.partition_index) {
             requested.offset = partition.visible().high_watermark;
         }
     }
@@ -123,14 +123,14 @@ async fn trim_partition(
     topic: &TopicName,
     requested: &DeleteRecordsPartition,
 ) -> Outcome {
-    let hosted = broker.find_topic(topic).map_err(error_code::no_topic)?;
-    let partition = hosted
+    let hosted_topic = broker.find_topic(topic).map_err(error_code::no_topic)?;
+    let partition = hosted_topic
         .partition(requested.partition_index)
         .ok_or(ResponseError::UnknownTopicOrPartition)?
         .map_err(|error| error_code::unavailable_partition(&error))?;
     // A compact-only topic must keep the newest record of each key, and a mirror is a read-only
     // copy of another cluster's topic.
-    if (hosted.rules.compact && !hosted.rules.delete) || hosted.is_mirror {
+    if (hosted_topic.rules.compact && !hosted_topic.rules.delete) || hosted_topic.is_mirror {
         return Err(ResponseError::PolicyViolation);
     }
     let trimmed = partition.delete_records(requested.offset).await;

@@ -47,13 +47,13 @@ pub(crate) fn handle(
         if !broker.config().delete_topics {
             let disabled = requested
                 .into_iter()
-                .map(|(named, _)| disabled(named, version));
+                .map(|(topic_ref, _)| disabled(topic_ref, version));
             response.responses = disabled.collect();
             return ApiResponse::DeleteTopics(Box::new(response));
         }
-        let both = name_and_id_duplicates(&broker, &requested);
+        let duplicates = name_and_id_duplicates(&broker, &requested);
         for ((name, id), occurrences) in requested {
-            let result = match both.get(&(name.clone(), id)) {
+            let result = match duplicates.get(&(name.clone(), id)) {
                 _ if occurrences > 1 => rejected(name, id, "Duplicate topic name or id."),
                 Some(Duplicate::Name(id)) => {
                     rejected(name, *id, "Topic specified by both name and id.")
@@ -84,21 +84,21 @@ fn name_and_id_duplicates(
         .iter()
         .filter(|((name, id), _)| name.is_none() && !id.is_nil());
     let ids: BTreeSet<Uuid> = ids.map(|((_, id), _)| *id).collect();
-    let mut both = BTreeMap::new();
+    let mut duplicates = BTreeMap::new();
     if ids.is_empty() {
-        return both;
+        return duplicates;
     }
     for ((name, id), occurrences) in requested {
-        let (Some(known), true, 1) = (name, id.is_nil(), occurrences) else {
+        let (Some(topic_name), true, 1) = (name, id.is_nil(), occurrences) else {
             continue;
         };
-        let found = broker.find_topic(known).ok().map(|topic| topic.id);
+        let found = broker.find_topic(topic_name).ok().map(|topic| topic.id);
         if let Some(found) = found.filter(|found| ids.contains(found)) {
-            both.insert((name.clone(), *id), Duplicate::Name(found));
-            both.insert((None, found), Duplicate::Id);
+            duplicates.insert((name.clone(), *id), Duplicate::Name(found));
+            duplicates.insert((None, found), Duplicate::Id);
         }
     }
-    both
+    duplicates
 }
 
 /// The result while topic deletion is disabled.
@@ -119,24 +119,24 @@ fn disabled((name, id): TopicRef, version: i16) -> DeletableTopicResult {
 /// The distinct entries in request order, each with its number of occurrences.
 fn deduplicate(requested: Vec<TopicRef>) -> Vec<(TopicRef, usize)> {
     let mut occurrences = BTreeMap::new();
-    for named in &requested {
-        *occurrences.entry(named.clone()).or_insert(0_usize) += 1;
+    for topic_ref in &requested {
+        *occurrences.entry(topic_ref.clone()).or_insert(0_usize) += 1;
     }
-    let once = |named: TopicRef| {
+    let first_occurrence = |topic_ref: TopicRef| {
         occurrences
-            .remove(&named)
-            .map(|occurrences| (named, occurrences))
+            .remove(&topic_ref)
+            .map(|occurrences| (topic_ref, occurrences))
     };
-    requested.into_iter().filter_map(once).collect()
+    requested.into_iter().filter_map(first_occurrence).collect()
 }
 
 /// The result for a duplicate topic. As in Kafka, it gets one result and is not deleted.
-fn rejected(name: Option<TopicName>, id: Uuid, why: &'static str) -> DeletableTopicResult {
+fn rejected(name: Option<TopicName>, id: Uuid, reason: &'static str) -> DeletableTopicResult {
     let mut result = DeletableTopicResult::default();
     result.name = name;
     result.topic_id = id;
     result.error_code = ResponseError::InvalidRequest.code();
-    result.error_message = Some(StrBytes::from_static_str(why));
+    result.error_message = Some(StrBytes::from_static_str(reason));
     result
 }
 

@@ -45,9 +45,9 @@ pub(crate) fn handle(
     Staged::Now(ApiResponse::DescribeCluster(Box::new(response)))
 }
 
-fn reject(response: &mut DescribeClusterResponse, code: ResponseError, why: &'static str) {
+fn reject(response: &mut DescribeClusterResponse, code: ResponseError, reason: &'static str) {
     response.error_code = code.code();
-    response.error_message = Some(StrBytes::from_static_str(why));
+    response.error_message = Some(StrBytes::from_static_str(reason));
 }
 
 fn describe(

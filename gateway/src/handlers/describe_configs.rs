@@ -27,7 +27,7 @@ use crate::config::keys::kafka::{self, KAFKA_KEYS, KafkaKey};
 use crate::config::keys::{self, Effect, Key, Kind, ranges};
 use crate::config::mirror::is_mirror_config;
 use crate::config::topic_config::TOPIC_KEYS;
-use crate::config::topic_config::keys::{ConfigType, TopicKey, UNLISTED, find_dynamic};
+use crate::config::topic_config::keys::{ConfigType, INTERNAL_KEYS, TopicKey, find_dynamic};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// The source of a value, numbered as in Kafka's `ConfigSource`.
@@ -61,7 +61,7 @@ struct ConfigInfo {
     /// The value from each source, in order of precedence.
     values: Vec<(Name, String, Source)>,
     /// Whether the default has no broker-level key, and so is not listed as a synonym.
-    bare_default: bool,
+    omit_default_synonym: bool,
 }
 
 /// A requested resource.
@@ -126,12 +126,12 @@ fn result(
     result.resource_type = requested.kind;
     result.resource_name = requested.name.clone();
     match describe(broker, requested) {
-        Ok(described) => {
+        Ok(configs) => {
             result.error_message = Some(StrBytes::default());
             let keys = requested.keys.as_ref();
             let is_wanted =
                 |one: &ConfigInfo| keys.is_none_or(|keys| keys.contains(one.name.as_bytes()));
-            let wanted = described.into_iter().filter(is_wanted);
+            let wanted = configs.into_iter().filter(is_wanted);
             result.configs = wanted.map(|one| entry(one, include)).collect();
         }
         Err(rejection) => {
@@ -161,27 +161,27 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
             })?;
             // Configs outside `TOPIC_KEYS` are returned only if the topic sets them.
             let is_set = |key: &&TopicKey| topic.configs.contains_key(key.name);
-            let rows = TOPIC_KEYS.iter().chain(UNLISTED.iter().filter(is_set));
+            let rows = TOPIC_KEYS.iter().chain(INTERNAL_KEYS.iter().filter(is_set));
             Ok(rows
                 .map(|key| topic_config(broker, &topic.configs, key))
                 .collect())
         }
         Resource::Group(group) => {
-            let set = broker.group_configs(&group);
-            let one = |name| group_config(broker, name, set.get(name));
-            Ok(Timing::CONFIGS.into_iter().filter_map(one).collect())
+            let overrides = broker.group_configs(&group);
+            let to_info = |name| group_config(broker, name, overrides.get(name));
+            Ok(Timing::CONFIGS.into_iter().filter_map(to_info).collect())
         }
         Resource::ClusterDefault => {
             let configs = broker.broker_configs();
             // The cluster-wide defaults are stored under the empty broker name.
-            let set = configs.get("").into_iter().flatten();
-            let one = |(name, value): (&String, &String)| {
-                dynamic(
+            let defaults = configs.get("").into_iter().flatten();
+            let to_info = |(name, value): (&String, &String)| {
+                dynamic_config(
                     name,
                     vec![(name.clone().into(), value.clone(), Source::ClusterDefault)],
                 )
             };
-            Ok(set.map(one).collect())
+            Ok(defaults.map(to_info).collect())
         }
         Resource::Broker => {
             let used = keys::all().filter(|key| key.effect == Effect::Used);
@@ -190,13 +190,18 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
                 .iter()
                 .filter_map(|key| kafka_config(broker, key));
             let configs = broker.broker_configs();
-            let set = ["", &broker.id().0.to_string()].map(|name| configs.get(name));
-            let set = set.into_iter().flatten().flat_map(BTreeMap::keys);
-            let unlisted: BTreeSet<_> = set.filter(|name| kafka::find(name).is_none()).collect();
-            let unlisted = unlisted.into_iter();
-            let unlisted =
-                unlisted.map(|name| dynamic(name, explicit_values(broker, name.clone())));
-            Ok(used.chain(others).chain(unlisted).collect())
+            let dynamic_configs = ["", &broker.id().0.to_string()].map(|name| configs.get(name));
+            let dynamic_names = dynamic_configs
+                .into_iter()
+                .flatten()
+                .flat_map(BTreeMap::keys);
+            let unknown_keys: BTreeSet<_> = dynamic_names
+                .filter(|name| kafka::find(name).is_none())
+                .collect();
+            let unknown_keys = unknown_keys.into_iter();
+            let unknown_keys = unknown_keys
+                .map(|name| dynamic_config(name, explicit_values(broker, name.clone())));
+            Ok(used.chain(others).chain(unknown_keys).collect())
         }
     }
 }
@@ -232,37 +237,42 @@ fn topic_config(broker: &Broker, configs: &BTreeMap<String, String>, key: &Topic
         documentation: Cow::Borrowed(key.doc),
         read_only: is_mirror_config(key.name),
         values,
-        bare_default: key.broker.is_none(),
+        omit_default_synonym: key.broker.is_none(),
     }
 }
 
-fn group_config(broker: &Broker, name: &'static str, set: Option<&String>) -> Option<ConfigInfo> {
+fn group_config(
+    broker: &Broker,
+    name: &'static str,
+    group_value: Option<&String>,
+) -> Option<ConfigInfo> {
     let [default, ..] = groups::broker_keys(name);
-    let mut described = broker_config(broker, name, keys::find(&default)?);
-    let set = set.map(|value| (name.into(), value.clone(), Source::Group));
-    described.values.splice(..0, set);
-    described.read_only = false;
-    Some(described)
+    let mut info = broker_config(broker, name, keys::find(&default)?);
+    let group_value = group_value.map(|value| (name.into(), value.clone(), Source::Group));
+    info.values.splice(..0, group_value);
+    info.read_only = false;
+    Some(info)
 }
 
 /// The explicitly set values of a broker config, in order of precedence.
 fn explicit_values(broker: &Broker, name: impl Into<Name>) -> Vec<(Name, String, Source)> {
     let (name, configs) = (name.into(), broker.broker_configs());
-    let set = |broker: &str| Some(configs.get(broker)?.get(&*name)?.as_str());
+    let dynamic_value = |broker: &str| Some(configs.get(broker)?.get(&*name)?.as_str());
     let values = [
-        (set(&broker.id().0.to_string()), Source::Broker),
-        (set(""), Source::ClusterDefault),
+        (dynamic_value(&broker.id().0.to_string()), Source::Broker),
+        (dynamic_value(""), Source::ClusterDefault),
         (
             broker.config().settings.configured(&name),
             Source::StaticBroker,
         ),
     ];
-    let one = |(value, source): (Option<&str>, _)| Some((name.clone(), value?.to_owned(), source));
-    values.into_iter().filter_map(one).collect()
+    let to_entry =
+        |(value, source): (Option<&str>, _)| Some((name.clone(), value?.to_owned(), source));
+    values.into_iter().filter_map(to_entry).collect()
 }
 
 /// A dynamic broker config. As in Kafka, one of unknown type counts as a secret.
-fn dynamic(name: &str, values: Vec<(Name, String, Source)>) -> ConfigInfo {
+fn dynamic_config(name: &str, values: Vec<(Name, String, Source)>) -> ConfigInfo {
     let config_type = kafka::find(name).map(|key| key.config_type);
     let config_type = config_type.or_else(|| ranges::dynamic_type(name));
     ConfigInfo {
@@ -273,7 +283,7 @@ fn dynamic(name: &str, values: Vec<(Name, String, Source)>) -> ConfigInfo {
             .into(),
         read_only: false,
         values,
-        bare_default: false,
+        omit_default_synonym: false,
     }
 }
 
@@ -283,7 +293,7 @@ fn is_read_only(name: &str) -> bool {
 
 /// Describes a Kafka key that Fencepost ignores, or that is an alias of one of its own keys.
 fn kafka_config(broker: &Broker, key: &'static KafkaKey) -> Option<ConfigInfo> {
-    let Some(why) = keys::ignored_because(key.name) else {
+    let Some(reason) = keys::ignored_because(key.name) else {
         let row = keys::find(key.name).filter(|row| row.name != key.name)?;
         return Some(broker_config(broker, key.name, row));
     };
@@ -293,10 +303,10 @@ fn kafka_config(broker: &Broker, key: &'static KafkaKey) -> Option<ConfigInfo> {
     Some(ConfigInfo {
         name: key.name.into(),
         config_type: key.config_type,
-        documentation: Cow::Owned(format!("Has no effect in Fencepost: {why}.")),
+        documentation: Cow::Owned(format!("Has no effect in Fencepost: {reason}.")),
         read_only: is_read_only(key.name),
         values,
-        bare_default: false,
+        omit_default_synonym: false,
     })
 }
 
@@ -316,37 +326,37 @@ fn broker_config(broker: &Broker, name: &'static str, key: &'static Key) -> Conf
         documentation: Cow::Borrowed(key.doc),
         read_only: is_read_only(name),
         values,
-        bare_default: false,
+        omit_default_synonym: false,
     }
 }
 
-fn entry(described: ConfigInfo, include: Include) -> DescribeConfigsResourceResult {
+fn entry(info: ConfigInfo, include: Include) -> DescribeConfigsResourceResult {
     let mut entry = DescribeConfigsResourceResult::default();
-    entry.name = text(&described.name);
-    entry.read_only = described.read_only;
-    entry.config_type = described.config_type.code();
+    entry.name = text(&info.name);
+    entry.read_only = info.read_only;
+    entry.config_type = info.config_type.code();
     entry.value = None;
-    entry.is_sensitive = described.config_type == ConfigType::Password;
+    entry.is_sensitive = info.config_type == ConfigType::Password;
     let is_sensitive = entry.is_sensitive;
-    let shown = |value: &str| (!is_sensitive).then(|| text(value));
+    let redact = |value: &str| (!is_sensitive).then(|| text(value));
     entry.config_source = Source::Default.code();
     entry.documentation = None;
     if include.documentation {
-        entry.documentation = Some(StrBytes::from_string(described.documentation.into_owned()));
+        entry.documentation = Some(StrBytes::from_string(info.documentation.into_owned()));
     }
-    if let Some((_, value, source)) = described.values.first() {
-        entry.value = shown(value);
+    if let Some((_, value, source)) = info.values.first() {
+        entry.value = redact(value);
         entry.config_source = source.code();
     }
     if include.synonyms {
-        let bare = described.bare_default;
-        let values = described.values.into_iter();
-        let values = values.filter(|(.., source)| !(bare && *source == Source::Default));
+        let omit_default = info.omit_default_synonym;
+        let values = info.values.into_iter();
+        let values = values.filter(|(.., source)| !(omit_default && *source == Source::Default));
         entry.synonyms = values
             .map(|(name, value, source)| {
                 let mut synonym = DescribeConfigsSynonym::default();
                 synonym.name = text(&name);
-                synonym.value = shown(&value);
+                synonym.value = redact(&value);
                 synonym.source = source.code();
                 synonym
             })

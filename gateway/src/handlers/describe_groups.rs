@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator::machine::group::GroupError;
-use coordinator::machine::group::classic::{Described, DescribedMember};
+use coordinator::machine::group::classic::{ClassicDescription, DescribedMember};
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 
@@ -23,13 +23,13 @@ pub(crate) fn handle(
     request: DescribeGroupsRequest,
 ) -> Staged<ApiResponse> {
     let version = context.version;
-    let operations = request.include_authorized_operations;
+    let with_operations = request.include_authorized_operations;
     let mut seen = BTreeSet::new();
     let mut groups = request.groups;
     groups.retain(|group| seen.insert(group.clone()));
     stage_within_budget(broker, context, move |broker| {
         let groups = groups.iter();
-        let described = groups.map(|group| describe_group(broker, group, version, operations));
+        let described = groups.map(|group| describe_group(broker, group, version, with_operations));
         let response = DescribeGroupsResponse::default().with_groups(described.collect());
         ApiResponse::DescribeGroups(Box::new(response.into()))
     })
@@ -39,7 +39,7 @@ fn describe_group(
     broker: &Broker,
     group: &GroupId,
     version: i16,
-    operations: bool,
+    with_operations: bool,
 ) -> DescribedGroup {
     let mut described = match broker.groups().describe(group) {
         Ok(Some(described)) => described_group(described),
@@ -47,7 +47,7 @@ fn describe_group(
         Err(error) => DescribedGroup::default().with_error_code(error_code::group(error).code()),
     };
     described.group_id = group.clone();
-    if operations && described.error_code == 0 {
+    if with_operations && described.error_code == 0 {
         described.authorized_operations = operations::GROUP;
     }
     described
@@ -63,7 +63,7 @@ fn missing(version: i16) -> DescribedGroup {
         .with_error_message(Some(text(&error.to_string())))
 }
 
-fn described_group(group: Described) -> DescribedGroup {
+fn described_group(group: ClassicDescription) -> DescribedGroup {
     DescribedGroup::default()
         .with_group_id(GroupId::default())
         .with_group_state(text(group.state.name()))

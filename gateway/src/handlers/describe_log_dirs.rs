@@ -33,7 +33,7 @@ pub(crate) fn handle(
     let (broker, version) = (Arc::clone(broker), context.version);
     let requested = request.topics.map(deduplicate);
     Staged::Later(Box::pin(async move {
-        let space = broker.space().await;
+        let space = broker.disk_space().await;
         let start_bytes = log_start_bytes(&broker, &requested).await;
         build_within_budget(&broker, version, |broker| {
             let mut response = DescribeLogDirsResponse::default();
@@ -58,8 +58,8 @@ fn topics(broker: &Broker, requested: &PartitionFilter) -> Vec<Arc<HostedTopic>>
     match requested {
         None => broker.topics(),
         Some(requested) => {
-            let named = requested.keys();
-            named
+            let names = requested.keys();
+            names
                 .filter_map(|name| broker.topic_by_name(name))
                 .collect()
         }
@@ -88,7 +88,7 @@ async fn log_start_bytes(broker: &Broker, requested: &PartitionFilter) -> BTreeM
     for topic in topics(broker, requested) {
         for (_, partition) in partitions(&topic, requested) {
             // After a read error these bytes are omitted; a later request counts them.
-            let bytes = partition.cut_bytes().await.unwrap_or(0);
+            let bytes = partition.uncounted_bytes().await.unwrap_or(0);
             if bytes > 0 {
                 start_bytes.insert(partition.id(), bytes);
             }
@@ -112,20 +112,20 @@ fn directory(
     directory.total_bytes = to_i64(total);
     directory.usable_bytes = to_i64(free);
     for topic in topics(broker, requested) {
-        let mut described = DescribeLogDirsTopic::default();
-        described.name = TopicName(topic.name.clone());
+        let mut topic_result = DescribeLogDirsTopic::default();
+        topic_result.name = TopicName(topic.name.clone());
         for (index, partition) in partitions(&topic, requested) {
             let Some(size) = broker.size_of(partition) else {
                 continue;
             };
             let start_bytes = start_bytes.get(&partition.id()).copied().unwrap_or(0);
-            let mut one = DescribeLogDirsPartition::default();
-            one.partition_index = index;
-            one.partition_size = to_i64(size.bytes.saturating_add(start_bytes));
-            described.partitions.push(one);
+            let mut entry = DescribeLogDirsPartition::default();
+            entry.partition_index = index;
+            entry.partition_size = to_i64(size.bytes.saturating_add(start_bytes));
+            topic_result.partitions.push(entry);
         }
-        if !described.partitions.is_empty() {
-            directory.topics.push(described);
+        if !topic_result.partitions.is_empty() {
+            directory.topics.push(topic_result);
         }
     }
     directory

@@ -20,7 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::{build_within_budget, stage_within_budget, text};
 use crate::broker::Broker;
-use crate::broker::link::Link;
+use crate::broker::link::PeerLink;
 use crate::broker::link::message::{Producer, Request, Response};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -40,7 +40,7 @@ pub(crate) fn handle(
     }
     let Some(link) = broker.cluster_link().cloned() else {
         return stage_within_budget(broker, context, move |broker| {
-            response(broker, &topics, &Remote::new())
+            response(broker, &topics, &RemoteProducers::new())
         });
     };
     let (broker, version) = (broker.clone(), context.version);
@@ -54,21 +54,28 @@ pub(crate) fn handle(
 }
 
 /// The producers of partitions that other brokers lead.
-type Remote = BTreeMap<(String, i32), Vec<Producer>>;
+type RemoteProducers = BTreeMap<(String, i32), Vec<Producer>>;
 
-async fn query_leaders(broker: &Broker, link: &Link, topics: &[TopicRequest]) -> Remote {
-    let (assignment, mut foreign) = (link.node().view().assignment.clone(), Vec::new());
+async fn query_leaders(
+    broker: &Broker,
+    link: &PeerLink,
+    topics: &[TopicRequest],
+) -> RemoteProducers {
+    let (assignment, mut remote_partitions) = (link.node().view().assignment.clone(), Vec::new());
     for topic in topics {
         let leader = |index: i32| assignment.leader(&topic.name, index.try_into().ok()?);
         let indexes = topic.partition_indexes.iter().copied();
         let indexes = indexes.filter(|n| leader(*n).is_some_and(|it| it.broker != broker.id()));
-        foreign.extend(indexes.map(|index| (topic.name.to_string(), index)));
+        remote_partitions.extend(indexes.map(|index| (topic.name.to_string(), index)));
     }
-    let mut remote = Remote::new();
-    if !foreign.is_empty() {
-        for (_, response) in link.call_all(&Request::Producers(foreign.clone())).await {
+    let mut remote = RemoteProducers::new();
+    if !remote_partitions.is_empty() {
+        for (_, response) in link
+            .call_all(&Request::Producers(remote_partitions.clone()))
+            .await
+        {
             if let Ok(Response::Producers(found)) = response {
-                let found = foreign.iter().cloned().zip(found);
+                let found = remote_partitions.iter().cloned().zip(found);
                 remote.extend(found.filter_map(|(key, found)| Some((key, found?))));
             }
         }
@@ -83,7 +90,7 @@ pub(super) fn serve(broker: &Broker, partitions: &[(String, i32)]) -> Response {
     Response::Producers(partitions.iter().map(local_producers).collect())
 }
 
-fn response(broker: &Broker, topics: &[TopicRequest], remote: &Remote) -> ApiResponse {
+fn response(broker: &Broker, topics: &[TopicRequest], remote: &RemoteProducers) -> ApiResponse {
     let topics = topics.iter().map(|topic| {
         let partitions = topic.partition_indexes.iter().map(|&index| {
             let remote = || remote.get(&(topic.name.to_string(), index)).cloned();
@@ -115,8 +122,8 @@ fn partition(index: i32, producers: Result<Vec<Producer>, ResponseError>) -> Par
         Ok(producers) => result.active_producers = producers.into_iter().map(state).collect(),
         Err(code) => {
             result.error_code = code.code();
-            let why = "The partition is not available on this broker.";
-            result.error_message = Some(StrBytes::from_static_str(why));
+            let reason = "The partition is not available on this broker.";
+            result.error_message = Some(StrBytes::from_static_str(reason));
         }
     }
     result
@@ -130,12 +137,12 @@ fn producers(
     if !broker.valid_topic_name(topic) {
         return Err(ResponseError::InvalidTopicException);
     }
-    let hosted = broker.find_topic(topic).map_err(error_code::no_topic)?;
-    let partition = hosted
+    let hosted_topic = broker.find_topic(topic).map_err(error_code::no_topic)?;
+    let partition = hosted_topic
         .partition(index)
         .ok_or(ResponseError::UnknownTopicOrPartition)?
         .map_err(|error| error_code::unavailable_partition(&error))?;
-    let show = |(id, entry): (store_adapter::ids::ProducerId, &ProducerEntry)| Producer {
+    let to_producer = |(id, entry): (store_adapter::ids::ProducerId, &ProducerEntry)| Producer {
         id: id.0,
         epoch: entry.epoch.0,
         last_sequence: entry.window.last_seq().map_or(-1, |sequence| sequence.0),
@@ -144,6 +151,6 @@ fn producers(
         txn_first_offset: entry.current_txn_first_offset,
     };
     let (_, states) =
-        partition.with_producers(|producers| producers.producers().map(show).collect());
+        partition.with_producers(|producers| producers.producers().map(to_producer).collect());
     Ok(states)
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use coordinator::machine::acl::Operation::Describe;
 use coordinator::machine::acl::Resource::Topic;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::describe_topic_partitions_request::Cursor as Asked;
+use kafka_protocol::messages::describe_topic_partitions_request::Cursor as RequestCursor;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
@@ -44,7 +44,7 @@ pub(crate) fn handle(
 }
 
 /// The range of topics and partitions for one page.
-struct Plan {
+struct PagePlan {
     /// Names from the cursor on, in order.
     names: BTreeSet<StrBytes>,
     /// Topic and partition that the page begins with.
@@ -52,12 +52,15 @@ struct Plan {
     /// Maximum partitions per page, at least 1.
     limit: usize,
     /// Whether all topics were requested. If so, missing and unauthorized topics are skipped.
-    all: bool,
+    all_topics: bool,
 }
 
-fn plan(broker: &Broker, request: &DescribeTopicPartitionsRequest) -> Result<Plan, ResponseError> {
-    let all = request.topics.is_empty();
-    let names = if all {
+fn plan(
+    broker: &Broker,
+    request: &DescribeTopicPartitionsRequest,
+) -> Result<PagePlan, ResponseError> {
+    let all_topics = request.topics.is_empty();
+    let names = if all_topics {
         broker
             .topics()
             .iter()
@@ -73,21 +76,21 @@ fn plan(broker: &Broker, request: &DescribeTopicPartitionsRequest) -> Result<Pla
     let from = request.cursor.as_ref().map(start).transpose()?;
     let mut names: BTreeSet<StrBytes> = names;
     if let Some((first, _)) = &from {
-        if !all && !names.contains(first) {
+        if !all_topics && !names.contains(first) {
             return Err(ResponseError::InvalidRequest);
         }
         names = names.split_off(first);
     }
     let limit = request.response_partition_limit.clamp(1, PAGE_MAX);
-    Ok(Plan {
+    Ok(PagePlan {
         names,
         from,
         limit: usize::try_from(limit).unwrap_or(1),
-        all,
+        all_topics,
     })
 }
 
-fn start(cursor: &Asked) -> Result<(StrBytes, usize), ResponseError> {
+fn start(cursor: &RequestCursor) -> Result<(StrBytes, usize), ResponseError> {
     let partition =
         usize::try_from(cursor.partition_index).map_err(|_| ResponseError::InvalidRequest)?;
     Ok((cursor.topic_name.0.clone(), partition))
@@ -102,28 +105,28 @@ fn error_response(
     response.next_cursor = None;
     let topics = request.topics.iter();
     response.topics = topics
-        .map(|topic| missing(topic.name.0.clone(), code))
+        .map(|topic| topic_error(topic.name.0.clone(), code))
         .collect();
     response
 }
 
-fn page(broker: &Broker, plan: &Plan, access: &Access) -> DescribeTopicPartitionsResponse {
+fn page(broker: &Broker, plan: &PagePlan, access: &Access) -> DescribeTopicPartitionsResponse {
     let mut response = DescribeTopicPartitionsResponse::default();
     response.next_cursor = None;
-    let mut left = plan.limit;
-    let is_shown = |name: &&StrBytes| !plan.all || access.allows(Describe, Topic, name);
+    let mut remaining = plan.limit;
+    let is_shown = |name: &&StrBytes| !plan.all_topics || access.allows(Describe, Topic, name);
     for name in plan.names.iter().filter(is_shown) {
-        if left == 0 {
+        if remaining == 0 {
             response.next_cursor = Some(cursor(name, 0));
             break;
         }
         if !access.authorize(Describe, Topic, name) {
             let denied = ResponseError::TopicAuthorizationFailed;
-            response.topics.push(missing(name.clone(), denied));
+            response.topics.push(topic_error(name.clone(), denied));
             continue;
         }
         let Some(topic) = broker.topic_by_name(name) else {
-            if !plan.all {
+            if !plan.all_topics {
                 response.topics.push(unknown(broker, name));
             }
             continue;
@@ -132,9 +135,9 @@ fn page(broker: &Broker, plan: &Plan, access: &Access) -> DescribeTopicPartition
             Some((first, partition)) if first == name => *partition,
             _ => 0,
         };
-        let described = describe(broker, &topic, from, left);
+        let described = describe(broker, &topic, from, remaining);
         let next = from + described.partitions.len();
-        left -= described.partitions.len();
+        remaining -= described.partitions.len();
         response.topics.push(described);
         if next < topic.partitions.len() {
             response.next_cursor = Some(cursor(name, next));
@@ -165,10 +168,10 @@ fn unknown(broker: &Broker, name: &StrBytes) -> DescribeTopicPartitionsResponseT
     } else {
         ResponseError::InvalidTopicException
     };
-    missing(name.clone(), code)
+    topic_error(name.clone(), code)
 }
 
-fn missing(name: StrBytes, code: ResponseError) -> DescribeTopicPartitionsResponseTopic {
+fn topic_error(name: StrBytes, code: ResponseError) -> DescribeTopicPartitionsResponseTopic {
     let mut topic = DescribeTopicPartitionsResponseTopic::default();
     topic.error_code = code.code();
     topic.name = Some(TopicName(name));
@@ -178,26 +181,29 @@ fn missing(name: StrBytes, code: ResponseError) -> DescribeTopicPartitionsRespon
 
 fn describe(
     broker: &Broker,
-    hosted: &HostedTopic,
+    hosted_topic: &HostedTopic,
     from: usize,
     limit: usize,
 ) -> DescribeTopicPartitionsResponseTopic {
     let mut topic = DescribeTopicPartitionsResponseTopic::default();
-    topic.name = Some(TopicName(hosted.name.clone()));
-    topic.topic_id = hosted.id;
+    topic.name = Some(TopicName(hosted_topic.name.clone()));
+    topic.topic_id = hosted_topic.id;
     let routing = broker.routing();
-    let slots = (0_i32..).zip(&hosted.partitions).skip(from).take(limit);
-    for (index, slot) in slots {
+    let logs = (0_i32..)
+        .zip(&hosted_topic.partitions)
+        .skip(from)
+        .take(limit);
+    for (index, log) in logs {
         let mut partition = DescribeTopicPartitionsResponsePartition::default();
         partition.partition_index = index;
-        let leader = routing.leader(slot);
+        let leader = routing.leader(log);
         let replicas = routing.replicas(leader.0);
         partition.replica_nodes.clone_from(&replicas);
         partition.isr_nodes.clone_from(&replicas);
         // No replica can lag, so there are no eligible leader replicas outside the ISR.
         partition.eligible_leader_replicas = Some(Vec::new());
         partition.last_known_elr = Some(Vec::new());
-        if slot.unavailable().is_none() {
+        if log.storage_error().is_none() {
             (partition.leader_id, partition.leader_epoch) = leader;
         } else {
             partition.error_code = error_code::NO_LEADER.code();

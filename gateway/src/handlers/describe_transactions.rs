@@ -57,9 +57,9 @@ fn describe(broker: &Broker, id: &str) -> Result<TxnView, ResponseError> {
 fn transaction_state(transaction_state: TxnView) -> TransactionState {
     let mut topics: BTreeMap<Arc<str>, BTreeSet<i32>> = transaction_state.partitions;
     for group in &transaction_state.groups {
-        let slot = fnv1a32(group.as_bytes()) % GROUP_SLOTS;
-        let slots = topics.entry(Arc::from(OFFSETS_TOPIC)).or_default();
-        slots.insert(i32::try_from(slot).unwrap_or(0));
+        let partition = fnv1a32(group.as_bytes()) % GROUP_SLOTS;
+        let partitions = topics.entry(Arc::from(OFFSETS_TOPIC)).or_default();
+        partitions.insert(i32::try_from(partition).unwrap_or(0));
     }
     let topics = topics.into_iter().map(|(topic, partitions)| {
         TopicData::default()

@@ -32,11 +32,11 @@ pub(crate) fn handle(
         let results = topic.partitions.iter();
         topic_result.partition_result = results
             .map(|index| {
-                let (code, why) = outcome(broker, request.election_type, &topic.topic, *index);
+                let (code, reason) = outcome(broker, request.election_type, &topic.topic, *index);
                 let mut result = PartitionResult::default();
                 result.partition_id = *index;
                 result.error_code = code.code();
-                result.error_message = Some(StrBytes::from_static_str(why));
+                result.error_message = Some(StrBytes::from_static_str(reason));
                 result
             })
             .collect();

@@ -30,7 +30,7 @@ pub(crate) fn handle(
         client: Some(txn_request::client(context)),
     };
     txn_request::start(async move {
-        let ended = if id.is_empty() {
+        let result = if id.is_empty() {
             Err(TxnError::InvalidRequest)
         } else {
             broker.txns().end_txn(&id, &request).await
@@ -39,18 +39,18 @@ pub(crate) fn handle(
         // arrives after it is reported as fenced, because the client broke no protocol rule.
         let Session { pid, epoch } = request.session;
         let is_fenced = || request.commit && broker.fences().table().is_stale(pid, epoch);
-        build_response(match ended {
+        build_response(match result {
             Err(TxnError::InvalidTxnState) if request.version >= 5 && is_fenced() => {
                 Err(TxnError::ProducerFenced)
             }
-            ended => ended,
+            result => result,
         })
     })
 }
 
-fn build_response(ended: Result<EndReply, TxnError>) -> ApiResponse {
+fn build_response(result: Result<EndReply, TxnError>) -> ApiResponse {
     let mut response = EndTxnResponse::default();
-    match ended {
+    match result {
         Ok(Some(next)) => {
             response.producer_id = ProducerId(next.pid.0);
             response.producer_epoch = next.epoch.0;

@@ -88,9 +88,11 @@ pub(crate) fn handle(
     // partitions also needs long poll memory. A poll that is not parked ends early when another
     // request needs its share. `wishes` are the partitions to fetch, with their parameters.
     let poll_permit = reserve_poll_memory(broker, plan.wishes.len());
-    let parked = poll_permit.as_ref().and_then(|_| context.admitted.parked());
-    let is_parked = parked.is_some();
-    let admitted = parked.unwrap_or_else(|| context.admitted.clone());
+    let allowance = poll_permit
+        .as_ref()
+        .and_then(|_| context.admitted.try_allowance());
+    let is_parked = allowance.is_some();
+    let request_memory = allowance.unwrap_or_else(|| context.admitted.clone());
     let access = broker.access(context);
     let is_replica = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
     let replica_allowed = is_replica.then(|| access.authorize_cluster(Operation::ClusterAction));
@@ -102,10 +104,8 @@ pub(crate) fn handle(
         incremental: plan.incremental,
     };
     let response = Box::pin(async move {
-        let partitions = plan.wishes.into_iter();
-        let mut targets: Vec<Target> = partitions
-            .map(|params| Target::new(&broker, params, by_id))
-            .collect();
+        let target = |params| Target::new(&broker, params, by_id);
+        let mut targets: Vec<Target> = plan.wishes.into_iter().map(target).collect();
         if access.is_restricted() {
             let may_read = |name: &str| access.authorize(Operation::Read, Resource::Topic, name);
             deny(&mut targets, by_id, |name| {
@@ -115,7 +115,7 @@ pub(crate) fn handle(
         if is_replica {
             targets.iter_mut().for_each(Target::reject_follower);
         }
-        let preemptible = (!is_parked).then_some(&admitted);
+        let preemptible = (!is_parked).then_some(&request_memory);
         let mut result = poll(&broker, &mut targets, limits, preemptible).await;
         confirm_resets(&broker, &targets, &mut result.replies).await;
         let has_many_partitions = targets.len() > UNBUDGETED_PARTITIONS_MAX;
@@ -127,7 +127,7 @@ pub(crate) fn handle(
             match &mut reservation {
                 Some(reservation) => {
                     // Cannot fail: the reservation only shrinks.
-                    reservation.fit(result.bytes + overhead);
+                    reservation.try_resize(result.bytes + overhead);
                 }
                 None if overhead > 0 => {
                     reservation = Some(broker.response_budget().reserve(overhead).await);
@@ -139,7 +139,7 @@ pub(crate) fn handle(
         reply.room = reservation
             .map(ResponseReservation::from)
             .unwrap_or_default();
-        drop((admitted, poll_permit));
+        drop((request_memory, poll_permit));
         ApiResponse::Fetch(Box::new(reply))
     });
     if is_parked {
@@ -151,17 +151,18 @@ pub(crate) fn handle(
 
 /// Fails the targets that may not be read, including those that only the session names.
 fn deny(targets: &mut [Target], by_id: bool, is_allowed: impl Fn(&str) -> bool) {
-    let same = |a: &Target, b: &Target| {
-        let named = |it: &Target| (it.key.topic_id, it.topic.is_some());
-        named(a) == named(b) && a.key.name == b.key.name
+    let same_topic = |a: &Target, b: &Target| {
+        let identity = |it: &Target| (it.key.topic_id, it.topic.is_some());
+        identity(a) == identity(b) && a.key.name == b.key.name
     };
-    for of_topic in targets.chunk_by_mut(same) {
-        let first = &of_topic[0];
+    for topic_targets in targets.chunk_by_mut(same_topic) {
+        let first = &topic_targets[0];
         let name = first.topic.as_ref().map(|it| &it.name);
         let name = name.or((!by_id).then_some(&first.key.name));
         if name.is_some_and(|name| !is_allowed(name)) {
-            for it in of_topic {
-                (it.topic, it.partition) = (None, Err(ResponseError::TopicAuthorizationFailed));
+            for target in topic_targets {
+                (target.topic, target.partition) =
+                    (None, Err(ResponseError::TopicAuthorizationFailed));
             }
         }
     }
@@ -169,18 +170,19 @@ fn deny(targets: &mut [Target], by_id: bool, is_allowed: impl Fn(&str) -> bool) 
 
 /// Rechecks leadership before any response that makes a consumer reset its position (INV-V2).
 async fn confirm_resets(broker: &Broker, targets: &[Target], replies: &mut [FetchPartitionReply]) {
-    let mut confirmed = OwnershipChecks::new();
+    let mut checks = OwnershipChecks::new();
     for (target, reply) in targets.iter().zip(replies) {
         let is_out_of_range = reply.error_code == ResponseError::OffsetOutOfRange.code();
         if let (Some(topic), Ok(partition)) = (&target.topic, &target.partition)
             && (is_out_of_range || reply.diverging_epoch.is_some())
         {
-            let leads = broker.confirm_leader(topic, target.key.partition, &mut confirmed);
-            let moved = Err(ReadError::NotLeader);
-            if let Err(error) = leads
-                .await
-                .and(if partition.is_closed() { moved } else { Ok(()) })
-            {
+            let confirmation = broker.confirm_leader(topic, target.key.partition, &mut checks);
+            let not_leader = Err(ReadError::NotLeader);
+            if let Err(error) = confirmation.await.and(if partition.is_closed() {
+                not_leader
+            } else {
+                Ok(())
+            }) {
                 reply.error_code = error_code::read(&error).code();
                 reply.diverging_epoch = None;
             }
@@ -196,7 +198,7 @@ fn reserve_poll_memory(broker: &Broker, partitions: usize) -> Option<OwnedSemaph
         0
     };
     let kib = u32::try_from(bytes / 1024).ok()?;
-    let budget = Arc::clone(broker.wide_polls());
+    let budget = Arc::clone(broker.wide_fetch_budget());
     budget.try_acquire_many_owned(kib).ok()
 }
 
@@ -276,7 +278,7 @@ impl Target {
                 None => Err(ResponseError::UnknownTopicOrPartition),
                 // A broker that has lost contact with its cluster may have been replaced.
                 Some(_) if !broker.is_current() => Err(ResponseError::NotLeaderOrFollower),
-                Some(led) => led.map_err(|e| error_code::unavailable_partition(&e)),
+                Some(partition) => partition.map_err(|e| error_code::unavailable_partition(&e)),
             },
         };
         Self {
@@ -302,7 +304,7 @@ impl Target {
 
     /// Looks the partition up again if it has closed. Returns whether it was replaced or is gone.
     fn refresh(&mut self, broker: &Broker, by_id: bool) -> bool {
-        let before = match &self.partition {
+        let previous = match &self.partition {
             Ok(partition) if partition.is_closed() => partition,
             Ok(_) | Err(_) => return false,
         };
@@ -311,7 +313,7 @@ impl Target {
             // As in Kafka, because the topic ID was known when the request arrived.
             current.partition = Err(ResponseError::UnknownTopicOrPartition);
         }
-        let same = |led: &Arc<Partition>| Arc::ptr_eq(led, before);
+        let same = |partition: &Arc<Partition>| Arc::ptr_eq(partition, previous);
         let changed = !current.partition.as_ref().is_ok_and(same);
         *self = current;
         changed
@@ -352,7 +354,7 @@ fn assemble(
         let name = target
             .topic
             .map_or(target.key.name, |topic| topic.name.clone());
-        let at = *topic_indexes
+        let index = *topic_indexes
             .entry((target.key.topic_id, name.clone()))
             .or_insert_with(|| {
                 topics.push(FetchTopicReply {
@@ -362,7 +364,7 @@ fn assemble(
                 });
                 topics.len() - 1
             });
-        if let Some(topic) = topics.get_mut(at) {
+        if let Some(topic) = topics.get_mut(index) {
             topic.partitions.push(reply);
         }
     }
@@ -391,13 +393,13 @@ fn update_session(
         // Locked per chunk, so that a large request does not stall other fetches.
         let mut sessions = broker.sessions().lock();
         changed.extend(targets.iter().zip(replies).map(|(target, reply)| {
-            let sent = ResponseSummary {
+            let summary = ResponseSummary {
                 high_watermark: reply.high_watermark,
                 log_start: reply.log_start_offset,
                 has_records: !reply.records.is_empty(),
                 has_error: reply.error_code != 0 || reply.diverging_epoch.is_some(),
             };
-            sessions.answer(session_id, &target.key, sent)
+            sessions.record_response(session_id, &target.key, summary)
         }));
     }
     changed

@@ -13,8 +13,8 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
 use super::shared::failed::failed;
 use super::text;
-use crate::broker::link::message::{Forwarded, Request, Response};
-use crate::broker::link::{Link, PEER_TIMEOUT};
+use crate::broker::link::message::{ForwardedRequest, Request, Response};
+use crate::broker::link::{PEER_TIMEOUT, PeerLink};
 use crate::broker::{Broker, PeerError};
 use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
 use crate::protocol::wire::codec;
@@ -134,17 +134,17 @@ pub(super) async fn auto_create(
 /// `None` if the outcome is unknown, or no controller was found in time.
 async fn call_controller(
     broker: &Arc<Broker>,
-    link: &Link,
+    link: &PeerLink,
     context: &RequestContext,
     request: &ApiRequest,
 ) -> Option<ApiResponse> {
     let (clock, version) = (&broker.env().clock, context.version);
-    let end = clock.monotonic() + CONTROLLER_TIMEOUT;
-    while clock.monotonic() < end {
+    let deadline = clock.monotonic() + CONTROLLER_TIMEOUT;
+    while clock.monotonic() < deadline {
         if link.node().is_controller() {
             return as_controller(broker, link, context, request.clone()).await;
         }
-        let forwarded = Request::Forward(Forwarded {
+        let forwarded = Request::Forward(ForwardedRequest {
             key: request.key(),
             version,
             client_id: context.client_id.as_ref().map(ToString::to_string),
@@ -175,7 +175,7 @@ pub(super) async fn catch_up(broker: &Arc<Broker>) {
     let (broker, env) = (broker.clone(), broker.env());
     // A separate task, so that the timeout cannot interrupt a takeover of partitions.
     let task = async move {
-        broker.catch_up().await;
+        broker.refresh_assignment().await;
     };
     tokio::select! {
         biased;
@@ -187,12 +187,12 @@ pub(super) async fn catch_up(broker: &Arc<Broker>) {
 /// Applies the change, and responds once every reachable broker has loaded it.
 async fn as_controller(
     broker: &Arc<Broker>,
-    link: &Link,
+    link: &PeerLink,
     context: &RequestContext,
     request: ApiRequest,
 ) -> Option<ApiResponse> {
     // A new controller may not have loaded its predecessor's last changes yet.
-    broker.catch_up().await;
+    broker.refresh_assignment().await;
     let before = (broker.assignment_version(), link.node().security());
     let response = match super::handle(broker, context, request).await {
         Staged::Now(response) => response,
@@ -206,7 +206,7 @@ async fn as_controller(
 }
 
 /// Serves a request that another broker forwarded; `None` if it is malformed.
-pub(super) async fn serve(broker: &Arc<Broker>, forwarded: Forwarded) -> Option<Response> {
+pub(super) async fn serve(broker: &Arc<Broker>, forwarded: ForwardedRequest) -> Option<Response> {
     let Some(link) = broker
         .cluster_link()
         .filter(|link| link.node().is_controller())

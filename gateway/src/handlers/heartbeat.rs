@@ -20,9 +20,9 @@ pub(crate) fn handle(
         instance_id: request.group_instance_id.as_deref(),
     };
     let groups = broker.groups();
-    let beat = groups.heartbeat(&request.group_id, caller, request.generation_id);
+    let result = groups.heartbeat(&request.group_id, caller, request.generation_id);
     let mut response = HeartbeatResponse::default();
-    response.error_code = match beat {
+    response.error_code = match result {
         // The member may still be valid, so it gets no error while the group is loading.
         Ok(()) | Err(GroupError::CoordinatorLoading) => 0,
         Err(error) => error_code::group(error).code(),

@@ -19,7 +19,7 @@ use super::shared::mirror;
 use super::{error_code, text};
 use crate::broker::{Broker, HostedTopic};
 use crate::partition::{AppendError, ImportError};
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{ApiResponse, CloseReason, RequestContext, Staged};
 use crate::protocol::import::{ABORT_TAG, ACKS, LOG_START_TAG, SOURCE_CONFIG, VERSION};
 
@@ -34,9 +34,9 @@ pub(super) async fn handle(
     request: ProduceRequest,
 ) -> Staged<ApiResponse> {
     let import = Import {
-        allowed: mirror::authorize(broker, context),
+        authorization: mirror::authorize(broker, context),
         broker: Arc::clone(broker),
-        admitted: context.admitted.clone(),
+        request_memory: context.admitted.clone(),
     };
     let (done, response) = oneshot::channel();
     let task = async move {
@@ -54,15 +54,15 @@ pub(super) async fn handle(
 
 struct Import {
     broker: Arc<Broker>,
-    allowed: Result<(), Rejection>,
-    admitted: Admitted,
+    authorization: Result<(), Rejection>,
+    request_memory: RequestMemory,
 }
 
 impl Import {
     async fn topic(&self, topic: &TopicProduceData) -> TopicProduceResponse {
-        let hosted = self.broker.topic_by_id(topic.topic_id);
-        let one = async |data: &PartitionProduceData| {
-            let response = self.partition(hosted.as_deref(), data).await;
+        let hosted_topic = self.broker.topic_by_id(topic.topic_id);
+        let import_partition = async |data: &PartitionProduceData| {
+            let response = self.partition(hosted_topic.as_deref(), data).await;
             let response = response.unwrap_or_else(|rejection| {
                 PartitionProduceResponse::default()
                     .with_error_code(rejection.code.code())
@@ -73,7 +73,9 @@ impl Import {
         };
         TopicProduceResponse::default()
             .with_topic_id(topic.topic_id)
-            .with_partition_responses(join_all(topic.partition_data.iter().map(one)).await)
+            .with_partition_responses(
+                join_all(topic.partition_data.iter().map(import_partition)).await,
+            )
     }
 
     async fn partition(
@@ -81,7 +83,7 @@ impl Import {
         topic: Option<&HostedTopic>,
         data: &PartitionProduceData,
     ) -> Result<PartitionProduceResponse, Rejection> {
-        self.allowed.clone()?;
+        self.authorization.clone()?;
         let unknown = |code| Rejection::new(code, "no such topic or partition");
         let topic = topic.ok_or_else(|| unknown(ResponseError::UnknownTopicId))?;
         let partition = topic.partition(data.index);
@@ -98,7 +100,7 @@ impl Import {
         } else if topic.is_mirror {
             let batches = batches(data.records.clone().unwrap_or_default())
                 .map_err(|error| Rejection::new(ResponseError::InvalidRecord, error.to_string()))?;
-            let imported = partition.import(&batches, &self.admitted).await;
+            let imported = partition.import(&batches, &self.request_memory).await;
             imported.map_err(|error| match error {
                 ImportError::Append(error) => failed(error),
                 ImportError::NotAtEnd(_) => {
@@ -116,13 +118,13 @@ impl Import {
                 response.log_append_time_ms = partition.last_append_ms().await.map_err(failed)?;
             }
         } else {
-            let why = "the topic is not a mirror, or has been promoted";
-            return Err(Rejection::new(ResponseError::PolicyViolation, why));
+            let reason = "the topic is not a mirror, or has been promoted";
+            return Err(Rejection::new(ResponseError::PolicyViolation, reason));
         }
-        let visible = partition.visible();
+        let offsets = partition.visible();
         Ok(response
-            .with_base_offset(visible.high_watermark)
-            .with_log_start_offset(visible.log_start))
+            .with_base_offset(offsets.high_watermark)
+            .with_log_start_offset(offsets.log_start))
     }
 }
 

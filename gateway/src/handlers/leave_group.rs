@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use coordinator::machine::group::classic::Leaving;
+use coordinator::machine::group::classic::LeavingMember;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
@@ -18,14 +18,14 @@ pub(crate) fn handle(
     request: &LeaveGroupRequest,
 ) -> Staged<ApiResponse> {
     let is_single_member = context.version < 3;
-    let leaving: Vec<Leaving> = if is_single_member {
-        vec![Leaving {
+    let leaving: Vec<LeavingMember> = if is_single_member {
+        vec![LeavingMember {
             member_id: shared_text(&request.member_id),
             instance_id: None,
             reason: None,
         }]
     } else {
-        let members = request.members.iter().map(|member| Leaving {
+        let members = request.members.iter().map(|member| LeavingMember {
             member_id: shared_text(&member.member_id),
             instance_id: member.group_instance_id.as_ref().map(shared_text),
             reason: member.reason.as_ref().map(shared_text),
@@ -52,7 +52,7 @@ pub(crate) fn handle(
     }
     let response = ApiResponse::LeaveGroup(Box::new(response));
     // If the leave is being written, wait for it, so that a restart does not restore the member.
-    let Some(write) = broker.groups().emptied(&request.group_id) else {
+    let Some(write) = broker.groups().pending_leave_write(&request.group_id) else {
         return Staged::Now(response);
     };
     Staged::Later(Box::pin(async move {
@@ -62,7 +62,7 @@ pub(crate) fn handle(
     }))
 }
 
-fn member(leaving: &Leaving, code: i16) -> MemberResponse {
+fn member(leaving: &LeavingMember, code: i16) -> MemberResponse {
     MemberResponse::default()
         .with_member_id(text(&leaving.member_id))
         .with_group_instance_id(leaving.instance_id.as_deref().map(text))

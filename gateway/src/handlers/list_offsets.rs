@@ -45,7 +45,7 @@ pub(crate) fn handle(
             }
         }
         let mut response = ListOffsetsResponse::default();
-        let mut confirmed = OwnershipChecks::new();
+        let mut checks = OwnershipChecks::new();
         for topic in request.topics {
             let mut topic_response = ListOffsetsTopicResponse::default();
             for requested in &topic.partitions {
@@ -56,7 +56,7 @@ pub(crate) fn handle(
                 } else {
                     list_offset(
                         &broker,
-                        &mut confirmed,
+                        &mut checks,
                         &topic.name,
                         requested,
                         isolation,
@@ -77,15 +77,14 @@ pub(crate) fn handle(
 
 async fn list_offset(
     broker: &Broker,
-    confirmed: &mut OwnershipChecks,
+    checks: &mut OwnershipChecks,
     topic: &TopicName,
     requested: &ListOffsetsPartition,
     isolation: Isolation,
     version: i16,
 ) -> Result<ListedOffset, ResponseError> {
     let partition =
-        leadership::confirmed_partition(broker, topic, requested.partition_index, confirmed)
-            .await?;
+        leadership::confirmed_partition(broker, topic, requested.partition_index, checks).await?;
     let epoch = if version >= 4 {
         requested.current_leader_epoch
     } else {
@@ -103,14 +102,17 @@ async fn offset_for_timestamp(
     isolation: Isolation,
     version: i16,
 ) -> Result<ListedOffset, ResponseError> {
-    let read = |error| error_code::read(&error);
+    let to_code = |error| error_code::read(&error);
     match timestamp {
         LATEST => Ok(partition.latest(isolation)),
-        EARLIEST => partition.earliest().await.map_err(read),
-        MAX_TIMESTAMP if version >= 7 => partition.max_timestamp(isolation).await.map_err(read),
-        EARLIEST_LOCAL if version >= 8 => partition.earliest().await.map_err(read),
+        EARLIEST => partition.earliest().await.map_err(to_code),
+        MAX_TIMESTAMP if version >= 7 => partition.max_timestamp(isolation).await.map_err(to_code),
+        EARLIEST_LOCAL if version >= 8 => partition.earliest().await.map_err(to_code),
         LATEST_TIERED if version >= 9 => Ok(ListedOffset::NONE),
-        at if at >= 0 => partition.at_time(at, isolation).await.map_err(read),
+        at if at >= 0 => partition
+            .offset_for_timestamp(at, isolation)
+            .await
+            .map_err(to_code),
         _ => Err(ResponseError::UnsupportedVersion),
     }
 }

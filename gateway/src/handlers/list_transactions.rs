@@ -64,9 +64,9 @@ pub(crate) fn handle(
 async fn build_response(broker: &Broker, request: &ListTransactionsRequest) -> ApiResponse {
     let mut response = ListTransactionsResponse::default();
     match list(broker, request).await {
-        Ok((unknown, listed)) => {
+        Ok((unknown, transactions)) => {
             response.unknown_state_filters = unknown;
-            response.transaction_states = listed;
+            response.transaction_states = transactions;
         }
         Err(code) => response.error_code = code.code(),
     }
@@ -87,19 +87,19 @@ async fn list(
         now_ms: broker.env().clock.wall_ms(),
     };
     let select = |id: &Arc<str>, entry: &TxnEntry| {
-        let outline = txn::outline(entry);
-        filters.accepts(id, &outline).then(|| {
+        let summary = txn::outline(entry);
+        filters.accepts(id, &summary).then(|| {
             TransactionState::default()
                 .with_transactional_id(TransactionalId(text(id)))
-                .with_producer_id(ProducerId(outline.pid.0))
-                .with_transaction_state(text(outline.state.name()))
+                .with_producer_id(ProducerId(summary.pid.0))
+                .with_transaction_state(text(summary.state.name()))
         })
     };
     let needs_all_slots = !filters.producers.is_empty();
-    let listed = broker.txns().list(needs_all_slots, select).await;
-    let mut listed = listed.map_err(error_code::txn)?;
-    listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
-    Ok((unknown, listed))
+    let transactions = broker.txns().list(needs_all_slots, select).await;
+    let mut transactions = transactions.map_err(error_code::txn)?;
+    transactions.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+    Ok((unknown, transactions))
 }
 
 /// Parses the state filter into the known states (`None` matches all) and the unknown names.
@@ -124,11 +124,11 @@ pub(crate) fn pattern(pattern: &str) -> Result<Option<Regex>, ResponseError> {
 }
 
 impl Filters {
-    fn accepts(&self, id: &str, outline: &Outline) -> bool {
-        let of_state = |states: &BTreeSet<_>| states.contains(&outline.state);
-        let age_ms = self.now_ms.saturating_sub(outline.start_ms.unwrap_or(-1));
-        self.states.as_ref().is_none_or(of_state)
-            && (self.producers.is_empty() || self.producers.contains(&outline.pid.0))
+    fn accepts(&self, id: &str, summary: &Outline) -> bool {
+        let has_state = |states: &BTreeSet<_>| states.contains(&summary.state);
+        let age_ms = self.now_ms.saturating_sub(summary.start_ms.unwrap_or(-1));
+        self.states.as_ref().is_none_or(has_state)
+            && (self.producers.is_empty() || self.producers.contains(&summary.pid.0))
             && (self.longer_than_ms < 0 || age_ms > self.longer_than_ms)
             && self
                 .pattern
@@ -190,7 +190,7 @@ mod tests {
             start_ms: Some(1_000),
             ..TxnEntry::new(Pid(7), 60_000, 0)
         };
-        let outline = txn::outline(&entry);
+        let summary = txn::outline(&entry);
         let all = || Filters {
             states: None,
             producers: BTreeSet::new(),
@@ -198,7 +198,7 @@ mod tests {
             pattern: None,
             now_ms: 1_500,
         };
-        let accepts = |filters: Filters| filters.accepts("app", &outline);
+        let accepts = |filters: Filters| filters.accepts("app", &summary);
         assert!(accepts(all()));
         for (longer_than_ms, expected) in [(0, true), (499, true), (500, false)] {
             let filters = Filters {

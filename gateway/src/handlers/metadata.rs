@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use super::shared::operations;
 use super::{build_within_budget, forward, stage_within_budget};
-use crate::broker::{Broker, HostedTopic, NoTopic, Routing};
+use crate::broker::{Broker, HostedTopic, Routing, TopicLookupError};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 use crate::security::Access;
@@ -132,7 +132,7 @@ fn missing_names(broker: &Broker, query: &Query) -> Vec<StrBytes> {
     topics
         .filter(|topic| topic.topic_id.is_nil())
         .filter_map(|topic| topic.name.as_ref())
-        .filter(|name| broker.find_topic(name).err() == Some(NoTopic::Unknown))
+        .filter(|name| broker.find_topic(name).err() == Some(TopicLookupError::Unknown))
         .filter(|name| broker.valid_topic_name(name))
         .filter(|name| access.allows(Describe, Resource::Topic, name) && access.can_create(name))
         .map(|name| name.0.clone())
@@ -233,7 +233,9 @@ fn topic_metadata(
     let code = match broker.find_topic(name) {
         _ if is_denied(name) => DENIED,
         Ok(topic) => return describe(routing, &topic),
-        Err(NoTopic::Unknown) if query.auto_create && !access.authorize_create(name) => DENIED,
+        Err(TopicLookupError::Unknown) if query.auto_create && !access.authorize_create(name) => {
+            DENIED
+        }
         Err(_) if !broker.valid_topic_name(name) => ResponseError::InvalidTopicException,
         Err(reason) => error_code::no_topic_in_metadata(reason),
     };
@@ -255,19 +257,19 @@ fn topic_error(
     topic
 }
 
-fn describe(routing: &Routing<'_>, hosted: &HostedTopic) -> MetadataResponseTopic {
+fn describe(routing: &Routing<'_>, hosted_topic: &HostedTopic) -> MetadataResponseTopic {
     let mut topic = MetadataResponseTopic::default();
-    topic.name = Some(TopicName(hosted.name.clone()));
-    topic.topic_id = hosted.id;
+    topic.name = Some(TopicName(hosted_topic.name.clone()));
+    topic.topic_id = hosted_topic.id;
     topic.topic_authorized_operations = operations::OMITTED;
-    for (index, slot) in (0_i32..).zip(&hosted.partitions) {
+    for (index, log) in (0_i32..).zip(&hosted_topic.partitions) {
         let mut partition = MetadataResponsePartition::default();
         partition.partition_index = index;
-        let leader = routing.leader(slot);
+        let leader = routing.leader(log);
         let replicas = routing.replicas(leader.0);
         partition.replica_nodes.clone_from(&replicas);
         partition.isr_nodes.clone_from(&replicas);
-        if slot.unavailable().is_none() {
+        if log.storage_error().is_none() {
             (partition.leader_id, partition.leader_epoch) = leader;
         } else {
             partition.error_code = error_code::NO_LEADER.code();

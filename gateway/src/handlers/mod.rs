@@ -86,14 +86,14 @@ impl Broker {
         if forward::applies(self, &request) {
             return forward::handle(self, context, request);
         }
-        let turn = match await_ordering(context, &request).await {
-            Ok(turn) => turn,
+        let key_lock = match await_ordering(context, &request).await {
+            Ok(key_lock) => key_lock,
             Err(reason) => return Staged::Close(reason),
         };
         let staged = handle(self, context, request).await;
-        match turn {
-            Some(turn) => {
-                turn.hold_until_response(&*self.env().runtime, context.admitted.clone(), staged)
+        match key_lock {
+            Some(key_lock) => {
+                key_lock.hold_until_response(&*self.env().runtime, context.admitted.clone(), staged)
             }
             None => staged,
         }

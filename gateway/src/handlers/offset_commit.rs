@@ -11,7 +11,7 @@ use coordinator::machine::group::GroupError;
 use coordinator::machine::group::classic::Caller;
 use coordinator::machine::group::consumer::ConsumerError;
 use coordinator::machine::group::offsets::NewOffset;
-use coordinator::service::groups::{OffsetCommit, Pending};
+use coordinator::service::groups::{OffsetCommit, PendingWrite};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::offset_commit_response::{
@@ -40,9 +40,9 @@ pub(crate) fn handle(
         return Staged::Now(build_response(outcomes, None));
     }
     match commit(broker, context.version, request, offsets) {
-        Ok(pending) => Staged::Later(Box::pin(async move {
-            let failed = pending.durable().await.err();
-            build_response(outcomes, failed.map(error_code::group))
+        Ok(write) => Staged::Later(Box::pin(async move {
+            let group_error = write.durable().await.err();
+            build_response(outcomes, group_error.map(error_code::group))
         })),
         Err(error) => Staged::Now(build_response(outcomes, Some(error_code::consumer(&error)))),
     }
@@ -53,7 +53,7 @@ fn commit(
     version: i16,
     request: &OffsetCommitRequest,
     offsets: Vec<NewOffset>,
-) -> Result<Pending, ConsumerError> {
+) -> Result<PendingWrite, ConsumerError> {
     let retention = request.retention_time_ms;
     let commit = OffsetCommit {
         caller: Caller {
@@ -84,8 +84,8 @@ fn requested_offset(requested_offset: &OffsetCommitRequestPartition) -> Requeste
     }
 }
 
-fn build_response(outcomes: Outcomes, failed: Option<ResponseError>) -> ApiResponse {
-    let topics = outcomes.codes(failed).map(|(name, codes)| {
+fn build_response(outcomes: Outcomes, group_error: Option<ResponseError>) -> ApiResponse {
+    let topics = outcomes.codes(group_error).map(|(name, codes)| {
         let partitions = codes.map(|(index, code)| {
             OffsetCommitResponsePartition::default()
                 .with_partition_index(index)

@@ -28,10 +28,10 @@ pub(crate) fn handle(
     let mut unknown = Vec::new();
     let mut known = Vec::new();
     for topic in &request.topics {
-        let hosted = broker.topic_by_name(&topic.name);
+        let hosted_topic = broker.topic_by_name(&topic.name);
         let exists = |index: &i32| {
-            let hosted = hosted.as_ref();
-            hosted.is_some_and(|hosted| hosted.partition(*index).is_some())
+            let hosted_topic = hosted_topic.as_ref();
+            hosted_topic.is_some_and(|hosted_topic| hosted_topic.partition(*index).is_some())
         };
         let requested = topic
             .partitions
@@ -54,7 +54,7 @@ pub(crate) fn handle(
     if known.is_empty() {
         return Staged::Now(build_response(results, 0));
     }
-    let (outcomes, pending) = match broker.offsets().delete(&request.group_id, &known) {
+    let (outcomes, write) = match broker.offsets().delete(&request.group_id, &known) {
         Ok(deleted) => deleted,
         Err(error) => {
             return Staged::Now(build_response(Vec::new(), error_code::group(error).code()));
@@ -67,7 +67,7 @@ pub(crate) fn handle(
         results.push(entry(topic, code));
     }
     Staged::Later(Box::pin(async move {
-        match pending.durable().await {
+        match write.durable().await {
             Ok(()) => build_response(results, 0),
             Err(error) => build_response(Vec::new(), error_code::group(error).code()),
         }

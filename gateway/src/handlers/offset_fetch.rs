@@ -59,18 +59,18 @@ pub(crate) fn handle(
 
 /// The groups that this broker cannot confirm it still coordinates. Their offsets may be stale
 /// (INV-V2).
-type Unconfirmed = BTreeMap<StrBytes, GroupError>;
+type UnconfirmedGroups = BTreeMap<StrBytes, GroupError>;
 
 async fn unconfirmed_groups(
     broker: &Broker,
     version: i16,
     request: &OffsetFetchRequest,
-) -> Unconfirmed {
+) -> UnconfirmedGroups {
     let batched = request.groups.iter().map(|group| &group.group_id);
-    let (mut unconfirmed, mut by_slot) = (Unconfirmed::new(), BTreeMap::new());
+    let (mut unconfirmed, mut by_slot) = (UnconfirmedGroups::new(), BTreeMap::new());
     for group in batched.chain((version < 8).then_some(&request.group_id)) {
         // Groups that hash to the same slot share a coordinator, so one check covers them all.
-        let slot = broker.offsets().held_slot(group);
+        let slot = broker.offsets().owned_slot(group);
         let confirmed = match by_slot.get(&slot) {
             Some(known) => *known,
             None => broker.confirm_coordinator(group).await,
@@ -83,7 +83,7 @@ async fn unconfirmed_groups(
 
 fn fetch(
     broker: &Broker,
-    unconfirmed: &Unconfirmed,
+    unconfirmed: &UnconfirmedGroups,
     group: &StrBytes,
     requested: Option<&[TopicPartitions]>,
     require_stable: bool,
@@ -97,7 +97,7 @@ fn fetch(
 /// Builds the response from v8, for several groups.
 fn batched_response(
     broker: &Broker,
-    unconfirmed: &Unconfirmed,
+    unconfirmed: &UnconfirmedGroups,
     request: &OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let mut seen = BTreeSet::new();
@@ -116,7 +116,7 @@ fn batched_response(
 /// Builds the response up to v7, for one group.
 fn single_group_response(
     broker: &Broker,
-    unconfirmed: &Unconfirmed,
+    unconfirmed: &UnconfirmedGroups,
     version: i16,
     request: &OffsetFetchRequest,
 ) -> OffsetFetchResponse {
@@ -159,7 +159,7 @@ fn single_group_response(
 
 fn batched_group(
     broker: &Broker,
-    unconfirmed: &Unconfirmed,
+    unconfirmed: &UnconfirmedGroups,
     group: &OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {

@@ -26,11 +26,11 @@ pub(crate) fn handle(
     let broker = broker.clone();
     Staged::Later(Box::pin(async move {
         let mut response = OffsetForLeaderEpochResponse::default();
-        let mut confirmed = OwnershipChecks::new();
+        let mut checks = OwnershipChecks::new();
         for topic in request.topics {
             let mut topic_result = OffsetForLeaderTopicResult::default();
             for requested in &topic.partitions {
-                let found = epoch_end(&broker, &mut confirmed, &topic.topic, requested).await;
+                let found = epoch_end(&broker, &mut checks, &topic.topic, requested).await;
                 let mut result = EpochEndOffset::default();
                 result.partition = requested.partition;
                 let end = found.unwrap_or_else(|code| {
@@ -50,12 +50,12 @@ pub(crate) fn handle(
 
 async fn epoch_end(
     broker: &Broker,
-    confirmed: &mut OwnershipChecks,
+    checks: &mut OwnershipChecks,
     topic: &TopicName,
     requested: &OffsetForLeaderPartition,
 ) -> Result<EpochEnd, ResponseError> {
     let partition =
-        leadership::confirmed_partition(broker, topic, requested.partition, confirmed).await?;
+        leadership::confirmed_partition(broker, topic, requested.partition, checks).await?;
     partition
         .check_leader_epoch(requested.current_leader_epoch)
         .map_err(|error| error_code::read(&error))?;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator::machine::txn::AddClass;
+use coordinator::machine::txn::AddKind;
 
 use super::{describe_producers, forward};
 use crate::broker::Broker;
@@ -19,15 +19,15 @@ impl Broker {
     }
 
     async fn respond(self: &Arc<Self>, request: Request) -> Option<Response> {
-        let (txns, class) = (self.txns(), AddClass::Implicit);
+        let (txns, class) = (self.txns(), AddKind::Implicit);
         let outcome = match request {
-            Request::VerifyPartitions(Txn { id, session, .. }, named) => {
-                let verified = txns.verify_partitions(&id, session, &named);
+            Request::VerifyPartitions(Txn { id, session, .. }, partitions) => {
+                let verified = txns.verify_partitions(&id, session, &partitions);
                 verified.await.map(Response::Verified)
             }
-            Request::AddPartitions(txn, named) => {
+            Request::AddPartitions(txn, partitions) => {
                 let client = txn.client.as_ref();
-                let added = txns.add_partitions(&txn.id, txn.session, &named, class, client);
+                let added = txns.add_partitions(&txn.id, txn.session, &partitions, class, client);
                 added.await.map(Response::Added)
             }
             Request::VerifyGroup(Txn { id, session, .. }, group) => {
@@ -40,16 +40,17 @@ impl Broker {
                 added.await.map(Response::Added)
             }
             // Despite its name, this queries decided transactions whose markers may be unwritten.
-            Request::Undecided(producers) => {
-                txns.undecided(&producers).await.map(Response::Undecided)
-            }
+            Request::Undecided(producers) => txns
+                .pending_markers(&producers)
+                .await
+                .map(Response::Undecided),
             Request::Producers(partitions) => Ok(describe_producers::serve(self, &partitions)),
             Request::Hint(hint) => {
                 self.handle_hint(hint).await;
                 Ok(Response::Done)
             }
             Request::CatchUp => {
-                self.catch_up().await;
+                self.refresh_assignment().await;
                 Ok(Response::Done)
             }
             Request::Forward(forwarded) => return forward::serve(self, forwarded).await,
@@ -64,9 +65,9 @@ impl Broker {
     /// producers (`Fences`), or new leaders and coordinators (`Assignment`).
     async fn handle_hint(&self, hint: Hint) {
         match (hint, self.node()) {
-            (Hint::Queue, _) => self.wakes().receive.notify_one(),
-            (Hint::Done, _) => self.wakes().settle.notify_one(),
-            (Hint::Fences, _) => self.wakes().fences.notify_one(),
+            (Hint::Queue, _) => self.wakeups().markers.notify_one(),
+            (Hint::Done, _) => self.wakeups().confirmations.notify_one(),
+            (Hint::Fences, _) => self.wakeups().fences.notify_one(),
             (Hint::Assignment, Some(node)) => drop(node.refresh().await),
             (Hint::Assignment, None) => {}
         }

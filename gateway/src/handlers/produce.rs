@@ -34,11 +34,11 @@ use tokio::sync::oneshot;
 use self::compressed::{Validation, Validations};
 use self::request_checks::BatchKinds;
 use self::responses::{appended, failed, rejected};
-use crate::broker::txns::{self, Candidate, Precheck, Verification, VerifyRequest};
+use crate::broker::txns::{self, Precheck, TxnBatch, Verification, VerifyRequest};
 use crate::broker::{Broker, HostedTopic};
 use crate::handlers::error_code;
 use crate::partition::validate::{self, ValidateError};
-use crate::partition::{AppendError, Appended, Partition, Ticket, TxnStart};
+use crate::partition::{AppendError, AppendInfo, AppendTicket, Partition, TxnStart};
 use crate::protocol::api::{ApiResponse, CloseReason, RequestContext, Staged};
 use crate::protocol::turns::{Key, Keys, Turn};
 
@@ -53,7 +53,7 @@ const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 enum Outcome {
     Rejected(Rejection),
     Appending {
-        ticket: Ticket,
+        ticket: AppendTicket,
         timestamp: Timestamp,
         partition: Arc<Partition>,
     },
@@ -80,10 +80,10 @@ struct PendingAppend {
     request: ProduceRequest,
     /// An error that rejects every partition of the request.
     request_error: Option<ResponseError>,
-    hosted: Vec<Result<Arc<HostedTopic>, ResponseError>>,
+    topics: Vec<Result<Arc<HostedTopic>, ResponseError>>,
     duplicates: BTreeSet<Position>,
     /// Validation results for the batches that needed decompression or recompression.
-    validated: Validations,
+    validations: Validations,
 }
 
 /// Validates, verifies, deduplicates and queues the batches in connection order. The returned
@@ -97,14 +97,14 @@ pub(crate) async fn handle(
         Ok(batches) => (None, batches),
         Err(code) => (Some(code), BatchKinds::default()),
     };
-    let turns = &context.connection.turns;
+    let locks = &context.connection.turns;
     let keys = batches.keys(&request);
     let ready = if batches.has_non_transactional {
         // Non-transactional batches must be appended after all earlier batches of the connection.
-        turns.wait_idle().await
+        locks.wait_idle().await
     } else {
         let with_others = || keys.iter().cloned().chain([Key::OtherBatches]).collect();
-        turns.wait_unlocked(with_others).await
+        locks.wait_unlocked(with_others).await
     };
     if let Err(reason) = ready {
         return Staged::Close(reason);
@@ -113,10 +113,10 @@ pub(crate) async fn handle(
         broker: broker.clone(),
         context: context.clone(),
         request_error,
-        hosted: find_topics(broker, context, &request.topic_data),
+        topics: find_topics(broker, context, &request.topic_data),
         duplicates: duplicate_partitions(&request.topic_data),
         request,
-        validated: Validations::new(),
+        validations: Validations::new(),
     };
     pending.validate_compressed().await;
     if batches.producer.is_none() {
@@ -141,20 +141,22 @@ pub(crate) async fn handle(
 impl PendingAppend {
     /// Queues or rejects each partition's batch.
     fn enqueue(&mut self, verified: &BTreeMap<Position, Verification>) -> Vec<(Position, Outcome)> {
-        let mut validated = std::mem::take(&mut self.validated);
+        let mut validated = std::mem::take(&mut self.validations);
         let mut outcomes = Vec::new();
-        for (t, (topic, hosted)) in self.request.topic_data.iter().zip(&self.hosted).enumerate() {
+        for (t, (topic, hosted_topic)) in
+            self.request.topic_data.iter().zip(&self.topics).enumerate()
+        {
             for (p, data) in topic.partition_data.iter().enumerate() {
                 let reject = |code| Outcome::Rejected(Rejection::Code(code));
-                let outcome = match (self.request_error, hosted) {
+                let outcome = match (self.request_error, hosted_topic) {
                     (Some(code), _) => reject(code),
                     (None, Err(code)) => reject(*code),
                     (None, Ok(_)) if self.duplicates.contains(&(t, p)) => {
                         reject(ResponseError::InvalidRecord)
                     }
-                    (None, Ok(hosted)) => {
+                    (None, Ok(hosted_topic)) => {
                         let validated = validated.remove(&(t, p));
-                        self.append(hosted, data, verified.get(&(t, p)), validated)
+                        self.append(hosted_topic, data, verified.get(&(t, p)), validated)
                     }
                 };
                 outcomes.push(((t, p), outcome));
@@ -190,11 +192,11 @@ impl PendingAppend {
         if let Some(outcomes) = (&mut queueing).now_or_never() {
             return Staged::Later(Box::pin(response.complete(outcomes)));
         }
-        let turn = Turn::lock(&connection, keys);
+        let key_lock = Turn::lock(&connection, keys);
         let (done, wait) = oneshot::channel();
         let task = async move {
             let outcomes = queueing.await;
-            drop(turn);
+            drop(key_lock);
             if done.send(outcomes).is_err() {
                 tracing::trace!("produce request was dropped before its response");
             }
@@ -219,21 +221,25 @@ impl PendingAppend {
     }
 
     /// The batches that may open a transaction on their partition.
-    fn candidates(&self) -> (Vec<Position>, Vec<Candidate>) {
+    fn candidates(&self) -> (Vec<Position>, Vec<TxnBatch>) {
         let (mut positions, mut candidates) = (Vec::new(), Vec::new());
-        for (t, (topic, hosted)) in self.request.topic_data.iter().zip(&self.hosted).enumerate() {
-            let Ok(hosted) = hosted else { continue };
+        for (t, (topic, hosted_topic)) in
+            self.request.topic_data.iter().zip(&self.topics).enumerate()
+        {
+            let Ok(hosted_topic) = hosted_topic else {
+                continue;
+            };
             for (p, data) in topic.partition_data.iter().enumerate() {
                 let batch = validate::single_batch(data.records.as_ref(), self.context.version);
                 let batch = batch.ok().filter(validate::SingleBatch::is_transactional);
                 let header = batch.and_then(|batch| BatchHeader::read(batch.bytes()).ok());
-                let partition = hosted.any_partition(data.index);
+                let partition = hosted_topic.any_partition(data.index);
                 if let (Some(header), Some(partition), false) =
                     (header, partition, self.duplicates.contains(&(t, p)))
                 {
                     positions.push((t, p));
-                    candidates.push(Candidate {
-                        topic: hosted.clone(),
+                    candidates.push(TxnBatch {
+                        topic: hosted_topic.clone(),
                         partition: partition.clone(),
                         header,
                     });
@@ -245,7 +251,7 @@ impl PendingAppend {
 
     fn append(
         &self,
-        hosted: &HostedTopic,
+        hosted_topic: &HostedTopic,
         data: &PartitionProduceData,
         verified: Option<&Verification>,
         validated: Option<Validation>,
@@ -253,23 +259,23 @@ impl PendingAppend {
         let version = self.context.version;
         let reject = |code| Outcome::Rejected(Rejection::Code(code));
         // Include partitions that are not serving: they must remember the batches they reject.
-        let Some(partition) = hosted.any_partition(data.index) else {
+        let Some(partition) = hosted_topic.any_partition(data.index) else {
             return reject(ResponseError::UnknownTopicOrPartition);
         };
         let records = match validate::single_batch(data.records.as_ref(), version) {
             Ok(records) => records,
             Err(error) => return Outcome::Rejected(Rejection::Invalid(error, None)),
         };
-        let opening = match verified.map_or(Ok(TxnStart::None), Verification::opening) {
-            Ok(opening) => opening,
-            Err(why) => return reject(error_code::unverified(why, version)),
+        let txn_start = match verified.map_or(Ok(TxnStart::None), Verification::txn_start) {
+            Ok(txn_start) => txn_start,
+            Err(reason) => return reject(error_code::unverified(reason, version)),
         };
         if !matches!(self.request.acks, -1..=1) {
             return reject(ResponseError::InvalidRequiredAcks);
         }
         let now_ms = self.broker.env().clock.wall_ms();
-        let admitted = self.context.admitted.clone();
-        let validate_now = || validate::batch(records, &hosted.rules, now_ms);
+        let request_memory = self.context.admitted.clone();
+        let validate_now = || validate::batch(records, &hosted_topic.rules, now_ms);
         match validated.unwrap_or_else(validate_now) {
             // A broker that has lost contact with its cluster may have been replaced. It records
             // the rejection, so that the producer's later batches cannot overtake the retry.
@@ -277,7 +283,7 @@ impl PendingAppend {
                 partition.redirect(valid.batch.header());
                 reject(ResponseError::NotLeaderOrFollower)
             }
-            Ok(valid) => match partition.produce(&valid.batch, opening, admitted) {
+            Ok(valid) => match partition.produce(&valid.batch, txn_start, request_memory) {
                 Ok(ticket) => Outcome::Appending {
                     ticket,
                     timestamp: valid
@@ -305,15 +311,15 @@ fn find_topics(
     let by_id = context.version >= 13;
     let find = |topic: &TopicProduceData| {
         if by_id {
-            let hosted = broker.topic_by_id(topic.topic_id);
-            hosted.ok_or(ResponseError::UnknownTopicId)
+            let hosted_topic = broker.topic_by_id(topic.topic_id);
+            hosted_topic.ok_or(ResponseError::UnknownTopicId)
         } else {
             broker.find_topic(&topic.name).map_err(error_code::no_topic)
         }
     };
-    let writable = |hosted: Arc<HostedTopic>| {
-        (!hosted.is_mirror)
-            .then_some(hosted)
+    let writable = |hosted_topic: Arc<HostedTopic>| {
+        (!hosted_topic.is_mirror)
+            .then_some(hosted_topic)
             .ok_or(ResponseError::PolicyViolation)
     };
     topics.iter().map(|topic| writable(find(topic)?)).collect()
@@ -345,9 +351,9 @@ fn unacknowledged(outcomes: Vec<(Position, Outcome)>, version: i16) -> Staged<Ap
             Outcome::Rejected(Rejection::Code(code)) => code,
             Outcome::Rejected(Rejection::Invalid(error, _)) => error_code::validate(&error),
             Outcome::Appending { ticket, .. } => match ticket {
-                Ticket::Ready(Ok(_)) => continue,
-                Ticket::Ready(Err(error)) => error_code::append(&error, version),
-                Ticket::Queued(_) => {
+                AppendTicket::Ready(Ok(_)) => continue,
+                AppendTicket::Ready(Err(error)) => error_code::append(&error, version),
+                AppendTicket::Queued(_) => {
                     queued.push(ticket);
                     continue;
                 }
@@ -447,9 +453,9 @@ impl PendingResponse {
 /// Waits for the append's result, or returns `TimedOut` after `deadline`. A timeout does not cancel
 /// the append.
 async fn await_append(
-    ticket: Ticket,
+    ticket: AppendTicket,
     deadline: &mut Option<BoxFuture<'static, ()>>,
-) -> Result<Appended, AppendError> {
+) -> Result<AppendInfo, AppendError> {
     let outcome = Box::pin(ticket.outcome());
     match deadline.take() {
         Some(timer) => match futures_util::future::select(outcome, timer).await {

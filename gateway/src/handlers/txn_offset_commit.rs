@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use coordinator::machine::group::classic::Caller;
 use coordinator::machine::group::offsets::{NewOffset, NewTxn};
-use coordinator::machine::txn::{Added, Client, Session};
-use coordinator::service::groups::Pending;
+use coordinator::machine::txn::{AddResult, Client, Session};
+use coordinator::service::groups::PendingWrite;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestPartition;
 use kafka_protocol::messages::txn_offset_commit_response::{
@@ -67,22 +67,22 @@ pub(crate) fn handle(
     };
     let broker = broker.clone();
     txn_request::start(async move {
-        let failed = commit.run(&broker, offsets).await.err();
-        build_response(outcomes, failed)
+        let error = commit.run(&broker, offsets).await.err();
+        build_response(outcomes, error)
     })
 }
 
 impl Commit {
     async fn run(&self, broker: &Broker, offsets: Vec<NewOffset>) -> Result<(), ResponseError> {
-        let txn_seq = self.transaction(broker).await?;
+        let txn_seq = self.verify_or_add_group(broker).await?;
         let group_error = |error| error_code::txn_group(error, self.version);
-        let pending = self.stage(broker, txn_seq, offsets)?;
-        pending.durable().await.map_err(group_error)
+        let write = self.stage(broker, txn_seq, offsets)?;
+        write.durable().await.map_err(group_error)
     }
 
     /// Verifies that the group is in the transaction, or from v5 adds it. Returns the transaction's
     /// sequence number.
-    async fn transaction(&self, broker: &Broker) -> Result<u64, ResponseError> {
+    async fn verify_or_add_group(&self, broker: &Broker) -> Result<u64, ResponseError> {
         let (id, session) = (&self.id, self.session);
         let coordinators = broker.coordinators();
         if id.is_empty() {
@@ -97,8 +97,8 @@ impl Commit {
         let client = Some(&self.client);
         let added = coordinators.add_groups(id, session, &self.group, client);
         match added.await.map_err(txn_error)? {
-            Added::InTxn(txn_seq) => Ok(txn_seq),
-            Added::Missing(_) => Err(not_in_txn()),
+            AddResult::InTxn(txn_seq) => Ok(txn_seq),
+            AddResult::Missing(_) => Err(not_in_txn()),
         }
     }
 
@@ -108,7 +108,7 @@ impl Commit {
         broker: &Broker,
         txn_seq: u64,
         offsets: Vec<NewOffset>,
-    ) -> Result<Pending, ResponseError> {
+    ) -> Result<PendingWrite, ResponseError> {
         let caller = Caller {
             member_id: &self.member_id,
             instance_id: self.instance_id.as_deref(),
@@ -137,8 +137,8 @@ fn requested_offset(requested_offset: &TxnOffsetCommitRequestPartition) -> Reque
     }
 }
 
-fn build_response(outcomes: Outcomes, failed: Option<ResponseError>) -> ApiResponse {
-    let topics = outcomes.codes(failed).map(|(name, codes)| {
+fn build_response(outcomes: Outcomes, error: Option<ResponseError>) -> ApiResponse {
+    let topics = outcomes.codes(error).map(|(name, codes)| {
         let partitions = codes.map(|(index, code)| {
             TxnOffsetCommitResponsePartition::default()
                 .with_partition_index(index)

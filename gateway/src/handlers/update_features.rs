@@ -30,8 +30,8 @@ pub(crate) fn handle(
     Staged::Later(Box::pin(async move {
         let features = broker.features();
         let mut updates = request.feature_updates.iter();
-        if let Some(why) = updates.find_map(|update| validation_error(update, &features)) {
-            return error_response(ResponseError::InvalidUpdateVersion, why);
+        if let Some(reason) = updates.find_map(|update| validation_error(update, &features)) {
+            return error_response(ResponseError::InvalidUpdateVersion, reason);
         }
         if !request.validate_only {
             let levels: Levels = request
@@ -53,10 +53,10 @@ pub(crate) fn handle(
     }))
 }
 
-fn error_response(code: ResponseError, why: String) -> ApiResponse {
+fn error_response(code: ResponseError, reason: String) -> ApiResponse {
     let mut response = UpdateFeaturesResponse::default();
     response.error_code = code.code();
-    response.error_message = Some(StrBytes::from_string(why));
+    response.error_message = Some(StrBytes::from_string(reason));
     ApiResponse::UpdateFeatures(Box::new(response))
 }
 
@@ -73,7 +73,7 @@ fn validation_error(update: &FeatureUpdateKey, features: &Features) -> Option<St
     let (name, level) = (&update.feature, update.max_version_level);
     // As in Kafka, the `allow_downgrade` flag of v0 is ignored.
     let kind = update.upgrade_type;
-    let why = match features.table.iter().find(|row| *row.name == **name) {
+    let reason = match features.table.iter().find(|row| *row.name == **name) {
         None => "This broker does not support the feature.".to_owned(),
         Some(_) if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&kind) => {
             format!("Unknown upgrade type {kind}.")
@@ -89,7 +89,9 @@ fn validation_error(update: &FeatureUpdateKey, features: &Features) -> Option<St
         }
         Some(_) => return None,
     };
-    Some(format!("Invalid level {level} for feature {name}. {why}"))
+    Some(format!(
+        "Invalid level {level} for feature {name}. {reason}"
+    ))
 }
 
 #[cfg(test)]

@@ -38,20 +38,20 @@ pub(crate) fn describe(
     broker: &Broker,
     request: &kp::DescribeUserScramCredentialsRequest,
 ) -> Staged<ApiResponse> {
-    let all = broker
+    let credentials = broker
         .node()
         .and_then(|it| it.security().credentials.clone());
-    let all = all.unwrap_or_default();
+    let credentials = credentials.unwrap_or_default();
     let mut is_repeated = BTreeMap::new();
     for user in request.users.iter().flatten() {
         is_repeated.insert(&*user.name, is_repeated.contains_key(&*user.name));
     }
     if is_repeated.is_empty() {
-        is_repeated.extend(all.iter().map(|it| (&*it.user, false)));
+        is_repeated.extend(credentials.iter().map(|it| (&*it.user, false)));
     }
     let results = is_repeated.into_iter().map(|(user, is_repeated)| {
         let infos = Scram::ALL.into_iter().filter_map(|scram| {
-            let iterations = Credential::find(&all, user, scram.name())?.iterations;
+            let iterations = Credential::find(&credentials, user, scram.name())?.iterations;
             let info = CredentialInfo::default().with_mechanism(scram.code());
             Some(info.with_iterations(iterations.cast_signed()))
         });
@@ -76,10 +76,10 @@ pub(crate) fn alter(
 ) -> Staged<ApiResponse> {
     let request = ApiRequest::AlterUserScramCredentials(body.clone());
     let Some(node) = broker.node().cloned() else {
-        let why = "This broker has no volume.";
-        return Staged::Now(failed(&request, ResponseError::SecurityDisabled, why));
+        let reason = "This broker has no volume.";
+        return Staged::Now(failed(&request, ResponseError::SecurityDisabled, reason));
     };
-    let edit = move |all: &mut Credentials| {
+    let edit = move |credentials: &mut Credentials| {
         let deletions = (body.deletions.iter()).map(|it| (&it.name, (it.mechanism, None)));
         let upsertions = (body.upsertions.iter()).map(|it| (&it.name, (it.mechanism, Some(it))));
         let mut by_user: BTreeMap<&str, Vec<Change<'_>>> = BTreeMap::new();
@@ -87,7 +87,7 @@ pub(crate) fn alter(
             by_user.entry(user).or_default().push(change);
         }
         let results = by_user.into_iter().map(|(user, changes)| {
-            let error = apply(all, user, &changes).err();
+            let error = apply(credentials, user, &changes).err();
             altered::AlterUserScramCredentialsResult::default()
                 .with_user(text(user))
                 .with_error_code(error.map_or(0, |it| it.0.code()))
@@ -102,10 +102,14 @@ pub(crate) fn alter(
 }
 
 /// Applies all changes of a user, or none.
-fn apply(all: &mut Credentials, user: &str, changes: &[Change<'_>]) -> Result<(), Rejection> {
+fn apply(
+    credentials: &mut Credentials,
+    user: &str,
+    changes: &[Change<'_>],
+) -> Result<(), Rejection> {
     if user.is_empty() || user.len() > LEN_MAX {
-        let why = "A user name must have 1 to 1024 bytes.";
-        return Err((ResponseError::UnacceptableCredential, why));
+        let reason = "A user name must have 1 to 1024 bytes.";
+        return Err((ResponseError::UnacceptableCredential, reason));
     }
     let mut planned = BTreeMap::new();
     for (code, upsertion) in changes {
@@ -115,7 +119,7 @@ fn apply(all: &mut Credentials, user: &str, changes: &[Change<'_>]) -> Result<()
         );
         let scram = Scram::from_code(*code).ok_or(unknown)?;
         let new = upsertion.map(|it| credential(scram, it)).transpose()?;
-        let old = Credential::find(all, user, scram.name()).cloned();
+        let old = Credential::find(credentials, user, scram.name()).cloned();
         if planned.insert(scram, (old, new)).is_some() {
             return Err(DUPLICATE);
         }
@@ -125,25 +129,27 @@ fn apply(all: &mut Credentials, user: &str, changes: &[Change<'_>]) -> Result<()
     }
     for (old, new) in planned.into_values() {
         if let Some(old) = old {
-            all.remove(&old);
+            credentials.remove(&old);
         }
-        all.extend(new);
+        credentials.extend(new);
     }
     Ok(())
 }
 
-fn credential(scram: Scram, it: &ScramCredentialUpsertion) -> Result<Credential, Rejection> {
-    let unacceptable = |why| Err((ResponseError::UnacceptableCredential, why));
-    let mut credential = Credential::blank(&it.name, scram.name());
-    credential.iterations = it.iterations.cast_unsigned();
+fn credential(scram: Scram, upsertion: &ScramCredentialUpsertion) -> Result<Credential, Rejection> {
+    let unacceptable = |reason| Err((ResponseError::UnacceptableCredential, reason));
+    let mut credential = Credential::blank(&upsertion.name, scram.name());
+    credential.iterations = upsertion.iterations.cast_unsigned();
     if !ITERATIONS.contains(&credential.iterations) {
         return unacceptable("The iterations must be 4096 to 16384.");
     }
-    if it.salted_password.len() != scram.key_len() || !(1..=LEN_MAX).contains(&it.salt.len()) {
+    if upsertion.salted_password.len() != scram.key_len()
+        || !(1..=LEN_MAX).contains(&upsertion.salt.len())
+    {
         return unacceptable("The salt or the salted password has an invalid length.");
     }
-    let [client_key, server_key] = scram.keys(&it.salted_password);
-    credential.salt = it.salt.to_vec();
+    let [client_key, server_key] = scram.keys(&upsertion.salted_password);
+    credential.salt = upsertion.salt.to_vec();
     (credential.stored_key, credential.server_key) = (scram.hash(&client_key), server_key);
     Ok(credential)
 }

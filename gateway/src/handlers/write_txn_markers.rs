@@ -27,17 +27,17 @@ use super::shared::txn_request;
 use super::text;
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::partition::{Marker, Ticket};
+use crate::partition::{AppendTicket, Marker};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// One partition's queued marker, or the error that rejected it.
-type Queued = Result<Ticket, ResponseError>;
+type QueuedMarker = Result<AppendTicket, ResponseError>;
 
 /// The partitions with a pending coordinator marker, by producer.
 type PendingMarkers = BTreeMap<ProducerId, TopicPartitions>;
 
 /// The results for one topic's partitions.
-type TopicResults = (TopicName, Vec<(i32, Queued)>);
+type TopicResults = (TopicName, Vec<(i32, QueuedMarker)>);
 
 /// The results for the whole request, by producer.
 type ProducerResults = Vec<(kafka_protocol::messages::ProducerId, Vec<TopicResults>)>;
@@ -47,7 +47,7 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> Staged<ApiResponse> {
-    let allowed = txn_request::is_from_cluster(broker, context);
+    let allowed = txn_request::is_cluster_admin(broker, context);
     let broker = Arc::clone(broker);
     Staged::Later(Box::pin(async move {
         let pending = if allowed {
@@ -69,17 +69,17 @@ async fn query_pending_markers(
         .map(|marker| ProducerId(marker.producer_id.0))
         .collect();
     // This finds the transactions that are decided, but whose markers may still be unwritten.
-    let found = broker.coordinators().undecided(&producers).await;
-    let mut found = found.map_err(error_code::pending_markers)?;
+    let report = broker.coordinators().pending_markers(&producers).await;
+    let mut report = report.map_err(error_code::pending_markers)?;
     // Recheck the local coordinator. There is no await between here and queueing, so the marker of
     // any later local decision is queued after this request's.
-    found.ids.retain(|id| broker.txns().coordinates(id));
-    let local = broker.txns().undecided_of(&found.ids, &producers);
+    report.ids.retain(|id| broker.txns().coordinates(id));
+    let local = broker.txns().pending_markers_of(&report.ids, &producers);
     let rechecked = PendingMarkerReport {
         partitions: local.map_err(error_code::pending_markers)?,
         ..PendingMarkerReport::default()
     };
-    Ok(found.and(rechecked).partitions)
+    Ok(report.and(rechecked).partitions)
 }
 
 /// Queues every marker that passes the checks.
@@ -88,7 +88,7 @@ fn queue_markers(
     request: &WriteTxnMarkersRequest,
     pending: &Result<PendingMarkers, ResponseError>,
 ) -> ProducerResults {
-    let one = |marker: &WritableTxnMarker| {
+    let queue_marker = |marker: &WritableTxnMarker| {
         let topics = marker.topics.iter().map(|topic| {
             let queue = |partition: &i32| {
                 let queued = queue(broker, marker, pending, &topic.name, *partition);
@@ -99,7 +99,7 @@ fn queue_markers(
         });
         (marker.producer_id, topics.collect())
     };
-    request.markers.iter().map(one).collect()
+    request.markers.iter().map(queue_marker).collect()
 }
 
 /// Checks one marker, and queues it after the partition's pending writes.
@@ -109,7 +109,7 @@ fn queue(
     pending: &Result<PendingMarkers, ResponseError>,
     topic: &TopicName,
     partition: i32,
-) -> Queued {
+) -> QueuedMarker {
     if let Err(ResponseError::ClusterAuthorizationFailed) = pending {
         return Err(ResponseError::ClusterAuthorizationFailed);
     }
@@ -117,11 +117,11 @@ fn queue(
     if producer_id.0 < 0 || marker.producer_epoch < 0 {
         return Err(ResponseError::InvalidRequest);
     }
-    let hosted = broker.find_topic(topic).map_err(error_code::no_topic)?;
-    if hosted.is_mirror {
+    let hosted_topic = broker.find_topic(topic).map_err(error_code::no_topic)?;
+    if hosted_topic.is_mirror {
         return Err(ResponseError::PolicyViolation);
     }
-    let log = hosted
+    let log = hosted_topic
         .partition(partition)
         .ok_or(ResponseError::UnknownTopicOrPartition)?
         .map_err(|error| error_code::unavailable_partition(&error))?;

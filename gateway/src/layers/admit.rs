@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 use tower::{Layer, Service};
 
 use crate::layers::request::{Ordered, RawRequest};
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::Staged;
 
 /// Attaches a request's share of the memory budget to its response.
@@ -46,10 +46,10 @@ where
     }
 
     fn call(&mut self, request: RawRequest) -> Self::Future {
-        let admitted = request.admitted.clone();
+        let request_memory = request.admitted.clone();
         AdmitFuture {
             inner: self.inner.call(request),
-            admitted,
+            request_memory,
         }
     }
 }
@@ -58,7 +58,7 @@ where
 #[derive(Debug)]
 pub struct AdmitFuture<F> {
     inner: F,
-    admitted: Admitted,
+    request_memory: RequestMemory,
 }
 
 impl<F, E> Future for AdmitFuture<F>
@@ -69,10 +69,10 @@ where
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let outcome = ready!(Pin::new(&mut self.inner).poll(cx));
-        let admitted = std::mem::take(&mut self.admitted);
+        let request_memory = std::mem::take(&mut self.request_memory);
         Poll::Ready(outcome.map(|mut ordered| {
             if !matches!(ordered.answer, Staged::Parked(_)) {
-                ordered.admitted = admitted;
+                ordered.admitted = request_memory;
             }
             ordered
         }))

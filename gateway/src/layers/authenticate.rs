@@ -20,7 +20,7 @@ use crate::protocol::scram;
 use crate::security::{Admission, Security, Session};
 
 /// One message for an unknown user and a wrong password, so that it does not reveal user names.
-const INVALID: &str = "Authentication failed: Invalid username or password";
+const INVALID_CREDENTIALS: &str = "Authentication failed: Invalid username or password";
 
 /// Requires SASL authentication on the listeners that enable it.
 #[derive(Debug, Clone)]
@@ -68,7 +68,7 @@ where
         };
         let admission = (session.lock()).admit(request.key, request.version, request.received);
         Either::Left(ready(match admission {
-            Admission::Pass => return Either::Right(self.inner.call(request)),
+            Admission::Allow => return Either::Right(self.inner.call(request)),
             Admission::Sasl => exchange(security, sasl, &mut session.lock(), request),
             Admission::Close(reason) => {
                 let principal = session.lock().principal().cloned().unwrap_or_default();
@@ -148,7 +148,7 @@ fn token(
     match step {
         Step::Challenge(token) => response.auth_bytes = token.into(),
         Step::Done(_, token) => {
-            security.metrics.authenticated(mechanism.name, true);
+            security.metrics.count_authentication(mechanism.name, true);
             response.auth_bytes = token.into();
             let lifetime = mechanism.lifetime.unwrap_or_default().as_millis();
             response.session_lifetime_ms = lifetime.try_into().unwrap_or(i64::MAX);
@@ -157,7 +157,7 @@ fn token(
             let (peer, reason) = (context.connection.peer, "invalid username or password");
             security.report_failure(peer, (mechanism.name, &user), reason);
             response.error_code = ResponseError::SaslAuthenticationFailed.code();
-            response.error_message = Some(StrBytes::from_static_str(INVALID));
+            response.error_message = Some(StrBytes::from_static_str(INVALID_CREDENTIALS));
         }
     }
     Ok(ApiResponse::SaslAuthenticate(Box::new(response)))

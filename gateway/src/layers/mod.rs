@@ -45,7 +45,7 @@ pub(crate) mod testing {
             correlation_id: 7,
             frame: Bytes::new(),
             received: Duration::ZERO,
-            admitted: crate::protocol::admitted::Admitted::default(),
+            admitted: crate::protocol::admitted::RequestMemory::default(),
         }
     }
 

@@ -19,7 +19,7 @@ pub(super) fn reject(
             return Err(CloseReason::UnacknowledgedError(error.code()));
         }
         if error.is_retriable() {
-            redirect(broker, produce);
+            record_rejected_batches(broker, produce);
         }
     }
     let version = request.context.version;
@@ -30,12 +30,12 @@ pub(super) fn reject(
 
 /// Records the rejection on each partition, so that the producer's later in-flight batches cannot
 /// overtake the retry.
-fn redirect(broker: &Broker, request: &ProduceRequest) {
+fn record_rejected_batches(broker: &Broker, request: &ProduceRequest) {
     for requested in &request.topic_data {
-        let hosted = broker.topic_by_name(&requested.name);
-        let hosted = hosted.or_else(|| broker.topic_by_id(requested.topic_id));
+        let topic = broker.topic_by_name(&requested.name);
+        let topic = topic.or_else(|| broker.topic_by_id(requested.topic_id));
         for data in &requested.partition_data {
-            let partition = hosted.as_ref().and_then(|it| it.any_partition(data.index));
+            let partition = topic.as_ref().and_then(|it| it.any_partition(data.index));
             let header = BatchHeader::read(data.records.as_deref().unwrap_or_default());
             if let (Some(partition), Ok(header)) = (partition, header) {
                 partition.redirect(&header);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::observe::Timing;
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
 
 /// A complete frame, of which only the fixed header fields have been parsed.
@@ -25,7 +25,7 @@ pub struct RawRequest {
     /// When the frame's last byte arrived, on the monotonic clock.
     pub received: Duration,
     /// The frame's share of the request memory budget.
-    pub admitted: Admitted,
+    pub admitted: RequestMemory,
 }
 
 /// A request between decoding and dispatch.
@@ -50,7 +50,7 @@ pub struct Ordered {
     /// Correlation id of the request.
     pub correlation_id: i32,
     /// The request's share of the memory budget, released once the response is written.
-    pub admitted: Admitted,
+    pub admitted: RequestMemory,
     /// The latency timer, stopped when the response is ready.
     pub timing: Option<Timing>,
 }
@@ -62,7 +62,7 @@ impl Ordered {
             answer,
             version,
             correlation_id,
-            admitted: Admitted::default(),
+            admitted: RequestMemory::default(),
             timing: None,
         }
     }

@@ -17,6 +17,10 @@ use tower::{BoxError, Layer, Service};
 use crate::layers::request::{Ordered, RawRequest};
 use crate::protocol::api::{ApiResponse, CloseReason, Staged};
 
+// Released names.
+#[doc(hidden)]
+pub use self::await_response as second_stage;
+
 /// Turns errors and panics into a closed connection.
 #[derive(Debug, Clone, Copy)]
 pub struct RescueLayer;
@@ -26,7 +30,7 @@ impl<S> Layer<S> for RescueLayer {
     fn layer(&self, inner: S) -> Rescue<S> {
         Rescue {
             inner,
-            failed: None,
+            ready_error: None,
         }
     }
 }
@@ -36,7 +40,7 @@ impl<S> Layer<S> for RescueLayer {
 pub struct Rescue<S> {
     inner: S,
     /// The error from the inner service's `poll_ready`, which fails the next call.
-    failed: Option<CloseReason>,
+    ready_error: Option<CloseReason>,
 }
 
 impl<S> Service<RawRequest> for Rescue<S>
@@ -49,13 +53,13 @@ where
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         let ready = ready!(self.inner.poll_ready(cx));
-        self.failed = ready.err().map(|error| reason(error.into()));
+        self.ready_error = ready.err().map(|error| reason(error.into()));
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: RawRequest) -> Self::Future {
         let (version, correlation_id) = (request.version, request.correlation_id);
-        let inner = match self.failed.take() {
+        let inner = match self.ready_error.take() {
             Some(reason) => Err(reason),
             None => catch_unwind(AssertUnwindSafe(|| self.inner.call(request)))
                 .map_err(|_| CloseReason::Internal),
@@ -114,7 +118,7 @@ fn reason(error: BoxError) -> CloseReason {
 ///
 /// # Errors
 /// [`CloseReason::Internal`] after a panic, which closes the connection.
-pub async fn second_stage(
+pub async fn await_response(
     response: &mut BoxFuture<'static, ApiResponse>,
 ) -> Result<ApiResponse, CloseReason> {
     AssertUnwindSafe(response)
@@ -188,7 +192,7 @@ mod tests {
             let lazy: fn() -> ApiResponse = || panic!("in the second stage");
             lazy()
         });
-        let late = second_stage(&mut late).await;
+        let late = await_response(&mut late).await;
         assert_eq!(late.unwrap_err(), CloseReason::Internal);
     }
 }

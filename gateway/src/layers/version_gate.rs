@@ -23,7 +23,7 @@ const API_VERSIONS: i16 = ApiKey::ApiVersions as i16;
 #[derive(Debug, Clone)]
 pub struct VersionGateLayer {
     /// Supported versions, indexed by API key.
-    served: Arc<[Option<RangeInclusive<i16>>]>,
+    supported: Arc<[Option<RangeInclusive<i16>>]>,
 }
 
 impl VersionGateLayer {
@@ -31,13 +31,13 @@ impl VersionGateLayer {
     pub fn new() -> Self {
         let table = api_table();
         let last = table.iter().map(|api| api.key).max().unwrap_or(0);
-        let served = (0..=last)
+        let supported = (0..=last)
             .map(|key| {
                 let row = table.iter().find(|api| api.key == key);
                 row.map(|api| api.versions.clone())
             })
             .collect();
-        Self { served }
+        Self { supported }
     }
 }
 
@@ -52,7 +52,7 @@ impl<S> Layer<S> for VersionGateLayer {
     fn layer(&self, inner: S) -> VersionGate<S> {
         VersionGate {
             inner,
-            served: Arc::clone(&self.served),
+            supported: Arc::clone(&self.supported),
         }
     }
 }
@@ -61,18 +61,18 @@ impl<S> Layer<S> for VersionGateLayer {
 #[derive(Debug, Clone)]
 pub struct VersionGate<S> {
     inner: S,
-    served: Arc<[Option<RangeInclusive<i16>>]>,
+    supported: Arc<[Option<RangeInclusive<i16>>]>,
 }
 
 impl<S> VersionGate<S> {
-    fn served(&self, key: i16) -> Option<&RangeInclusive<i16>> {
-        self.served.get(usize::try_from(key).ok()?)?.as_ref()
+    fn supported_versions(&self, key: i16) -> Option<&RangeInclusive<i16>> {
+        self.supported.get(usize::try_from(key).ok()?)?.as_ref()
     }
 
     /// `None` lets the request through.
     fn rejection(&self, request: &RawRequest) -> Option<Result<Ordered, CloseReason>> {
         let (key, version) = (request.key, request.version);
-        match self.served(key) {
+        match self.supported_versions(key) {
             None => Some(Err(CloseReason::UnsupportedKey(key))),
             Some(versions) if versions.contains(&version) => None,
             Some(_) if key == API_VERSIONS => {

@@ -19,8 +19,8 @@ impl LogLimit {
     /// Whether an aborted connection may be logged at `now`. The first suppressed line of a window
     /// logs a notice instead.
     pub fn allows(&self, now: Duration) -> bool {
-        let what = "many connections were closed because of invalid requests";
-        self.allows_up_to(now, LINES, (what, "connections_aborted"))
+        let summary = "many connections were closed because of invalid requests";
+        self.allows_up_to(now, LINES, (summary, "connections_aborted"))
     }
 
     /// Like `allows`, for `max` lines per window. The notice starts with `summary` and refers to
@@ -29,7 +29,7 @@ impl LogLimit {
         &self,
         now: Duration,
         max: u64,
-        (what, counter): (&str, &str),
+        (summary, counter): (&str, &str),
     ) -> bool {
         let window = now.as_secs() / WINDOW.as_secs();
         if self.window.swap(window, Ordering::Relaxed) != window {
@@ -38,7 +38,7 @@ impl LogLimit {
         let lines = self.lines.fetch_add(1, Ordering::Relaxed);
         if lines == max {
             tracing::info!(
-                "{what}; further messages are suppressed for a few seconds (see \
+                "{summary}; further messages are suppressed for a few seconds (see \
                  fencepost_{counter}_total)"
             );
         }

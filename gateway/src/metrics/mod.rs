@@ -33,13 +33,17 @@ pub(crate) use self::security::SecurityMetrics;
 use crate::protocol::api::{ApiResponse, api_table};
 pub use crate::protocol::error_name::name as error_name;
 
-pub use compaction::{Compacted, Compactions};
+pub use compaction::{CompactionMetrics, CompactionOutcome};
 pub use history::HistoryCounters;
 pub(crate) use txns::TxnMetrics;
 
 // Released names.
 #[doc(hidden)]
-pub use self::StoreFailures as StoreRefusals;
+pub use self::{
+    CompactionMetrics as Compactions, CompactionOutcome as Compacted,
+    ProduceCheckCounters as ProduceClassified, StorageGauges as ConditionGauges,
+    StoreFailures as StoreRefusals,
+};
 
 type Label = (&'static str, &'static str);
 type ErrorLabels = [(&'static str, String); 2];
@@ -72,7 +76,7 @@ pub struct Metrics {
     /// Bytes reserved in the response memory budget.
     pub answer_bytes: Gauge,
     /// Storage health.
-    pub condition: ConditionGauges,
+    pub condition: StorageGauges,
     journal: Option<JournalMetrics>,
     offsets: OffsetMetrics,
     history: HistoryMetrics,
@@ -81,7 +85,7 @@ pub struct Metrics {
 
 /// Storage health gauges, updated on each scrape.
 #[derive(Debug)]
-pub struct ConditionGauges {
+pub struct StorageGauges {
     /// Partitions hosted by this broker.
     pub partitions: Gauge,
     /// Partitions whose storage is unavailable or corrupt.
@@ -94,7 +98,7 @@ pub struct ConditionGauges {
     pub disk_full: Gauge,
 }
 
-impl ConditionGauges {
+impl StorageGauges {
     fn new(r: &mut Registry) -> Self {
         let mut gauge = |name, help| gauge(r, name, help, None);
         Self {
@@ -123,7 +127,7 @@ pub struct ApiMetrics {
 
 /// Counts produced batches by the result of their epoch, sequence and transaction checks.
 #[derive(Debug)]
-pub struct ProduceClassified {
+pub struct ProduceCheckCounters {
     family: Family<[Label; 1], Counter>,
     accept: Counter,
     duplicate: Counter,
@@ -132,7 +136,7 @@ pub struct ProduceClassified {
     invalid: Counter,
 }
 
-impl Default for ProduceClassified {
+impl Default for ProduceCheckCounters {
     fn default() -> Self {
         let family = Family::<[Label; 1], Counter>::default();
         let class = |result| family.get_or_create_owned(&[("result", result)]);
@@ -147,7 +151,7 @@ impl Default for ProduceClassified {
     }
 }
 
-impl ProduceClassified {
+impl ProduceCheckCounters {
     /// Counts one batch.
     pub fn count(&self, verdict: &Verdict) {
         let class = match verdict {
@@ -195,11 +199,11 @@ pub struct Sources {
     /// Scheme of the store.
     pub store: &'static str,
     /// Produced batches, by check result.
-    pub produce_classified: Arc<ProduceClassified>,
+    pub produce_classified: Arc<ProduceCheckCounters>,
     /// Failed store operations of the partitions.
     pub store_refusals: Arc<StoreFailures>,
     /// Compaction counters.
-    pub compactions: Arc<Compactions>,
+    pub compactions: Arc<CompactionMetrics>,
     /// Journal counters; `None` for a store without a journal.
     pub journal: Option<Arc<JournalCounters>>,
     /// Writes of group files.
@@ -280,7 +284,7 @@ impl Metrics {
                 "Memory held by large responses that are not yet sent",
                 Some(Unit::Bytes),
             ),
-            condition: ConditionGauges::new(r),
+            condition: StorageGauges::new(r),
             journal: JournalMetrics::new(sources.journal.as_ref(), r),
             offsets: OffsetMetrics::new(&sources.offsets, r),
             history: HistoryMetrics::new(&sources.history, r),
@@ -415,7 +419,7 @@ mod tests {
     use kafka_protocol::messages::ApiVersionsResponse;
 
     use super::*;
-    use crate::partition::Compacted;
+    use crate::partition::CompactionOutcome;
 
     #[test]
     fn encoded_text_has_the_recorded_values() {
@@ -437,14 +441,16 @@ mod tests {
         sources.offsets.writes.store(5, Ordering::Relaxed);
         sources.history.dropped.store(6, Ordering::Relaxed);
         sources.syncs.directories.store(7, Ordering::Relaxed);
-        let rewritten = store_adapter::store::Rewritten {
+        let rewritten = store_adapter::store::RewriteReport {
             unsifted_upto: None,
             upto: 1,
             bytes_before: 9,
             bytes_after: 8,
         };
         let sealed = false;
-        sources.compactions.count(&Compacted { rewritten, sealed });
+        sources
+            .compactions
+            .count(&CompactionOutcome { rewritten, sealed });
         let denied = ApiVersionsResponse::default().with_error_code(35);
         metrics.count_errors(&ApiResponse::ApiVersions(Box::new(denied)));
         metrics.count_errors(&ApiResponse::Metadata(Box::default()));

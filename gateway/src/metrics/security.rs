@@ -40,7 +40,7 @@ impl SecurityMetrics {
         metrics
     }
 
-    pub(crate) fn authenticated(&self, mechanism: &'static str, is_success: bool) {
+    pub(crate) fn count_authentication(&self, mechanism: &'static str, is_success: bool) {
         let counters = if is_success {
             &self.successes
         } else {
@@ -49,7 +49,7 @@ impl SecurityMetrics {
         counters.get_or_create(&[("mechanism", mechanism)]).inc();
     }
 
-    pub(crate) fn denied(&self, resource: Resource) {
+    pub(crate) fn count_denial(&self, resource: Resource) {
         self.denials.get_or_create(&label(resource)).inc();
     }
 

@@ -56,19 +56,23 @@ impl Default for TxnMetrics {
 }
 
 impl TxnMetrics {
-    pub(crate) fn count(&self, it: &Transition) {
-        let (from, to) = (it.from.name(), it.to.name());
-        let labels = [("from", from), ("to", to), ("cause", it.cause.name())];
+    pub(crate) fn count(&self, transition: &Transition) {
+        let (from, to) = (transition.from.name(), transition.to.name());
+        let labels = [
+            ("from", from),
+            ("to", to),
+            ("cause", transition.cause.name()),
+        ];
         self.transitions.get_or_create(&labels).inc();
     }
 
-    pub(crate) fn completed(&self, commit: bool, took: Duration) {
+    pub(crate) fn record_completion(&self, commit: bool, duration: Duration) {
         let histogram = self.durations.get_or_create(&outcome(commit));
-        histogram.observe(took.as_secs_f64());
+        histogram.observe(duration.as_secs_f64());
     }
 
-    pub(crate) fn slot_written(&self, took: Duration) {
-        (self.slot_writes.get_or_create(&SLOT)).observe(took.as_secs_f64());
+    pub(crate) fn record_slot_write(&self, duration: Duration) {
+        (self.slot_writes.get_or_create(&SLOT)).observe(duration.as_secs_f64());
     }
 
     pub(super) fn register(&self, r: &mut Registry) {

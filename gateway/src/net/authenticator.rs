@@ -22,7 +22,7 @@ use tower::ServiceExt as _;
 
 use super::connection::Stream;
 use crate::config::security::{ListenerSecurity, principal};
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
 use crate::protocol::wire::segment::Segment;
 use crate::protocol::wire::{codec, header};
@@ -35,7 +35,7 @@ const AUTH_TIMEOUT: Duration = Duration::from_secs(10);
 /// two SASL tokens.
 const FRAMES_MAX: usize = 8;
 /// Maximum number of unauthenticated connections. At the limit, a new one evicts the oldest.
-const WAITING_MAX: usize = 1024;
+const HANDSHAKES_MAX: usize = 1024;
 /// Size of the buffer below TLS. Without it, rustls would read the socket 4 KiB at a time.
 const READ_BUFFER: usize = 32 << 10;
 /// A SaslAuthenticate v0 header, prepended to the raw tokens that follow SaslHandshake v0.
@@ -47,7 +47,7 @@ pub(super) struct Authenticator {
     /// The authentication thread's queue. Bounded by `handshakes`.
     jobs: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
     /// Cancels the handshakes in progress, by connection ID and so oldest first.
-    waiting: Mutex<BTreeMap<u64, CancellationToken>>,
+    handshakes: Mutex<BTreeMap<u64, CancellationToken>>,
 }
 
 impl Authenticator {
@@ -66,7 +66,7 @@ impl Authenticator {
         Some(Self {
             security,
             jobs,
-            waiting: Mutex::default(),
+            handshakes: Mutex::default(),
         })
     }
 
@@ -83,10 +83,12 @@ impl Authenticator {
         stop: CancellationToken,
     ) -> Option<(Stream, SessionGuard)> {
         {
-            let mut waiting = self.waiting.lock();
-            waiting.insert(connection.id, stop.clone());
-            if waiting.len() > WAITING_MAX {
-                waiting.pop_first().inspect(|(_, oldest)| oldest.cancel());
+            let mut handshakes = self.handshakes.lock();
+            handshakes.insert(connection.id, stop.clone());
+            if handshakes.len() > HANDSHAKES_MAX {
+                handshakes
+                    .pop_first()
+                    .inspect(|(_, oldest)| oldest.cancel());
             }
         }
         let handshake = Handshake {
@@ -101,13 +103,14 @@ impl Authenticator {
                 biased;
                 () = stop.cancelled() => {}
                 () = timeout => {
-                    handshake.failed("other", "the client did not authenticate within 10 s");
+                    let reason = "the client did not authenticate within 10 s";
+                    handshake.report_failure("other", reason);
                 }
                 authenticated = handshake.run(socket) => drop(done.send(authenticated)),
             }
         })));
         let authenticated = outcome.await.ok().flatten();
-        self.waiting.lock().remove(&connection.id);
+        self.handshakes.lock().remove(&connection.id);
         authenticated
     }
 }
@@ -119,16 +122,16 @@ struct Handshake {
 }
 
 impl Handshake {
-    fn failed(&self, mechanism: &'static str, reason: &str) {
+    fn report_failure(&self, mechanism: &'static str, reason: &str) {
         (self.security).report_failure(self.connection.peer, (mechanism, ""), reason);
     }
 
     /// Reports invalid data as an authentication failure. Ignores disconnects, which TCP health
     /// checks cause.
-    fn checked<T>(&self, mechanism: &'static str, outcome: io::Result<T>) -> Option<T> {
+    fn ok_or_report<T>(&self, mechanism: &'static str, outcome: io::Result<T>) -> Option<T> {
         let is_invalid_data = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
         let error = outcome.as_ref().err().filter(|it| is_invalid_data(it));
-        error.inspect(|error| self.failed(mechanism, &with_advice(error)));
+        error.inspect(|error| self.report_failure(mechanism, &with_advice(error)));
         outcome.ok()
     }
 
@@ -138,18 +141,18 @@ impl Handshake {
             None => Either::Left(socket),
             Some(tls) => {
                 let socket = BufReader::with_capacity(READ_BUFFER, socket);
-                let stream = self.checked("SSL", tls.acceptor().accept(socket).await)?;
+                let stream = self.ok_or_report("SSL", tls.acceptor().accept(socket).await)?;
                 Either::Right(Box::new(stream))
             }
         };
-        let principal = self.checked("SSL", certificate_principal(listener, &stream))?;
+        let principal = self.ok_or_report("SSL", certificate_principal(listener, &stream))?;
         if listener.tls.is_some() {
-            self.security.metrics.authenticated("SSL", true);
+            self.security.metrics.count_authentication("SSL", true);
         }
         let session = self.security.begin(self.connection.id, principal);
         if let Some(sasl) = &listener.sasl {
             let outcome = self.exchange(&mut stream, sasl.frame_max).await;
-            if !self.checked("other", outcome)? {
+            if !self.ok_or_report("other", outcome)? {
                 stream.shutdown().await.unwrap_or_default();
                 return None;
             }
@@ -172,7 +175,7 @@ impl Handshake {
                 correlation_id: peek.correlation_id,
                 frame,
                 received: self.security.clock.monotonic(),
-                admitted: Admitted::default(),
+                admitted: RequestMemory::default(),
             };
             let Ok(ordered) = self.stack.clone().oneshot(request).await;
             let response = match ordered.answer {
@@ -199,8 +202,8 @@ impl Handshake {
                 _ => {
                     let reply = codec::encode(&response, ordered.version, ordered.correlation_id);
                     let segments = reply.map_err(invalid)?.segments;
-                    let pieces = segments.iter().filter_map(Segment::bytes);
-                    pieces.flatten().copied().collect()
+                    let chunks = segments.iter().filter_map(Segment::bytes);
+                    chunks.flatten().copied().collect()
                 }
             };
             stream.write_all(&bytes).await?;
@@ -215,8 +218,8 @@ impl Handshake {
     }
 }
 
-fn invalid(why: impl std::fmt::Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why.to_string())
+fn invalid(reason: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }
 
 fn with_advice(error: &io::Error) -> String {
@@ -259,17 +262,17 @@ fn certificate_principal(
 
 /// Reads one frame and nothing after it.
 async fn read_frame(stream: &mut Stream, max: usize, is_raw_token: bool) -> io::Result<Bytes> {
-    let claimed = stream.read_u32().await?;
-    let len = usize::try_from(claimed).ok().filter(|len| *len <= max);
-    let len = len.ok_or_else(|| match claimed.to_be_bytes() {
+    let declared_len = stream.read_u32().await?;
+    let len = usize::try_from(declared_len).ok().filter(|len| *len <= max);
+    let len = len.ok_or_else(|| match declared_len.to_be_bytes() {
         [0x16, 3, ..] => invalid("the client uses TLS, but this listener does not"),
         _ => invalid(format!(
-            "{claimed} bytes exceed the limit of {max} before authentication"
+            "{declared_len} bytes exceed the limit of {max} before authentication"
         )),
     })?;
     let mut frame = Vec::new();
     if is_raw_token {
-        frame = [TOKEN_HEADER, &claimed.to_be_bytes()].concat();
+        frame = [TOKEN_HEADER, &declared_len.to_be_bytes()].concat();
     }
     let start = frame.len();
     frame.resize(start + len, 0);

@@ -25,7 +25,7 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::request_budget::{self, Admission, PoolSet, Shares};
 use crate::protocol::wire::header::{self, PEEK_LEN, Peek};
 
@@ -43,7 +43,7 @@ const READ_AHEAD_MAX: usize = 256 * 1024;
 const INITIAL_CAPACITY_MAX: usize = 4 * 1024 * 1024;
 const LENGTH_LEN: usize = 4;
 /// Bytes of a frame that must arrive per [`PROGRESS_TIME`] while others wait for its memory.
-const PROGRESS: usize = 64 * 1024;
+const PROGRESS_BYTES: usize = 64 * 1024;
 const PROGRESS_TIME: Duration = Duration::from_secs(5);
 /// A frame must be complete within this time plus one second per MiB if others wait for its memory.
 /// Clients abandon a request after 30 s by default (`request.timeout.ms`).
@@ -78,7 +78,7 @@ pub enum FrameError {
 #[derive(Debug, Default)]
 pub struct ReadProgress {
     /// The budget pools in which the frame has a reservation.
-    parts: AtomicU8,
+    pools: AtomicU8,
     /// The frame's deadline. 0 unless an incomplete frame has a reservation.
     deadline_ms: AtomicU64,
     /// When the frame last advanced by [`PROGRESS_BYTES`]. 0 while it waits for the budget.
@@ -90,7 +90,7 @@ pub struct ReadProgress {
 impl ReadProgress {
     /// Whether the frame holds memory in a contended pool and has stalled or missed its deadline.
     pub fn is_slow(&self, now: Duration, contended: PoolSet) -> bool {
-        if !contended.meets(PoolSet::from_bits(self.parts.load(Ordering::Relaxed))) {
+        if !contended.intersects(PoolSet::from_bits(self.pools.load(Ordering::Relaxed))) {
             return false;
         }
         let at = |ms: &AtomicU64| Duration::from_millis(ms.load(Ordering::Relaxed));
@@ -130,27 +130,27 @@ pub struct Frame {
     /// Header and body, without the length.
     pub bytes: Bytes,
     /// The budget reservation for the frame's buffer.
-    pub admitted: Admitted,
+    pub admitted: RequestMemory,
 }
 
 /// A client's connection with TLS.
-pub(super) type Encrypted = Box<TlsStream<BufReader<TcpStream>>>;
-type Source = Either<OwnedReadHalf, ReadHalf<Encrypted>>;
+pub(super) type TlsSocket = Box<TlsStream<BufReader<TcpStream>>>;
+type Source = Either<OwnedReadHalf, ReadHalf<TlsSocket>>;
 
 /// Reads frames from one connection.
 #[derive(Debug)]
 pub struct FrameReader {
-    half: Source,
+    socket: Source,
     buffer: BytesMut,
     /// Maximum length of `buffer`: the reserved bytes, or those that need no reservation.
     limit: usize,
     /// Bytes reserved for the current frame. `shares` holds their permits.
-    reserved: usize,
+    reserved_bytes: usize,
     shares: Shares,
     /// The buffer's reservation, once a frame has been split from the buffer and shares it.
-    shared: Admitted,
+    shared_reservation: RequestMemory,
     /// Size of the last frame, including its length prefix. Predicts the size of the next one.
-    expected: usize,
+    expected_len: usize,
     frame_max: usize,
     admission: Arc<Admission>,
     clock: Arc<dyn Clock>,
@@ -162,20 +162,20 @@ pub struct FrameReader {
 impl FrameReader {
     /// Creates a reader that rejects frames larger than `frame_max` or than their API's limit.
     pub(super) fn new(
-        half: Source,
+        socket: Source,
         frame_max: usize,
         admission: Arc<Admission>,
         clock: Arc<dyn Clock>,
         progress: Arc<ReadProgress>,
     ) -> Self {
         Self {
-            half,
+            socket,
             buffer: BytesMut::new(),
             limit: 0,
-            reserved: 0,
+            reserved_bytes: 0,
             shares: Shares::new(),
-            shared: Admitted::default(),
-            expected: 0,
+            shared_reservation: RequestMemory::default(),
+            expected_len: 0,
             frame_max,
             admission,
             clock,
@@ -190,17 +190,17 @@ impl FrameReader {
     ///
     /// # Errors
     /// If the socket failed.
-    pub async fn wait_for_frame(&mut self, is_next: bool) -> io::Result<bool> {
+    pub async fn wait_for_frame(&mut self, can_start: bool) -> io::Result<bool> {
         if self.buffer.is_empty() {
-            let expected = if is_next { self.expected } else { 0 };
+            let expected = if can_start { self.expected_len } else { 0 };
             return Ok(self.fill(expected).await? > 0);
         }
         Ok(true)
     }
 
     #[doc(hidden)] // Released name.
-    pub async fn begun(&mut self, is_next: bool) -> io::Result<bool> {
-        self.wait_for_frame(is_next).await
+    pub async fn begun(&mut self, can_start: bool) -> io::Result<bool> {
+        self.wait_for_frame(can_start).await
     }
 
     /// Pauses reading while an earlier request finishes. Up to [`READ_MIN`] buffered bytes move to
@@ -210,11 +210,11 @@ impl FrameReader {
         if self.buffer.len() > READ_MIN {
             self.track_progress(0);
         } else if !self.buffer.is_empty() && self.has_reservation() {
-            let mut own = BytesMut::with_capacity(READ_MIN);
-            own.extend_from_slice(&self.buffer);
+            let mut small_buffer = BytesMut::with_capacity(READ_MIN);
+            small_buffer.extend_from_slice(&self.buffer);
             self.release_buffer();
-            self.shared = Admitted::default();
-            self.buffer = own;
+            self.shared_reservation = RequestMemory::default();
+            self.buffer = small_buffer;
             self.limit = READ_MIN;
         }
     }
@@ -226,7 +226,7 @@ impl FrameReader {
 
     /// Whether the buffer has a budget reservation.
     fn has_reservation(&self) -> bool {
-        !self.shares.is_empty() || self.shared.is_some()
+        !self.shares.is_empty() || self.shared_reservation.is_some()
     }
 
     /// Clears the frame's deadline, after a pause or when the frame is complete.
@@ -247,25 +247,25 @@ impl FrameReader {
     /// See [`FrameError`]. The connection must be closed afterwards.
     pub async fn next(&mut self) -> Result<Frame, FrameError> {
         self.read_until(LENGTH_LEN).await?;
-        let claimed = i32::from_be_bytes([
+        let declared_len = i32::from_be_bytes([
             self.buffer[0],
             self.buffer[1],
             self.buffer[2],
             self.buffer[3],
         ]);
-        let len = usize::try_from(claimed).map_err(|_| FrameError::Length(claimed))?;
+        let len = usize::try_from(declared_len).map_err(|_| FrameError::Length(declared_len))?;
         if len < PEEK_LEN {
-            return Err(FrameError::Length(claimed));
+            return Err(FrameError::Length(declared_len));
         }
         let peek = self.peek(len).await?;
         self.read_until(LENGTH_LEN + len).await?;
         self.resume();
-        self.expected = LENGTH_LEN + len;
+        self.expected_len = LENGTH_LEN + len;
         if !self.shares.is_empty() {
-            self.shared = self.admission.admitted(std::mem::take(&mut self.shares));
-            self.reserved = 0;
-        } else if !self.shared.is_some() {
-            self.shared = self.admission.admit(READ_MIN).await?;
+            self.shared_reservation = self.admission.wrap_shares(std::mem::take(&mut self.shares));
+            self.reserved_bytes = 0;
+        } else if !self.shared_reservation.is_some() {
+            self.shared_reservation = self.admission.admit(READ_MIN).await?;
         }
         Ok(self.split_frame(peek, len))
     }
@@ -277,9 +277,9 @@ impl FrameReader {
         let admitted = if self.buffer.is_empty() {
             // Keeping the buffer would pin this request's memory. The next frame gets a new one.
             self.release_buffer();
-            std::mem::take(&mut self.shared)
+            std::mem::take(&mut self.shared_reservation)
         } else {
-            self.shared.clone()
+            self.shared_reservation.clone()
         };
         Frame {
             peek,
@@ -307,11 +307,11 @@ impl FrameReader {
     async fn read_until(&mut self, end: usize) -> Result<(), FrameError> {
         while self.buffer.len() < end {
             // Move to a new buffer if this one is full or would pin an earlier frame's memory.
-            if self.buffer.len() >= self.limit || self.shared.is_some() {
+            if self.buffer.len() >= self.limit || self.shared_reservation.is_some() {
                 self.grow(end).await?;
             }
             self.track_progress(end);
-            if self.fill(self.expected).await? == 0 {
+            if self.fill(self.expected_len).await? == 0 {
                 return Err(FrameError::Truncated);
             }
         }
@@ -323,19 +323,22 @@ impl FrameReader {
         if !self.has_reservation() {
             return;
         }
-        let parts = request_budget::pools(&self.shares) | self.shared.pools();
-        self.progress.parts.store(parts.bits(), Ordering::Relaxed);
+        let pools = request_budget::pools(&self.shares) | self.shared_reservation.pools();
+        self.progress.pools.store(pools.bits(), Ordering::Relaxed);
         let len = self.buffer.len();
         if self
             .checkpoint
-            .is_some_and(|(_, noted)| len < noted + PROGRESS)
+            .is_some_and(|(_, last_len)| len < last_len + PROGRESS_BYTES)
         {
             return;
         }
         let now = self.clock.monotonic();
         let began = self.checkpoint.map_or(now, |(began, _)| began);
-        let more = Duration::from_secs((end / BYTES_PER_EXTRA_SECOND) as u64);
-        ReadProgress::set(&self.progress.deadline_ms, Some(began + FRAME_TIME + more));
+        let extra_time = Duration::from_secs((end / BYTES_PER_EXTRA_SECOND) as u64);
+        ReadProgress::set(
+            &self.progress.deadline_ms,
+            Some(began + FRAME_TIME + extra_time),
+        );
         ReadProgress::set(&self.progress.advanced_ms, Some(now));
         self.checkpoint = Some((began, len));
     }
@@ -347,14 +350,18 @@ impl FrameReader {
     }
 
     fn poll_fill(&mut self, cx: &mut Context<'_>, expected: usize) -> Poll<io::Result<usize>> {
-        if let Either::Left(half) = &self.half {
+        if let Either::Left(half) = &self.socket {
             ready!(half.as_ref().poll_read_ready(cx))?;
         }
         if self.limit == 0 {
             self.read_ahead(expected);
         }
-        let left = self.limit.saturating_sub(self.buffer.len());
-        let read = pin!(self.half.read_buf(&mut (&mut self.buffer).limit(left))).poll(cx);
+        let remaining = self.limit.saturating_sub(self.buffer.len());
+        let read = pin!(
+            self.socket
+                .read_buf(&mut (&mut self.buffer).limit(remaining))
+        )
+        .poll(cx);
         match &read {
             // An idle connection must not hold a buffer or a reservation.
             Poll::Pending if self.buffer.is_empty() => self.release_buffer(),
@@ -377,7 +384,7 @@ impl FrameReader {
             && let Some(share) = self.admission.budget.try_take(wanted, wanted)
         {
             self.shares.push(share);
-            self.reserved = wanted;
+            self.reserved_bytes = wanted;
             self.limit = wanted;
         }
         self.buffer = BytesMut::with_capacity(self.limit);
@@ -387,19 +394,19 @@ impl FrameReader {
     fn release_buffer(&mut self) {
         self.buffer = BytesMut::new();
         self.shares.clear();
-        self.reserved = 0;
+        self.reserved_bytes = 0;
         self.limit = 0;
     }
 
     /// Reserves budget for all or more of a frame of `end` bytes, and gives it an unshared buffer.
     async fn grow(&mut self, end: usize) -> io::Result<()> {
         let len = self.buffer.len();
-        if end > READ_MIN && self.reserved <= len {
+        if end > READ_MIN && self.reserved_bytes <= len {
             // Start tracking progress. Waiting for the budget below does not count as a stall.
             self.track_progress(end);
             let budget = &self.admission.budget;
-            let step = budget.reservation_size(end, len, self.expected);
-            let missing = step - self.reserved;
+            let step = budget.reservation_size(end, len, self.expected_len);
+            let missing = step - self.reserved_bytes;
             let share = if let Some(share) = budget.try_take(end, missing) {
                 share
             } else {
@@ -408,25 +415,25 @@ impl FrameReader {
                 ReadProgress::set(&self.progress.advanced_ms, Some(self.clock.monotonic()));
                 share
             };
-            self.reserved = if share.covers_frame { end } else { step };
+            self.reserved_bytes = if share.covers_frame { end } else { step };
             self.shares.push(share);
         }
         // A fully reserved frame gets its final buffer now, so it is not copied again.
-        let target = if self.reserved >= end {
+        let target = if self.reserved_bytes >= end {
             end
         } else {
             end.max(READ_MIN).min(INITIAL_CAPACITY_MAX.max(2 * len))
         };
-        if self.shared.is_some() || self.buffer.capacity() < target {
+        if self.shared_reservation.is_some() || self.buffer.capacity() < target {
             let mut larger = BytesMut::with_capacity(target);
             larger.extend_from_slice(&self.buffer);
             self.buffer = larger;
-            self.shared = Admitted::default();
+            self.shared_reservation = RequestMemory::default();
         }
-        self.limit = if self.reserved == 0 {
+        self.limit = if self.reserved_bytes == 0 {
             READ_MIN
         } else {
-            self.reserved.min(target)
+            self.reserved_bytes.min(target)
         };
         Ok(())
     }

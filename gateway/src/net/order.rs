@@ -16,7 +16,7 @@ use crate::protocol::api::ADD_PARTITIONS_BATCHED_FROM;
 
 // Released names.
 #[doc(hidden)]
-pub use self::Pipeline as Line;
+pub use self::{Pipeline as Line, ReadyCounter as Settled};
 
 /// Whether requests of this API and version may overlap. All others are exclusive.
 pub fn overlaps(key: i16, version: i16) -> bool {
@@ -39,74 +39,94 @@ pub fn overlaps(key: i16, version: i16) -> bool {
 #[derive(Debug)]
 pub struct Pipeline {
     /// Number of requests queued for a response so far.
-    ordered: u64,
+    queued_count: u64,
     /// Number of responses that must be ready before an exclusive request starts.
     before_exclusive: u64,
     /// Number of responses that must be ready before any request starts.
     before_any: u64,
-    settled: watch::Receiver<u64>,
+    ready_count: watch::Receiver<u64>,
 }
 
 /// The writer's handle for counting ready responses, which [`Pipeline`] waits on.
 #[derive(Debug)]
-pub struct Settled(watch::Sender<u64>);
+pub struct ReadyCounter(watch::Sender<u64>);
 
 impl Pipeline {
     /// Creates the reader's and the writer's end for a new connection.
-    pub fn new() -> (Self, Settled) {
-        let (sender, settled) = watch::channel(0);
+    pub fn new() -> (Self, ReadyCounter) {
+        let (sender, ready_count) = watch::channel(0);
         let pipeline = Self {
-            ordered: 0,
+            queued_count: 0,
             before_exclusive: 0,
             before_any: 0,
-            settled,
+            ready_count,
         };
-        (pipeline, Settled(sender))
+        (pipeline, ReadyCounter(sender))
     }
 
     /// Whether an overlapping request may start: no exclusive request is in flight.
+    pub fn can_overlap(&self) -> bool {
+        *self.ready_count.borrow() >= self.before_any
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn is_free(&self) -> bool {
-        *self.settled.borrow() >= self.before_any
+        self.can_overlap()
     }
 
     /// Waits for [`Pipeline::can_overlap`]. Returns false if the writer has ended. Cancel safe.
+    pub async fn wait_can_overlap(&mut self) -> bool {
+        self.wait_for_count(self.before_any).await
+    }
+
+    #[doc(hidden)] // Released name.
     pub async fn free(&mut self) -> bool {
-        self.reach(self.before_any).await
+        self.wait_can_overlap().await
     }
 
     /// Whether an exclusive request may start: all earlier responses are ready.
+    pub fn is_idle(&self) -> bool {
+        *self.ready_count.borrow() >= self.before_exclusive
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn is_settled(&self) -> bool {
-        *self.settled.borrow() >= self.before_exclusive
+        self.is_idle()
     }
 
     /// Waits for [`Pipeline::is_idle`]. Returns false if the writer has ended. Cancel safe.
-    pub async fn settled(&mut self) -> bool {
-        self.reach(self.before_exclusive).await
+    pub async fn wait_idle(&mut self) -> bool {
+        self.wait_for_count(self.before_exclusive).await
     }
 
-    async fn reach(&mut self, count: u64) -> bool {
-        self.settled
-            .wait_for(|settled| *settled >= count)
+    #[doc(hidden)] // Released name.
+    pub async fn settled(&mut self) -> bool {
+        self.wait_idle().await
+    }
+
+    async fn wait_for_count(&mut self, count: u64) -> bool {
+        self.ready_count
+            .wait_for(|ready| *ready >= count)
             .await
             .is_ok()
     }
 
     /// Counts a request that will get a response. `is_pending` means that it is not ready yet.
-    pub fn add(&mut self, overlaps: bool, later: bool) {
-        self.ordered += 1;
-        if later {
-            self.before_exclusive = self.ordered;
+    pub fn add(&mut self, overlaps: bool, is_pending: bool) {
+        self.queued_count += 1;
+        if is_pending {
+            self.before_exclusive = self.queued_count;
             if !overlaps {
-                self.before_any = self.ordered;
+                self.before_any = self.queued_count;
             }
         }
     }
 }
 
-impl Settled {
+impl ReadyCounter {
     /// Records that the next response, in request order, is ready.
     pub fn add(&self) {
-        self.0.send_modify(|settled| *settled += 1);
+        self.0.send_modify(|ready| *ready += 1);
     }
 }
 
@@ -121,22 +141,22 @@ mod tests {
         let (mut pipeline, settled) = Pipeline::new();
         pipeline.add(true, true);
         pipeline.add(true, true);
-        assert!(pipeline.is_free(), "they overlap");
-        assert!(!pipeline.is_settled());
+        assert!(pipeline.can_overlap(), "they overlap");
+        assert!(!pipeline.is_idle());
         settled.add();
-        assert!(pipeline.settled().now_or_never().is_none());
+        assert!(pipeline.wait_idle().now_or_never().is_none());
         settled.add();
-        assert_eq!(pipeline.settled().now_or_never(), Some(true));
+        assert_eq!(pipeline.wait_idle().now_or_never(), Some(true));
         pipeline.add(false, true);
-        assert!(pipeline.free().now_or_never().is_none());
+        assert!(pipeline.wait_can_overlap().now_or_never().is_none());
         settled.add();
-        assert_eq!(pipeline.free().now_or_never(), Some(true));
+        assert_eq!(pipeline.wait_can_overlap().now_or_never(), Some(true));
         // A response that is ready immediately blocks no later request.
         pipeline.add(false, false);
-        assert!(pipeline.is_free() && pipeline.is_settled());
+        assert!(pipeline.can_overlap() && pipeline.is_idle());
         pipeline.add(true, true);
         drop(settled);
-        assert_eq!(pipeline.settled().now_or_never(), Some(false));
+        assert_eq!(pipeline.wait_idle().now_or_never(), Some(false));
     }
 
     #[test]

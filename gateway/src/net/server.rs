@@ -104,7 +104,7 @@ struct ServerShared {
     connection: Shared,
     limits: Limits,
     authenticator: Option<Authenticator>,
-    open: Mutex<Open>,
+    open: Mutex<OpenConnections>,
     next_id: AtomicU64,
     tasks: TaskTracker,
     stop_accepting: CancellationToken,
@@ -115,7 +115,7 @@ struct ServerShared {
 
 /// The open connections. Bounded by the connection limit.
 #[derive(Debug, Default)]
-struct Open {
+struct OpenConnections {
     by_ip: HashMap<IpAddr, usize>,
     activities: BTreeMap<u64, Arc<Activity>>,
 }
@@ -145,7 +145,7 @@ impl Server {
             connection,
             limits,
             authenticator: security.and_then(|it| Authenticator::new(it, &*env.runtime)),
-            open: Mutex::new(Open::default()),
+            open: Mutex::new(OpenConnections::default()),
             next_id: AtomicU64::new(1),
             tasks: TaskTracker::new(),
             stop_accepting: CancellationToken::new(),
@@ -284,7 +284,7 @@ fn open(
         return;
     };
     metrics.connections_opened.inc();
-    if let Err(error) = tune(&stream, shared.limits.send_buffer) {
+    if let Err(error) = set_socket_options(&stream, shared.limits.send_buffer) {
         tracing::debug!(%peer, %error, "failed to set socket options");
     }
     let context = Arc::new(ConnectionContext {
@@ -332,7 +332,7 @@ fn serve(
     });
 }
 
-fn tune(stream: &TcpStream, send_buffer: Option<usize>) -> io::Result<()> {
+fn set_socket_options(stream: &TcpStream, send_buffer: Option<usize>) -> io::Result<()> {
     // Responses are written whole, so Nagle's algorithm would only add latency.
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
@@ -356,8 +356,11 @@ async fn sweep(shared: Arc<ServerShared>) {
             answers: shared.connection.answers.is_contended(),
             requests: shared.connection.budget.contended(),
         };
-        let (idle, stuck) = (shared.limits.idle, shared.limits.write_stall);
-        let stuck = shared.drain_stall.get().map_or(stuck, |at| stuck.min(*at));
+        let (idle_timeout, stall_timeout) = (shared.limits.idle, shared.limits.write_stall);
+        let stall_timeout = shared
+            .drain_stall
+            .get()
+            .map_or(stall_timeout, |at| stall_timeout.min(*at));
         let activities: Vec<_> = {
             let open = shared.open.lock();
             open.activities
@@ -366,19 +369,19 @@ async fn sweep(shared: Arc<ServerShared>) {
                 .collect()
         };
         for (conn, activity) in activities {
-            match activity.sweep(now, idle, stuck, contended) {
+            match activity.sweep(now, idle_timeout, stall_timeout, contended) {
                 None => {}
                 Some(Eviction::Idle) => tracing::debug!(conn, "connection closed: idle"),
                 Some(Eviction::Stuck) => {
                     tracing::info!(conn, "connection closed: client is not reading responses");
                 }
                 Some(Eviction::Hoarding) => {
-                    let why = "client is not reading responses and others need the memory";
-                    tracing::info!(conn, "connection closed: {why}");
+                    let reason = "client is not reading responses and others need the memory";
+                    tracing::info!(conn, "connection closed: {reason}");
                 }
                 Some(Eviction::Dribbling) => {
-                    let why = "request is arriving too slowly and others need the memory";
-                    tracing::info!(conn, "connection closed: {why}");
+                    let reason = "request is arriving too slowly and others need the memory";
+                    tracing::info!(conn, "connection closed: {reason}");
                 }
             }
         }
@@ -398,7 +401,7 @@ mod tests {
         // Linux doubles the requested size.
         for (requested, expected) in [(Some(20_000), 40_000), (None, untouched)] {
             let stream = connect().await;
-            tune(&stream, requested).unwrap();
+            set_socket_options(&stream, requested).unwrap();
             let socket = SockRef::from(&stream);
             assert_eq!(socket.send_buffer_size().unwrap(), expected);
             assert!(socket.tcp_nodelay().unwrap());

@@ -11,11 +11,11 @@ use tokio::sync::oneshot;
 use super::inspect::TxnWrite;
 use super::lane::{Entry, QueuedBatch, Work};
 use super::{AppendError, Partition, State, Status, TxnStart};
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 
 /// A batch that is durable in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendInfo {
     /// Offset of its first record.
     pub base_offset: i64,
     /// The log start offset.
@@ -31,19 +31,19 @@ pub(crate) struct SequenceReused;
 
 /// The result of an append, which may still be pending.
 #[derive(Debug)]
-pub enum Ticket {
+pub enum AppendTicket {
     /// The result is already known.
-    Ready(Result<Appended, AppendError>),
+    Ready(Result<AppendInfo, AppendError>),
     /// The result arrives when the write or the leadership check completes.
-    Queued(oneshot::Receiver<Result<Appended, AppendError>>),
+    Queued(oneshot::Receiver<Result<AppendInfo, AppendError>>),
 }
 
-impl Ticket {
+impl AppendTicket {
     /// Waits for the result. If the sending task has stopped, the batch may have been appended.
-    pub async fn outcome(self) -> Result<Appended, AppendError> {
+    pub async fn outcome(self) -> Result<AppendInfo, AppendError> {
         match self {
             Self::Ready(outcome) => outcome,
-            Self::Queued(sender) => sender.await.unwrap_or(Err(AppendError::Uncertain)),
+            Self::Queued(receiver) => receiver.await.unwrap_or(Err(AppendError::Uncertain)),
         }
     }
 }
@@ -52,51 +52,61 @@ impl Partition {
     /// Checks a validated batch against the producer state and queues it. Batches enter the log in
     /// call order. `permit`, the request's share of the memory budget, is held until the write
     /// completes. The batch may not open a transaction.
-    pub fn append(self: &Arc<Self>, batch: &Batch, admitted: Admitted) -> Ticket {
-        self.append_opening(batch, TxnStart::None, admitted)
+    pub fn append(self: &Arc<Self>, batch: &Batch, permit: RequestMemory) -> AppendTicket {
+        self.append_in_txn(batch, TxnStart::None, permit)
     }
 
     /// Like [`Partition::append`], for a batch that may open a transaction. A sequence number that
     /// is reused after an abort is reported as out of order.
+    pub fn append_in_txn(
+        self: &Arc<Self>,
+        batch: &Batch,
+        txn_start: TxnStart<'_>,
+        permit: RequestMemory,
+    ) -> AppendTicket {
+        let ticket = self.produce(batch, txn_start, permit);
+        ticket.unwrap_or(AppendTicket::Ready(Err(AppendError::OutOfOrderSequence)))
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn append_opening(
         self: &Arc<Self>,
         batch: &Batch,
-        opening: TxnStart<'_>,
-        admitted: Admitted,
-    ) -> Ticket {
-        let ticket = self.produce(batch, opening, admitted);
-        ticket.unwrap_or(Ticket::Ready(Err(AppendError::OutOfOrderSequence)))
+        txn_start: TxnStart<'_>,
+        permit: RequestMemory,
+    ) -> AppendTicket {
+        self.append_in_txn(batch, txn_start, permit)
     }
 
     /// Like [`Partition::append_in_txn`], but returns [`SequenceReused`] for a reused sequence.
     pub(crate) fn produce(
         self: &Arc<Self>,
         batch: &Batch,
-        opening: TxnStart<'_>,
-        admitted: Admitted,
-    ) -> Result<Ticket, SequenceReused> {
+        txn_start: TxnStart<'_>,
+        permit: RequestMemory,
+    ) -> Result<AppendTicket, SequenceReused> {
         let append_ms = self.deps.env.clock.wall_ms();
         let header = batch.header();
         let mut state = self.state.lock();
         // Checked under the lock, so a fence rejects every batch ordered after it (`INV-T4`).
         let fences = &self.deps.fences;
         if fences.is_stale(header.producer_id, header.producer_epoch) {
-            return Ok(Ticket::Ready(Err(AppendError::StaleEpoch)));
+            return Ok(AppendTicket::Ready(Err(AppendError::StaleEpoch)));
         }
         let stamped = batch.stamp(state.next_offset, self.epoch());
         let meta = BatchMeta {
-            implicit_add: matches!(opening, TxnStart::Verified(guard) if guard.is_implicit()),
+            implicit_add: matches!(txn_start, TxnStart::Verified(guard) if guard.is_implicit()),
             ..BatchMeta::from_header(stamped.header(), append_ms, None)
         };
         if let Err(error) = state.check_appendable() {
             // The client will retry, and its later in-flight batches must not overtake this one.
-            state.producers.redirect(&meta);
-            return Ok(Ticket::Ready(Err(error)));
+            state.producers.record_unwritten(&meta);
+            return Ok(AppendTicket::Ready(Err(error)));
         }
         let verdict = state.producers.classify(&meta);
-        match state.reuse(&meta, verdict, opening) {
+        match state.check_reuse(&meta, verdict, txn_start) {
             Reuse::No => self.deps.classified.count(&verdict),
-            Reuse::Unknown => return Ok(Ticket::Ready(Err(AppendError::Unverified))),
+            Reuse::Unknown => return Ok(AppendTicket::Ready(Err(AppendError::Unverified))),
             Reuse::Yes => {
                 self.deps.classified.count(&Verdict::OutOfOrder);
                 return Err(SequenceReused);
@@ -107,66 +117,79 @@ impl Partition {
             Verdict::Accept | Verdict::OutOfOrder | Verdict::InvalidTxnState
         );
         // Kafka checks the transaction after duplicates and the epoch, but before the sequence.
-        if needs_txn_check && let Err(reason) = state.check_txn_start(&meta, opening) {
+        if needs_txn_check && let Err(reason) = state.check_txn_start(&meta, txn_start) {
             if reason == AppendError::Unverified {
                 state.producers.record_rejection(&meta);
             }
-            return Ok(self.reject(reason, admitted));
+            return Ok(self.reject(reason, permit));
         }
         Ok(match verdict {
-            Verdict::Accept => self.queue(&mut state, stamped, meta, admitted),
+            Verdict::Accept => self.queue(&mut state, stamped, meta, permit),
             // A replaced leader may not know that the original was aborted.
-            Verdict::DuplicateDurable(of) if meta.is_transactional => {
-                self.if_leader(Ticket::Ready(Ok(self.duplicate(of))), admitted)
+            Verdict::DuplicateDurable(duplicate) if meta.is_transactional => {
+                self.confirm_leadership(AppendTicket::Ready(Ok(self.duplicate(duplicate))), permit)
             }
-            Verdict::DuplicateQueued(of) if meta.is_transactional => {
-                let original =
-                    self.wait_for_queued(&state, self.duplicate(of), Admitted::default());
-                self.if_leader(original, admitted)
+            Verdict::DuplicateQueued(duplicate) if meta.is_transactional => {
+                let original = self.wait_for_queued(
+                    &state,
+                    self.duplicate(duplicate),
+                    RequestMemory::default(),
+                );
+                self.confirm_leadership(original, permit)
             }
-            Verdict::DuplicateDurable(of) => Ticket::Ready(Ok(self.duplicate(of))),
-            Verdict::DuplicateQueued(of) => {
-                self.wait_for_queued(&state, self.duplicate(of), admitted)
+            Verdict::DuplicateDurable(duplicate) => {
+                AppendTicket::Ready(Ok(self.duplicate(duplicate)))
+            }
+            Verdict::DuplicateQueued(duplicate) => {
+                self.wait_for_queued(&state, self.duplicate(duplicate), permit)
             }
             // librdkafka treats OUT_OF_ORDER_SEQUENCE_NUMBER as fatal after a retriable error.
-            Verdict::OutOfOrder if state.producers.follows_redirected(&meta) => {
-                Ticket::Ready(Err(AppendError::NotLeader))
+            Verdict::OutOfOrder if state.producers.follows_unwritten(&meta) => {
+                AppendTicket::Ready(Err(AppendError::NotLeader))
             }
-            Verdict::OutOfOrder => self.reject(AppendError::OutOfOrderSequence, admitted),
-            Verdict::StaleEpoch => self.reject(AppendError::StaleEpoch, admitted),
-            Verdict::InvalidTxnState => self.reject(AppendError::InvalidTxnState, admitted),
-            Verdict::InvalidRecord => Ticket::Ready(Err(AppendError::InvalidRecord)),
+            Verdict::OutOfOrder => self.reject(AppendError::OutOfOrderSequence, permit),
+            Verdict::StaleEpoch => self.reject(AppendError::StaleEpoch, permit),
+            Verdict::InvalidTxnState => self.reject(AppendError::InvalidTxnState, permit),
+            Verdict::InvalidRecord => AppendTicket::Ready(Err(AppendError::InvalidRecord)),
         })
     }
 
     /// Rejects a batch with an error that ends the producer's session. A replaced leader has stale
     /// producer state, so leadership is confirmed first. `permit` is held until then.
-    pub(super) fn reject(self: &Arc<Self>, reason: AppendError, admitted: Admitted) -> Ticket {
-        self.if_leader(Ticket::Ready(Err(reason)), admitted)
+    pub(super) fn reject(
+        self: &Arc<Self>,
+        reason: AppendError,
+        permit: RequestMemory,
+    ) -> AppendTicket {
+        self.confirm_leadership(AppendTicket::Ready(Err(reason)), permit)
     }
 
     /// The outcome of `ticket`, if the store then confirms that this broker still leads.
-    fn if_leader(self: &Arc<Self>, ticket: Ticket, admitted: Admitted) -> Ticket {
-        let (sender, receive) = oneshot::channel();
+    fn confirm_leadership(
+        self: &Arc<Self>,
+        ticket: AppendTicket,
+        permit: RequestMemory,
+    ) -> AppendTicket {
+        let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
         let task = Box::pin(async move {
             let outcome = ticket.outcome().await;
             let store = &partition.deps.store;
             let acquired = store.acquire(partition.id, partition.epoch()).await;
             let outcome = acquired.map_err(AppendError::from).and(outcome);
-            drop(admitted);
+            drop(permit);
             // The client may have disconnected.
             sender.send(outcome).unwrap_or_default();
         });
         drop(self.deps.env.runtime.spawn("confirm-leader", task));
-        Ticket::Queued(receive)
+        AppendTicket::Queued(receiver)
     }
 
-    fn duplicate(&self, of: Duplicate) -> Appended {
-        Appended {
-            base_offset: of.base_offset,
+    fn duplicate(&self, duplicate: Duplicate) -> AppendInfo {
+        AppendInfo {
+            base_offset: duplicate.base_offset,
             log_start: self.visible.borrow().log_start,
-            duplicate_of: Some(of.timestamp),
+            duplicate_of: Some(duplicate.timestamp),
         }
     }
 
@@ -175,9 +198,9 @@ impl Partition {
         state: &mut State,
         stamped: StampedBatch,
         meta: BatchMeta,
-        admitted: Admitted,
-    ) -> Ticket {
-        self.queue_at(meta.append_ms, state, stamped, meta, admitted)
+        permit: RequestMemory,
+    ) -> AppendTicket {
+        self.queue_at(meta.append_ms, state, stamped, meta, permit)
     }
 
     /// Submits a batch that has its offsets to the store, with `append_ms` as its append time.
@@ -187,8 +210,8 @@ impl Partition {
         state: &mut State,
         stamped: StampedBatch,
         meta: BatchMeta,
-        admitted: Admitted,
-    ) -> Ticket {
+        permit: RequestMemory,
+    ) -> AppendTicket {
         let (base_offset, last_offset) = (meta.base_offset, meta.last_offset);
         let batch = QueuedBatch {
             base_offset,
@@ -208,29 +231,29 @@ impl Partition {
         let work = Work::Append {
             commit,
             batch,
-            _admitted: admitted,
+            _permit: permit,
         };
-        self.send_to_lane(state, work)
+        self.queue_completion(state, work)
     }
 
     /// Returns a ticket that resolves to `outcome` once all queued batches are durable.
     pub(super) fn wait_for_queued(
         self: &Arc<Self>,
         state: &State,
-        outcome: Appended,
-        admitted: Admitted,
-    ) -> Ticket {
+        outcome: AppendInfo,
+        permit: RequestMemory,
+    ) -> AppendTicket {
         let work = Work::Duplicate {
             original: outcome,
-            _admitted: admitted,
+            _permit: permit,
         };
-        self.send_to_lane(state, work)
+        self.queue_completion(state, work)
     }
 
     /// Sends `work` to the completion queue (`lane`), whose task applies the results of writes. The
     /// caller holds the partition lock, which fixes the order.
-    fn send_to_lane(self: &Arc<Self>, state: &State, work: Work) -> Ticket {
-        let (sender, receive) = oneshot::channel();
+    fn queue_completion(self: &Arc<Self>, state: &State, work: Work) -> AppendTicket {
+        let (sender, receiver) = oneshot::channel();
         let entry = Entry {
             partition: self.clone(),
             generation: state.generation,
@@ -238,9 +261,9 @@ impl Partition {
             reply: sender,
         };
         match self.deps.lane.send(entry) {
-            Ok(()) => Ticket::Queued(receive),
+            Ok(()) => AppendTicket::Queued(receiver),
             // The task stops only at shutdown, and the store may still write the batch.
-            Err(_) => Ticket::Ready(Err(AppendError::Uncertain)),
+            Err(_) => AppendTicket::Ready(Err(AppendError::Uncertain)),
         }
     }
 }
@@ -254,7 +277,12 @@ enum Reuse {
 }
 
 impl State {
-    fn reuse(&mut self, meta: &BatchMeta, verdict: Verdict, opening: TxnStart<'_>) -> Reuse {
+    fn check_reuse(
+        &mut self,
+        meta: &BatchMeta,
+        verdict: Verdict,
+        txn_start: TxnStart<'_>,
+    ) -> Reuse {
         let producers = &mut self.producers;
         let may_reuse = matches!(verdict, Verdict::DuplicateDurable(_) | Verdict::OutOfOrder);
         if !(may_reuse && producers.reuses_aborted(meta)) {
@@ -264,7 +292,7 @@ impl State {
                 Reuse::No
             };
         }
-        let reuse = match opening {
+        let reuse = match txn_start {
             _ if producers.is_in_txn(meta) => Reuse::Yes,
             TxnStart::Verified(guard) if guard.is_denied() => Reuse::No,
             TxnStart::Verified(_) => Reuse::Yes,
@@ -279,11 +307,15 @@ impl State {
     }
 
     /// Checks that a batch that would open a transaction is allowed to (`INV-T3`).
-    fn check_txn_start(&self, meta: &BatchMeta, opening: TxnStart<'_>) -> Result<(), AppendError> {
+    fn check_txn_start(
+        &self,
+        meta: &BatchMeta,
+        txn_start: TxnStart<'_>,
+    ) -> Result<(), AppendError> {
         if !meta.is_transactional || self.producers.is_in_txn(meta) {
             return Ok(());
         }
-        match opening {
+        match txn_start {
             TxnStart::Unverified => Ok(()),
             TxnStart::Verified(guard)
                 if guard
@@ -350,11 +382,11 @@ mod tests {
         let partition = lead_on(store.clone(), Env::real(), 1, Arc::default()).await;
         let put = |sequence| {
             partition
-                .append(&batch(sequence), Admitted::default())
+                .append(&batch(sequence), RequestMemory::default())
                 .outcome()
         };
         put(0).await.unwrap();
-        store.leave_uncertain(false);
+        store.inject_unknown_outcome(false);
         assert_eq!(put(1).await, Err(AppendError::Uncertain));
         while partition.state.lock().check_open().is_err() {
             tokio::task::yield_now().await;
@@ -371,11 +403,11 @@ mod tests {
         store.create(LOG, "t", SHARD).await.unwrap();
         let partition = lead(&store, 1).await;
         let budget = Arc::new(Semaphore::new(3));
-        let admitted = || Admitted::from(Arc::clone(&budget).try_acquire_owned().unwrap());
+        let permit = || RequestMemory::from(Arc::clone(&budget).try_acquire_owned().unwrap());
         // No other task runs until the first ticket is awaited.
-        let first = partition.append(&batch(0), admitted());
-        let again = partition.append(&batch(0), admitted());
-        let gap = partition.append(&batch(5), admitted());
+        let first = partition.append(&batch(0), permit());
+        let again = partition.append(&batch(0), permit());
+        let gap = partition.append(&batch(5), permit());
         assert_eq!(budget.available_permits(), 0);
         assert_eq!(first.outcome().await.unwrap().duplicate_of, None);
         assert_eq!(again.outcome().await.unwrap().duplicate_of, Some(0));
@@ -391,12 +423,12 @@ mod tests {
         store.create(LOG, "t", SHARD).await.unwrap();
         let old = lead(&store, 1).await;
         let send = async |to: &Arc<Partition>, sequence| {
-            let ticket = to.append(&batch(sequence), Admitted::default());
+            let ticket = to.append(&batch(sequence), RequestMemory::default());
             ticket.outcome().await.map(|appended| appended.base_offset)
         };
         assert_eq!(send(&old, 0).await, Ok(0));
-        let new = old.successor();
-        new.lead(old.epoch());
+        let new = old.to_placeholder();
+        new.become_leader(old.epoch());
         assert_eq!(send(&new, 1).await, Err(AppendError::NotLeader));
         new.reopen().await.unwrap();
         assert_eq!(send(&new, 2).await, Err(AppendError::NotLeader));
@@ -412,7 +444,7 @@ mod tests {
         first.create(LOG, "t", SHARD).await.unwrap();
         let old = lead(&first, 1).await;
         let batch = Batch::assemble(header(0x10, (7, 0, 0)), &[12, 0, 0, 0, 1, 0, 0]);
-        let send = || old.append_opening(&batch, TxnStart::Unverified, Admitted::default());
+        let send = || old.append_in_txn(&batch, TxnStart::Unverified, RequestMemory::default());
         // The second is a retry of a batch that is still queued.
         for ticket in [send(), send()] {
             assert_eq!(ticket.outcome().await.unwrap().base_offset, 0);
@@ -430,23 +462,29 @@ mod tests {
         first.open_shard(SHARD, instance(1)).await.unwrap();
         first.create(LOG, "t", SHARD).await.unwrap();
         let old = lead(&first, 1).await;
-        old.append(&batch(0), Admitted::default())
+        old.append(&batch(0), RequestMemory::default())
             .outcome()
             .await
             .unwrap();
-        let gap = old.append(&batch(2), Admitted::default()).outcome().await;
+        let gap = old
+            .append(&batch(2), RequestMemory::default())
+            .outcome()
+            .await;
         assert_eq!(gap.unwrap_err(), AppendError::OutOfOrderSequence);
 
         second.open_shard(SHARD, instance(2)).await.unwrap();
         let new = lead(&second, 1).await;
-        new.append(&batch(1), Admitted::default())
+        new.append(&batch(1), RequestMemory::default())
             .outcome()
             .await
             .unwrap();
         // This sequence is the next one, but the old leader cannot know that.
-        let next = old.append(&batch(2), Admitted::default()).outcome().await;
+        let next = old
+            .append(&batch(2), RequestMemory::default())
+            .outcome()
+            .await;
         assert_eq!(next.unwrap_err(), AppendError::NotLeader);
-        new.append(&batch(2), Admitted::default())
+        new.append(&batch(2), RequestMemory::default())
             .outcome()
             .await
             .unwrap();

@@ -118,7 +118,7 @@ async fn config_change_that_retains_more_cancels_compaction() {
         let lookups = Mutex::new(configs.into_iter());
         let pass_lookup = Arc::new(move |_| lookups.lock().next().flatten().map(pass));
         let mut compacted = false;
-        let mut report = |_: &Partition, one: Result<Option<Compacted>, TrimError>| {
+        let mut report = |_: &Partition, one: Result<Option<CompactionOutcome>, TrimError>| {
             compacted |= one.unwrap().is_some_and(|done| done.rewritten.upto > 0);
         };
         compact_together([Arc::clone(&partition)], pass_lookup, &mut report).await;

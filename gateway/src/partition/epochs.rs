@@ -6,7 +6,7 @@
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::store::StoreError;
 
-use super::{ListedOffset, Partition, ReadError, Visible, lagging_read};
+use super::{ListedOffset, Partition, ReadError, VisibleOffsets, lagging_read};
 
 /// The log's largest leader epoch at or below the requested one, and its exclusive end offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Partition {
     pub async fn end_of_epoch(&self, epoch: i32) -> Result<EpochEnd, ReadError> {
         loop {
             let visible = self.visible();
-            match self.end_within(epoch, visible).await {
+            match self.search_epoch_end(epoch, visible).await {
                 Err(StoreError::OutOfRange { .. }) => self.check_log_start_moved(visible)?,
                 found => return Ok(found?),
             }
@@ -70,15 +70,19 @@ impl Partition {
 
     /// Handles an out-of-range read. Returns `Ok` if a concurrent deletion moved the log start
     /// offset since `before`, in which case the caller retries.
-    fn check_log_start_moved(&self, seen: Visible) -> Result<(), ReadError> {
+    fn check_log_start_moved(&self, before: VisibleOffsets) -> Result<(), ReadError> {
         self.refresh_log_start();
-        if self.visible().log_start == seen.log_start {
+        if self.visible().log_start == before.log_start {
             return Err(ReadError::OffsetOutOfRange);
         }
         Ok(())
     }
 
-    async fn end_within(&self, epoch: i32, visible: Visible) -> Result<EpochEnd, StoreError> {
+    async fn search_epoch_end(
+        &self,
+        epoch: i32,
+        visible: VisibleOffsets,
+    ) -> Result<EpochEnd, StoreError> {
         let current = i32::try_from(self.epoch().0).unwrap_or(i32::MAX);
         if epoch < 0 || epoch > current {
             return Ok(EpochEnd::UNKNOWN);
@@ -96,22 +100,26 @@ impl Partition {
         // its last batches, and a lower offset would make clients detect a truncation.
         let mut end_offset = end;
         // If no batch has this epoch or a lower one, the epoch ends at the log start offset.
-        let mut floor = epoch;
+        let mut floor_epoch = epoch;
         while low < high {
             let middle = low + (high - low) / 2;
-            let (base, last, at) = self.epoch_at(middle, end).await?;
-            if at > epoch {
+            let (base, last, batch_epoch) = self.epoch_at(middle, end).await?;
+            if batch_epoch > epoch {
                 end_offset = base.max(start);
                 high = end_offset.min(middle);
             } else {
                 low = last + 1;
                 // Batches imported from another cluster have epoch -1, which clients would treat as
                 // a truncation.
-                floor = if at == IMPORTED_EPOCH { epoch } else { at };
+                floor_epoch = if batch_epoch == IMPORTED_EPOCH {
+                    epoch
+                } else {
+                    batch_epoch
+                };
             }
         }
         Ok(EpochEnd {
-            epoch: floor,
+            epoch: floor_epoch,
             end_offset,
         })
     }
@@ -120,9 +128,9 @@ impl Partition {
     async fn epoch_at(&self, offset: i64, end: i64) -> Result<(i64, i64, i32), StoreError> {
         let store = &*self.deps.store;
         let batches = lagging_read::read(store, self.id, offset, 1, end).await?;
-        let corrupt = |why: String| StoreError::Corrupt {
+        let corrupt = |reason: String| StoreError::Corrupt {
             path: format!("offset {offset}"),
-            why,
+            why: reason,
         };
         let batch = batches
             .first()
@@ -140,7 +148,7 @@ mod tests {
 
     use super::super::testing::{NO_PRODUCER, header, lead, store_with_log};
     use super::*;
-    use crate::protocol::admitted::Admitted;
+    use crate::protocol::admitted::RequestMemory;
 
     async fn append(partition: &Arc<Partition>, batches: usize) {
         let header = BatchHeader {
@@ -150,7 +158,7 @@ mod tests {
         };
         let batch = Batch::assemble(header, &[12, 0, 0, 0, 1, 0, 0, 12, 0, 0, 2, 1, 0, 0]);
         for _ in 0..batches {
-            let ticket = partition.append(&batch, Admitted::default());
+            let ticket = partition.append(&batch, RequestMemory::default());
             ticket.outcome().await.unwrap();
         }
     }

@@ -51,8 +51,13 @@ pub enum AppendError {
 
 impl AppendError {
     /// Whether storage caused the error, rather than leadership or the batch itself.
-    pub fn is_of_storage(&self) -> bool {
+    pub fn is_storage_error(&self) -> bool {
         self.is_transient() || matches!(self, Self::Storage(_))
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn is_of_storage(&self) -> bool {
+        self.is_storage_error()
     }
 
     /// Whether this is a transient storage error.

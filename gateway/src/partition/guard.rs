@@ -17,23 +17,23 @@ use super::Partition;
 #[derive(Debug)]
 struct GuardState {
     epoch: ProducerEpoch,
-    implicit: bool,
+    implicit_add: bool,
     canceled: bool,
 }
 
 /// The guards of one partition: one for each batch that is being verified.
 #[derive(Debug, Default)]
 pub(super) struct Guards {
-    next: u64,
+    last_number: u64,
     active: BTreeMap<(ProducerId, u64), GuardState>,
 }
 
 impl Guards {
     /// Registers a guard and returns its number.
     fn register(&mut self, id: ProducerId, guard_state: GuardState) -> u64 {
-        self.next += 1;
-        self.active.insert((id, self.next), guard_state);
-        self.next
+        self.last_number += 1;
+        self.active.insert((id, self.last_number), guard_state);
+        self.last_number
     }
 
     /// Cancels the producer's guards because a marker was queued. Under transaction protocol
@@ -41,7 +41,7 @@ impl Guards {
     /// so that guard stays valid.
     pub(super) fn cancel_on_marker(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         for (_, guard) in self.active.range_mut((id, 0)..=(id, u64::MAX)) {
-            guard.canceled |= !guard.implicit || guard.epoch != epoch;
+            guard.canceled |= !guard.implicit_add || guard.epoch != epoch;
         }
     }
 
@@ -62,7 +62,7 @@ pub struct Guard {
     partition: Arc<Partition>,
     id: ProducerId,
     number: u64,
-    implicit: bool,
+    implicit_add: bool,
     /// The number of the transaction that the coordinator verified the batch for.
     txn_seq: Option<u64>,
     /// The batch has the sequence numbers of an aborted one, and is never stored.
@@ -75,8 +75,13 @@ impl Guard {
     /// Records that the coordinator verified the batch for transaction `txn_seq`. A replaced
     /// coordinator may report a transaction that has ended, so the append also checks this number
     /// against the producer's last marker.
-    pub fn approved_for(&mut self, txn_seq: u64) {
+    pub fn approve(&mut self, txn_seq: u64) {
         self.txn_seq = Some(txn_seq);
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn approved_for(&mut self, txn_seq: u64) {
+        self.approve(txn_seq);
     }
 
     pub(super) fn txn_seq(&self) -> Option<u64> {
@@ -104,7 +109,7 @@ impl Guard {
 
     /// Whether the partition was added to the transaction for this batch (Produce v12+).
     pub(super) fn is_implicit(&self) -> bool {
-        self.implicit
+        self.implicit_add
     }
 }
 
@@ -130,7 +135,7 @@ impl Partition {
     /// Registers a guard if the batch must be verified with its coordinator before the append.
     /// `implicit` means that verification also adds the partition to the transaction.
     pub fn guard(self: &Arc<Self>, header: &BatchHeader, implicit: bool) -> Option<Guard> {
-        let meta = self.first_meta(header, implicit);
+        let meta = self.batch_meta(header, implicit);
         let mut state = self.state.lock();
         // If the partition accepts no appends, the append itself rejects the batch and records
         // that.
@@ -139,7 +144,7 @@ impl Partition {
         }
         let guard_state = GuardState {
             epoch: meta.producer_epoch,
-            implicit,
+            implicit_add: implicit,
             canceled: false,
         };
         let number = state.guards.register(meta.producer_id, guard_state);
@@ -149,7 +154,7 @@ impl Partition {
             partition: Arc::clone(self),
             id: meta.producer_id,
             number,
-            implicit,
+            implicit_add: implicit,
             txn_seq: None,
             matches_aborted: matches!(verdict, Verdict::DuplicateDurable(_)),
             denied: false,
@@ -158,14 +163,14 @@ impl Partition {
 
     /// Whether a batch starts at a sequence number of an aborted one.
     pub(crate) fn reuses_aborted(&self, header: &BatchHeader) -> bool {
-        let meta = self.first_meta(header, false);
+        let meta = self.batch_meta(header, false);
         self.state.lock().producers.reuses_aborted(&meta)
     }
 
     /// Records that verification failed with a retriable error, so that the producer's later
     /// in-flight batches cannot overtake the retry.
     pub fn record_rejection(&self, header: &BatchHeader) {
-        let meta = self.first_meta(header, false);
+        let meta = self.batch_meta(header, false);
         self.state.lock().producers.record_rejection(&meta);
     }
 
@@ -177,11 +182,11 @@ impl Partition {
     /// Like [`Partition::record_rejection`], for a retriable error that rejects the whole request.
     /// The resulting sequence gap also gets a retriable error.
     pub(crate) fn redirect(&self, header: &BatchHeader) {
-        let meta = self.first_meta(header, false);
-        self.state.lock().producers.redirect(&meta);
+        let meta = self.batch_meta(header, false);
+        self.state.lock().producers.record_unwritten(&meta);
     }
 
-    fn first_meta(&self, header: &BatchHeader, implicit_add: bool) -> BatchMeta {
+    fn batch_meta(&self, header: &BatchHeader, implicit_add: bool) -> BatchMeta {
         let now_ms = self.deps.env.clock.wall_ms();
         BatchMeta {
             implicit_add,

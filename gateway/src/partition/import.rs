@@ -6,8 +6,8 @@ use store_adapter::batch::{Batch, BatchHeader};
 use store_adapter::control::EndTxnMarker;
 
 use super::open::stored_meta;
-use super::{AppendError, Appended, Partition, State, Ticket, lagging_read};
-use crate::protocol::admitted::Admitted;
+use super::{AppendError, AppendInfo, AppendTicket, Partition, State, lagging_read};
+use crate::protocol::admitted::RequestMemory;
 
 /// Why batches were not imported.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +24,7 @@ impl Partition {
     pub(crate) async fn import(
         self: &Arc<Self>,
         batches: &[Batch],
-        admitted: &Admitted,
+        permit: &RequestMemory,
     ) -> Result<(), ImportError> {
         let max = self.deps.store.caps().max_append;
         if batches.iter().any(|batch| batch.bytes().len() > max) {
@@ -40,21 +40,21 @@ impl Partition {
             };
             let end = state.next_offset;
             (batches.iter().try_fold(end, follows)).ok_or(ImportError::NotAtEnd(end))?;
-            let queue = |batch| self.queue_imported(&mut state, batch, admitted.clone());
+            let queue = |batch| self.queue_imported(&mut state, batch, permit.clone());
             batches.iter().map(queue).collect()
         };
-        Ok(durable(tickets).await?)
+        Ok(wait_until_durable(tickets).await?)
     }
 
     /// Aborts the imported transactions that are open, so that the partition can accept producers.
     pub(crate) async fn abort_imported(self: &Arc<Self>) -> Result<(), AppendError> {
-        let unused = Appended {
+        let unused = AppendInfo {
             base_offset: -1,
             log_start: -1,
             duplicate_of: None,
         };
         // Wait for queued imports, which may still open a transaction.
-        let queued = self.wait_for_queued(&self.state.lock(), unused, Admitted::default());
+        let queued = self.wait_for_queued(&self.state.lock(), unused, RequestMemory::default());
         queued.outcome().await?;
         let now_ms = self.deps.env.clock.wall_ms();
         let tickets = {
@@ -74,11 +74,11 @@ impl Partition {
                     ..*marker.header()
                 };
                 let marker = Batch::assemble(header, marker.imported().records());
-                self.queue_imported(&mut state, &marker, Admitted::default())
+                self.queue_imported(&mut state, &marker, RequestMemory::default())
             };
             open.into_iter().map(queue).collect()
         };
-        durable(tickets).await
+        wait_until_durable(tickets).await
     }
 
     /// When the last batch was appended, in ms since the Unix epoch; -1 for an empty log.
@@ -96,15 +96,15 @@ impl Partition {
         self: &Arc<Self>,
         state: &mut State,
         batch: &Batch,
-        admitted: Admitted,
-    ) -> Ticket {
+        permit: RequestMemory,
+    ) -> AppendTicket {
         let (stamped, now_ms) = (batch.imported(), self.deps.env.clock.wall_ms());
         let meta = stored_meta(stamped.header(), batch.bytes(), now_ms);
-        self.queue_at(now_ms, state, stamped, meta, admitted)
+        self.queue_at(now_ms, state, stamped, meta, permit)
     }
 }
 
-async fn durable(tickets: Vec<Ticket>) -> Result<(), AppendError> {
+async fn wait_until_durable(tickets: Vec<AppendTicket>) -> Result<(), AppendError> {
     for ticket in tickets {
         ticket.outcome().await?;
     }

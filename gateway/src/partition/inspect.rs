@@ -8,7 +8,7 @@ use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::ProducerId;
 use store_adapter::store::StoredBatch;
 
-use super::{Partition, ReadError, State, Visible};
+use super::{Partition, ReadError, State, VisibleOffsets};
 
 /// A batch or marker of a transaction.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +30,7 @@ impl TxnWrite {
 
 impl State {
     /// Records when a transaction's first batch or its marker was written, once it is durable.
-    pub(super) fn trace(&mut self, write: TxnWrite, offset: i64) {
+    pub(super) fn record_txn_write(&mut self, write: TxnWrite, offset: i64) {
         let written = (write.at_ms, Some(offset));
         if let Some(marker) = write.marker {
             self.traces.end(write.pid, marker.txn_seq, written);
@@ -87,7 +87,7 @@ impl Partition {
 
     /// The partition's offsets, and the time of the first write of the transaction that holds back
     /// the last stable offset. If this process did not see that write, uses the latest one.
-    pub(crate) fn held_since(&self) -> (Visible, Option<i64>) {
+    pub(crate) fn oldest_open_txn_start(&self) -> (VisibleOffsets, Option<i64>) {
         let state = self.state.lock();
         let since = state.producers.open_txns().next().and_then(|(first, pid)| {
             let traced = state.traces.open(pid).filter(|(_, at)| *at == Some(first));
@@ -105,7 +105,7 @@ impl Partition {
         max_bytes: usize,
     ) -> Result<Vec<(StoredBatch, BatchStatus)>, ReadError> {
         loop {
-            let forgotten = self.state.lock().aborted_forgotten;
+            let index_version = self.state.lock().aborted_index_version;
             let batches = self.deps.store.read(self.id, from, max_bytes, upto).await?;
             let end = batches.last().map_or(from, |batch| batch.last_offset + 1);
             let state = self.state.lock();
@@ -113,7 +113,7 @@ impl Partition {
             if from < self.visible().log_start {
                 return Err(ReadError::OffsetOutOfRange);
             }
-            if state.aborted_forgotten == forgotten {
+            if state.aborted_index_version == index_version {
                 let aborted = state.producers.aborted(from, end);
                 let with_status = |batch| {
                     let status = BatchStatus::of(&batch, &state.producers, &aborted);

@@ -23,10 +23,10 @@ pub(super) async fn read(
 pub(super) async fn read_for_fetch(
     store: &dyn LogStore,
     id: LogId,
-    wanted: ReadParams,
+    params: ReadParams,
 ) -> Result<Vec<FetchedBatch>, StoreError> {
-    let query = || store.pass_on(id, wanted);
-    retry_if_empty(store, wanted.from < wanted.upto, query).await
+    let query = || store.pass_on(id, params);
+    retry_if_empty(store, params.from < params.upto, query).await
 }
 
 async fn retry_if_empty<'a, T>(

@@ -11,8 +11,8 @@ use store_adapter::store::{Commit, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
 use super::inspect::TxnWrite;
-use super::{AppendError, Appended, Partition, Status, Visible};
-use crate::protocol::admitted::Admitted;
+use super::{AppendError, AppendInfo, Partition, Status, VisibleOffsets};
+use crate::protocol::admitted::RequestMemory;
 
 /// The operation that a queue entry waits for.
 #[derive(Debug)]
@@ -22,13 +22,13 @@ pub(super) enum Work {
         commit: Commit,
         batch: QueuedBatch,
         /// The request's memory budget, held until the write completes even if the client has left.
-        _admitted: Admitted,
+        _permit: RequestMemory,
     },
     /// A duplicate batch or marker, which waits for its queued original.
     Duplicate {
-        original: Appended,
+        original: AppendInfo,
         /// The request's memory budget, held until the original is written.
-        _admitted: Admitted,
+        _permit: RequestMemory,
     },
 }
 
@@ -39,27 +39,27 @@ pub(super) struct Entry {
     /// The partition's generation when the entry was queued. A failed write increments it.
     pub(super) generation: u64,
     pub(super) work: Work,
-    pub(super) reply: oneshot::Sender<Result<Appended, AppendError>>,
+    pub(super) reply: oneshot::Sender<Result<AppendInfo, AppendError>>,
 }
 
 /// The sending side of the queue. The request memory budget bounds it, because every entry belongs
 /// to a request within that budget or is a marker of a decided transaction.
 #[derive(Debug, Clone)]
-pub struct Lane {
+pub struct CompletionQueue {
     entries: mpsc::UnboundedSender<Entry>,
 }
 
 /// Entries taken per wake-up.
 const ENTRIES_PER_WAKE: usize = 256;
 
-impl Lane {
+impl CompletionQueue {
     /// Starts the task. The returned future completes when every partition that uses it is gone.
     pub fn start(env: &Env, name: &str) -> (Self, BoxFuture<'static, ()>) {
         let (entries, mut queue) = mpsc::unbounded_channel();
         let task = Box::pin(async move {
-            let mut taken = Vec::with_capacity(ENTRIES_PER_WAKE);
-            while queue.recv_many(&mut taken, ENTRIES_PER_WAKE).await > 0 {
-                for entry in taken.drain(..) {
+            let mut received = Vec::with_capacity(ENTRIES_PER_WAKE);
+            while queue.recv_many(&mut received, ENTRIES_PER_WAKE).await > 0 {
+                for entry in received.drain(..) {
                     apply(entry).await;
                 }
             }
@@ -83,12 +83,9 @@ async fn apply(entry: Entry) {
         Work::Append {
             commit,
             batch,
-            _admitted,
-        } => partition.committed(generation, commit.await, batch),
-        Work::Duplicate {
-            original,
-            _admitted,
-        } => {
+            _permit,
+        } => partition.complete_append(generation, commit.await, batch),
+        Work::Duplicate { original, _permit } => {
             if partition.state.lock().generation == generation {
                 Ok(original)
             } else {
@@ -111,12 +108,12 @@ pub(super) struct QueuedBatch {
 
 impl Partition {
     /// Applies the result of a batch's write, whether it succeeded or failed.
-    fn committed(
+    fn complete_append(
         self: &Arc<Self>,
         generation: u64,
         outcome: Result<(), StoreError>,
         batch: QueuedBatch,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         if let Err(error) = &outcome {
             self.deps.refusals.count(error);
         }
@@ -137,15 +134,15 @@ impl Partition {
         }
         state.producers.commit_through(batch.last_offset);
         if let Some(txn_write) = batch.txn_write {
-            state.trace(txn_write, batch.base_offset);
+            state.record_txn_write(txn_write, batch.base_offset);
         }
-        state.unsaved.add(batch.bytes);
+        state.unsaved_bytes.add(batch.bytes);
         let high_watermark = batch.last_offset + 1;
         let last_stable = state.producers.last_stable_offset(high_watermark);
         let snapshot_due = state.snapshot_due();
         // Published under the lock, so that readers never see two commits out of order.
         self.visible.send_modify(|visible| {
-            *visible = Visible {
+            *visible = VisibleOffsets {
                 high_watermark,
                 last_stable,
                 bytes: visible.bytes.wrapping_add(batch.bytes),
@@ -156,7 +153,7 @@ impl Partition {
         if snapshot_due {
             self.write_snapshot_later();
         }
-        Ok(Appended {
+        Ok(AppendInfo {
             base_offset: batch.base_offset,
             log_start: self.visible.borrow().log_start,
             duplicate_of: None,

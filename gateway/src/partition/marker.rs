@@ -7,8 +7,8 @@ use store_adapter::control::EndTxnMarker;
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
-use super::{AppendError, Appended, Partition, State, Ticket};
-use crate::protocol::admitted::Admitted;
+use super::{AppendError, AppendInfo, AppendTicket, Partition, State};
+use crate::protocol::admitted::RequestMemory;
 
 /// A coordinator's request to end a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,31 +33,31 @@ impl Partition {
     /// is written and the offset is -1 (`INV-T3`). A marker fails with [`AppendError::StaleEpoch`]
     /// if its epoch is below the producer's, and with [`AppendError::CoordinatorFenced`] if its
     /// coordinator was replaced.
-    pub fn append_marker(self: &Arc<Self>, marker: Marker) -> Ticket {
+    pub fn append_marker(self: &Arc<Self>, marker: Marker) -> AppendTicket {
         self.queue_marker(&mut self.state.lock(), marker)
     }
 
     /// Queues an abort marker for a hanging transaction, unless the producer's state is no longer
     /// `expected`.
-    pub(crate) fn abort_unchanged(
+    pub(crate) fn abort_if_unchanged(
         self: &Arc<Self>,
         producer_id: ProducerId,
-        seen: &ProducerEntry,
-    ) -> Option<Ticket> {
+        expected: &ProducerEntry,
+    ) -> Option<AppendTicket> {
         let marker = Marker {
             producer_id,
-            producer_epoch: seen.epoch,
+            producer_epoch: expected.epoch,
             commit: false,
-            coordinator_epoch: seen.coordinator_epoch.max(0),
+            coordinator_epoch: expected.coordinator_epoch.max(0),
             txn_seq: None,
         };
         let mut state = self.state.lock();
-        let is_unchanged = state.producers.producer(producer_id) == Some(seen)
+        let is_unchanged = state.producers.producer(producer_id) == Some(expected)
             && !state.producers.has_queued(producer_id);
         is_unchanged.then(|| self.queue_marker(&mut state, marker))
     }
 
-    fn queue_marker(self: &Arc<Self>, state: &mut State, marker: Marker) -> Ticket {
+    fn queue_marker(self: &Arc<Self>, state: &mut State, marker: Marker) -> AppendTicket {
         let now_ms = self.deps.env.clock.wall_ms();
         let Marker {
             producer_id: id,
@@ -78,25 +78,27 @@ impl Partition {
         };
         let batch = record.to_batch(id, epoch, now_ms);
         if let Err(error) = state.check_appendable() {
-            return Ticket::Ready(Err(error));
+            return AppendTicket::Ready(Err(error));
         }
         if self.is_marker_fenced(marker) {
-            return self.reject(AppendError::StaleEpoch, Admitted::default());
+            return self.reject(AppendError::StaleEpoch, RequestMemory::default());
         }
         match state.producers.validate_marker(id, epoch, &info, now_ms) {
             MarkerVerdict::Append => {
                 state.guards.cancel_on_marker(id, epoch);
                 let stamped = batch.stamp(state.next_offset, self.epoch());
                 let meta = BatchMeta::from_header(stamped.header(), now_ms, Some(info));
-                self.queue(state, stamped, meta, Admitted::default())
+                self.queue(state, stamped, meta, RequestMemory::default())
             }
-            MarkerVerdict::Durable => Ticket::Ready(Ok(self.already_written())),
+            MarkerVerdict::Durable => AppendTicket::Ready(Ok(self.already_written())),
             MarkerVerdict::Queued => {
-                self.wait_for_queued(state, self.already_written(), Admitted::default())
+                self.wait_for_queued(state, self.already_written(), RequestMemory::default())
             }
-            MarkerVerdict::StaleEpoch => self.reject(AppendError::StaleEpoch, Admitted::default()),
+            MarkerVerdict::StaleEpoch => {
+                self.reject(AppendError::StaleEpoch, RequestMemory::default())
+            }
             MarkerVerdict::CoordinatorFenced => {
-                self.reject(AppendError::CoordinatorFenced, Admitted::default())
+                self.reject(AppendError::CoordinatorFenced, RequestMemory::default())
             }
         }
     }
@@ -104,14 +106,14 @@ impl Partition {
     /// Always false in production: fencing a producer must never reject its marker (`INV-T4`). The
     /// simulation can enable this deliberate bug, to prove that its checks catch it.
     fn is_marker_fenced(&self, marker: Marker) -> bool {
-        let ended = ProducerEpoch(marker.producer_epoch.0.saturating_sub(1));
+        let previous_epoch = ProducerEpoch(marker.producer_epoch.0.saturating_sub(1));
         let fences = &self.deps.fences;
-        planted(Fault::FenceJudgesMarkers) && fences.is_stale(marker.producer_id, ended)
+        planted(Fault::FenceJudgesMarkers) && fences.is_stale(marker.producer_id, previous_epoch)
     }
 
     /// The result for a marker that the partition already has.
-    fn already_written(&self) -> Appended {
-        Appended {
+    fn already_written(&self) -> AppendInfo {
+        AppendInfo {
             base_offset: -1,
             log_start: self.visible().log_start,
             duplicate_of: None,

@@ -52,38 +52,41 @@ use store_adapter::store::LogStore;
 use store_adapter::volume::SpaceWatch;
 use tokio::sync::{Notify, Semaphore, watch};
 
-use crate::metrics::{ProduceClassified, StoreFailures};
+use crate::metrics::{ProduceCheckCounters, StoreFailures};
 use visible::UNKNOWN_SIZE_BYTES;
 
-pub use append::{Appended, Ticket};
+pub use append::{AppendInfo, AppendTicket};
 pub use compaction::{
-    AbortedIndex, CleanerFilter, Compacted, CompactionPass, CompactionRules, LastWritten,
-    NewestOffsets, PassLookup, Plan, Planner, PlannerInput, RATIO_ONE, Scan, compact_together,
-    last_written,
+    AbortedIndex, CleanerFilter, CompactionOutcome, CompactionPass, CompactionRules,
+    LastProducerBatch, NewestOffsets, PassLookup, Plan, Planner, PlannerInput, RATIO_ONE, Scan,
+    compact_together, last_batches,
 };
 pub use epochs::EpochEnd;
 pub use error::{AppendError, ReadError};
 pub use guard::{Guard, TxnStart};
 pub(crate) use import::ImportError;
 pub(crate) use inspect::BatchStatus;
-pub use lane::Lane;
+pub use lane::CompletionQueue;
 pub use marker::Marker;
 pub use offload::DECOMPRESSED_ON_WORKER_MAX;
 pub use open::Recovery;
 pub use read::{Isolation, ListedOffset, ReadOutcome};
-pub use retention::{RetentionInput, RetentionPlanner, RetentionRules, keeps_all};
-pub use snapshot::{PartitionSnapshot, SnapshotFiles, SnapshotPace};
+pub use retention::{RetentionInput, RetentionPlanner, RetentionRules, nothing_expired};
+pub use snapshot::{PartitionSnapshot, SnapshotFiles, SnapshotScheduler};
 pub use trim::TrimError;
-pub use visible::Visible;
+pub use visible::VisibleOffsets;
 
 // Released names.
 #[doc(hidden)]
 pub use self::{
-    AbortedIndex as Aborted, CleanerFilter as Survivors,
+    AbortedIndex as Aborted, AppendInfo as Appended, AppendTicket as Ticket,
+    CleanerFilter as Survivors, CompactionOutcome as Compacted, CompletionQueue as Lane,
     DECOMPRESSED_ON_WORKER_MAX as UNPACKED_ON_WORKER_MAX,
-    DECOMPRESSION_PERMITS_MIN as UNPACKING_MAX, PassLookup as PassOf, PlannerInput as Look,
-    RATIO_ONE as WHOLE, Recovery as Reopening, RetentionInput as Held, RetentionPlanner as Judge,
-    TxnStart as Opening,
+    DECOMPRESSION_PERMITS_MIN as UNPACKING_MAX, LastProducerBatch as LastWritten,
+    PassLookup as PassOf, PlannerInput as Look, RATIO_ONE as WHOLE, Recovery as Reopening,
+    RetentionInput as Held, RetentionPlanner as Judge, SnapshotScheduler as SnapshotPace,
+    TxnStart as Opening, VisibleOffsets as Visible, last_batches as last_written,
+    nothing_expired as keeps_all,
 };
 
 /// Whether the partition accepts appends.
@@ -100,7 +103,7 @@ enum Status {
 impl Status {
     /// Whether the partition is closed because of its storage.
     fn is_offline(&self) -> bool {
-        matches!(self, Self::Closed(reason) if reason.is_of_storage())
+        matches!(self, Self::Closed(reason) if reason.is_storage_error())
     }
 }
 
@@ -117,12 +120,12 @@ struct State {
     /// has failed.
     generation: u64,
     /// The data that became durable since the last snapshot.
-    unsaved: snapshot::Unsaved,
+    unsaved_bytes: snapshot::UnsavedBytes,
     /// Incremented when compaction drops entries from the index of aborted transactions, so that a
     /// concurrent read knows to retry.
-    aborted_forgotten: u64,
+    aborted_index_version: u64,
     /// The number of durable offsets found missing from the end of the log on opening.
-    missing: i64,
+    lost_offsets: i64,
     /// This broker has become the leader, and is opening the partition.
     taking_over: bool,
     /// When recent transactions first and last wrote to the partition, for the admin API.
@@ -144,15 +147,15 @@ pub struct PartitionDeps {
     /// The log store.
     pub store: Arc<dyn LogStore>,
     /// The completion queue, whose task applies the results of writes in order.
-    pub lane: Lane,
+    pub lane: CompletionQueue,
     /// Storage for producer snapshots.
     pub snapshots: Arc<dyn SnapshotFiles>,
     /// Schedules snapshots across all partitions.
-    pub snapshot_pace: Arc<SnapshotPace>,
+    pub snapshot_pace: Arc<SnapshotScheduler>,
     /// Fenced producer epochs, whose batches every partition rejects.
     pub fences: Arc<FenceTable>,
     /// Counts batches by the result of the sequence and epoch checks.
-    pub classified: Arc<ProduceClassified>,
+    pub classified: Arc<ProduceCheckCounters>,
     /// Counts store errors.
     pub refusals: Arc<StoreFailures>,
     /// Wakes the repair task when a storage error closes a partition.
@@ -174,16 +177,16 @@ pub struct Partition {
     topic: Arc<str>,
     /// Changes only before the partition is first opened.
     epoch: AtomicU32,
-    expiration_ms: i64,
+    producer_expiration_ms: i64,
     deps: PartitionDeps,
     state: Mutex<State>,
-    visible: watch::Sender<Visible>,
+    visible: watch::Sender<VisibleOffsets>,
     /// Held while a snapshot is written, so that an older one never replaces a newer one.
-    snapshotting: tokio::sync::Mutex<()>,
+    snapshot_lock: tokio::sync::Mutex<()>,
     /// Compaction progress. Never locked together with another lock.
-    cleaned: Mutex<compaction::CleanerState>,
+    cleaner: Mutex<compaction::CleanerState>,
     /// Retention's cached timestamp for the start of the log. Never locked with another lock.
-    oldest: retention::FirstTimestampCache,
+    first_timestamp_cache: retention::FirstTimestampCache,
 }
 
 impl Partition {
@@ -203,7 +206,7 @@ impl Partition {
     }
 
     /// The current log start offset, high watermark and last stable offset.
-    pub fn visible(&self) -> Visible {
+    pub fn visible(&self) -> VisibleOffsets {
         *self.visible.borrow()
     }
 
@@ -211,19 +214,19 @@ impl Partition {
     /// moment. `read` runs under the partition lock, so it must be short.
     pub fn with_producers<R>(
         &self,
-        with_producers: impl FnOnce(&ProducerStates) -> R,
-    ) -> (Visible, R) {
+        read: impl FnOnce(&ProducerStates) -> R,
+    ) -> (VisibleOffsets, R) {
         let state = self.state.lock();
-        (*self.visible.borrow(), with_producers(&state.producers))
+        (*self.visible.borrow(), read(&state.producers))
     }
 
     #[doc(hidden)] // Released name.
-    pub fn look<R>(&self, with_producers: impl FnOnce(&ProducerStates) -> R) -> (Visible, R) {
-        self.with_producers(with_producers)
+    pub fn look<R>(&self, read: impl FnOnce(&ProducerStates) -> R) -> (VisibleOffsets, R) {
+        self.with_producers(read)
     }
 
     /// Subscribes to changes of [`Partition::visible`].
-    pub fn watch(&self) -> watch::Receiver<Visible> {
+    pub fn watch(&self) -> watch::Receiver<VisibleOffsets> {
         self.visible.subscribe()
     }
 
@@ -235,16 +238,26 @@ impl Partition {
     }
 
     /// The storage error that closed the partition, if any.
-    pub fn unavailable(&self) -> Option<AppendError> {
+    pub fn storage_error(&self) -> Option<AppendError> {
         match &self.state.lock().status {
-            Status::Closed(reason) if reason.is_of_storage() => Some(reason.clone()),
+            Status::Closed(reason) if reason.is_storage_error() => Some(reason.clone()),
             Status::Open | Status::Recovering | Status::Closed(_) => None,
         }
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn unavailable(&self) -> Option<AppendError> {
+        self.storage_error()
+    }
+
     /// The number of durable offsets found missing from the end of the log on opening.
+    pub fn lost_offsets(&self) -> i64 {
+        self.state.lock().lost_offsets
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn missing(&self) -> i64 {
-        self.state.lock().missing
+        self.lost_offsets()
     }
 
     /// Returns [`AppendError::NotLeader`] if this is only a placeholder for a partition that

@@ -26,44 +26,42 @@ impl Partition {
     /// Returns the first check that the batch fails.
     pub async fn validate_batch(
         &self,
-        single: &SingleBatch,
+        batch: &SingleBatch,
         rules: &TopicRules,
         now_ms: i64,
         budget: &mut usize,
     ) -> Result<ValidatedBatch, ValidateError> {
-        if single.bytes().len() <= *budget / USUAL_RATIO {
-            match validate::batch_within(single.clone(), rules, None, now_ms, budget) {
+        if batch.bytes().len() <= *budget / USUAL_RATIO {
+            match validate::batch_within(batch.clone(), rules, None, now_ms, budget) {
                 Err(error) if is_over_budget(&error) => {}
                 verdict => return verdict,
             }
         }
-        self.validate_on_thread(single, rules, None, now_ms).await
+        self.validate_on_thread(batch, rules, None, now_ms).await
     }
 
     #[doc(hidden)] // Released name.
     pub async fn judge_batch(
         &self,
-        single: &SingleBatch,
+        batch: &SingleBatch,
         rules: &TopicRules,
         now_ms: i64,
         budget: &mut usize,
     ) -> Result<ValidatedBatch, ValidateError> {
-        self.validate_batch(single, rules, now_ms, budget).await
+        self.validate_batch(batch, rules, now_ms, budget).await
     }
 
     /// Runs [`validate::batch`] on a blocking thread, and recompresses if `recompress` is given.
     pub(crate) async fn validate_on_thread(
         &self,
-        single: &SingleBatch,
+        batch: &SingleBatch,
         rules: &TopicRules,
         recompress: Option<Compression>,
         now_ms: i64,
     ) -> Result<ValidatedBatch, ValidateError> {
-        let (single, rules) = (single.clone(), rules.clone());
+        let (batch, rules) = (batch.clone(), rules.clone());
         let validate = move || {
-            validate::batch_within(single, &rules, recompress, now_ms, &mut {
-                DECOMPRESSED_MAX
-            })
+            validate::batch_within(batch, &rules, recompress, now_ms, &mut { DECOMPRESSED_MAX })
         };
         let fallback = validate.clone();
         // `unpacking` limits concurrent decompression across all partitions.
@@ -84,10 +82,10 @@ impl Partition {
 /// Whether validation failed in decompression (`Packed`) only because the async worker's budget ran
 /// out.
 fn is_over_budget(error: &ValidateError) -> bool {
-    let ValidateError::InvalidRecord(InvalidRecord::Packed(why)) = error else {
+    let ValidateError::InvalidRecord(InvalidRecord::Packed(reason)) = error else {
         return false;
     };
-    matches!(why, CompressionError::TooLarge { max } if *max < DECOMPRESSED_MAX)
+    matches!(reason, CompressionError::TooLarge { max } if *max < DECOMPRESSED_MAX)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coordinator::machine::producer::{BatchMeta, Image, MarkerInfo, ProducerStates};
 use coordinator::machine::txn::Traces;
-use coordinator::volume::format::Restored;
+use coordinator::volume::format::RestoredState;
 use parking_lot::Mutex;
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::control::EndTxnMarker;
@@ -21,9 +21,10 @@ use tokio::sync::watch;
 
 use super::guard::Guards;
 use super::retention::FirstTimestampCache;
-use super::snapshot::Unsaved;
+use super::snapshot::UnsavedBytes;
 use super::{
-    AppendError, Partition, PartitionDeps, State, Status, UNKNOWN_SIZE_BYTES, Visible, lagging_read,
+    AppendError, Partition, PartitionDeps, State, Status, UNKNOWN_SIZE_BYTES, VisibleOffsets,
+    lagging_read,
 };
 
 /// Bytes read at a time while replaying.
@@ -37,15 +38,20 @@ pub struct Recovery {
     producers: ProducerStates,
     bounds: Bounds,
     /// The next offset to replay.
-    next: i64,
+    next_offset: i64,
     /// Bytes that were replayed.
-    replayed: u64,
+    replayed_bytes: u64,
 }
 
 impl Recovery {
     /// The next offset to replay, or `None` when replay is complete.
+    pub fn next_offset(&self) -> Option<i64> {
+        (self.next_offset < self.bounds.end).then_some(self.next_offset)
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn next(&self) -> Option<i64> {
-        (self.next < self.bounds.end).then_some(self.next)
+        self.next_offset()
     }
 
     /// Replays the next batch. `log` identifies the partition in errors.
@@ -54,8 +60,8 @@ impl Recovery {
     /// [`StoreError::Corrupt`] if the batch header is invalid. Recovery cannot continue then.
     pub fn replay(&mut self, log: LogId, batch: &StoredBatch) -> Result<(), StoreError> {
         self.producers.replay(&meta(log, batch)?);
-        self.next = batch.last_offset + 1;
-        self.replayed += batch.bytes.len() as u64;
+        self.next_offset = batch.last_offset + 1;
+        self.replayed_bytes += batch.bytes.len() as u64;
         Ok(())
     }
 }
@@ -69,13 +75,13 @@ impl Partition {
         expiration_ms: i64,
         deps: PartitionDeps,
     ) -> Result<Arc<Self>, StoreError> {
-        let partition = Self::unopened(id, topic, epoch, expiration_ms, deps);
+        let partition = Self::new_closed(id, topic, epoch, expiration_ms, deps);
         partition.reopen().await?;
         Ok(partition)
     }
 
     /// Creates a partition that returns the retriable `Settling` error until [`Partition::reopen`].
-    pub fn unopened(
+    pub fn new_closed(
         id: LogId,
         topic: Arc<str>,
         epoch: LeaderEpoch,
@@ -86,42 +92,59 @@ impl Partition {
             id,
             topic,
             epoch: epoch.0.into(),
-            expiration_ms,
+            producer_expiration_ms: expiration_ms,
             state: Mutex::new(State {
                 status: Status::Closed(AppendError::Settling),
                 producers: ProducerStates::new(expiration_ms),
                 guards: Guards::default(),
                 next_offset: 0,
                 generation: 0,
-                missing: 0,
+                lost_offsets: 0,
                 taking_over: false,
-                unsaved: Unsaved::new(Arc::clone(&deps.snapshot_pace)),
-                aborted_forgotten: 0,
+                unsaved_bytes: UnsavedBytes::new(Arc::clone(&deps.snapshot_pace)),
+                aborted_index_version: 0,
                 traces: Traces::default(),
             }),
             deps,
-            visible: watch::Sender::new(Visible::default()),
-            snapshotting: tokio::sync::Mutex::default(),
-            cleaned: Mutex::default(),
-            oldest: FirstTimestampCache::default(),
+            visible: watch::Sender::new(VisibleOffsets::default()),
+            snapshot_lock: tokio::sync::Mutex::default(),
+            cleaner: Mutex::default(),
+            first_timestamp_cache: FirstTimestampCache::default(),
         })
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn unopened(
+        id: LogId,
+        topic: Arc<str>,
+        epoch: LeaderEpoch,
+        expiration_ms: i64,
+        deps: PartitionDeps,
+    ) -> Arc<Self> {
+        Self::new_closed(id, topic, epoch, expiration_ms, deps)
     }
 
     /// Creates the placeholder for this partition while another broker leads it. It keeps only the
     /// record of rejected batches, whose retries must come first if leadership returns.
-    pub(crate) fn successor(&self) -> Arc<Self> {
+    pub(crate) fn to_placeholder(&self) -> Arc<Self> {
         let (topic, deps) = (self.topic.clone(), self.deps.clone());
-        let next = Self::unopened(self.id, topic, self.epoch(), self.expiration_ms, deps);
-        next.close(AppendError::NotLeader);
-        let (mut new, mut old) = (next.state.lock(), self.state.lock());
+        let placeholder = Self::new_closed(
+            self.id,
+            topic,
+            self.epoch(),
+            self.producer_expiration_ms,
+            deps,
+        );
+        placeholder.close(AppendError::NotLeader);
+        let (mut new, mut old) = (placeholder.state.lock(), self.state.lock());
         new.producers.inherit_rejections(&mut old.producers);
         drop((new, old));
-        next
+        placeholder
     }
 
     /// Allows a partition that another broker led to be opened under `epoch`. Until it is open,
     /// clients still get `NOT_LEADER_OR_FOLLOWER (6)`.
-    pub(crate) fn lead(&self, epoch: LeaderEpoch) {
+    pub(crate) fn become_leader(&self, epoch: LeaderEpoch) {
         let mut state = self.state.lock();
         self.epoch.store(epoch.0, Ordering::Relaxed);
         state.taking_over = true;
@@ -137,18 +160,18 @@ impl Partition {
 
     /// The first half of [`Partition::reopen`]: acquires the log and loads the snapshot.
     pub async fn begin_opening(&self) -> Result<Recovery, StoreError> {
-        let begun = self.load_snapshot().await;
-        begun.inspect_err(|error| self.not_opened(error))
+        let recovery = self.load_snapshot().await;
+        recovery.inspect_err(|error| self.record_open_failure(error))
     }
 
     /// The second half of [`Partition::reopen`]: replays the remaining batches and starts serving.
     pub async fn finish_opening(&self, mut recovery: Recovery) -> Result<(), StoreError> {
-        let (from, end) = (recovery.next, recovery.bounds.end);
+        let (from, end) = (recovery.next_offset, recovery.bounds.end);
         let replayed = each_batch(&*self.deps.store, self.id, from, end, |batch| {
             recovery.replay(self.id, batch)
         });
         if let Err(error) = replayed.await {
-            self.not_opened(&error);
+            self.record_open_failure(&error);
             return Err(error);
         }
         self.install(recovery);
@@ -156,13 +179,18 @@ impl Partition {
     }
 
     /// Records the error that prevented the partition from opening.
-    pub fn not_opened(&self, error: &StoreError) {
+    pub fn record_open_failure(&self, error: &StoreError) {
         self.deps.refusals.count(error);
         let mut state = self.state.lock();
         if state.may_be_opened() {
             state.status = Status::Closed(AppendError::from(error.clone()));
             state.taking_over = false;
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn not_opened(&self, error: &StoreError) {
+        self.record_open_failure(error);
     }
 
     async fn load_snapshot(&self) -> Result<Recovery, StoreError> {
@@ -178,7 +206,7 @@ impl Partition {
             }
             None => Image::default(),
         };
-        let mut producers = ProducerStates::restore(image, self.expiration_ms);
+        let mut producers = ProducerStates::restore(image, self.producer_expiration_ms);
         producers.trim(log.bounds.start);
         let next = if planted(Fault::WindowNotReplayed) {
             log.bounds.end
@@ -188,27 +216,27 @@ impl Partition {
         Ok(Recovery {
             producers,
             bounds: log.bounds,
-            next,
-            replayed: 0,
+            next_offset: next,
+            replayed_bytes: 0,
         })
     }
 
     /// Reports a snapshot that does not match the log. A snapshot covers only durable batches, so
     /// if it extends past the log end, records were lost. A power cut can cause that with
     /// `flush.policy=os`.
-    fn report_snapshot_mismatch(&self, covered: i64, end: i64) {
+    fn report_snapshot_mismatch(&self, snapshot_end: i64, end: i64) {
         let log = self.id;
-        if covered <= end {
+        if snapshot_end <= end {
             tracing::warn!(%log, "snapshot does not match the log; replaying the whole log");
             return;
         }
-        let missing = covered - end;
+        let missing = snapshot_end - end;
         let (topic, partition) = (&self.topic, log.partition);
         tracing::error!(
             %log, %topic, partition, end, missing,
             "acknowledged records are missing from the end of the log"
         );
-        self.state.lock().missing = missing;
+        self.state.lock().lost_offsets = missing;
     }
 
     /// Publishes the recovered state and opens the partition for appends.
@@ -216,7 +244,7 @@ impl Partition {
         let Recovery {
             mut producers,
             bounds,
-            replayed,
+            replayed_bytes,
             ..
         } = recovery;
         let mut state = self.state.lock();
@@ -230,7 +258,7 @@ impl Partition {
         // The log may have been trimmed since it was read.
         producers.trim(self.visible.borrow().log_start);
         self.visible.send_modify(|visible| {
-            *visible = Visible {
+            *visible = VisibleOffsets {
                 log_start: visible.log_start.max(bounds.start),
                 high_watermark: bounds.end,
                 last_stable: producers.last_stable_offset(bounds.end),
@@ -238,8 +266,8 @@ impl Partition {
             };
         });
         state.producers = producers;
-        state.unsaved.clear();
-        state.unsaved.add(replayed);
+        state.unsaved_bytes.clear();
+        state.unsaved_bytes.add(replayed_bytes);
         state.next_offset = bounds.end;
         state.generation += 1;
         (state.status, state.taking_over) = (Status::Open, false);
@@ -283,11 +311,11 @@ impl Partition {
     /// Reads the log end offset, and replays any failed batches that did reach the log.
     async fn try_recover_log_end(&self) -> Result<(), StoreError> {
         let log = self.deps.store.acquire(self.id, self.epoch()).await?;
-        let known = self.visible().high_watermark;
+        let high_watermark = self.visible().high_watermark;
         // Collected first: the lock is not held while the log is read.
         let mut found = Vec::new();
         let end = log.bounds.end;
-        each_batch(&*self.deps.store, self.id, known, end, |batch| {
+        each_batch(&*self.deps.store, self.id, high_watermark, end, |batch| {
             found.push(meta(self.id, batch)?);
             Ok(())
         })
@@ -299,7 +327,7 @@ impl Partition {
         state.next_offset = log.bounds.end;
         let last_stable = state.producers.last_stable_offset(log.bounds.end);
         self.visible.send_modify(|visible| {
-            *visible = Visible {
+            *visible = VisibleOffsets {
                 high_watermark: log.bounds.end,
                 last_stable,
                 log_start: visible.log_start.max(log.bounds.start),
@@ -319,14 +347,14 @@ impl Partition {
 async fn snapshot_matches_log(
     store: &dyn LogStore,
     id: LogId,
-    restored: &Restored,
+    restored: &RestoredState,
     bounds: Bounds,
 ) -> Result<bool, StoreError> {
     if planted(Fault::SnapshotUnchecked) {
         return Ok(true);
     }
-    let covered = restored.image.log_end_offset;
-    if covered > bounds.end || (restored.proofs.is_empty() && covered > 0) {
+    let snapshot_end = restored.image.log_end_offset;
+    if snapshot_end > bounds.end || (restored.proofs.is_empty() && snapshot_end > 0) {
         return Ok(false);
     }
     for proof in &restored.proofs {
@@ -354,14 +382,14 @@ async fn each_batch(
     id: LogId,
     from: i64,
     end: i64,
-    mut take: impl FnMut(&StoredBatch) -> Result<(), StoreError>,
+    mut visit: impl FnMut(&StoredBatch) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let mut next = from;
     while next < end {
         let batches = lagging_read::read(store, id, next, REPLAY_BYTES, end).await?;
         let Some(last) = batches.last() else { break };
         next = last.last_offset + 1;
-        batches.iter().try_for_each(&mut take)?;
+        batches.iter().try_for_each(&mut visit)?;
     }
     Ok(())
 }

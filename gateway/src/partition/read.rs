@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use store_adapter::batch::BatchHeader;
-use store_adapter::records::{first_at_or_after, first_of_largest};
+use store_adapter::records::{first_at_or_after, max_timestamp_offset};
 use store_adapter::store::{FetchedBatch, ReadParams, StoreError, StoredBatch};
 use tokio::sync::oneshot;
 
-use super::{Partition, ReadError, State, Visible, lagging_read};
+use super::{Partition, ReadError, State, VisibleOffsets, lagging_read};
 
 /// The largest uncompressed batch that is searched on the async worker.
 const SEARCHED_ON_WORKER_MAX: usize = 64 * 1024;
@@ -38,7 +38,7 @@ impl Isolation {
 #[derive(Debug, Clone)]
 pub struct ReadOutcome {
     /// The partition's offsets at the time of the read.
-    pub visible: Visible,
+    pub visible: VisibleOffsets,
     /// Whole batches. The first may begin below the requested offset.
     pub batches: Vec<FetchedBatch>,
     /// Producer ID and first offset of each aborted transaction that overlaps the batches. `None`
@@ -87,7 +87,7 @@ impl Partition {
     }
 
     /// The partition's offsets, or an error if `from` is out of range.
-    pub fn visible_from(&self, from: i64) -> Result<Visible, ReadError> {
+    pub fn visible_from(&self, from: i64) -> Result<VisibleOffsets, ReadError> {
         let visible = self.visible();
         if from < visible.log_start || from > self.state.lock().next_offset {
             return Err(ReadError::OffsetOutOfRange);
@@ -120,7 +120,7 @@ impl Partition {
         from: i64,
         max_bytes: usize,
         isolation: Isolation,
-        within: bool,
+        strict_limit: bool,
     ) -> Result<ReadOutcome, ReadError> {
         let visible = self.visible_from(from)?;
         let upto = match isolation {
@@ -130,23 +130,23 @@ impl Partition {
         if isolation == Isolation::ReadUncommitted {
             return Ok(ReadOutcome {
                 visible,
-                batches: self.batches(from, max_bytes, upto, within).await?,
+                batches: self.batches(from, max_bytes, upto, strict_limit).await?,
                 aborted: None,
             });
         }
         loop {
-            let forgotten = self.state.lock().aborted_forgotten;
-            let batches = self.batches(from, max_bytes, upto, within).await?;
+            let index_version = self.state.lock().aborted_index_version;
+            let batches = self.batches(from, max_bytes, upto, strict_limit).await?;
             let end = batches.last().map_or(from, |batch| batch.last_offset() + 1);
             let state = self.state.lock();
-            if state.aborted_forgotten != forgotten {
+            if state.aborted_index_version != index_version {
                 // Compaction may have dropped the aborted transaction that these batches belong to.
                 continue;
             }
             return Ok(ReadOutcome {
                 visible,
                 batches,
-                aborted: Some(self.aborted_of(&state, from, end)?),
+                aborted: Some(self.aborted_txns(&state, from, end)?),
             });
         }
     }
@@ -157,18 +157,18 @@ impl Partition {
         from: i64,
         max_bytes: usize,
         upto: i64,
-        within: bool,
+        strict_limit: bool,
     ) -> Result<Vec<FetchedBatch>, ReadError> {
         if from >= upto {
             return Ok(Vec::new());
         }
-        let wanted = ReadParams {
+        let params = ReadParams {
             from,
             max_bytes,
             upto,
-            within,
+            within: strict_limit,
         };
-        let read = lagging_read::read_for_fetch(&*self.deps.store, self.id, wanted);
+        let read = lagging_read::read_for_fetch(&*self.deps.store, self.id, params);
         let on_error = |error: &StoreError| {
             self.deps.refusals.count(error);
             if matches!(error, StoreError::OutOfRange { .. }) {
@@ -183,15 +183,20 @@ impl Partition {
     ///
     /// Fails if the log start offset passed `from` during the read, because aborted transactions
     /// below that offset are no longer tracked.
-    fn aborted_of(&self, state: &State, from: i64, end: i64) -> Result<Vec<(i64, i64)>, ReadError> {
+    fn aborted_txns(
+        &self,
+        state: &State,
+        from: i64,
+        end: i64,
+    ) -> Result<Vec<(i64, i64)>, ReadError> {
         // Changes only under the partition lock, together with the index of aborted transactions.
         let log_start = self.visible.borrow().log_start;
         if from < log_start {
             return Err(ReadError::OffsetOutOfRange);
         }
         let aborted = state.producers.aborted(from, end);
-        let known = aborted.iter();
-        Ok(known
+        let txns = aborted.iter();
+        Ok(txns
             .map(|txn| (txn.producer_id.0, txn.first_offset))
             .collect())
     }
@@ -207,22 +212,33 @@ impl Partition {
 
     /// The first record with a timestamp of at least `timestamp_ms`, if `isolation` allows it to be
     /// read.
-    pub async fn at_time(
+    pub async fn offset_for_timestamp(
         &self,
         timestamp_ms: i64,
         isolation: Isolation,
     ) -> Result<ListedOffset, ReadError> {
         loop {
             let before = self.visible().log_start;
-            let listed = self.time_from(before, timestamp_ms, isolation).await?;
+            let listed = self
+                .search_timestamp(before, timestamp_ms, isolation)
+                .await?;
             if self.is_still_valid(listed, before) {
                 return Ok(listed);
             }
         }
     }
 
+    #[doc(hidden)] // Released name.
+    pub async fn at_time(
+        &self,
+        timestamp_ms: i64,
+        isolation: Isolation,
+    ) -> Result<ListedOffset, ReadError> {
+        self.offset_for_timestamp(timestamp_ms, isolation).await
+    }
+
     /// The first record from `log_start` on that is not older than `timestamp_ms`.
-    async fn time_from(
+    async fn search_timestamp(
         &self,
         log_start: i64,
         timestamp_ms: i64,
@@ -261,10 +277,10 @@ impl Partition {
         log_start: i64,
         isolation: Isolation,
     ) -> Result<ListedOffset, ReadError> {
-        let search = move |batch: &Bytes| first_of_largest(batch, log_start);
+        let search = move |batch: &Bytes| max_timestamp_offset(batch, log_start);
         let mut from = log_start;
         let mut best = ListedOffset::NONE;
-        while let Some((batch, largest)) = self.latest_batch(from).await? {
+        while let Some((batch, largest)) = self.max_timestamp_batch(from).await? {
             from = batch.last_offset.saturating_add(1);
             let found = self.search_batch(&batch, search).await;
             let Some(found) = found.filter(|found| found.timestamp > best.timestamp) else {
@@ -279,7 +295,10 @@ impl Partition {
     }
 
     /// The largest timestamp at or after offset `from`, and the first batch that has it.
-    async fn latest_batch(&self, from: i64) -> Result<Option<(StoredBatch, i64)>, ReadError> {
+    async fn max_timestamp_batch(
+        &self,
+        from: i64,
+    ) -> Result<Option<(StoredBatch, i64)>, ReadError> {
         // Binary search over timestamps, because the store's time index can only find the first
         // batch that reaches a given one.
         let (store, id) = (&self.deps.store, self.id);

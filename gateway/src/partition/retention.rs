@@ -9,9 +9,9 @@
 //! the store lists from memory.
 
 use parking_lot::Mutex;
-use store_adapter::store::Piece;
+use store_adapter::store::BatchRange;
 
-use super::{Partition, TrimError, Visible};
+use super::{Partition, TrimError, VisibleOffsets};
 pub use crate::config::RetentionRules;
 
 /// Size of the first query for ranges. It returns one range, which usually shows that nothing has
@@ -68,9 +68,9 @@ impl RetentionPlanner {
     }
 
     /// Adds the next range. Returns `false` once no further segment can expire.
-    pub fn push(&mut self, piece: &Piece) -> bool {
+    pub fn push(&mut self, range: &BatchRange) -> bool {
         if let Some(segment) = self.segment
-            && self.would_roll(&segment, piece)
+            && self.would_roll(&segment, range)
         {
             if !self.drop_segment() {
                 return false;
@@ -78,14 +78,14 @@ impl RetentionPlanner {
             self.segment = None;
         }
         let segment = self.segment.get_or_insert(Segment {
-            end: piece.base,
+            end: range.base,
             bytes: 0,
-            first_timestamp: piece.max_timestamp,
-            max_timestamp: piece.max_timestamp,
+            first_timestamp: range.max_timestamp,
+            max_timestamp: range.max_timestamp,
         });
-        segment.end = piece.last.saturating_add(1);
-        segment.bytes = segment.bytes.saturating_add(piece.bytes);
-        segment.max_timestamp = segment.max_timestamp.max(piece.max_timestamp);
+        segment.end = range.last.saturating_add(1);
+        segment.bytes = segment.bytes.saturating_add(range.bytes);
+        segment.max_timestamp = segment.max_timestamp.max(range.max_timestamp);
         // More ranges only make a segment larger and newer, so if it is retained now, it stays so.
         let segment = *segment;
         self.is_expired(&segment)
@@ -104,7 +104,7 @@ impl RetentionPlanner {
         self.start
     }
 
-    fn would_roll(&self, segment: &Segment, next: &Piece) -> bool {
+    fn would_roll(&self, segment: &Segment, next: &BatchRange) -> bool {
         let bytes = segment.bytes.saturating_add(next.bytes);
         let full = bytes > u64::try_from(self.rules.segment_bytes).unwrap_or(0);
         let time_span = next.max_timestamp.saturating_sub(segment.first_timestamp);
@@ -122,12 +122,12 @@ impl RetentionPlanner {
 
     fn is_expired(&self, segment: &Segment) -> bool {
         let age = self.input.now_ms.saturating_sub(segment.max_timestamp);
-        let old = self.rules.retention_ms >= 0 && age > self.rules.retention_ms;
-        let over = u64::try_from(self.rules.retention_bytes).is_ok_and(|kept| {
+        let too_old = self.rules.retention_ms >= 0 && age > self.rules.retention_ms;
+        let over_size = u64::try_from(self.rules.retention_bytes).is_ok_and(|limit| {
             let left = self.bytes.checked_sub(segment.bytes);
-            left.is_some_and(|left| left >= kept)
+            left.is_some_and(|left| left >= limit)
         });
-        segment.end <= self.input.upto && (old || over)
+        segment.end <= self.input.upto && (too_old || over_size)
     }
 }
 
@@ -137,36 +137,36 @@ impl RetentionPlanner {
 ///
 /// While whole parts fit into the first segment, so do all their ranges. The segment then ends no
 /// earlier than those parts, and is no smaller and no older.
-pub fn keeps_all(
+pub fn nothing_expired(
     rules: RetentionRules,
     input: RetentionInput,
-    first_time: i64,
-    parts: &[Piece],
+    first_timestamp: i64,
+    parts: &[BatchRange],
 ) -> bool {
     let planner = RetentionPlanner::new(rules, input);
-    let mut known = Segment {
+    let mut lower_bound = Segment {
         end: input.start,
         bytes: 0,
-        first_timestamp: first_time,
-        max_timestamp: first_time,
+        first_timestamp,
+        max_timestamp: first_timestamp,
     };
     // Upper bound on the segment's size: includes the first part's bytes before the log start.
-    let mut upper_bound = known;
+    let mut upper_bound = lower_bound;
     for part in parts {
-        if !planner.is_expired(&known) {
+        if !planner.is_expired(&lower_bound) {
             return true;
         }
         if planner.would_roll(&upper_bound, part) {
             return false;
         }
         upper_bound.bytes = upper_bound.bytes.saturating_add(part.bytes);
-        known.end = part.last.saturating_add(1);
+        lower_bound.end = part.last.saturating_add(1);
         if part.base >= input.start {
-            known.bytes = known.bytes.saturating_add(part.bytes);
-            known.max_timestamp = known.max_timestamp.max(part.max_timestamp);
+            lower_bound.bytes = lower_bound.bytes.saturating_add(part.bytes);
+            lower_bound.max_timestamp = lower_bound.max_timestamp.max(part.max_timestamp);
         }
     }
-    !planner.is_expired(&known)
+    !planner.is_expired(&lower_bound)
 }
 
 /// Caches `(log start offset, timestamp of the first range)`. Valid until that offset moves.
@@ -182,7 +182,7 @@ impl FirstTimestampCache {
 
 impl Partition {
     /// Fast path: returns `true` if it can prove, reading at most one range, that nothing expired.
-    async fn keeps_all(
+    async fn nothing_expired(
         &self,
         rules: RetentionRules,
         input: RetentionInput,
@@ -191,26 +191,26 @@ impl Partition {
         let Some(parts) = store.parts(self.id, input.start) else {
             return Ok(false);
         };
-        let known = self
-            .oldest
+        let cached = self
+            .first_timestamp_cache
             .0
             .lock()
             .filter(|(start, _)| *start == input.start);
-        let first_time = if let Some((_, time)) = known {
+        let first_timestamp = if let Some((_, time)) = cached {
             time
         } else {
-            let pieces = store
+            let ranges = store
                 .pieces(self.id, input.start, FIRST_QUERY_BYTES)
                 .await?;
-            let Some(first) = pieces.first() else {
+            let Some(first) = ranges.first() else {
                 return Ok(true);
             };
-            *self.oldest.0.lock() = Some((input.start, first.max_timestamp));
+            *self.first_timestamp_cache.0.lock() = Some((input.start, first.max_timestamp));
             first.max_timestamp
         };
         let bytes = parts.iter().map(|part| part.bytes).sum();
         let input = RetentionInput { bytes, ..input };
-        Ok(keeps_all(rules, input, first_time, &parts))
+        Ok(nothing_expired(rules, input, first_timestamp, &parts))
     }
 
     /// Deletes expired segments, but nothing at or after the high watermark or last stable offset.
@@ -223,7 +223,7 @@ impl Partition {
         rules: RetentionRules,
         now_ms: i64,
     ) -> Result<Option<i64>, TrimError> {
-        let Visible {
+        let VisibleOffsets {
             log_start,
             high_watermark,
             last_stable,
@@ -238,7 +238,7 @@ impl Partition {
             bytes: size.bytes,
             now_ms,
         };
-        if self.keeps_all(rules, input).await? {
+        if self.nothing_expired(rules, input).await? {
             return Ok(None);
         }
         let bytes = if rules.retention_bytes >= 0 {
@@ -262,44 +262,49 @@ impl Partition {
     ///
     /// # Errors
     /// See [`TrimError`].
-    pub async fn cut_bytes(&self) -> Result<u64, TrimError> {
+    pub async fn uncounted_bytes(&self) -> Result<u64, TrimError> {
         let Some(size) = self.deps.store.size(self.id) else {
             return Ok(0);
         };
         self.bytes_before(self.visible().log_start, size.from).await
     }
 
+    #[doc(hidden)] // Released name.
+    pub async fn cut_bytes(&self) -> Result<u64, TrimError> {
+        self.uncounted_bytes().await
+    }
+
     /// Total size of the ranges from `start` on that begin before `upto`.
     pub(super) async fn bytes_before(&self, start: i64, upto: i64) -> Result<u64, TrimError> {
         let (mut next, mut bytes) = (start, 0_u64);
         while next < upto {
-            let pieces = self
+            let ranges = self
                 .deps
                 .store
                 .pieces(self.id, next, QUERY_BYTES_MAX)
                 .await?;
-            let Some(last) = pieces.last() else { break };
+            let Some(last) = ranges.last() else { break };
             next = last.last.saturating_add(1);
-            let before = pieces.iter().filter(|piece| piece.base < upto);
-            bytes = before.fold(bytes, |sum, piece| sum.saturating_add(piece.bytes));
+            let before = ranges.iter().filter(|range| range.base < upto);
+            bytes = before.fold(bytes, |sum, range| sum.saturating_add(range.bytes));
         }
         Ok(bytes)
     }
 
     async fn find_new_start(
         &self,
-        mut find_new_start: RetentionPlanner,
+        mut planner: RetentionPlanner,
         from: i64,
     ) -> Result<i64, TrimError> {
         let (mut next, mut bytes) = (from, FIRST_QUERY_BYTES);
         loop {
-            let pieces = self.deps.store.pieces(self.id, next, bytes).await?;
-            let Some(last) = pieces.last() else {
-                return Ok(find_new_start.finish());
+            let ranges = self.deps.store.pieces(self.id, next, bytes).await?;
+            let Some(last) = ranges.last() else {
+                return Ok(planner.finish());
             };
             next = last.last.saturating_add(1);
-            if !pieces.iter().all(|piece| find_new_start.push(piece)) {
-                return Ok(find_new_start.start());
+            if !ranges.iter().all(|range| planner.push(range)) {
+                return Ok(planner.start());
             }
             bytes = bytes.saturating_mul(2).min(QUERY_BYTES_MAX);
         }

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use coordinator::machine::producer::Image;
-use coordinator::volume::format::Restored;
+use coordinator::volume::format::RestoredState;
 use store_adapter::ids::{LeaderEpoch, LogId};
 use store_adapter::runtime::BoxFuture;
 use tokio::sync::Semaphore;
 
-use super::{Partition, State, Visible};
+use super::{Partition, State, VisibleOffsets};
 
 /// A snapshot is due once a partition has this many durable bytes since its last one.
 const SNAPSHOT_BYTES: u64 = 64 << 20;
@@ -25,57 +25,65 @@ const BROKER_UNSAVED_MAX: u64 = 2 << 30;
 /// The fewest bytes that justify a snapshot, which costs about six fsyncs.
 const SNAPSHOT_BYTES_MIN: u64 = 2 << 20;
 /// Maximum number of concurrent background snapshot writes.
-const WRITING_MAX: usize = 4;
+const CONCURRENT_WRITES_MAX: usize = 4;
 
 /// Broker-wide snapshot scheduling: counts uncovered bytes and limits concurrent writes.
 #[derive(Debug)]
-pub struct SnapshotPace {
+pub struct SnapshotScheduler {
     /// Durable bytes of all partitions that no snapshot covers.
-    unsaved: AtomicU64,
-    writing: Semaphore,
+    unsaved_bytes: AtomicU64,
+    write_permits: Semaphore,
 }
 
-impl Default for SnapshotPace {
+impl Default for SnapshotScheduler {
     fn default() -> Self {
         Self {
-            unsaved: AtomicU64::new(0),
-            writing: Semaphore::new(WRITING_MAX),
+            unsaved_bytes: AtomicU64::new(0),
+            write_permits: Semaphore::new(CONCURRENT_WRITES_MAX),
         }
     }
 }
 
 /// One partition's durable bytes that no snapshot covers. Also updates the broker-wide total.
 #[derive(Debug)]
-pub(super) struct Unsaved {
-    own: u64,
-    pace: Arc<SnapshotPace>,
+pub(super) struct UnsavedBytes {
+    bytes: u64,
+    scheduler: Arc<SnapshotScheduler>,
 }
 
-impl Unsaved {
-    pub(super) fn new(pace: Arc<SnapshotPace>) -> Self {
-        Self { own: 0, pace }
+impl UnsavedBytes {
+    pub(super) fn new(scheduler: Arc<SnapshotScheduler>) -> Self {
+        Self {
+            bytes: 0,
+            scheduler,
+        }
     }
 
     pub(super) fn add(&mut self, bytes: u64) {
-        self.own += bytes;
-        self.pace.unsaved.fetch_add(bytes, Ordering::Relaxed);
+        self.bytes += bytes;
+        self.scheduler
+            .unsaved_bytes
+            .fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Resets the count for a new snapshot. Returns whether it was above zero.
     pub(super) fn clear(&mut self) -> bool {
-        let own = std::mem::take(&mut self.own);
-        self.pace.unsaved.fetch_sub(own, Ordering::Relaxed);
-        own > 0
+        let bytes = std::mem::take(&mut self.bytes);
+        self.scheduler
+            .unsaved_bytes
+            .fetch_sub(bytes, Ordering::Relaxed);
+        bytes > 0
     }
 
     /// Whether enough bytes have accumulated for a snapshot.
     fn is_due(&self) -> bool {
-        let over_broker_limit = || self.pace.unsaved.load(Ordering::Relaxed) >= BROKER_UNSAVED_MAX;
-        self.own >= SNAPSHOT_BYTES || (self.own >= SNAPSHOT_BYTES_MIN && over_broker_limit())
+        let over_broker_limit =
+            || self.scheduler.unsaved_bytes.load(Ordering::Relaxed) >= BROKER_UNSAVED_MAX;
+        self.bytes >= SNAPSHOT_BYTES || (self.bytes >= SNAPSHOT_BYTES_MIN && over_broker_limit())
     }
 }
 
-impl Drop for Unsaved {
+impl Drop for UnsavedBytes {
     fn drop(&mut self) {
         self.clear();
     }
@@ -89,7 +97,7 @@ pub struct PartitionSnapshot {
     /// Leader epoch.
     pub epoch: LeaderEpoch,
     /// Log start offset, high watermark and last stable offset.
-    pub visible: Visible,
+    pub visible: VisibleOffsets,
     /// Producer and transaction state.
     pub image: Image,
 }
@@ -97,7 +105,7 @@ pub struct PartitionSnapshot {
 /// Storage for snapshots.
 pub trait SnapshotFiles: Send + Sync + Debug + 'static {
     /// Reads a log's snapshot. Returns `None` if it is missing, or corrupt (which is reported).
-    fn read(&self, log: LogId) -> BoxFuture<'_, Option<Restored>>;
+    fn read(&self, log: LogId) -> BoxFuture<'_, Option<RestoredState>>;
     /// Durably replaces the snapshot. After an error, either the old or the new one is stored.
     fn write(&self, snapshot: PartitionSnapshot) -> BoxFuture<'_, Result<(), String>>;
 }
@@ -105,7 +113,7 @@ pub trait SnapshotFiles: Send + Sync + Debug + 'static {
 impl State {
     /// Returns whether a snapshot is due, and if so resets the byte count.
     pub(super) fn snapshot_due(&mut self) -> bool {
-        self.unsaved.is_due() && self.unsaved.clear()
+        self.unsaved_bytes.is_due() && self.unsaved_bytes.clear()
     }
 }
 
@@ -126,7 +134,7 @@ impl Partition {
         let partition = self.clone();
         let task = Box::pin(async move {
             // The semaphore is never closed.
-            let _permit = partition.deps.snapshot_pace.writing.acquire().await;
+            let _permit = partition.deps.snapshot_pace.write_permits.acquire().await;
             if let Err(error) = partition.write_snapshot().await {
                 tracing::warn!(log = %partition.id, %error, "failed to write producer snapshot");
             }
@@ -136,24 +144,34 @@ impl Partition {
 
     /// Writes a snapshot and waits until it is durable.
     pub async fn write_snapshot(&self) -> Result<(), String> {
-        let _one_at_a_time = self.snapshotting.lock().await;
+        let _one_at_a_time = self.snapshot_lock.lock().await;
         self.deps.snapshots.write(self.snapshot()).await
     }
 
     /// Durable bytes that no snapshot covers.
+    pub fn unsaved_bytes(&self) -> u64 {
+        self.state.lock().unsaved_bytes.bytes
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn unsaved(&self) -> u64 {
-        self.state.lock().unsaved.own
+        self.unsaved_bytes()
     }
 
     /// Writes a final snapshot when leadership ends, if anything became durable since the last one.
-    pub async fn relinquish(&self) {
-        let changed = self.state.lock().unsaved.clear();
+    pub async fn snapshot_if_changed(&self) {
+        let changed = self.state.lock().unsaved_bytes.clear();
         if !changed {
             return;
         }
         if let Err(error) = self.write_snapshot().await {
             tracing::warn!(log = %self.id, %error, "failed to write producer snapshot");
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn relinquish(&self) {
+        self.snapshot_if_changed().await;
     }
 }
 
@@ -163,8 +181,8 @@ mod tests {
 
     #[test]
     fn snapshot_is_due_by_partition_or_broker_unsaved_bytes() {
-        let pace: Arc<SnapshotPace> = Arc::default();
-        let new = || Unsaved::new(Arc::clone(&pace));
+        let pace: Arc<SnapshotScheduler> = Arc::default();
+        let new = || UnsavedBytes::new(Arc::clone(&pace));
         let (mut large, mut small) = (new(), new());
         large.add((64 << 20) - 1);
         small.add(2 << 20);

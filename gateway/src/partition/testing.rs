@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use coordinator::service::fences::FenceTable;
-use coordinator::volume::format::Restored;
+use coordinator::volume::format::RestoredState;
 use parking_lot::Mutex;
 use store_adapter::batch::BatchHeader;
 use store_adapter::ids::{
@@ -17,7 +17,8 @@ use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use super::{
-    DECOMPRESSION_PERMITS_MIN, Lane, Partition, PartitionDeps, PartitionSnapshot, SnapshotFiles,
+    CompletionQueue, DECOMPRESSION_PERMITS_MIN, Partition, PartitionDeps, PartitionSnapshot,
+    SnapshotFiles,
 };
 
 pub(super) const SHARD: ShardId = ShardId(0);
@@ -53,7 +54,7 @@ pub(super) fn header(attributes: i16, (id, epoch, sequence): (i64, i16, i32)) ->
 struct NoSnapshots;
 
 impl SnapshotFiles for NoSnapshots {
-    fn read(&self, _log: LogId) -> BoxFuture<'_, Option<Restored>> {
+    fn read(&self, _log: LogId) -> BoxFuture<'_, Option<RestoredState>> {
         Box::pin(ready(None))
     }
 
@@ -100,7 +101,7 @@ pub(super) async fn lead_on(
     fences: Arc<FenceTable>,
 ) -> Arc<Partition> {
     let deps = PartitionDeps {
-        lane: Lane::start(&env, "lane").0,
+        lane: CompletionQueue::start(&env, "lane").0,
         env,
         store,
         snapshots: Arc::new(NoSnapshots),

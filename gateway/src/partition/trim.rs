@@ -3,7 +3,7 @@
 
 use store_adapter::store::{Op, StoreError};
 
-use super::{AppendError, Partition, Status, Visible};
+use super::{AppendError, Partition, Status, VisibleOffsets};
 
 /// The DeleteRecords offset that means "up to the high watermark".
 const HIGH_WATERMARK: i64 = -1;
@@ -54,9 +54,9 @@ impl Partition {
     /// See [`TrimError`]. After [`TrimError::Unavailable`] the records may have been deleted.
     pub async fn delete_records(&self, offset: i64) -> Result<i64, TrimError> {
         if let Status::Closed(reason) = &self.state.lock().status {
-            return Err(closed(reason));
+            return Err(to_trim_error(reason));
         }
-        let Visible {
+        let VisibleOffsets {
             log_start,
             high_watermark,
             ..
@@ -105,7 +105,7 @@ impl Partition {
     }
 }
 
-fn closed(reason: &AppendError) -> TrimError {
+fn to_trim_error(reason: &AppendError) -> TrimError {
     match reason {
         AppendError::Full | AppendError::Storage(_) | AppendError::Offline(_) => {
             TrimError::Storage(reason.to_string())

@@ -10,15 +10,15 @@ use store_adapter::ids::{OwnerEpoch, ProducerEpoch, ProducerId, ShardId};
 use store_adapter::memory::MemoryStore;
 use store_adapter::runtime::Env;
 use store_adapter::store::{
-    Bounds, Caps, Commit, FetchedBatch, LogInfo, LogState, Op, Piece, ReadParams, Rewrite,
-    Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, fetch_by_reading,
+    BatchRange, Bounds, Caps, Commit, FetchedBatch, LogInfo, LogState, Op, ReadParams, Rewrite,
+    RewriteReport, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, fetch_by_reading,
 };
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::testing::{LOG, NO_PRODUCER, SHARD, header, lead_on};
 use super::*;
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 
 /// Pauses a store call: it signals `reached`, then waits for `resume`.
 #[derive(Debug)]
@@ -157,7 +157,7 @@ impl LogStore for PausingStore {
         })
     }
 
-    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
+    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>> {
         Box::pin(async move {
             let pieces = self.inner.pieces(id, from, min_bytes).await?;
             self.pieces_read.fetch_add(pieces.len(), Ordering::Relaxed);
@@ -165,7 +165,7 @@ impl LogStore for PausingStore {
         })
     }
 
-    fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
+    fn parts(&self, id: LogId, from: i64) -> Option<Vec<BatchRange>> {
         self.inner.parts(id, from)
     }
 
@@ -177,7 +177,7 @@ impl LogStore for PausingStore {
         self.inner.settled(id)
     }
 
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
+    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         self.inner.rewrite(rewrite)
     }
 
@@ -225,7 +225,7 @@ pub(super) async fn append(partition: &Arc<Partition>, transactional: Option<i32
         }
     };
     let batch = Batch::assemble(header, &[12, 0, 0, 0, 1, 0, 0]);
-    let ticket = partition.append_opening(&batch, TxnStart::Unverified, Admitted::default());
+    let ticket = partition.append_in_txn(&batch, TxnStart::Unverified, RequestMemory::default());
     ticket.outcome().await.unwrap();
 }
 
@@ -285,7 +285,7 @@ async fn timestamp_lookup_is_retried_if_its_record_is_trimmed() {
     };
     let isolation = Isolation::ReadUncommitted;
     let found = store
-        .run_paused(partition.at_time(45, isolation), trim(1))
+        .run_paused(partition.offset_for_timestamp(45, isolation), trim(1))
         .await;
     assert_eq!(found.unwrap().offset, 1);
     // Trim during the binary search, after it has found a timestamp of at least 71.
@@ -298,11 +298,11 @@ async fn timestamp_lookup_is_retried_if_its_record_is_trimmed() {
     assert_eq!((found.offset, found.timestamp), (2, 70));
     // A match that survives the trim is returned. If no match survives, the result is `NONE`.
     let found = store
-        .run_paused(partition.at_time(65, isolation), trim(2))
+        .run_paused(partition.offset_for_timestamp(65, isolation), trim(2))
         .await;
     assert_eq!(found.unwrap().offset, 2);
     let found = store
-        .run_paused(partition.at_time(65, isolation), trim(3))
+        .run_paused(partition.offset_for_timestamp(65, isolation), trim(3))
         .await;
     assert_eq!(found.unwrap(), ListedOffset::NONE);
 }

@@ -12,7 +12,7 @@ use store_adapter::store::FetchedBatch;
 
 use super::testing::{header, lead, lead_fenced, lead_on, store_with_log};
 use super::*;
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 
 fn txn_batch(pid: i64, epoch: i16, sequence: i32) -> Batch {
     Batch::assemble(
@@ -25,11 +25,11 @@ fn batch(pid: i64, epoch: i16, sequence: i32) -> Batch {
     Batch::assemble(header(0, (pid, epoch, sequence)), &[12, 0, 0, 0, 1, 0, 0])
 }
 
-fn put(partition: &Arc<Partition>, batch: &Batch) -> Ticket {
-    partition.append_opening(batch, TxnStart::Unverified, Admitted::default())
+fn put(partition: &Arc<Partition>, batch: &Batch) -> AppendTicket {
+    partition.append_in_txn(batch, TxnStart::Unverified, RequestMemory::default())
 }
 
-async fn base_offset(ticket: Ticket) -> Result<i64, AppendError> {
+async fn base_offset(ticket: AppendTicket) -> Result<i64, AppendError> {
     ticket.outcome().await.map(|appended| appended.base_offset)
 }
 
@@ -63,7 +63,7 @@ async fn marker_ends_the_transaction_and_is_readable_as_a_control_batch() {
         Ok(0)
     );
     assert_eq!(
-        base_offset(partition.append(&batch(-1, -1, -1), Admitted::default())).await,
+        base_offset(partition.append(&batch(-1, -1, -1), RequestMemory::default())).await,
         Ok(1)
     );
     assert_eq!(watermarks(&partition), (2, 0));
@@ -102,7 +102,7 @@ async fn marker_is_written_once_after_the_batch_that_it_ends() {
     let first = partition.append_marker(marker(7, 0, true, 1));
     let again = partition.append_marker(marker(7, 0, true, 1));
     let next = put(&partition, &txn_batch(7, 0, 1));
-    assert!(matches!(again, Ticket::Queued(_)), "{again:?}");
+    assert!(matches!(again, AppendTicket::Queued(_)), "{again:?}");
     assert_eq!(base_offset(opened).await, Ok(0));
     assert_eq!(base_offset(first).await, Ok(1));
     assert_eq!(base_offset(again).await, Ok(-1));
@@ -264,13 +264,17 @@ async fn batch_verified_for_an_ended_transaction_is_rejected() {
     let next = txn_batch(7, 0, 1);
     let mut guard = partition.guard(next.header(), false).unwrap();
     let with = |guard: &Guard| {
-        base_offset(partition.append_opening(&next, TxnStart::Verified(guard), Admitted::default()))
+        base_offset(partition.append_in_txn(
+            &next,
+            TxnStart::Verified(guard),
+            RequestMemory::default(),
+        ))
     };
     for ended in [2, 3] {
-        guard.approved_for(ended);
+        guard.approve(ended);
         assert_eq!(with(&guard).await, Err(AppendError::InvalidTxnState));
     }
-    guard.approved_for(4);
+    guard.approve(4);
     assert_eq!(with(&guard).await, Ok(2));
     drop(guard);
     // A higher epoch may restart the numbering.
@@ -281,8 +285,9 @@ async fn batch_verified_for_an_ended_transaction_is_rejected() {
         .unwrap();
     let first = txn_batch(7, 1, 0);
     let mut guard = partition.guard(first.header(), false).unwrap();
-    guard.approved_for(1);
-    let ticket = partition.append_opening(&first, TxnStart::Verified(&guard), Admitted::default());
+    guard.approve(1);
+    let ticket =
+        partition.append_in_txn(&first, TxnStart::Verified(&guard), RequestMemory::default());
     assert_eq!(base_offset(ticket).await, Ok(4));
 }
 
@@ -292,7 +297,7 @@ async fn marker_of_the_same_producer_cancels_the_guard() {
     let partition = lead(&store, 1).await;
     let first = txn_batch(7, 0, 0);
     let try_with = |guard: &Guard| {
-        partition.append_opening(&first, TxnStart::Verified(guard), Admitted::default())
+        partition.append_in_txn(&first, TxnStart::Verified(guard), RequestMemory::default())
     };
     let guard = partition.guard(first.header(), false).unwrap();
     // Another producer's marker does not affect the guard.
@@ -346,7 +351,7 @@ async fn marker_of_the_same_producer_cancels_the_guard() {
         .await
         .unwrap();
     let late = txn_batch(7, 1, 5);
-    let late = partition.append_opening(&late, TxnStart::Verified(&guard), Admitted::default());
+    let late = partition.append_in_txn(&late, TxnStart::Verified(&guard), RequestMemory::default());
     assert_eq!(base_offset(late).await, Err(AppendError::InvalidTxnState));
     drop(guard);
     assert!(partition.state.lock().guards.is_empty());
@@ -363,18 +368,21 @@ async fn v2_marker_of_the_previous_transaction_keeps_the_guard() {
         .outcome()
         .await
         .unwrap();
-    let ticket = partition.append_opening(&first, TxnStart::Verified(&guard), Admitted::default());
+    let ticket =
+        partition.append_in_txn(&first, TxnStart::Verified(&guard), RequestMemory::default());
     assert_eq!(base_offset(ticket).await, Ok(1));
     // With an implicit add, even an unknown producer must start at sequence 0.
     let later = txn_batch(8, 0, 3);
     let guard = partition.guard(later.header(), true).unwrap();
-    let ticket = partition.append_opening(&later, TxnStart::Verified(&guard), Admitted::default());
+    let ticket =
+        partition.append_in_txn(&later, TxnStart::Verified(&guard), RequestMemory::default());
     assert_eq!(
         base_offset(ticket).await,
         Err(AppendError::OutOfOrderSequence)
     );
     let guard = partition.guard(later.header(), false).unwrap();
-    let ticket = partition.append_opening(&later, TxnStart::Verified(&guard), Admitted::default());
+    let ticket =
+        partition.append_in_txn(&later, TxnStart::Verified(&guard), RequestMemory::default());
     assert_eq!(base_offset(ticket).await, Ok(2));
 }
 
@@ -382,7 +390,7 @@ async fn v2_marker_of_the_previous_transaction_keeps_the_guard() {
 async fn unverified_batch_must_be_retried_before_later_batches() {
     let store = store_with_log().await;
     let partition = lead(&store, 1).await;
-    let put_unverified = |batch: &Batch| partition.append(batch, Admitted::default());
+    let put_unverified = |batch: &Batch| partition.append(batch, RequestMemory::default());
     let first = base_offset(put_unverified(&txn_batch(7, 0, 0))).await;
     assert_eq!(first, Err(AppendError::Unverified));
     // The next in-flight batch must not overtake the retry.
@@ -591,8 +599,8 @@ async fn no_batch_is_acknowledged_while_a_reused_sequence_number_awaits_its_retr
     );
     let verified = |batch: &Batch| {
         let mut guard = partition.guard(batch.header(), false).unwrap();
-        guard.approved_for(2);
-        partition.produce(batch, TxnStart::Verified(&guard), Admitted::default())
+        guard.approve(2);
+        partition.produce(batch, TxnStart::Verified(&guard), RequestMemory::default())
     };
     // The coordinator did not respond in time for the first batch, but does for the second.
     partition.record_rejection(reusing.header());

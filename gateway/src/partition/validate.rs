@@ -161,8 +161,8 @@ impl ValidateError {
 }
 
 impl From<InvalidRecord> for ValidateError {
-    fn from(why: InvalidRecord) -> Self {
-        Self::InvalidRecord(why)
+    fn from(reason: InvalidRecord) -> Self {
+        Self::InvalidRecord(reason)
     }
 }
 
@@ -362,11 +362,11 @@ fn check_header(batch: &Batch) -> Result<(), InvalidRecord> {
     if header.compression() != 0 && batch.bytes().len() == HEADER_LEN {
         return Err(InvalidRecord::NoRecords);
     }
-    let agree = match header.producer_id.0 {
+    let is_consistent = match header.producer_id.0 {
         -1 => !header.is_transactional(),
         id => id >= 0 && header.producer_epoch.0 >= 0 && header.base_sequence.0 >= 0,
     };
-    if agree {
+    if is_consistent {
         Ok(())
     } else {
         Err(InvalidRecord::ProducerFields)

@@ -5,7 +5,7 @@ use super::Isolation;
 
 /// The readable range of a partition. Every record in it is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Visible {
+pub struct VisibleOffsets {
     /// The log start offset.
     pub log_start: i64,
     /// The offset after the last durable record.
@@ -17,15 +17,15 @@ pub struct Visible {
     pub bytes: u64,
 }
 
-impl Visible {
+impl VisibleOffsets {
     /// An upper bound on the bytes that became readable at `isolation` since `earlier`.
-    pub fn bytes_since(&self, then: &Self, isolation: Isolation) -> u64 {
+    pub fn bytes_since(&self, earlier: &Self, isolation: Isolation) -> u64 {
         match isolation {
-            Isolation::ReadCommitted if self.last_stable == then.last_stable => 0,
+            Isolation::ReadCommitted if self.last_stable == earlier.last_stable => 0,
             // Bytes past the old last stable offset were already counted, so the size is unknown.
-            Isolation::ReadCommitted if then.last_stable < then.high_watermark => u64::MAX,
+            Isolation::ReadCommitted if earlier.last_stable < earlier.high_watermark => u64::MAX,
             Isolation::ReadCommitted | Isolation::ReadUncommitted => {
-                self.bytes.wrapping_sub(then.bytes)
+                self.bytes.wrapping_sub(earlier.bytes)
             }
         }
     }
@@ -39,8 +39,8 @@ pub(super) const UNKNOWN_SIZE_BYTES: u64 = 1 << 40;
 mod tests {
     use super::*;
 
-    fn at(high_watermark: i64, last_stable: i64, bytes: u64) -> Visible {
-        Visible {
+    fn at(high_watermark: i64, last_stable: i64, bytes: u64) -> VisibleOffsets {
+        VisibleOffsets {
             log_start: 0,
             high_watermark,
             last_stable,
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn bytes_since_never_underestimates() {
-        let both = |now: Visible, then: Visible| {
+        let both = |now: VisibleOffsets, then: VisibleOffsets| {
             let levels = [Isolation::ReadUncommitted, Isolation::ReadCommitted];
             levels.map(|level| now.bytes_since(&then, level))
         };

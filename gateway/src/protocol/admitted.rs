@@ -8,13 +8,17 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::protocol::request_budget::{self, Admission, PoolSet, Share, Shares};
 
+// Released names.
+#[doc(hidden)]
+pub use self::RequestMemory as Admitted;
+
 /// The budget reserved for one request's buffer, released when the last clone is dropped. Code that
 /// keeps bytes of the request after its response must keep a clone with them.
 #[derive(Debug, Clone, Default)]
-pub struct Admitted(Option<Arc<Held>>);
+pub struct RequestMemory(Option<Arc<Inner>>);
 
 #[derive(Debug)]
-struct Held {
+struct Inner {
     shares: Shares,
     /// Whether this is the connection's own allowance, which is outside the shared budget.
     is_allowance: bool,
@@ -22,9 +26,9 @@ struct Held {
     admission: Option<Arc<Admission>>,
 }
 
-impl Admitted {
+impl RequestMemory {
     pub(crate) fn new(shares: Shares, is_allowance: bool, admission: Arc<Admission>) -> Self {
-        Self(Some(Arc::new(Held {
+        Self(Some(Arc::new(Inner {
             shares,
             is_allowance,
             admission: Some(admission),
@@ -38,27 +42,27 @@ impl Admitted {
 
     /// The budget pools in which it holds a share.
     pub(crate) fn pools(&self) -> PoolSet {
-        let held = self.0.as_ref();
-        held.map_or(PoolSet::default(), |held| {
-            request_budget::pools(&held.shares)
+        let inner = self.0.as_ref();
+        inner.map_or(PoolSet::default(), |inner| {
+            request_budget::pools(&inner.shares)
         })
     }
 
     /// The connection's own allowance, if it is free or already held by this request. A request
     /// that waits long and keeps little memory holds that instead of the shared budget.
-    pub(crate) fn parked(&self) -> Option<Self> {
-        let held = self.0.as_ref()?;
-        if held.is_allowance {
+    pub(crate) fn try_allowance(&self) -> Option<Self> {
+        let inner = self.0.as_ref()?;
+        if inner.is_allowance {
             return Some(self.clone());
         }
-        let allowance = &held.admission.as_ref()?.allowance;
+        let allowance = &inner.admission.as_ref()?.allowance;
         let permit = Arc::clone(allowance).try_acquire_owned();
         permit.ok().map(Self::from)
     }
 
     /// Completes when a connection is waiting for a pool in which this request holds a share.
     pub(crate) async fn wait_for_contention(&self) {
-        let admission = self.0.as_ref().and_then(|held| held.admission.as_ref());
+        let admission = self.0.as_ref().and_then(|inner| inner.admission.as_ref());
         match admission {
             Some(admission) => admission.budget.wait_for_contention(self.pools()).await,
             None => std::future::pending().await,
@@ -66,11 +70,11 @@ impl Admitted {
     }
 }
 
-impl From<OwnedSemaphorePermit> for Admitted {
+impl From<OwnedSemaphorePermit> for RequestMemory {
     fn from(permit: OwnedSemaphorePermit) -> Self {
         let mut shares = Shares::new();
         shares.push(Share::allowance(permit));
-        Self(Some(Arc::new(Held {
+        Self(Some(Arc::new(Inner {
             shares,
             is_allowance: false,
             admission: None,

@@ -21,7 +21,7 @@ use kafka_protocol::messages as kp;
 use kafka_protocol::protocol::StrBytes;
 use store_adapter::runtime::BoxFuture;
 
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::error_name;
 use crate::protocol::response_budget::ResponseReservation;
 use crate::protocol::turns::Turns;
@@ -133,7 +133,7 @@ pub struct RequestContext {
     /// When the frame's last byte arrived, on the monotonic clock.
     pub received: Duration,
     /// The frame's share of the request memory budget.
-    pub admitted: Admitted,
+    pub admitted: RequestMemory,
 }
 
 impl RequestContext {
@@ -152,7 +152,7 @@ impl RequestContext {
             version,
             client_id: None,
             received: now,
-            admitted: Admitted::default(),
+            admitted: RequestMemory::default(),
         }
     }
 }

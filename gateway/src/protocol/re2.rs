@@ -26,7 +26,7 @@ pub(crate) fn compile(pattern: &str) -> Option<Regex> {
         rest: pattern,
         out: String::new(),
     };
-    translator.all()?;
+    translator.translate()?;
     Regex::builder()
         .configure(Regex::config().nfa_size_limit(Some(COMPILED_MAX)))
         .syntax(syntax::Config::new().nest_limit(DEPTH_MAX))
@@ -41,15 +41,15 @@ struct Translator<'a> {
 }
 
 impl<'a> Translator<'a> {
-    fn all(&mut self) -> Option<()> {
-        let (mut depth, mut repeated) = (0_usize, false);
+    fn translate(&mut self) -> Option<()> {
+        let (mut depth, mut after_repetition) = (0_usize, false);
         while !self.rest.is_empty() {
-            let repeats = self.repetition()?;
-            if repeats && repeated {
+            let is_repetition = self.repetition()?;
+            if is_repetition && after_repetition {
                 return None;
             }
-            repeated = repeats;
-            if repeats {
+            after_repetition = is_repetition;
+            if is_repetition {
                 continue;
             }
             match self.next()? {

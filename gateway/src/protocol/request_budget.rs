@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 
 // Released names.
 #[doc(hidden)]
@@ -70,13 +70,19 @@ impl PoolSet {
     }
 
     /// Whether the two sets intersect.
-    pub fn meets(self, others: Self) -> bool {
+    pub fn intersects(self, others: Self) -> bool {
         self.0 & others.0 != 0
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn meets(self, others: Self) -> bool {
+        self.intersects(others)
+    }
+
     /// Whether the set contains each pool, in the order small, large, huge.
-    pub(crate) fn each(self) -> [bool; POOL_COUNT] {
-        [PoolKind::Small, PoolKind::Large, PoolKind::Huge].map(|kind| self.meets(Self::of(kind)))
+    pub(crate) fn flags(self) -> [bool; POOL_COUNT] {
+        [PoolKind::Small, PoolKind::Large, PoolKind::Huge]
+            .map(|kind| self.intersects(Self::of(kind)))
     }
 
     pub(crate) fn bits(self) -> u8 {
@@ -129,7 +135,7 @@ impl Pool {
         u32::try_from(bytes.div_ceil(UNIT).clamp(1, self.total)).unwrap_or(u32::MAX)
     }
 
-    fn taken(&self) -> usize {
+    fn reserved_units(&self) -> usize {
         self.total - self.units.available_permits().min(self.total)
     }
 
@@ -189,24 +195,29 @@ impl ByteBudget {
     }
 
     /// Bytes currently reserved, excluding frames that are outside the budget.
+    pub fn reserved_bytes(&self) -> usize {
+        (self.0.small.reserved_units() + self.0.large.reserved_units()) * UNIT
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn taken(&self) -> usize {
-        (self.0.small.taken() + self.0.large.taken()) * UNIT
+        self.reserved_bytes()
     }
 
     /// The pools that readers are waiting for.
     pub fn contended(&self) -> PoolSet {
         let pools = [PoolKind::Small, PoolKind::Large, PoolKind::Huge];
-        let wanted = pools.into_iter().zip(&self.0.waiting);
-        let wanted = wanted.filter(|(_, waiting)| waiting.load(Ordering::Relaxed) > 0);
-        wanted.fold(PoolSet::default(), |all, (kind, _)| all | PoolSet::of(kind))
+        let contended = pools.into_iter().zip(&self.0.waiting);
+        let contended = contended.filter(|(_, waiting)| waiting.load(Ordering::Relaxed) > 0);
+        contended.fold(PoolSet::default(), |all, (kind, _)| all | PoolSet::of(kind))
     }
 
     /// Completes when a reader is waiting for one of `pools`.
-    pub(crate) async fn wait_for_contention(&self, held: PoolSet) {
+    pub(crate) async fn wait_for_contention(&self, pools: PoolSet) {
         loop {
             // Subscribe before the check, so that a notification between the two is not missed.
             let notified = self.0.contention.notified();
-            if self.contended().meets(held) {
+            if self.contended().intersects(pools) {
                 return;
             }
             notified.await;
@@ -217,8 +228,8 @@ impl ByteBudget {
     /// arrived. The whole frame if it is small or huge, if half the large pool would stay free, or
     /// if the connection has already sent a frame of about that size (`last_len`). Otherwise the
     /// reservation grows with `len`, so that a client cannot hold much memory without sending data.
-    pub(crate) fn reservation_size(&self, frame_len: usize, len: usize, last: usize) -> usize {
-        if self.is_huge(frame_len) || frame_len <= SMALL_MAX || frame_len / 2 <= last {
+    pub(crate) fn reservation_size(&self, frame_len: usize, len: usize, last_len: usize) -> usize {
+        if self.is_huge(frame_len) || frame_len <= SMALL_MAX || frame_len / 2 <= last_len {
             return frame_len;
         }
         let large = &self.0.large;
@@ -246,7 +257,7 @@ impl ByteBudget {
     /// Only if a semaphore is closed, which does not happen while the process runs.
     pub(crate) async fn take(&self, frame_len: usize, bytes: usize) -> io::Result<Share> {
         if self.is_huge(frame_len) {
-            let _waiting = Waiting::new(&self.0, PoolKind::Huge);
+            let _waiting = WaiterGuard::new(&self.0, PoolKind::Huge);
             let permit = Arc::clone(&self.0.huge).acquire_owned().await;
             return share(PoolSet::of(PoolKind::Huge), permit, true);
         }
@@ -255,7 +266,7 @@ impl ByteBudget {
         } else {
             &self.0.large
         };
-        let _waiting = Waiting::new(&self.0, pool.kind);
+        let _waiting = WaiterGuard::new(&self.0, pool.kind);
         pool.take(bytes).await
     }
 
@@ -265,9 +276,9 @@ impl ByteBudget {
 }
 
 /// Counts as waiting until dropped.
-struct Waiting<'a>(&'a AtomicUsize);
+struct WaiterGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Waiting<'a> {
+impl<'a> WaiterGuard<'a> {
     fn new(budget: &'a Inner, kind: PoolKind) -> Self {
         let waiting = match kind {
             PoolKind::Small => &budget.waiting[0],
@@ -280,7 +291,7 @@ impl<'a> Waiting<'a> {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -303,8 +314,8 @@ impl Admission {
     }
 
     /// Wraps a buffer's shares in the handle that its requests hold.
-    pub(crate) fn admitted(self: &Arc<Self>, shares: Shares) -> Admitted {
-        Admitted::new(shares, false, Arc::clone(self))
+    pub(crate) fn wrap_shares(self: &Arc<Self>, shares: Shares) -> RequestMemory {
+        RequestMemory::new(shares, false, Arc::clone(self))
     }
 
     /// Admits a request of `bytes` that has already arrived. If the budget is full, it uses the
@@ -312,7 +323,7 @@ impl Admission {
     ///
     /// # Errors
     /// Only if a semaphore is closed, which does not happen while the process runs.
-    pub(crate) async fn admit(self: &Arc<Self>, bytes: usize) -> io::Result<Admitted> {
+    pub(crate) async fn admit(self: &Arc<Self>, bytes: usize) -> io::Result<RequestMemory> {
         let free = self.budget.try_take(bytes, bytes);
         let (share, is_allowance) = if let Some(share) = free {
             (share, false)
@@ -328,7 +339,7 @@ impl Admission {
             }
         };
         let shares = Shares::from_iter([share]);
-        Ok(Admitted::new(shares, is_allowance, Arc::clone(self)))
+        Ok(RequestMemory::new(shares, is_allowance, Arc::clone(self)))
     }
 }
 
@@ -357,17 +368,17 @@ mod tests {
         while let Some(share) = budget.try_take(MIB, MIB) {
             held.push(share);
         }
-        assert_eq!(budget.taken(), 12 * MIB);
+        assert_eq!(budget.reserved_bytes(), 12 * MIB);
         let small = budget.try_take(SMALL_MAX, SMALL_MAX).unwrap();
-        assert_eq!(budget.taken(), 12 * MIB + SMALL_MAX);
+        assert_eq!(budget.reserved_bytes(), 12 * MIB + SMALL_MAX);
         drop((held, small));
-        assert_eq!(budget.taken(), 0);
+        assert_eq!(budget.reserved_bytes(), 0);
         // Small frames may use both pools.
         let mut held = Vec::new();
         while let Some(share) = budget.try_take(SMALL_MAX, SMALL_MAX) {
             held.push(share);
         }
-        assert_eq!(budget.taken(), 16 * MIB);
+        assert_eq!(budget.reserved_bytes(), 16 * MIB);
     }
 
     #[test]
@@ -407,7 +418,7 @@ mod tests {
         assert!(budget.wait_for_contention(large).now_or_never().is_some());
         // A frame over 3 MiB is huge, and uses neither pool.
         let huge = budget.try_take(50 * MIB, 50 * MIB).unwrap();
-        assert!(huge.covers_frame && budget.taken() == 12 * MIB);
+        assert!(huge.covers_frame && budget.reserved_bytes() == 12 * MIB);
         assert!(budget.try_take(4 * MIB, 4 * MIB).is_none(), "one at a time");
         assert!(
             budget
@@ -419,7 +430,7 @@ mod tests {
         assert!(second.now_or_never().unwrap().unwrap().covers_frame);
         assert_eq!(budget.contended(), PoolSet::default());
         drop((all, huge));
-        assert_eq!(budget.taken(), 0);
+        assert_eq!(budget.reserved_bytes(), 0);
     }
 
     #[test]
@@ -447,7 +458,7 @@ mod tests {
                 .now_or_never()
                 .is_none()
         );
-        assert_eq!(budget.contended().each(), [false, false, true]);
+        assert_eq!(budget.contended().flags(), [false, false, true]);
         drop(huge);
         let second = second.now_or_never().unwrap().unwrap();
         assert_eq!(second.pools, PoolSet::of(PoolKind::Huge));
@@ -467,7 +478,7 @@ mod tests {
         }
         let admission = Admission::new(budget.clone());
         let first = admission.admit(4 * KIB).now_or_never().unwrap().unwrap();
-        let parked = first.parked().unwrap();
+        let parked = first.try_allowance().unwrap();
         // Other readers take the permit to exceed the budget.
         let over_budget = budget.take(SMALL_MAX, SMALL_MAX).now_or_never().unwrap();
         assert!(over_budget.unwrap().covers_frame);
@@ -479,6 +490,6 @@ mod tests {
         drop(parked);
         assert!(second.now_or_never().is_some());
         drop((held, over_budget));
-        assert_eq!(budget.taken(), 0);
+        assert_eq!(budget.reserved_bytes(), 0);
     }
 }

@@ -30,7 +30,7 @@ pub struct ResponseBudget(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     total: usize,
-    held: Mutex<Held>,
+    usage: Mutex<Usage>,
     /// Notified whenever a share is released or resized.
     released: watch::Sender<()>,
     /// Number of responses that are waiting for a share.
@@ -40,7 +40,7 @@ struct Inner {
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct Usage {
     bytes: usize,
     /// Whether a response is using the single permission to exceed the budget.
     over_budget: bool,
@@ -59,7 +59,7 @@ impl ResponseBudget {
     pub fn new(total: usize) -> Self {
         Self(Arc::new(Inner {
             total,
-            held: Mutex::default(),
+            usage: Mutex::default(),
             released: watch::Sender::new(()),
             waiting: AtomicUsize::new(0),
             reservation_failed: AtomicBool::new(false),
@@ -67,8 +67,13 @@ impl ResponseBudget {
     }
 
     /// Bytes currently reserved.
+    pub fn reserved_bytes(&self) -> usize {
+        self.0.usage.lock().bytes
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn taken(&self) -> usize {
-        self.0.held.lock().bytes
+        self.reserved_bytes()
     }
 
     /// Reserves up to `wanted` bytes, and at least `min`. If that does not fit, returns a share
@@ -84,18 +89,18 @@ impl ResponseBudget {
         min: usize,
         overhead: usize,
     ) -> Option<Reservation> {
-        let mut held = self.0.held.lock();
-        let free = self.0.total.saturating_sub(held.bytes);
+        let mut usage = self.0.usage.lock();
+        let free = self.0.total.saturating_sub(usage.bytes);
         let share = free.saturating_sub(overhead) / SHARE_DIVISOR;
         let share = share.max(SHARE_MIN).min(wanted).max(min) + overhead;
         let over_budget = share > free;
-        if over_budget && held.over_budget {
+        if over_budget && usage.over_budget {
             self.0.reservation_failed.store(true, Ordering::Relaxed);
             return None;
         }
         let bytes = if over_budget { 0 } else { share };
-        held.bytes += bytes;
-        held.over_budget |= over_budget;
+        usage.bytes += bytes;
+        usage.over_budget |= over_budget;
         Some(Reservation {
             budget: self.clone(),
             bytes,
@@ -112,11 +117,11 @@ impl ResponseBudget {
     pub async fn reserve(&self, bytes: usize) -> Reservation {
         loop {
             // Subscribe first, so that a release just after a failed attempt is not missed.
-            let mut seen = self.watch();
+            let mut releases = self.watch();
             if let Some(reservation) = self.take(bytes, bytes) {
                 return reservation;
             }
-            self.released(&mut seen).await;
+            self.wait_for_release(&mut releases).await;
         }
     }
 
@@ -132,12 +137,17 @@ impl ResponseBudget {
     }
 
     /// Waits for a release that `releases` has not observed yet.
-    pub async fn released(&self, seen: &mut watch::Receiver<()>) {
-        let _waiting = Waiting::new(&self.0.waiting);
-        if seen.changed().await.is_err() {
+    pub async fn wait_for_release(&self, releases: &mut watch::Receiver<()>) {
+        let _waiting = WaiterGuard::new(&self.0.waiting);
+        if releases.changed().await.is_err() {
             // Unreachable: `self` owns the sender.
             std::future::pending::<()>().await;
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn released(&self, releases: &mut watch::Receiver<()>) {
+        self.wait_for_release(releases).await;
     }
 
     /// Whether a response is waiting for a share, or has failed to get one since the last call.
@@ -155,26 +165,31 @@ impl Reservation {
 
     /// Resizes the share to the `bytes` actually read. Returns false if they do not fit and another
     /// response already exceeds the budget.
-    pub fn fit(&mut self, bytes: usize) -> bool {
+    pub fn try_resize(&mut self, bytes: usize) -> bool {
         let inner = &self.budget.0;
-        let mut held = inner.held.lock();
-        let free = inner.total.saturating_sub(held.bytes);
+        let mut usage = inner.usage.lock();
+        let free = inner.total.saturating_sub(usage.bytes);
         if bytes.saturating_sub(self.bytes) <= free {
-            held.bytes = held.bytes - self.bytes + bytes;
+            usage.bytes = usage.bytes - self.bytes + bytes;
             self.bytes = bytes;
-            held.over_budget &= !std::mem::take(&mut self.over_budget);
-            drop(held);
+            usage.over_budget &= !std::mem::take(&mut self.over_budget);
+            drop(usage);
             inner.released.send_replace(());
             return true;
         }
-        let fits = self.over_budget || !held.over_budget;
+        let fits = self.over_budget || !usage.over_budget;
         self.over_budget |= fits;
-        held.over_budget |= fits;
-        drop(held);
+        usage.over_budget |= fits;
+        drop(usage);
         if !fits {
             inner.reservation_failed.store(true, Ordering::Relaxed);
         }
         fits
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn fit(&mut self, bytes: usize) -> bool {
+        self.try_resize(bytes)
     }
 }
 
@@ -182,25 +197,25 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         let inner = &self.budget.0;
         {
-            let mut held = inner.held.lock();
-            held.bytes -= self.bytes;
-            held.over_budget &= !self.over_budget;
+            let mut usage = inner.usage.lock();
+            usage.bytes -= self.bytes;
+            usage.over_budget &= !self.over_budget;
         }
         inner.released.send_replace(());
     }
 }
 
 /// Counts as waiting until dropped.
-struct Waiting<'a>(&'a AtomicUsize);
+struct WaiterGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Waiting<'a> {
+impl<'a> WaiterGuard<'a> {
     fn new(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(count)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -209,13 +224,13 @@ impl Drop for Waiting<'_> {
 /// The share that a response carries. It is not part of the content, so all values compare equal.
 #[derive(Debug, Clone, Default)]
 pub struct ResponseReservation {
-    _held: Option<Arc<Reservation>>,
+    _reservation: Option<Arc<Reservation>>,
 }
 
 impl From<Reservation> for ResponseReservation {
     fn from(reservation: Reservation) -> Self {
         Self {
-            _held: Some(Arc::new(reservation)),
+            _reservation: Some(Arc::new(reservation)),
         }
     }
 }
@@ -239,34 +254,35 @@ mod tests {
     #[test]
     fn shares_shrink_so_that_many_responses_fit_the_budget() {
         let budget = ResponseBudget::new(32 * MIB);
-        let mut held = Vec::new();
+        let mut usage = Vec::new();
         for _ in 0..80 {
             let mut reservation = budget.take(10 * MIB, 0).unwrap();
             assert!(reservation.limit() >= SHARE_MIN && reservation.limit() <= MIB);
             let limit = reservation.limit();
-            assert!(reservation.fit(limit));
-            held.push(reservation);
+            assert!(reservation.try_resize(limit));
+            usage.push(reservation);
         }
-        assert!(budget.taken() <= 32 * MIB);
+        assert!(budget.reserved_bytes() <= 32 * MIB);
         assert!(!budget.is_contended());
         let small = budget.take(1000, 0).unwrap();
         assert_eq!(small.limit(), 1000);
-        held.push(small);
+        usage.push(small);
         // The rest goes in minimum shares, then one share exceeds the budget, then `take` fails.
         while let Some(reservation) = budget.take(10 * MIB, 0) {
-            held.push(reservation);
+            usage.push(reservation);
         }
-        assert!(budget.taken() <= 32 * MIB);
+        assert!(budget.reserved_bytes() <= 32 * MIB);
         assert_eq!(
-            held.iter()
+            usage
+                .iter()
                 .filter(|reservation| reservation.limit() == 0)
                 .count(),
             1
         );
         assert!(budget.is_contended());
         assert!(!budget.is_contended());
-        held.clear();
-        assert_eq!(budget.taken(), 0);
+        usage.clear();
+        assert_eq!(budget.reserved_bytes(), 0);
         assert_eq!(budget.take(MIB, 0).unwrap().limit(), MIB);
     }
 
@@ -275,49 +291,59 @@ mod tests {
         let budget = ResponseBudget::new(MIB);
         let mut first = budget.take(MIB, 0).unwrap();
         let mut second = budget.take(MIB, 0).unwrap();
-        assert!(first.fit(3 * MIB));
-        assert!(!second.fit(3 * MIB), "one at a time");
+        assert!(first.try_resize(3 * MIB));
+        assert!(!second.try_resize(3 * MIB), "one at a time");
         drop(second);
         assert!(budget.take(MIB, 3 * MIB).is_none());
-        let mut seen = budget.watch();
-        assert!(budget.released(&mut seen).now_or_never().is_none());
+        let mut releases = budget.watch();
+        assert!(
+            budget
+                .wait_for_release(&mut releases)
+                .now_or_never()
+                .is_none()
+        );
         drop(first);
-        assert!(budget.released(&mut seen).now_or_never().is_some());
+        assert!(
+            budget
+                .wait_for_release(&mut releases)
+                .now_or_never()
+                .is_some()
+        );
         let mut second = budget.take(MIB, 3 * MIB).unwrap();
         assert_eq!(second.limit(), 0);
         // A share that turns out to fit lets another response exceed the budget.
-        assert!(second.fit(MIB / 2));
-        assert_eq!(budget.taken(), MIB / 2);
+        assert!(second.try_resize(MIB / 2));
+        assert_eq!(budget.reserved_bytes(), MIB / 2);
         assert_eq!(budget.take(MIB, 3 * MIB).unwrap().limit(), 0);
     }
 
     #[test]
     fn overhead_is_always_reserved_in_full() {
         let budget = ResponseBudget::new(32 * MIB);
-        let held = budget.take_with_overhead(10 * MIB, 0, 20 * MIB).unwrap();
-        assert_eq!(held.limit(), 20 * MIB + 12 * MIB / SHARE_DIVISOR);
+        let usage = budget.take_with_overhead(10 * MIB, 0, 20 * MIB).unwrap();
+        assert_eq!(usage.limit(), 20 * MIB + 12 * MIB / SHARE_DIVISOR);
         // Only one share at a time may exceed the budget.
         let over_budget = budget.take_with_overhead(10 * MIB, 0, 20 * MIB).unwrap();
         assert_eq!(over_budget.limit(), 0);
         assert!(budget.take_with_overhead(10 * MIB, 0, 20 * MIB).is_none());
-        drop(held);
+        drop(usage);
         let again = budget.take_with_overhead(1000, 0, 20 * MIB).unwrap();
         assert_eq!(again.limit(), 20 * MIB + 1000);
         drop((over_budget, again));
-        assert_eq!(budget.taken(), 0);
+        assert_eq!(budget.reserved_bytes(), 0);
     }
 
     #[test]
     fn unused_bytes_are_released_on_fit_and_the_rest_on_last_drop() {
         let budget = ResponseBudget::new(MIB);
         let mut reservation = budget.take(64 * 1024, 0).unwrap();
-        assert!(reservation.fit(100));
-        assert_eq!(budget.taken(), 100);
+        assert!(reservation.try_resize(100));
+        assert_eq!(budget.reserved_bytes(), 100);
         let response = ResponseReservation::from(reservation);
         let copy = response.clone();
         drop(response);
-        assert_eq!(budget.taken(), 100);
+        assert_eq!(budget.reserved_bytes(), 100);
         drop(copy);
-        assert_eq!(budget.taken(), 0);
+        assert_eq!(budget.reserved_bytes(), 0);
     }
 }

@@ -21,14 +21,14 @@ pub type Users<'a> = (&'a BTreeMap<String, String>, &'a BTreeSet<Credential>);
 pub struct Exchange {
     /// `None` for PLAIN.
     scram: Option<Scram>,
-    challenged: Option<Challenged>,
+    pending: Option<PendingChallenge>,
     /// The credential that challenges for unknown users imitate.
     decoy: Option<Arc<Credential>>,
 }
 
 /// The state of a SCRAM exchange between the server's challenge and the client's proof.
 #[derive(Debug)]
-struct Challenged {
+struct PendingChallenge {
     user: String,
     /// The accepted prefixes of the client's final message.
     expected: [String; 2],
@@ -53,7 +53,7 @@ impl Exchange {
     pub fn new(scram: Option<Scram>) -> Self {
         Self {
             scram,
-            challenged: None,
+            pending: None,
             decoy: None,
         }
     }
@@ -66,13 +66,13 @@ impl Exchange {
     /// Processes the client's token. `nonce` must never be reused.
     pub fn step(&mut self, token: &[u8], (passwords, credentials): Users<'_>, nonce: &str) -> Step {
         let step = str::from_utf8(token).ok().and_then(|token| {
-            Some(match (self.scram, self.challenged.take()) {
+            Some(match (self.scram, self.pending.take()) {
                 (None, _) => plain(token, passwords)?,
-                (Some(scram), Some(challenged)) => challenged.verify(scram, token, credentials),
+                (Some(scram), Some(pending)) => pending.verify(scram, token, credentials),
                 (Some(scram), None) => {
-                    let model = self.decoy.as_deref().or(credentials.first());
-                    let (challenged, text) = challenge(scram, token, (credentials, model), nonce)?;
-                    self.challenged = Some(challenged);
+                    let template = self.decoy.as_deref().or(credentials.first());
+                    let (pending, text) = challenge(scram, token, (credentials, template), nonce)?;
+                    self.pending = Some(pending);
                     Step::Challenge(text)
                 }
             })
@@ -82,13 +82,13 @@ impl Exchange {
 }
 
 fn plain(token: &str, passwords: &BTreeMap<String, String>) -> Option<Step> {
-    let (acting_as, rest) = token.split_once('\0')?;
+    let (authzid, rest) = token.split_once('\0')?;
     let (user, password) = rest.split_once('\0')?;
     // Digests hide the length of the password.
     let expected = passwords.get(user).map_or("", String::as_str);
     let [given, expected] = [password, expected].map(|it| Scram::Sha256.hash(it.as_bytes()));
     let is_valid = bool::from(given.ct_eq(&expected)) && !password.is_empty();
-    Some(if is_valid && ["", user].contains(&acting_as) {
+    Some(if is_valid && ["", user].contains(&authzid) {
         Step::Done(user.to_owned(), String::new())
     } else {
         Step::Failed(user.to_owned())
@@ -97,16 +97,16 @@ fn plain(token: &str, passwords: &BTreeMap<String, String>) -> Option<Step> {
 
 /// A salt and an iteration count for an unknown user. They resemble those of `template`, and depend
 /// on no other credential.
-fn decoy(scram: Scram, user: &str, model: Option<&Credential>) -> (Vec<u8>, u32) {
+fn decoy(scram: Scram, user: &str, template: Option<&Credential>) -> (Vec<u8>, u32) {
     const DIGITS: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-    let key = model.map_or(&[][..], |it| &it.server_key);
-    let is_hex = model.is_none_or(|it| it.salt.iter().all(u8::is_ascii_hexdigit));
+    let key = template.map_or(&[][..], |it| &it.server_key);
+    let is_hex = template.is_none_or(|it| it.salt.iter().all(u8::is_ascii_hexdigit));
     let radix = if is_hex { 16 } else { DIGITS.len() };
     let random = Scram::Sha512.sign(key, &format!("decoy {} {user}", scram.name()));
     let salt = random.iter().map(|byte| DIGITS[usize::from(*byte) % radix]);
     (
-        salt.take(model.map_or(32, |it| it.salt.len())).collect(),
-        model.map_or(*ITERATIONS.start(), |it| it.iterations),
+        salt.take(template.map_or(32, |it| it.salt.len())).collect(),
+        template.map_or(*ITERATIONS.start(), |it| it.iterations),
     )
 }
 
@@ -114,11 +114,11 @@ fn decoy(scram: Scram, user: &str, model: Option<&Credential>) -> (Vec<u8>, u32)
 fn challenge(
     scram: Scram,
     token: &str,
-    (credentials, model): (&BTreeSet<Credential>, Option<&Credential>),
+    (credentials, template): (&BTreeSet<Credential>, Option<&Credential>),
     nonce: &str,
-) -> Option<(Challenged, String)> {
+) -> Option<(PendingChallenge, String)> {
     // Channel binding is not offered.
-    let (acting_as, bare) = token
+    let (authzid, bare) = token
         .strip_prefix(['n', 'y'])?
         .strip_prefix(',')?
         .split_once(',')?;
@@ -128,42 +128,43 @@ fn challenge(
         .next()?
         .strip_prefix("r=")
         .filter(|it| !it.is_empty())?;
-    if !acting_as.is_empty() && acting_as.strip_prefix("a=") != Some(name) {
+    if !authzid.is_empty() && authzid.strip_prefix("a=") != Some(name) {
         return None;
     }
     let user = name.replace("=2C", ",").replace("=3D", "=");
-    let decoy = decoy(scram, &user, model);
-    let known = Credential::find(credentials, &user, scram.name());
-    let (salt, iterations) = known.map_or(decoy, |it| (it.salt.clone(), it.iterations));
+    let decoy = decoy(scram, &user, template);
+    let credential = Credential::find(credentials, &user, scram.name());
+    let (salt, iterations) = credential.map_or(decoy, |it| (it.salt.clone(), it.iterations));
     let text = format!(
         "r={client_nonce}{nonce},s={},i={iterations}",
         STANDARD.encode(salt)
     );
     let header = STANDARD.encode(token.strip_suffix(bare)?);
-    let challenged = Challenged {
+    let pending = PendingChallenge {
         user,
         // librdkafka before 2.6.1 repeats its own nonce.
         expected: ["", client_nonce]
             .map(|again| format!("c={header},r={again}{client_nonce}{nonce},")),
         messages: format!("{bare},{text}"),
     };
-    Some((challenged, text))
+    Some((pending, text))
 }
 
-impl Challenged {
+impl PendingChallenge {
     fn verify(self, scram: Scram, token: &str, credentials: &BTreeSet<Credential>) -> Step {
         let (last, proof) = token.rsplit_once(",p=").unwrap_or_default();
         let proof = STANDARD.decode(proof).unwrap_or_default();
         let messages = format!("{},{last}", self.messages);
         // No digest equals the empty key of an unknown user.
         let unknown = Credential::default();
-        let known = Credential::find(credentials, &self.user, scram.name()).unwrap_or(&unknown);
-        let client_key = scram.mask(&proof, &known.stored_key, &messages);
-        let is_valid = bool::from(scram.hash(&client_key).ct_eq(&known.stored_key));
+        let credential =
+            Credential::find(credentials, &self.user, scram.name()).unwrap_or(&unknown);
+        let client_key = scram.mask(&proof, &credential.stored_key, &messages);
+        let is_valid = bool::from(scram.hash(&client_key).ct_eq(&credential.stored_key));
         if !is_valid || !self.expected.iter().any(|it| token.starts_with(it)) {
             return Step::Failed(self.user);
         }
-        let signature = STANDARD.encode(scram.sign(&known.server_key, &messages));
+        let signature = STANDARD.encode(scram.sign(&credential.server_key, &messages));
         Step::Done(self.user, format!("v={signature}"))
     }
 }

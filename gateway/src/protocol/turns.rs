@@ -16,7 +16,7 @@ use store_adapter::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
 
 /// An ordering key. Requests that share one take effect in the order in which they were sent.
@@ -138,7 +138,7 @@ impl Turn {
     pub(crate) fn hold_until_response(
         self,
         runtime: &dyn Runtime,
-        admitted: Admitted,
+        request_memory: RequestMemory,
         staged: Staged<ApiResponse>,
     ) -> Staged<ApiResponse> {
         let response = match staged {
@@ -148,7 +148,7 @@ impl Turn {
         let (sender, receiver) = oneshot::channel();
         let task = async move {
             let response = AssertUnwindSafe(response).catch_unwind().await;
-            drop((self, admitted));
+            drop((self, request_memory));
             // The connection may have closed.
             sender.send(response).unwrap_or_default();
         };
@@ -182,7 +182,7 @@ mod tests {
     use store_adapter::runtime::Env;
 
     use super::*;
-    use crate::layers::rescue::second_stage;
+    use crate::layers::rescue::await_response;
 
     fn connection(closed: &CancellationToken) -> Arc<ConnectionContext> {
         Arc::new(ConnectionContext {
@@ -211,7 +211,11 @@ mod tests {
             ApiResponse::Heartbeat(Box::default())
         });
         let runtime = Env::real().runtime;
-        drop(turn.hold_until_response(&*runtime, Admitted::default(), Staged::Later(response)));
+        drop(turn.hold_until_response(
+            &*runtime,
+            RequestMemory::default(),
+            Staged::Later(response),
+        ));
         assert!(
             connection
                 .turns
@@ -247,11 +251,12 @@ mod tests {
             lazy()
         });
         let runtime = Env::real().runtime;
-        let kept = turn.hold_until_response(&*runtime, Admitted::default(), Staged::Later(panics));
+        let kept =
+            turn.hold_until_response(&*runtime, RequestMemory::default(), Staged::Later(panics));
         let Staged::Later(mut response) = kept else {
             panic!("{kept:?}");
         };
-        let result = second_stage(&mut response).await;
+        let result = await_response(&mut response).await;
         assert_eq!(result.unwrap_err(), CloseReason::Internal);
         connection.turns.wait_idle().await.unwrap();
     }

@@ -10,14 +10,14 @@ use crate::protocol::api::ConnectionContext;
 
 /// The permissions of a request. The default allows everything.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Access(Option<Restricted>);
+pub(crate) struct Access(Option<AclContext>);
 
 #[derive(Debug, Clone)]
-struct Restricted {
+struct AclContext {
     security: Arc<Security>,
     acls: Arc<Acls>,
     /// Kafka's `allow.everyone.if.no.acl.found`.
-    allows_unlisted: bool,
+    allow_if_no_acl: bool,
     /// `None` if the client has not authenticated, which denies everything.
     principal: Option<Arc<str>>,
     peer: Option<SocketAddr>,
@@ -32,27 +32,30 @@ impl Security {
         };
         let principal = self.principal(connection);
         let is_super = (principal.as_deref()).is_some_and(|it| authorizer.super_users.contains(it));
-        Access((!is_super).then(|| Restricted {
+        Access((!is_super).then(|| AclContext {
             security: Arc::clone(self),
             acls: Arc::clone(&self.node.security().acls),
-            allows_unlisted: authorizer.allows_unlisted,
+            allow_if_no_acl: authorizer.allow_if_no_acl,
             principal,
             peer: connection.peer,
         }))
     }
 }
 
-impl Restricted {
+impl AclContext {
     fn client(&self) -> Option<Client<'_>> {
         Some((self.principal.as_deref()?, self.peer.map(|it| it.ip())))
     }
 
-    fn report(&self, operation: Operation, resource: Resource, name: &str) {
+    fn report_denial(&self, operation: Operation, resource: Resource, name: &str) {
         let security = &self.security;
-        security.metrics.denied(resource);
-        let (now, what) = (security.clock.monotonic(), "many requests were denied");
-        if (security.denial_log_limit).allows_up_to(now, LOG_LINES, (what, "authorization_denials"))
-        {
+        security.metrics.count_denial(resource);
+        let (now, summary) = (security.clock.monotonic(), "many requests were denied");
+        if (security.denial_log_limit).allows_up_to(
+            now,
+            LOG_LINES,
+            (summary, "authorization_denials"),
+        ) {
             tracing::warn!(
                 principal = self.principal.as_deref(),
                 peer = self.peer.map(tracing::field::display),
@@ -72,16 +75,16 @@ impl Access {
     /// Checks without logging or counting a denial. Use it to filter a listing, or when a second
     /// permission may still allow the request.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource, name: &str) -> bool {
-        let Some(it) = &self.0 else { return true };
-        let decide = |client| it.acls.decide(client, operation, (resource, name));
-        (it.client()).is_some_and(|client| decide(client).unwrap_or(it.allows_unlisted))
+        let Some(context) = &self.0 else { return true };
+        let decide = |client| context.acls.decide(client, operation, (resource, name));
+        (context.client()).is_some_and(|client| decide(client).unwrap_or(context.allow_if_no_acl))
     }
 
     /// Checks a permission, and logs and counts a denial.
     pub(crate) fn authorize(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         let is_allowed = self.allows(operation, resource, name);
-        if let (false, Some(it)) = (is_allowed, &self.0) {
-            it.report(operation, resource, name);
+        if let (false, Some(context)) = (is_allowed, &self.0) {
+            context.report_denial(operation, resource, name);
         }
         is_allowed
     }
@@ -109,11 +112,12 @@ impl Access {
     }
 
     pub(crate) fn can_write_some_topic(&self) -> bool {
-        let Some(it) = &self.0 else { return true };
+        let Some(context) = &self.0 else { return true };
         let (write, topic) = (Operation::Write, Resource::Topic);
         // No topic has this name, so only wildcards and `allow_if_no_acl` apply to it.
         self.allows(write, topic, "\0")
-            || (it.client()).is_some_and(|client| it.acls.allow_some(client, write, topic))
+            || (context.client())
+                .is_some_and(|client| context.acls.allow_some(client, write, topic))
     }
 
     /// Clears the denied operations from an authorized-operations bit field.

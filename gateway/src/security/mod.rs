@@ -100,10 +100,13 @@ impl Security {
         (mechanism, user): (&'static str, &str),
         reason: &str,
     ) {
-        self.metrics.authenticated(mechanism, false);
-        let (now, what) = (self.clock.monotonic(), "many authentications failed");
-        if (self.failure_log_limit).allows_up_to(now, LOG_LINES, (what, "authentication_failures"))
-        {
+        self.metrics.count_authentication(mechanism, false);
+        let (now, summary) = (self.clock.monotonic(), "many authentications failed");
+        if (self.failure_log_limit).allows_up_to(
+            now,
+            LOG_LINES,
+            (summary, "authentication_failures"),
+        ) {
             let principal = (!user.is_empty()).then(|| format!("User:{user:.200}"));
             let peer = peer.map(tracing::field::display);
             tracing::warn!(principal, peer, mechanism, reason, "authentication failed");
@@ -111,7 +114,7 @@ impl Security {
     }
 
     /// Why the ACLs, credentials, tokens or certificates in use may be out of date.
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub(crate) fn reload_error(&self) -> Option<String> {
         let files = self.node.security().problem.clone();
         let files = files.or_else(|| self.tokens.as_ref()?.problem());
         files.or_else(|| self.config.all_tls().find_map(|tls| tls.problem()))

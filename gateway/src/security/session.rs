@@ -34,7 +34,7 @@ enum Phase {
 /// How the session's state routes a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Admission {
-    Pass,
+    Allow,
     /// The request is part of the SASL exchange.
     Sasl,
     /// The connection is closed, for this reason.
@@ -66,13 +66,13 @@ impl Session {
             (Phase::Exchanging(..), _) => Admission::Close("the SASL exchange was interrupted"),
             (Phase::Failed, _) => Admission::Close("authentication had already failed"),
             (_, None) if is(ApiKey::SaslHandshake) => Admission::Sasl,
-            (_, None) if is(ApiKey::ApiVersions) => Admission::Pass,
+            (_, None) if is(ApiKey::ApiVersions) => Admission::Allow,
             (_, None) => Admission::Close("the client did not use SASL; check security.protocol"),
             _ if is(ApiKey::SaslHandshake) && is_renewable => Admission::Sasl,
             _ if self.expires.is_some_and(|end| now >= end) => {
                 Admission::Close("the session expired (connections.max.reauth.ms)")
             }
-            _ => Admission::Pass,
+            _ => Admission::Allow,
         }
     }
 
@@ -135,7 +135,7 @@ mod tests {
     /// The API keys that are passed on, and those that are routed to the SASL exchange.
     fn admitted(session: &Session, second: u64) -> [Vec<i16>; 2] {
         let admit = |key| session.admit(key, 1, Duration::from_secs(second));
-        [Admission::Pass, Admission::Sasl]
+        [Admission::Allow, Admission::Sasl]
             .map(|wanted| (0..100).filter(|key| admit(*key) == wanted).collect())
     }
 

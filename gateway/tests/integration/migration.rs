@@ -24,7 +24,7 @@ async fn call(gateway: &Gateway, peer: &str, version: i16, request: ApiRequest) 
         version,
         client_id: None,
         received: Duration::ZERO,
-        admitted: gateway::admitted::Admitted::default(),
+        admitted: gateway::admitted::RequestMemory::default(),
     };
     let response = match gateway.broker().call(&context, request).await {
         Staged::Now(response) => Some(response),

@@ -23,9 +23,9 @@ pub fn is_catching_panics() -> bool {
     allow(dead_code, reason = "nothing else is dropped so")
 )]
 pub(crate) fn try_drop<T>(value: T) -> bool {
-    let before = DROPPING.replace(true);
+    let was_dropping = DROPPING.replace(true);
     let dropped = catch_unwind(AssertUnwindSafe(|| drop(value))).is_ok();
-    DROPPING.set(before);
+    DROPPING.set(was_dropping);
     dropped
 }
 

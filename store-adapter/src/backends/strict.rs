@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use uuid::Uuid;
 
-use crate::backends::embedded::queue::{Command, Queue, Queued, Reply, respond};
+use crate::backends::embedded::queue::{Command, Queue, QueuedCommand, Reply, respond};
 use crate::backends::memory::MemoryStore;
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
-    AtomicScope, Bounds, Caps, Commit, FetchedBatch, LogInfo, LogState, LogStore, Op, Piece,
-    ReadParams, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
+    AtomicScope, BatchRange, Bounds, Caps, Commit, FetchedBatch, LogInfo, LogState, LogStore, Op,
+    ReadParams, Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
     fetch_by_reading,
 };
 
@@ -87,8 +87,13 @@ impl StrictStore {
 
     /// Makes the next write fail with an unknown outcome; `is_applied` specifies whether it is
     /// applied. Each call affects one more write.
-    pub fn leave_uncertain(&self, is_applied: bool) {
+    pub fn inject_unknown_outcome(&self, is_applied: bool) {
         self.shared.injected_faults.lock().push_back(is_applied);
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn leave_uncertain(&self, is_applied: bool) {
+        self.inject_unknown_outcome(is_applied);
     }
 
     /// Commits of this handle so far.
@@ -108,7 +113,7 @@ impl StrictStore {
             env: env.clone(),
             config: config.clone(),
             shared: Arc::clone(&shared),
-            failed: BTreeMap::new(),
+            fail_through: BTreeMap::new(),
             writes: 0,
         };
         // Ends with the handle.
@@ -140,11 +145,11 @@ impl StrictStore {
 
     /// Limits `upto` to simulate a replica that has only the data committed before the previous
     /// read.
-    fn lagging(&self, id: LogId, upto: i64) -> i64 {
+    fn lagging_limit(&self, id: LogId, upto: i64) -> i64 {
         let mut visible_ends = self.shared.visible_ends.lock();
-        let caught_up = self.shared.memory.bounds(id).map(|bounds| bounds.end);
-        let lagging = caught_up.and_then(|end| visible_ends.insert(id, end));
-        upto.min(lagging.unwrap_or(0))
+        let current_end = self.shared.memory.bounds(id).map(|bounds| bounds.end);
+        let previous_end = current_end.and_then(|end| visible_ends.insert(id, end));
+        upto.min(previous_end.unwrap_or(0))
     }
 }
 
@@ -162,7 +167,7 @@ struct Writer {
     config: StrictConfig,
     shared: Arc<Shared>,
     /// Per log, the number of the last command that must fail after an earlier failure (`INV-P3`).
-    failed: BTreeMap<LogId, u64>,
+    fail_through: BTreeMap<LogId, u64>,
     /// The number of writes attempted so far.
     writes: u64,
 }
@@ -177,24 +182,24 @@ enum Outcome {
 impl Writer {
     async fn run(mut self) {
         loop {
-            let taken = self.shared.queue.take(COMMIT_COMMANDS, COMMIT_BYTES).await;
-            let Some(last) = taken.last().map(|queued| queued.number) else {
+            let commands = self.shared.queue.take(COMMIT_COMMANDS, COMMIT_BYTES).await;
+            let Some(last) = commands.last().map(|queued| queued.number) else {
                 return;
             };
             self.env.clock.sleep(self.config.commit).await;
             self.shared.commits.fetch_add(1, Ordering::Relaxed);
-            for queued in taken {
+            for queued in commands {
                 self.execute(queued).await;
             }
-            self.failed.retain(|_, number| *number > last);
+            self.fail_through.retain(|_, number| *number > last);
         }
     }
 
-    async fn execute(&mut self, queued: Queued) {
+    async fn execute(&mut self, queued: QueuedCommand) {
         let memory = &self.shared.memory;
         match queued.command {
             // An atomic write from `submit`.
-            Command::Group(ops, reply) => {
+            Command::AtomicWrite(ops, reply) => {
                 let outcome = self.write(queued.number, ops).await;
                 respond(reply, outcome);
             }
@@ -202,7 +207,7 @@ impl Writer {
             // This store never queues these commands.
             Command::Create(.., reply)
             | Command::Roll(reply)
-            | Command::Retain(_, reply)
+            | Command::RetainFile(_, reply)
             | Command::ApplyMerge(_, reply) => {
                 respond(reply, Err(StoreError::NotFound));
             }
@@ -223,7 +228,11 @@ impl Writer {
         let Some(log) = ops.first().map(Op::log) else {
             return Ok(());
         };
-        if self.failed.get(&log).is_some_and(|last| *last >= number) {
+        if self
+            .fail_through
+            .get(&log)
+            .is_some_and(|last| *last >= number)
+        {
             return Err(self.error_after_failure(&ops));
         }
         match self.next_outcome() {
@@ -233,7 +242,8 @@ impl Writer {
                     // A rejected write is known not to be applied, so return its real error.
                     self.shared.memory.submit(ops).await?;
                 }
-                self.failed.insert(log, self.shared.queue.last_number());
+                self.fail_through
+                    .insert(log, self.shared.queue.last_number());
                 Err(StoreError::Uncertain { fenced: false })
             }
         }
@@ -305,7 +315,7 @@ impl LogStore for StrictStore {
             return Commit::ready(Err(StoreError::Unsupported("a write across logs")));
         }
         let (reply, commit) = Commit::pair();
-        self.shared.queue.push(Command::Group(ops, reply));
+        self.shared.queue.push(Command::AtomicWrite(ops, reply));
         commit
     }
 
@@ -316,7 +326,7 @@ impl LogStore for StrictStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let upto = self.lagging(id, upto);
+        let upto = self.lagging_limit(id, upto);
         self.shared.memory.read_within(id, from, max_bytes, upto)
     }
 
@@ -327,13 +337,13 @@ impl LogStore for StrictStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let upto = self.lagging(id, upto);
+        let upto = self.lagging_limit(id, upto);
         self.shared.memory.read(id, from, max_bytes, upto)
     }
 
     /// The read path of Fetch.
-    fn pass_on(&self, id: LogId, wanted: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
-        fetch_by_reading(self, id, wanted)
+    fn pass_on(&self, id: LogId, params: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
+        fetch_by_reading(self, id, params)
     }
 
     fn find_time(
@@ -346,12 +356,12 @@ impl LogStore for StrictStore {
     }
 
     /// The offset range and size of each batch.
-    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
+    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>> {
         self.shared.memory.pieces(id, from, min_bytes)
     }
 
     /// Like `pieces`, but to the end of the log.
-    fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
+    fn parts(&self, id: LogId, from: i64) -> Option<Vec<BatchRange>> {
         self.shared.memory.parts(id, from)
     }
 
@@ -364,7 +374,7 @@ impl LogStore for StrictStore {
         self.shared.memory.settled(id)
     }
 
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
+    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         self.shared.memory.rewrite(rewrite)
     }
 

@@ -52,7 +52,7 @@ pub fn batch(fill: u8) -> Batch {
 
 /// One broker that owns shard 0, a set of logs, and shorthands for calls to its store.
 #[derive(Debug)]
-pub struct World<'a> {
+pub struct Fixture<'a> {
     /// The harness.
     pub harness: &'a dyn Harness,
     /// The broker's store.
@@ -73,14 +73,14 @@ pub(super) fn log(topic: u128, partition: u32) -> LogId {
 }
 
 /// The log that most cases use.
-pub(super) fn first() -> LogId {
+pub(super) fn main_log() -> LogId {
     log(1, 0)
 }
 
 /// The initial leader epoch in most cases.
 pub(super) const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
-impl<'a> World<'a> {
+impl<'a> Fixture<'a> {
     /// A new broker that has opened shard 0, and so fenced those with a lower `instance`.
     pub async fn open(harness: &'a dyn Harness, instance: u64) -> Self {
         let store = harness.broker();
@@ -99,9 +99,9 @@ impl<'a> World<'a> {
 
     /// A new broker with one log, created and acquired.
     pub async fn with_log(harness: &'a dyn Harness) -> Self {
-        let world = Self::open(harness, 1).await;
-        world.add(first()).await;
-        world
+        let fixture = Self::open(harness, 1).await;
+        fixture.add(main_log()).await;
+        fixture
     }
 
     /// Creates and acquires a log.

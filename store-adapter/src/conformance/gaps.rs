@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Harness;
-use super::fixture::{EPOCH, World, append, batch_of, first};
+use super::fixture::{EPOCH, Fixture, append, batch_of, main_log};
 use crate::ids::LeaderEpoch;
 use crate::record::batch::{Batch, BatchHeader, HEADER_LEN};
 use crate::store::{
-    Bounds, CompactionFilter, Durability, FetchedBatch, Piece, ReadParams, Retained, Rewrite,
-    Rewritten, StoreError, StoredBatch,
+    BatchRange, Bounds, CompactionFilter, Durability, FetchedBatch, ReadParams, Retained, Rewrite,
+    RewriteReport, StoreError, StoredBatch,
 };
 
 /// The size of a record, in bytes.
@@ -61,20 +61,20 @@ fn header_of(batch: &StoredBatch) -> BatchHeader {
 
 /// The log under test, with a model of the appends, compactions and trims applied to it.
 struct CompactedLog<'a> {
-    world: World<'a>,
-    sent: Vec<StoredBatch>,
+    fixture: Fixture<'a>,
+    appended: Vec<StoredBatch>,
     /// The divisor of the last [`KeepEveryNth`] filter, applied to the batches that end below
     /// [`UPTO`].
-    every: i64,
+    divisor: i64,
     start: i64,
 }
 
 impl<'a> CompactedLog<'a> {
     async fn filled(harness: &'a dyn Harness) -> Self {
         let mut filled = Self {
-            world: World::with_log(harness).await,
-            sent: Vec::new(),
-            every: 1,
+            fixture: Fixture::with_log(harness).await,
+            appended: Vec::new(),
+            divisor: 1,
             start: 0,
         };
         filled.append(BATCHES).await;
@@ -83,16 +83,16 @@ impl<'a> CompactedLog<'a> {
 
     async fn append(&mut self, batches: usize) {
         let mut commits = Vec::new();
-        for number in self.sent.len()..self.sent.len() + batches {
+        for number in self.appended.len()..self.appended.len() + batches {
             let records = RECORDS[number % RECORDS.len()];
             let base = self.end();
             let last = base + i64::from(records) - 1;
             let time = (base..=last).map(time_of).max().unwrap();
             let len = HEADER_LEN + usize::from(records) * RECORD_BYTES;
             let batch = batch_of(records, len, time, u8::try_from(number).unwrap());
-            let op = append(first(), EPOCH, base, &batch);
-            commits.push(self.world.store.submit(vec![op]));
-            self.sent.push(StoredBatch {
+            let op = append(main_log(), EPOCH, base, &batch);
+            commits.push(self.fixture.store.submit(vec![op]));
+            self.appended.push(StoredBatch {
                 bytes: batch.stamp(base, EPOCH).to_bytes(),
                 base_offset: base,
                 last_offset: last,
@@ -105,22 +105,22 @@ impl<'a> CompactedLog<'a> {
     }
 
     fn end(&self) -> i64 {
-        self.sent.last().map_or(0, |last| last.last_offset + 1)
+        self.appended.last().map_or(0, |last| last.last_offset + 1)
     }
 
-    async fn compact(&mut self, every: i64) -> Rewritten {
-        let done = self.world.store.rewrite(keep_every(every, EPOCH)).await;
-        self.every = every;
-        done.unwrap()
+    async fn compact(&mut self, divisor: i64) -> RewriteReport {
+        let report = self.fixture.store.rewrite(keep_every(divisor, EPOCH)).await;
+        self.divisor = divisor;
+        report.unwrap()
     }
 
     /// The appended batches that should remain.
     fn expected(&self) -> Vec<StoredBatch> {
         let mut expected = Vec::new();
-        let sent = self.sent.iter();
+        let sent = self.appended.iter();
         for sent in sent.filter(|sent| sent.last_offset >= self.start) {
             let kept = if sent.last_offset < UPTO {
-                KeepEveryNth(self.every).sift(sent)
+                KeepEveryNth(self.divisor).sift(sent)
             } else {
                 Retained::Whole
             };
@@ -140,11 +140,11 @@ impl<'a> CompactedLog<'a> {
             start: self.start,
             end: self.end(),
         };
-        assert_eq!(self.world.bounds(first()), bounds);
-        let watch = self.world.store.watch(first()).unwrap();
+        assert_eq!(self.fixture.bounds(main_log()), bounds);
+        let watch = self.fixture.store.watch(main_log()).unwrap();
         assert_eq!(*watch.borrow(), bounds);
         // A store compacts in steps, and the last batch of each may remain as an empty batch.
-        let found = self.world.read_all(first(), self.start).await;
+        let found = self.fixture.read_all(main_log(), self.start).await;
         let with_records = found
             .iter()
             .filter(|found| header_of(found).records_count > 0);
@@ -156,48 +156,51 @@ impl<'a> CompactedLog<'a> {
             assert_eq!(range, (batch.base_offset, batch.last_offset));
         }
         assert!(found.is_sorted_by(|a, b| a.last_offset < b.base_offset));
-        assert!(found.last() == self.sent.last(), "the last batch differs");
+        assert!(
+            found.last() == self.appended.last(),
+            "the last batch differs"
+        );
         self.check_reads(&found).await;
         self.check_times(&found).await;
-        self.check_pieces(&found).await;
+        self.check_ranges(&found).await;
     }
 
     /// A read from any offset returns the batch that contains it, or else the next remaining batch.
     async fn check_reads(&self, found: &[StoredBatch]) {
-        let Bounds { start, end } = self.world.bounds(first());
+        let Bounds { start, end } = self.fixture.bounds(main_log());
         for from in start..end {
             let at = found.partition_point(|batch| batch.last_offset < from);
             for limit in [1, 3 * RECORD_BYTES + 3 * HEADER_LEN] {
-                let read = self.world.read(first(), from, limit, i64::MAX).await;
+                let read = self.fixture.read(main_log(), from, limit, i64::MAX).await;
                 let count = count_within_limit(&found[at..], limit).max(1);
                 assert_same(&read.unwrap(), &found[at..at + count]);
-                let store = &self.world.store;
-                let read = store.read_within(first(), from, limit, i64::MAX).await;
+                let store = &self.fixture.store;
+                let read = store.read_within(main_log(), from, limit, i64::MAX).await;
                 let count = count_within_limit(&found[at..], limit);
                 assert_same(&read.unwrap(), &found[at..at + count]);
                 // `pass_on` is the read path of Fetch. Without `within`, it returns at least one
                 // batch.
-                let wanted = ReadParams {
+                let params = ReadParams {
                     from,
                     max_bytes: limit,
                     upto: i64::MAX,
                     within: false,
                 };
-                let passed = store.pass_on(first(), wanted).await.unwrap();
-                let last = passed.last().map(FetchedBatch::last_offset);
+                let fetched = store.pass_on(main_log(), params).await.unwrap();
+                let last = fetched.last().map(FetchedBatch::last_offset);
                 let count = count_within_limit(&found[at..], limit).max(1);
                 assert_eq!(last, Some(found[at + count - 1].last_offset));
-                assert_eq!(passed.len(), count, "{limit} from {from}");
+                assert_eq!(fetched.len(), count, "{limit} from {from}");
             }
             let upto = from + 7;
-            let read = self.world.read(first(), from, usize::MAX, upto).await;
+            let read = self.fixture.read(main_log(), from, usize::MAX, upto).await;
             let below = found.partition_point(|batch| batch.base_offset < upto);
             assert_same(&read.unwrap(), &found[at..below.max(at)]);
         }
-        let at_end = self.world.read(first(), end, 1, i64::MAX).await;
+        let at_end = self.fixture.read(main_log(), end, 1, i64::MAX).await;
         assert_eq!(at_end, Ok(Vec::new()));
         for from in [start - 1, end + 1] {
-            let out = self.world.read(first(), from, 1, i64::MAX).await;
+            let out = self.fixture.read(main_log(), from, 1, i64::MAX).await;
             assert_eq!(out, Err(StoreError::OutOfRange { start, end }));
         }
     }
@@ -208,42 +211,44 @@ impl<'a> CompactedLog<'a> {
         let times = |from| (999..1_103).step_by(8).map(move |time| (from, time));
         for (from, time) in froms.flat_map(times) {
             let at = found.partition_point(|batch| batch.last_offset < from);
-            let expected = found[at..].iter().find(|b| header_of(b).reaches(time));
-            let store = &self.world.store;
-            let first = store.find_time(first(), from, time).await.unwrap();
+            let expected = found[at..]
+                .iter()
+                .find(|b| header_of(b).has_timestamp_from(time));
+            let store = &self.fixture.store;
+            let first = store.find_time(main_log(), from, time).await.unwrap();
             assert!(first.as_ref() == expected, "{time} from {from}");
         }
     }
 
     /// Batch ranges are contiguous, and each ends at a batch's last offset.
-    async fn check_pieces(&self, found: &[StoredBatch]) {
-        let Bounds { start, end } = self.world.bounds(first());
+    async fn check_ranges(&self, found: &[StoredBatch]) {
+        let Bounds { start, end } = self.fixture.bounds(main_log());
         for from in start..=end {
             let mut next = from;
-            for piece in self.pieces(from).await {
-                assert_eq!(piece.base, next, "from {from}");
-                let ends = found.iter().any(|batch| batch.last_offset == piece.last);
-                assert!(ends && piece.last >= next, "{piece:?} from {from}");
-                next = piece.last + 1;
+            for range in self.batch_ranges(from).await {
+                assert_eq!(range.base, next, "from {from}");
+                let ends = found.iter().any(|batch| batch.last_offset == range.last);
+                assert!(ends && range.last >= next, "{range:?} from {from}");
+                next = range.last + 1;
             }
             assert_eq!(next, end, "from {from}");
         }
-        let all = self.pieces(start).await;
-        for piece in &all {
-            let within = piece.base..=piece.last;
+        let all = self.batch_ranges(start).await;
+        for range in &all {
+            let offsets = range.base..=range.last;
             let batches = found
                 .iter()
-                .filter(|batch| within.contains(&batch.last_offset));
+                .filter(|batch| offsets.contains(&batch.last_offset));
             let times = batches.map(|batch| match header_of(batch).max_timestamp {
                 -1 => batch.append_ms,
                 time => time,
             });
-            assert_eq!(Some(piece.max_timestamp), times.max(), "{piece:?}");
+            assert_eq!(Some(range.max_timestamp), times.max(), "{range:?}");
         }
-        let size = self.world.store.size(first()).unwrap();
-        let before = all.iter().filter(|piece| piece.base < size.from);
-        let size = size.bytes + before.map(|piece| piece.bytes).sum::<u64>();
-        let bytes: u64 = all.iter().map(|piece| piece.bytes).sum();
+        let size = self.fixture.store.size(main_log()).unwrap();
+        let before = all.iter().filter(|range| range.base < size.from);
+        let size = size.bytes + before.map(|range| range.bytes).sum::<u64>();
+        let bytes: u64 = all.iter().map(|range| range.bytes).sum();
         assert_eq!(bytes, size);
         let stored_bytes: usize = found.iter().map(|batch| batch.bytes.len()).sum();
         let stored_bytes = stored_bytes as u64;
@@ -253,20 +258,20 @@ impl<'a> CompactedLog<'a> {
         );
     }
 
-    async fn pieces(&self, from: i64) -> Vec<Piece> {
-        let store = &self.world.store;
-        store.pieces(first(), from, u64::MAX).await.unwrap()
+    async fn batch_ranges(&self, from: i64) -> Vec<BatchRange> {
+        let store = &self.fixture.store;
+        store.pieces(main_log(), from, u64::MAX).await.unwrap()
     }
 }
 
-fn keep_every(every: i64, epoch: LeaderEpoch) -> Rewrite {
+fn keep_every(divisor: i64, epoch: LeaderEpoch) -> Rewrite {
     Rewrite {
-        log: first(),
+        log: main_log(),
         epoch,
         upto: UPTO,
         // Roll the active file first. `sieve` is the filter.
         seal: true,
-        sieve: Arc::new(KeepEveryNth(every)),
+        sieve: Arc::new(KeepEveryNth(divisor)),
         bytes_per_second: None,
     }
 }
@@ -299,43 +304,43 @@ pub async fn gaps(harness: &dyn Harness) {
     let mut log = CompactedLog::filled(harness).await;
     let older = keep_every(3, LeaderEpoch(EPOCH.0 - 1));
     // `settled`, the compactable offset, is `None` if the store does not support compaction.
-    if log.world.store.settled(first()).is_none() {
-        let rejected = log.world.store.rewrite(older).await;
+    if log.fixture.store.settled(main_log()).is_none() {
+        let rejected = log.fixture.store.rewrite(older).await;
         assert!(matches!(rejected, Err(StoreError::Unsupported(_))));
         return;
     }
     assert_eq!(
-        log.world.store.rewrite(older).await,
+        log.fixture.store.rewrite(older).await,
         Err(StoreError::Fenced)
     );
     log.check().await;
-    let done = log.compact(3).await;
-    assert_eq!(done.upto, UPTO);
-    assert!(done.bytes_after < done.bytes_before / 2, "{done:?}");
+    let report = log.compact(3).await;
+    assert_eq!(report.upto, UPTO);
+    assert!(report.bytes_after < report.bytes_before / 2, "{report:?}");
     log.check().await;
-    log.world = log.world.reopened().await;
+    log.fixture = log.fixture.reopened().await;
     log.check().await;
-    let done = log.compact(90).await;
-    assert!(done.bytes_after < done.bytes_before / 10, "{done:?}");
+    let report = log.compact(90).await;
+    assert!(report.bytes_after < report.bytes_before / 10, "{report:?}");
     log.check().await;
     // Repeating the compaction removes nothing more.
     let again = log.compact(90).await;
     assert_eq!(again.bytes_after, again.bytes_before);
     log.check().await;
-    if harness.kill(&log.world.store) {
-        log.world = World::open(harness, log.world.owner.instance + 1).await;
+    if harness.kill(&log.fixture.store) {
+        log.fixture = Fixture::open(harness, log.fixture.owner.instance + 1).await;
         log.check().await;
     }
     log.start = 50;
-    log.world.trim(first(), log.start).await.unwrap();
+    log.fixture.trim(main_log(), log.start).await.unwrap();
     log.check().await;
     log.append(10).await;
     log.check().await;
-    let durable = log.world.store.caps().durability == Durability::Fsync;
+    let durable = log.fixture.store.caps().durability == Durability::Fsync;
     if durable && harness.power_cut(1) {
-        log.world = World::open(harness, log.world.owner.instance + 1).await;
+        log.fixture = Fixture::open(harness, log.fixture.owner.instance + 1).await;
     } else {
-        log.world = log.world.reopened().await;
+        log.fixture = log.fixture.reopened().await;
     }
     log.check().await;
 }

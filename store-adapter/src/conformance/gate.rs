@@ -24,7 +24,7 @@ pub struct GateVolume {
 
 #[derive(Default)]
 struct Gate {
-    shut: AtomicBool,
+    is_killed: AtomicBool,
     syncs: Arc<AtomicU64>,
     fail_syncs: AtomicBool,
     full: AtomicBool,
@@ -60,7 +60,7 @@ impl std::fmt::Debug for Gate {
 
 impl Gate {
     async fn intercept<T>(&self, step: VolumeFuture<'_, T>) -> Result<T, VolumeError> {
-        if self.shut.load(Ordering::SeqCst) {
+        if self.is_killed.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }
         let fault_due = self.take_due_fault();
@@ -81,14 +81,14 @@ impl Gate {
 
     /// Counts an operation, and returns the scheduled fault if it is due.
     fn take_due_fault(&self) -> Option<Outcome> {
-        let mut waiting = self.scheduled.lock();
-        let scheduled = waiting.as_mut()?;
+        let mut pending_fault = self.scheduled.lock();
+        let scheduled = pending_fault.as_mut()?;
         if scheduled.remaining > 0 {
             scheduled.remaining -= 1;
             return None;
         }
         let outcome = scheduled.outcome;
-        *waiting = None;
+        *pending_fault = None;
         if matches!(outcome, Outcome::Stop) {
             self.stopped.cancel();
         }
@@ -119,8 +119,13 @@ impl GateVolume {
     }
 
     /// Sets whether the volume reports zero free space from now on.
-    pub fn fill(&self, full: bool) {
+    pub fn set_full(&self, full: bool) {
         self.gate.full.store(full, Ordering::SeqCst);
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn fill(&self, full: bool) {
+        self.set_full(full);
     }
 
     /// Runs `work` once, after the next sync of a data file but before that sync returns.
@@ -172,13 +177,23 @@ impl GateVolume {
     }
 
     /// Releases the stopped operations, which fail with an I/O error.
-    pub fn end(&self) {
+    pub fn fail_stopped(&self) {
         self.gate.ended.cancel();
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn end(&self) {
+        self.fail_stopped();
+    }
+
     /// Simulates the broker's death: every later operation hangs forever.
+    pub fn kill(&self) {
+        self.gate.is_killed.store(true, Ordering::SeqCst);
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn shut(&self) {
-        self.gate.shut.store(true, Ordering::SeqCst);
+        self.kill();
     }
 
     fn file<'a>(

@@ -28,10 +28,14 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-pub use fixture::{World, batch, batch_of};
+pub use fixture::{Fixture, batch, batch_of};
 
 use crate::runtime::Env;
 use crate::store::LogStore;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{Fixture as World, is_full_size as full};
 
 /// A store under test, with its underlying storage.
 pub trait Harness: Send + Sync + Debug {
@@ -55,13 +59,13 @@ pub trait Harness: Send + Sync + Debug {
 }
 
 /// Whether the cases run at full size: `FENCEPOST_CONFORMANCE=full`.
-pub fn full() -> bool {
+pub fn is_full_size() -> bool {
     std::env::var("FENCEPOST_CONFORMANCE").is_ok_and(|size| size == "full")
 }
 
 /// Returns `size` in a full-size run, and `small` otherwise.
 pub fn full_or<T>(size: T, small: T) -> T {
-    if full() { size } else { small }
+    if is_full_size() { size } else { small }
 }
 
 /// One test case of the suite.

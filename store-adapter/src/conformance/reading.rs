@@ -4,35 +4,39 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::Harness;
-use super::fixture::{EPOCH, World, append, batch, batch_of, first, log};
+use super::fixture::{EPOCH, Fixture, append, batch, batch_of, log, main_log};
 use crate::store::{Bounds, ReadParams, StoreError};
 
 /// A read returns the batch containing its offset, nothing at the log end, and an error past it.
 pub async fn floor(harness: &dyn Harness) {
-    let world = World::with_log(harness).await;
+    let fixture = Fixture::with_log(harness).await;
     for fill in 0..10 {
-        world.append(first(), &batch_of(10, 200, 0, fill)).await;
+        fixture
+            .append(main_log(), &batch_of(10, 200, 0, fill))
+            .await;
     }
     for from in [0, 1, 9, 10, 15, 55, 99] {
-        let found = world.read(first(), from, 1, i64::MAX).await.unwrap();
+        let found = fixture.read(main_log(), from, 1, i64::MAX).await.unwrap();
         assert_eq!(found.len(), 1);
         let (base, last) = (from / 10 * 10, from / 10 * 10 + 9);
         assert_eq!((found[0].base_offset, found[0].last_offset), (base, last));
     }
-    let at_end = world.read(first(), 100, 1000, i64::MAX).await;
+    let at_end = fixture.read(main_log(), 100, 1000, i64::MAX).await;
     assert_eq!(at_end, Ok(Vec::new()));
     let out = Err(StoreError::OutOfRange { start: 0, end: 100 });
-    assert_eq!(world.read(first(), 101, 1, i64::MAX).await, out);
-    assert_eq!(world.read(first(), -1, 1, i64::MAX).await, out);
-    let unknown = world.read(log(9, 9), 0, 1, i64::MAX).await;
+    assert_eq!(fixture.read(main_log(), 101, 1, i64::MAX).await, out);
+    assert_eq!(fixture.read(main_log(), -1, 1, i64::MAX).await, out);
+    let unknown = fixture.read(log(9, 9), 0, 1, i64::MAX).await;
     assert_eq!(unknown, Err(StoreError::NotFound));
 }
 
 /// `read` returns the first batch even if it exceeds the size limit, and otherwise obeys the limit.
 pub async fn small_limit_returns_one_batch(harness: &dyn Harness) {
-    let world = World::with_log(harness).await;
+    let fixture = Fixture::with_log(harness).await;
     for fill in 0..20 {
-        world.append(first(), &batch_of(1, 10_000, 0, fill)).await;
+        fixture
+            .append(main_log(), &batch_of(1, 10_000, 0, fill))
+            .await;
     }
     for (limit, count) in [
         (0, 1),
@@ -42,19 +46,25 @@ pub async fn small_limit_returns_one_batch(harness: &dyn Harness) {
         (25_000, 2),
         (200_000, 20),
     ] {
-        let found = world.read(first(), 0, limit, i64::MAX).await.unwrap();
+        let found = fixture.read(main_log(), 0, limit, i64::MAX).await.unwrap();
         assert_eq!(found.len(), count, "{limit}");
     }
 }
 
 /// `read_within` applies the size limit even to the first batch.
 pub async fn limit_within(harness: &dyn Harness) {
-    let world = World::with_log(harness).await;
+    let fixture = Fixture::with_log(harness).await;
     for fill in 0..4 {
-        world.append(first(), &batch_of(1, 10_000, 0, fill)).await;
+        fixture
+            .append(main_log(), &batch_of(1, 10_000, 0, fill))
+            .await;
     }
-    world.append(first(), &batch_of(1, 200_000, 0, 9)).await;
-    world.append(first(), &batch_of(1, 10_000, 0, 10)).await;
+    fixture
+        .append(main_log(), &batch_of(1, 200_000, 0, 9))
+        .await;
+    fixture
+        .append(main_log(), &batch_of(1, 10_000, 0, 10))
+        .await;
     let (small, large) = (10_000, 200_000);
     for (from, limit, count) in [
         (0, 0, 0),
@@ -68,71 +78,82 @@ pub async fn limit_within(harness: &dyn Harness) {
         (4, large + small, 2),
         (5, small, 1),
     ] {
-        let store = &world.store;
+        let store = &fixture.store;
         if store.caps().reads_lag {
-            drop(store.read_within(first(), from, limit, i64::MAX).await);
+            drop(store.read_within(main_log(), from, limit, i64::MAX).await);
         }
-        let found = store.read_within(first(), from, limit, i64::MAX).await;
+        let found = store.read_within(main_log(), from, limit, i64::MAX).await;
         assert_eq!(found.unwrap().len(), count, "{from} {limit}");
         // `pass_on`, the read path of Fetch, obeys the same limits, whether or not the batches were
         // read recently.
-        for (within, least) in [(true, 0), (false, 1), (true, 0), (false, 1)] {
-            let wanted = ReadParams {
+        for (is_hard_limit, min_count) in [(true, 0), (false, 1), (true, 0), (false, 1)] {
+            let params = ReadParams {
                 from,
                 max_bytes: limit,
                 upto: i64::MAX,
-                within,
+                within: is_hard_limit,
             };
-            let passed = store.pass_on(first(), wanted).await.unwrap();
-            assert_eq!(passed.len(), count.max(least), "{from} {limit} {within}");
-            let last = passed.last().map_or(from, |last| last.last_offset() + 1);
-            assert_eq!(last - from, i64::try_from(passed.len()).unwrap());
+            let fetched = store.pass_on(main_log(), params).await.unwrap();
+            assert_eq!(
+                fetched.len(),
+                count.max(min_count),
+                "{from} {limit} {is_hard_limit}"
+            );
+            let last = fetched.last().map_or(from, |last| last.last_offset() + 1);
+            assert_eq!(last - from, i64::try_from(fetched.len()).unwrap());
         }
     }
     let out = Err(StoreError::OutOfRange { start: 0, end: 6 });
-    assert_eq!(world.store.read_within(first(), 7, 1, i64::MAX).await, out);
+    assert_eq!(
+        fixture.store.read_within(main_log(), 7, 1, i64::MAX).await,
+        out
+    );
 }
 
 /// No batch at or after `upto` is returned.
 pub async fn upto_hides(harness: &dyn Harness) {
-    let world = World::with_log(harness).await;
-    world.fill(first(), 0..10).await;
+    let fixture = Fixture::with_log(harness).await;
+    fixture.fill(main_log(), 0..10).await;
     for upto in 0..=10_i64 {
-        let found = world.read(first(), 0, 1 << 20, upto).await.unwrap();
+        let found = fixture.read(main_log(), 0, 1 << 20, upto).await.unwrap();
         assert_eq!(found.len(), usize::try_from(upto).unwrap());
     }
-    let at_limit = world.read(first(), 5, 1 << 20, 5).await;
+    let at_limit = fixture.read(main_log(), 5, 1 << 20, 5).await;
     assert_eq!(at_limit, Ok(Vec::new()));
 }
 
 /// `find_time` returns the first batch, in offset order, with a timestamp at or after the target.
 pub async fn times(harness: &dyn Harness) {
-    let world = World::with_log(harness).await;
-    let none = world.store.find_time(first(), 0, 0).await;
+    let fixture = Fixture::with_log(harness).await;
+    let none = fixture.store.find_time(main_log(), 0, 0).await;
     assert_eq!(none, Ok(None));
     let stamps = [50, 10, 70, 20, 70, 90, 30, 60];
     for (fill, stamp) in (0..).zip(stamps) {
         // Large enough that the store does not keep all batches in one unit.
-        world
-            .append(first(), &batch_of(1, 40_000, stamp, fill))
+        fixture
+            .append(main_log(), &batch_of(1, 40_000, stamp, fill))
             .await;
     }
     for (from, target) in (0..10).flat_map(|from| (0..100).map(move |target| (from, target))) {
         let rest = stamps.iter().enumerate().skip(from);
         let expected = rest.clone().find(|(_, stamp)| **stamp >= target);
         let offset = i64::try_from(from).unwrap();
-        let found = world
+        let found = fixture
             .store
-            .find_time(first(), offset, target)
+            .find_time(main_log(), offset, target)
             .await
             .unwrap();
         let found = found.map(|batch| usize::try_from(batch.base_offset).unwrap());
         assert_eq!(found, expected.map(|(at, _)| at), "{target} from {from}");
     }
-    world.trim(first(), 3).await.unwrap();
+    fixture.trim(main_log(), 3).await.unwrap();
     for target in 0..100 {
         let expected = stamps[3..].iter().position(|stamp| *stamp >= target);
-        let found = world.store.find_time(first(), 0, target).await.unwrap();
+        let found = fixture
+            .store
+            .find_time(main_log(), 0, target)
+            .await
+            .unwrap();
         let found = found.map(|batch| usize::try_from(batch.base_offset).unwrap() - 3);
         assert_eq!(found, expected, "{target}");
     }
@@ -140,30 +161,32 @@ pub async fn times(harness: &dyn Harness) {
 
 /// A batch's append time is stored with it and survives reopening.
 pub async fn append_time(harness: &dyn Harness) {
-    let world = World::with_log(harness).await;
-    world.fill(first(), 0..5).await;
+    let fixture = Fixture::with_log(harness).await;
+    fixture.fill(main_log(), 0..5).await;
     let times = |batches: Vec<crate::store::StoredBatch>| -> Vec<i64> {
         batches.iter().map(|batch| batch.append_ms).collect()
     };
     let expected: Vec<i64> = (0..5).map(|end| 1_000_000 + end).collect();
-    assert_eq!(times(world.read_all(first(), 0).await), expected);
-    let world = world.reopened().await;
-    assert_eq!(times(world.read_all(first(), 0).await), expected);
+    assert_eq!(times(fixture.read_all(main_log(), 0).await), expected);
+    let fixture = fixture.reopened().await;
+    assert_eq!(times(fixture.read_all(main_log(), 0).await), expected);
 }
 
 /// During appends, trims and a deletion, a reader sees only whole, committed, contiguous batches.
 pub async fn readers_see_committed_prefixes(harness: &dyn Harness) {
-    let world = World::with_log(harness).await;
+    let fixture = Fixture::with_log(harness).await;
     let done = Arc::new(AtomicBool::new(false));
-    let seen = Arc::new(AtomicU64::new(0));
-    let store = Arc::clone(&world.store);
-    let (stop, saw) = (Arc::clone(&done), Arc::clone(&seen));
+    let batches_read = Arc::new(AtomicU64::new(0));
+    let store = Arc::clone(&fixture.store);
+    let (stop, read_counter) = (Arc::clone(&done), Arc::clone(&batches_read));
     let reader = tokio::spawn(async move {
         let mut next = 0;
         while !stop.load(Ordering::SeqCst) {
-            match store.read(first(), next, 30_000, i64::MAX).await {
+            match store.read(main_log(), next, 30_000, i64::MAX).await {
                 Ok(batches) => {
-                    let end = store.bounds(first()).map_or(i64::MAX, |bounds| bounds.end);
+                    let end = store
+                        .bounds(main_log())
+                        .map_or(i64::MAX, |bounds| bounds.end);
                     for stored in batches {
                         assert_eq!(stored.base_offset, next);
                         let fill = u8::try_from(next % 251).unwrap();
@@ -171,7 +194,7 @@ pub async fn readers_see_committed_prefixes(harness: &dyn Harness) {
                         assert_eq!(stored.bytes, sent.to_bytes());
                         assert!(stored.last_offset < end);
                         next += 1;
-                        saw.fetch_add(1, Ordering::SeqCst);
+                        read_counter.fetch_add(1, Ordering::SeqCst);
                     }
                 }
                 Err(StoreError::OutOfRange { start, .. }) => next = next.max(start),
@@ -185,24 +208,24 @@ pub async fn readers_see_committed_prefixes(harness: &dyn Harness) {
     for end in 0..600_i64 {
         let fill = u8::try_from(end % 251).unwrap();
         let sent = batch_of(1, 5000, 0, fill);
-        world.submit(first(), end, &sent).await.unwrap();
+        fixture.submit(main_log(), end, &sent).await.unwrap();
         if end % 100 == 99 {
-            world.trim(first(), end - 40).await.unwrap();
+            fixture.trim(main_log(), end - 40).await.unwrap();
         }
     }
-    while seen.load(Ordering::SeqCst) == 0 && !reader.is_finished() {
+    while batches_read.load(Ordering::SeqCst) == 0 && !reader.is_finished() {
         tokio::task::yield_now().await;
     }
-    world.store.delete(first().topic).await.unwrap();
+    fixture.store.delete(main_log().topic).await.unwrap();
     done.store(true, Ordering::SeqCst);
     reader.await.unwrap();
-    assert!(seen.load(Ordering::SeqCst) > 0);
+    assert!(batches_read.load(Ordering::SeqCst) > 0);
 }
 
 /// A watcher that checks the bounds and then waits never misses a change of the log end offset.
 pub async fn watch_loses_no_wakeup(harness: &dyn Harness) {
-    let world = World::with_log(harness).await;
-    let mut watch = world.store.watch(first()).unwrap();
+    let fixture = Fixture::with_log(harness).await;
+    let mut watch = fixture.store.watch(main_log()).unwrap();
     let last = i64::from(super::full_or(100_000, 2000));
     let watcher = tokio::spawn(async move {
         loop {
@@ -215,8 +238,8 @@ pub async fn watch_loses_no_wakeup(harness: &dyn Harness) {
     });
     let mut commits = Vec::new();
     for end in 0..last {
-        let op = append(first(), EPOCH, end, &batch(1));
-        commits.push(world.store.submit(vec![op]));
+        let op = append(main_log(), EPOCH, end, &batch(1));
+        commits.push(fixture.store.submit(vec![op]));
         if end % 7 == 0 {
             for commit in commits.drain(..) {
                 commit.await.unwrap();

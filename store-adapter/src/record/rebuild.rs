@@ -10,7 +10,7 @@ use crate::record::records::{Record, RecordError, Records};
 
 // Released names.
 #[doc(hidden)]
-pub use self::{empty_batch as hollow, for_each_record as each};
+pub use self::{RebuildOutcome as Rebuilt, empty_batch as hollow, for_each_record as each};
 
 const NO_TIMESTAMP: i64 = -1;
 
@@ -30,7 +30,7 @@ pub enum RebuildError {
 
 /// The result of filtering a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Rebuilt {
+pub enum RebuildOutcome {
     /// The batch is unchanged.
     Same,
     /// No record is left.
@@ -64,13 +64,13 @@ pub fn rebuild(
     batch: &Bytes,
     horizon: Option<i64>,
     mut keep: impl FnMut(&Record<'_>) -> bool,
-) -> Result<Rebuilt, RebuildError> {
+) -> Result<RebuildOutcome, RebuildError> {
     let header = BatchHeader::read(batch)?;
     let records = decompress(&header, &batch.slice(HEADER_LEN..), DECOMPRESSED_MAX)?;
     // As in Kafka, the delete horizon replaces the base timestamp, so the records' deltas must
     // shift.
     let base_timestamp = horizon.unwrap_or(header.base_timestamp);
-    let earlier = header.base_timestamp.wrapping_sub(base_timestamp);
+    let delta_shift = header.base_timestamp.wrapping_sub(base_timestamp);
     let mut out = BytesMut::with_capacity(records.len());
     let (mut count, mut latest) = (0_i32, NO_TIMESTAMP);
     for record in Records::decompressed(&header, &records)? {
@@ -78,17 +78,17 @@ pub fn rebuild(
         if keep(&record) {
             count += 1;
             latest = latest.max(record.timestamp);
-            record.put(earlier, &mut out);
+            record.put(delta_shift, &mut out);
         }
     }
     if count == 0 {
-        return Ok(Rebuilt::Nothing);
+        return Ok(RebuildOutcome::Nothing);
     }
     if count == header.records_count && horizon.is_none() {
-        return Ok(Rebuilt::Same);
+        return Ok(RebuildOutcome::Same);
     }
     let append_time = header.is_log_append_time();
-    let kept = BatchHeader {
+    let new_header = BatchHeader {
         attributes: match horizon {
             Some(_) => header.attributes_with_horizon(),
             None => header.attributes,
@@ -102,24 +102,24 @@ pub fn rebuild(
         records_count: count,
         ..header
     };
-    let rebuilt = Compression::new(header.compression()).batch(kept, &out.freeze())?;
-    Ok(Rebuilt::Batch(rebuilt.bytes().clone()))
+    let rebuilt = Compression::new(header.compression()).batch(new_header, &out.freeze())?;
+    Ok(RebuildOutcome::Batch(rebuilt.bytes().clone()))
 }
 
 /// An empty batch that keeps the offsets, producer and sequence numbers of `header`.
 pub fn empty_batch(header: &BatchHeader) -> Bytes {
-    let kept = BatchHeader {
+    let new_header = BatchHeader {
         attributes: header.attributes_without_records(),
         base_timestamp: NO_TIMESTAMP,
         records_count: 0,
         ..*header
     };
-    Batch::assemble(kept, &[]).bytes().clone()
+    Batch::assemble(new_header, &[]).bytes().clone()
 }
 
 /// An empty batch without a producer, which stands in for the offsets of a removed batch.
 pub fn filler(header: &BatchHeader) -> Bytes {
-    let kept = BatchHeader {
+    let new_header = BatchHeader {
         attributes: 0,
         base_timestamp: NO_TIMESTAMP,
         max_timestamp: NO_TIMESTAMP,
@@ -129,7 +129,7 @@ pub fn filler(header: &BatchHeader) -> Bytes {
         records_count: 0,
         ..*header
     };
-    Batch::assemble(kept, &[]).bytes().clone()
+    Batch::assemble(new_header, &[]).bytes().clone()
 }
 
 /// Whether the batch is a [`filler`].
@@ -181,14 +181,14 @@ mod tests {
         for codec in 0..5 {
             let whole = compressed_batch(codec, 10);
             let all = summarize(&whole);
-            let kept = rebuild(&whole, None, |record| record.offset_delta % 3 == 0).unwrap();
-            let Rebuilt::Batch(kept) = kept else {
-                panic!("{kept:?}");
+            let new_header = rebuild(&whole, None, |record| record.offset_delta % 3 == 0).unwrap();
+            let RebuildOutcome::Batch(new_header) = new_header else {
+                panic!("{new_header:?}");
             };
             // Parsing checks the length and the CRC.
-            let kept = Batch::parse(kept).unwrap();
+            let new_header = Batch::parse(new_header).unwrap();
             let before = BatchHeader::read(&whole).unwrap();
-            let after = *kept.header();
+            let after = *new_header.header();
             assert_eq!(after.records_count, 4);
             assert_eq!(
                 BatchHeader {
@@ -205,11 +205,14 @@ mod tests {
                 },
             );
             let left: Vec<_> = all.iter().filter(|r| r.0 % 3 == 0).cloned().collect();
-            assert_eq!(summarize(kept.bytes()), left);
+            assert_eq!(summarize(new_header.bytes()), left);
         }
         let whole = compressed_batch(0, 3);
-        assert_eq!(rebuild(&whole, None, |_| true), Ok(Rebuilt::Same));
-        assert_eq!(rebuild(&whole, None, |_| false), Ok(Rebuilt::Nothing));
+        assert_eq!(rebuild(&whole, None, |_| true), Ok(RebuildOutcome::Same));
+        assert_eq!(
+            rebuild(&whole, None, |_| false),
+            Ok(RebuildOutcome::Nothing)
+        );
     }
 
     #[test]
@@ -236,14 +239,15 @@ mod tests {
         #[test]
         fn delete_horizon_keeps_timestamps(horizon: i64, codec in 0_u8..5, count in 1_i32..9) {
             let whole = compressed_batch(codec, count);
-            let Rebuilt::Batch(with) = rebuild(&whole, Some(horizon), |_| true).unwrap() else {
+            let rebuilt = rebuild(&whole, Some(horizon), |_| true).unwrap();
+            let RebuildOutcome::Batch(with) = rebuilt else {
                 panic!("not rebuilt");
             };
             let with = Batch::parse(with).unwrap();
             prop_assert_eq!(with.header().delete_horizon(), Some(horizon));
             prop_assert_eq!(summarize(with.bytes()), summarize(&whole));
             let again = rebuild(with.bytes(), None, |record| record.offset_delta == 0).unwrap();
-            if let Rebuilt::Batch(again) = again {
+            if let RebuildOutcome::Batch(again) = again {
                 let header = BatchHeader::read(&again).unwrap();
                 prop_assert_eq!(header.delete_horizon(), Some(horizon));
                 prop_assert_eq!(&summarize(&again)[..], &summarize(&whole)[..1]);

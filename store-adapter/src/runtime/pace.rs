@@ -20,7 +20,7 @@ pub struct Pace {
     /// Caps the pause that matches the work time. It does not cap pauses for the byte rate.
     pause_max: Duration,
     /// When the last pause ended.
-    since: Duration,
+    resumed_at: Duration,
     /// Bytes read and written since then.
     bytes: u64,
 }
@@ -32,40 +32,50 @@ impl Pace {
             clock: Arc::clone(clock),
             bytes_per_second,
             pause_max: PAUSE_MAX,
-            since: clock.monotonic(),
+            resumed_at: clock.monotonic(),
             bytes: 0,
         }
     }
 
     /// Like [`Pace::new`], but pauses only to enforce `bytes_per_second`.
-    pub fn of_bytes(clock: &Arc<dyn Clock>, bytes_per_second: Option<NonZeroU64>) -> Self {
+    pub fn rate_only(clock: &Arc<dyn Clock>, bytes_per_second: Option<NonZeroU64>) -> Self {
         Self {
             pause_max: Duration::ZERO,
             ..Self::new(clock, bytes_per_second)
         }
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn of_bytes(clock: &Arc<dyn Clock>, bytes_per_second: Option<NonZeroU64>) -> Self {
+        Self::rate_only(clock, bytes_per_second)
+    }
+
     /// Records `bytes` as read or written, and pauses if necessary.
-    pub async fn after(&mut self, bytes: u64) {
+    pub async fn throttle(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_add(bytes);
-        let worked = self.clock.monotonic().saturating_sub(self.since);
-        let pause = pause_for(worked, self.bytes, self.bytes_per_second, self.pause_max);
+        let work_time = self.clock.monotonic().saturating_sub(self.resumed_at);
+        let pause = pause_for(work_time, self.bytes, self.bytes_per_second, self.pause_max);
         if pause >= PAUSE_MIN {
             self.clock.sleep(pause).await;
-            (self.since, self.bytes) = (self.clock.monotonic(), 0);
+            (self.resumed_at, self.bytes) = (self.clock.monotonic(), 0);
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn after(&mut self, bytes: u64) {
+        self.throttle(bytes).await;
     }
 }
 
 fn pause_for(
-    worked: Duration,
+    work_time: Duration,
     bytes: u64,
     bytes_per_second: Option<NonZeroU64>,
     max: Duration,
 ) -> Duration {
     let micros = bytes_per_second.map_or(0, |limit| bytes.saturating_mul(1_000_000) / limit);
-    let rate_delay = Duration::from_micros(micros).saturating_sub(worked);
-    worked.min(max).max(rate_delay)
+    let rate_delay = Duration::from_micros(micros).saturating_sub(work_time);
+    work_time.min(max).max(rate_delay)
 }
 
 #[cfg(test)]
@@ -75,15 +85,15 @@ mod tests {
     #[test]
     fn pause_matches_the_work_time_or_the_rate_limit() {
         let ms = Duration::from_millis;
-        for (worked, bytes, limit, expected) in [
+        for (work_time, bytes, limit, expected) in [
             (20, 1 << 30, 0, 20),
             (60_000, 1, 0, 1_000),
             (20, 1_000, 1_000_000, 20),
             (20, 1_000_000, 1_000_000, 980),
             (0, 5_000, 1_000, 5_000),
         ] {
-            let pause = pause_for(ms(worked), bytes, NonZeroU64::new(limit), PAUSE_MAX);
-            assert_eq!(pause, ms(expected), "{worked} ms, {bytes} of {limit}");
+            let pause = pause_for(ms(work_time), bytes, NonZeroU64::new(limit), PAUSE_MAX);
+            assert_eq!(pause, ms(expected), "{work_time} ms, {bytes} of {limit}");
         }
         assert_eq!(pause_for(ms(20), 1 << 30, None, Duration::ZERO), ms(0));
         let limit = NonZeroU64::new(1_000);

@@ -34,13 +34,14 @@ use crate::volume::FileRange;
 
 pub use commit::Commit;
 pub use requests::{RequestTotals, Requests};
-pub use rewrite::{CompactionFilter, Retained, Rewrite, Rewritten};
+pub use rewrite::{CompactionFilter, Retained, Rewrite, RewriteReport};
 
 // Released names.
 #[doc(hidden)]
 pub use self::{
-    CompactionFilter as Sieve, FetchedBatch as Passed, ReadParams as Wanted,
-    RequestTotals as Tally, Retained as Left, fetch_by_reading as read_and_pass,
+    BatchRange as Piece, CompactionFilter as Sieve, FetchedBatch as Passed, ReadParams as Wanted,
+    RequestTotals as Tally, Retained as Left, RewriteReport as Rewritten,
+    fetch_by_reading as read_and_pass,
 };
 
 /// The outcome of a store call.
@@ -320,7 +321,7 @@ pub struct Size {
 /// An offset range that the store tracks as a unit: one or more batches, and the gaps that
 /// compaction left before them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Piece {
+pub struct BatchRange {
     /// First offset.
     pub base: i64,
     /// The last offset of its last batch.
@@ -444,12 +445,12 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     ///
     /// # Errors
     /// The same as [`LogStore::read`].
-    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>>;
+    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>>;
 
     /// Lists the log's *parts*, coarse ranges that are known without I/O, in order from `from` on.
     /// Each covers one or more ranges of [`LogStore::pieces`], and may begin before `from`. `None`
     /// if the log is not open here, or the store does not track parts.
-    fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
+    fn parts(&self, id: LogId, from: i64) -> Option<Vec<BatchRange>> {
         let _ = (id, from);
         None
     }
@@ -474,7 +475,7 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// # Errors
     /// [`StoreError::Fenced`] if the log has another owner; nothing changes from then on.
     /// [`StoreError::Unsupported`] if [`LogStore::settled`] is always `None`.
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
+    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         drop(rewrite);
         Box::pin(std::future::ready(Err(StoreError::Unsupported(
             "compaction",

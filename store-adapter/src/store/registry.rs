@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 use crate::ids::{LogId, ShardId};
 
 /// The keys that the registry needs from a log.
-pub(crate) trait Registered {
+pub(crate) trait RegistryEntry {
     /// The log's ID.
     fn id(&self) -> LogId;
     /// The shard that stores the log.
@@ -30,7 +30,7 @@ impl<L> Default for Registry<L> {
     }
 }
 
-impl<L: Registered> Registry<L> {
+impl<L: RegistryEntry> Registry<L> {
     pub(crate) fn get(&self, id: LogId) -> Option<Arc<L>> {
         self.logs.read().get(&id).cloned()
     }
@@ -42,17 +42,17 @@ impl<L: Registered> Registry<L> {
 
     /// Registers logs, replacing any with the same IDs.
     pub(crate) fn insert(&self, logs: impl IntoIterator<Item = Arc<L>>) {
-        let mut held = self.logs.write();
+        let mut by_id = self.logs.write();
         for log in logs {
-            held.insert(log.id(), log);
+            by_id.insert(log.id(), log);
         }
     }
 
     /// Removes a log, but only if it is registered in `shard`.
     pub(crate) fn remove(&self, id: LogId, shard: ShardId) {
-        let mut held = self.logs.write();
-        if held.get(&id).is_some_and(|log| log.shard_id() == shard) {
-            held.remove(&id);
+        let mut by_id = self.logs.write();
+        if by_id.get(&id).is_some_and(|log| log.shard_id() == shard) {
+            by_id.remove(&id);
         }
     }
 

@@ -59,7 +59,7 @@ pub struct Rewrite {
 
 /// The progress that a compaction made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Rewritten {
+pub struct RewriteReport {
     /// Every batch below this offset was filtered or skipped.
     pub upto: i64,
     /// The offset after the last data that was left unfiltered because it is corrupt.

@@ -9,14 +9,18 @@ impl Op {
     /// or `None` if no leader has acquired it.
     pub(crate) fn apply(
         &self,
-        acquired: Option<LeaderEpoch>,
+        log_epoch: Option<LeaderEpoch>,
         bounds: &mut Bounds,
         max_append: usize,
     ) -> Result<(), StoreError> {
         let Bounds { start, end } = *bounds;
         match self {
-            Self::Append(it) if acquired != Some(it.epoch) => return Err(StoreError::Fenced),
-            Self::Trim { epoch, .. } if acquired != Some(*epoch) => return Err(StoreError::Fenced),
+            Self::Append(append) if log_epoch != Some(append.epoch) => {
+                return Err(StoreError::Fenced);
+            }
+            Self::Trim { epoch, .. } if log_epoch != Some(*epoch) => {
+                return Err(StoreError::Fenced);
+            }
             Self::Append(append) => {
                 let header = append.batch.header();
                 if append.batch.total_len() > max_append {

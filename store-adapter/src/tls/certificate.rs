@@ -47,7 +47,7 @@ pub(super) struct Certificate<'a> {
 
 /// A certificate that was rewritten for webpki. Its signature is still that of the original.
 #[derive(Debug)]
-pub(super) struct Rewritten {
+pub(super) struct RewrittenCert {
     pub(super) der: Vec<u8>,
     pub(super) signed_part: Vec<u8>,
     pub(super) original_signed_part: Vec<u8>,
@@ -131,7 +131,7 @@ impl<'a> Certificate<'a> {
     /// Every check of webpki then applies to it, including a CA's name constraints.
     ///
     /// `None` if there is nothing to change.
-    pub(super) fn rewritten(&self, names_host: bool) -> Option<Rewritten> {
+    pub(super) fn rewritten(&self, names_host: bool) -> Option<RewrittenCert> {
         let name = names_host.then(|| self.implied_name()).flatten();
         let name = name.or_else(|| self.is_version_1.then(Vec::new))?;
         let extensions = encode(Tag::Sequence, &[join(&self.extensions)?, name].concat())?;
@@ -139,7 +139,7 @@ impl<'a> Certificate<'a> {
         let fields = [VERSION_3.to_vec(), join(&self.fields)?, extensions].concat();
         let signed_part = encode(Tag::Sequence, &fields)?;
         let signature = join(&self.parts[1..])?;
-        Some(Rewritten {
+        Some(RewrittenCert {
             der: encode(Tag::Sequence, &[&signed_part[..], &signature].concat())?,
             signed_part,
             original_signed_part: self.parts[0].to_der().ok()?,

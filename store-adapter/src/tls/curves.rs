@@ -26,13 +26,13 @@ const P521_SHA256: Algorithms = &[&Ecdsa(ECDSA_P521, ECDSA_SHA256)];
 
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let ring = super::ring().signature_verification_algorithms;
-    let schemes = ring.mapping.iter().map(|&(scheme, own)| {
-        let more = match scheme {
+    let schemes = ring.mapping.iter().map(|&(scheme, from_ring)| {
+        let extra = match scheme {
             SignatureScheme::ECDSA_NISTP256_SHA256 => P521_SHA256,
             SignatureScheme::ECDSA_NISTP384_SHA384 => P521_SHA384,
             _ => &[],
         };
-        (scheme, &*[own, more].concat().leak())
+        (scheme, &*[from_ring, extra].concat().leak())
     });
     let schemes = schemes.chain([(SignatureScheme::ECDSA_NISTP521_SHA512, WITH_SHA512)]);
     let all = [ring.all, WITH_SHA512, P521_SHA384, P521_SHA256];

@@ -13,7 +13,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DistinguishedName, Error, OtherError, RootCertStore};
 use webpki::{EndEntityCert, KeyUsage};
 
-use super::certificate::{Certificate, Rewritten};
+use super::certificate::{Certificate, RewrittenCert};
 use super::curves::ALGORITHMS;
 
 const NOT_A_CA: &str = "the certificate is not in the trust store, and its issuer is not a CA; \
@@ -32,8 +32,8 @@ const BAD_SIGNATURE: &str = "a signature does not match the key of the certifica
 pub(super) const MALFORMED: Error = Error::InvalidCertificate(CertificateError::BadEncoding);
 
 /// rustls prints its own error for certificates only in `Debug` form.
-fn rejected(why: &str) -> Error {
-    OtherError(Arc::new(io::Error::other(why))).into()
+fn rejected(reason: &str) -> Error {
+    OtherError(Arc::new(io::Error::other(reason))).into()
 }
 
 /// Adds the remedy to an error of webpki.
@@ -66,13 +66,13 @@ pub(super) enum Peer<'a> {
 }
 
 #[derive(Debug)]
-pub(super) struct Trust {
+pub(super) struct TrustStore {
     entries: Vec<CertificateDer<'static>>,
     /// The entries that are CAs.
     roots: RootCertStore,
 }
 
-impl Trust {
+impl TrustStore {
     /// Skips malformed entries, which system stores may have.
     pub(super) fn new(mut entries: Vec<CertificateDer<'static>>) -> Self {
         entries.retain(|entry| Certificate::parse(entry).is_some());
@@ -105,7 +105,7 @@ impl Trust {
     /// `chain`.
     pub(super) fn check(
         &self,
-        (own, chain): (&CertificateDer<'_>, &[CertificateDer<'_>]),
+        (end_entity, chain): (&CertificateDer<'_>, &[CertificateDer<'_>]),
         peer: Peer<'_>,
         now: UnixTime,
     ) -> Result<(), Error> {
@@ -113,41 +113,50 @@ impl Trust {
             Peer::Client => (KeyUsage::client_auth(), None),
             Peer::Server(host) => (KeyUsage::server_auth(), host),
         };
-        let parsed = Certificate::parse(own).ok_or(MALFORMED)?;
+        let parsed = Certificate::parse(end_entity).ok_or(MALFORMED)?;
         // webpki rejects X.509 version 1 and ignores the common name, so it gets an equivalent
         // version 3 certificate if necessary.
         let rewritten = parsed.rewritten(host.is_some());
-        let readable = CertificateDer::from(rewritten.as_ref().map_or(&own[..], |it| &it.der[..]));
-        if self.has(own) {
+        let webpki_der =
+            CertificateDer::from(rewritten.as_ref().map_or(&end_entity[..], |it| &it.der[..]));
+        if self.contains(end_entity) {
             check_dates(&parsed, now)?;
         } else {
             let all = ALGORITHMS.all.iter();
             let all: Vec<_> = all
                 .map(|it| VerifyOriginal(*it, rewritten.as_ref()))
                 .collect();
-            let all: Vec<&dyn SignatureVerificationAlgorithm> =
+            let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
                 all.iter().map(|it| it as _).collect();
-            let leaf = EndEntityCert::try_from(&readable).map_err(with_remedy)?;
+            let leaf = EndEntityCert::try_from(&webpki_der).map_err(with_remedy)?;
             // webpki does not check an intermediate's keyUsage.
-            let (chain, others): (Vec<_>, Vec<_>) = chain.iter().cloned().partition(|it| is_ca(it));
-            let mut known = self.entries.iter().chain(&others);
+            let (chain, non_cas): (Vec<_>, Vec<_>) =
+                chain.iter().cloned().partition(|it| is_ca(it));
+            let mut known = self.entries.iter().chain(&non_cas);
             let is_issuer = |it: &CertificateDer<'_>| {
                 Certificate::parse(it).is_some_and(|it| it.subject() == parsed.issuer())
             };
-            let path =
-                leaf.verify_for_usage(&all, &self.roots.roots, &chain, now, usage, None, None);
+            let path = leaf.verify_for_usage(
+                &algorithms,
+                &self.roots.roots,
+                &chain,
+                now,
+                usage,
+                None,
+                None,
+            );
             path.map_err(|error| match error {
                 webpki::Error::UnknownIssuer if known.any(is_issuer) => rejected(NOT_A_CA),
                 error => with_remedy(error),
             })?;
         }
         match host {
-            Some(host) => verify_server_name(&ParsedCertificate::try_from(&readable)?, host),
+            Some(host) => verify_server_name(&ParsedCertificate::try_from(&webpki_der)?, host),
             None => Ok(()),
         }
     }
 
-    pub(super) fn has(&self, certificate: &[u8]) -> bool {
+    pub(super) fn contains(&self, certificate: &[u8]) -> bool {
         self.entries.iter().any(|entry| **entry == *certificate)
     }
 }
@@ -173,7 +182,7 @@ fn check_dates(certificate: &Certificate<'_>, time: UnixTime) -> Result<(), Erro
 #[derive(Debug)]
 struct VerifyOriginal<'a>(
     &'static dyn SignatureVerificationAlgorithm,
-    Option<&'a Rewritten>,
+    Option<&'a RewrittenCert>,
 );
 
 impl SignatureVerificationAlgorithm for VerifyOriginal<'_> {

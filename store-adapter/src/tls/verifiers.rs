@@ -13,14 +13,14 @@ use webpki::RawPublicKeyEntity;
 
 use super::certificate::Certificate;
 use super::curves::ALGORITHMS;
-use super::trust::{MALFORMED, Peer, Trust, with_remedy};
+use super::trust::{MALFORMED, Peer, TrustStore, with_remedy};
 
 /// Checks a server's certificate as strictly as a client's settings require. The server must always
 /// prove that it has the certificate's key, because channel binding relies on that.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Verifier {
-    trust: Trust,
+    trust: TrustStore,
     /// Whether the certificate must be trusted, or issued by a trusted CA.
     pub checks_chain: bool,
     /// Whether it must also name the host.
@@ -32,7 +32,7 @@ impl Verifier {
     pub fn new(trusted: Option<Vec<CertificateDer<'static>>>) -> Self {
         let trusted = trusted.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
         Self {
-            trust: Trust::new(trusted),
+            trust: TrustStore::new(trusted),
             checks_chain: true,
             checks_name: true,
         }
@@ -43,7 +43,7 @@ impl Verifier {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ClientVerifier {
-    trust: Trust,
+    trust: TrustStore,
     issuers: Vec<DistinguishedName>,
     is_required: bool,
     warning: Once,
@@ -53,7 +53,7 @@ impl ClientVerifier {
     /// `None` if `trusted` has no well-formed certificate. Unless `is_required`, a client may send
     /// no certificate.
     pub fn new(trusted: Vec<CertificateDer<'static>>, is_required: bool) -> Option<Self> {
-        let trust = Trust::new(trusted);
+        let trust = TrustStore::new(trusted);
         let issuers = trust.issuers();
         (!issuers.is_empty()).then(|| Self {
             trust,
@@ -94,7 +94,7 @@ macro_rules! handshake_signatures {
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _ocsp: &[u8],
@@ -102,7 +102,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         if self.checks_chain {
             let peer = Peer::Server(self.checks_name.then_some(name));
-            self.trust.check((own, chain), peer, now)?;
+            self.trust.check((end_entity, chain), peer, now)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -121,13 +121,13 @@ impl ClientCertVerifier for ClientVerifier {
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.check((own, chain), Peer::Client, now)?;
+        self.trust.check((end_entity, chain), Peer::Client, now)?;
         let is_ca = |it: Certificate<'_>| it.is_ca();
-        if self.trust.has(own) && Certificate::parse(own).is_some_and(is_ca) {
+        if self.trust.contains(end_entity) && Certificate::parse(end_entity).is_some_and(is_ca) {
             self.warning.call_once(|| {
                 tracing::warn!(
                     "a client's own certificate is a trusted CA, so that client can issue a \

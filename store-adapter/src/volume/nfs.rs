@@ -25,16 +25,16 @@ use super::{
 #[non_exhaustive]
 pub struct NfsVolume {
     inner: Arc<dyn Volume>,
-    names: Mutex<BTreeMap<VolumePath, Weak<Name>>>,
+    names: Mutex<BTreeMap<VolumePath, Weak<NameState>>>,
 }
 
 /// A name that is in use.
 #[derive(Debug, Default)]
-struct Name {
+struct NameState {
     /// Shared while the name is being opened or read, and exclusive while it is being replaced.
-    opening: RwLock<()>,
+    open_lock: RwLock<()>,
     /// Shared by each descriptor of the name until it is closed.
-    descriptors: Arc<RwLock<()>>,
+    descriptor_lock: Arc<RwLock<()>>,
     handles: Mutex<Vec<Weak<Handle>>>,
 }
 
@@ -42,13 +42,13 @@ struct Name {
 #[derive(Debug)]
 struct Descriptor {
     file: Arc<dyn VolumeFile>,
-    _name: Option<(OwnedRwLockReadGuard<()>, Arc<Name>)>,
+    _name: Option<(OwnedRwLockReadGuard<()>, Arc<NameState>)>,
 }
 
 #[derive(Debug)]
 struct Handle(Mutex<Arc<Descriptor>>);
 
-type Opening<'a> = VolumeFuture<'a, Arc<dyn VolumeFile>>;
+type OpenFuture<'a> = VolumeFuture<'a, Arc<dyn VolumeFile>>;
 
 impl NfsVolume {
     /// `inner` must support [`Volume::link`].
@@ -57,7 +57,7 @@ impl NfsVolume {
         Self { inner, names }
     }
 
-    fn name(&self, path: &VolumePath) -> Arc<Name> {
+    fn name(&self, path: &VolumePath) -> Arc<NameState> {
         let mut names = self.names.lock();
         names.get(path).and_then(Weak::upgrade).unwrap_or_else(|| {
             let name = Arc::default();
@@ -67,14 +67,14 @@ impl NfsVolume {
         })
     }
 
-    fn tracked<'a>(&'a self, path: &'a VolumePath, open: Opening<'a>) -> Opening<'a> {
+    fn open_tracked<'a>(&'a self, path: &'a VolumePath, open: OpenFuture<'a>) -> OpenFuture<'a> {
         Box::pin(async move {
             let name = self.name(path);
-            let _opening = name.opening.read().await;
-            let used = name.descriptors.clone().read_owned().await;
+            let _opening = name.open_lock.read().await;
+            let in_use = name.descriptor_lock.clone().read_owned().await;
             let descriptor = Descriptor {
                 file: open.await?,
-                _name: Some((used, name.clone())),
+                _name: Some((in_use, name.clone())),
             };
             let handle = Arc::new(Handle(Mutex::new(Arc::new(descriptor))));
             let mut handles = name.handles.lock();
@@ -87,7 +87,7 @@ impl NfsVolume {
     /// Moves the handles of `path` to the hard link `alias`, which lasts until they are closed.
     async fn move_handles(
         &self,
-        name: &Name,
+        name: &NameState,
         (path, alias): (&VolumePath, &VolumePath),
     ) -> Result<(), VolumeError> {
         let handles: Vec<_> = (name.handles.lock().iter().filter_map(Weak::upgrade)).collect();
@@ -118,33 +118,33 @@ impl Volume for NfsVolume {
     fn rename<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, ()> {
         Box::pin(async move {
             let name = self.name(to);
-            let _replacing = name.opening.write().await;
+            let _replacing = name.open_lock.write().await;
             // The alias extends the temporary file's name, so a takeover removes it after a crash
             // too.
             let alias = from.parent().join(&format!("{}.old", from.file_name()));
             self.move_handles(&name, (to, &alias)).await?;
-            let _closed = name.descriptors.write().await;
+            let _closed = name.descriptor_lock.write().await;
             self.inner.rename(from, to).await
         })
     }
     fn read<'a>(&'a self, path: &'a VolumePath, max: u64) -> VolumeFuture<'a, Bytes> {
         Box::pin(async move {
             let name = self.name(path);
-            let _reading = name.opening.read().await;
+            let _reading = name.open_lock.read().await;
             self.inner.read(path, max).await
         })
     }
-    fn create_new<'a>(&'a self, path: &'a VolumePath) -> Opening<'a> {
-        self.tracked(path, self.inner.create_new(path))
+    fn create_new<'a>(&'a self, path: &'a VolumePath) -> OpenFuture<'a> {
+        self.open_tracked(path, self.inner.create_new(path))
     }
-    fn create_private<'a>(&'a self, path: &'a VolumePath) -> Opening<'a> {
-        self.tracked(path, self.inner.create_private(path))
+    fn create_private<'a>(&'a self, path: &'a VolumePath) -> OpenFuture<'a> {
+        self.open_tracked(path, self.inner.create_private(path))
     }
-    fn open<'a>(&'a self, path: &'a VolumePath) -> Opening<'a> {
-        self.tracked(path, self.inner.open(path))
+    fn open<'a>(&'a self, path: &'a VolumePath) -> OpenFuture<'a> {
+        self.open_tracked(path, self.inner.open(path))
     }
-    fn open_write<'a>(&'a self, path: &'a VolumePath) -> Opening<'a> {
-        self.tracked(path, self.inner.open_write(path))
+    fn open_write<'a>(&'a self, path: &'a VolumePath) -> OpenFuture<'a> {
+        self.open_tracked(path, self.inner.open_write(path))
     }
     fn remove<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
         self.inner.remove(path)

@@ -24,20 +24,20 @@ pub(super) struct OpenFile {
     pub(super) fd: OwnedFd,
     /// Set when a send fails because of the file. No more ranges are created then, so callers fall
     /// back to ordinary reads, which report the problem.
-    failed: AtomicBool,
+    has_failed: AtomicBool,
 }
 
 impl OpenFile {
     pub(super) fn new(fd: OwnedFd) -> Self {
-        let failed = AtomicBool::new(false);
-        Self { fd, failed }
+        let has_failed = AtomicBool::new(false);
+        Self { fd, has_failed }
     }
 }
 
 impl FileRange {
     /// `len` bytes of `file` from `offset` on.
     pub(super) fn new(file: &Arc<OpenFile>, offset: u64, len: usize) -> Option<Self> {
-        let supported = cfg!(target_os = "linux") && !file.failed.load(Ordering::Relaxed);
+        let supported = cfg!(target_os = "linux") && !file.has_failed.load(Ordering::Relaxed);
         supported.then(|| Self {
             file: Arc::clone(file),
             offset,
@@ -66,7 +66,7 @@ impl FileRange {
             let mut offset = self.offset;
             match rustix::fs::sendfile(socket, &self.file.fd, Some(&mut offset), self.len) {
                 Err(Errno::INTR) => {}
-                Err(Errno::IO) => return Err(self.failed(Errno::IO.into())),
+                Err(Errno::IO) => return Err(self.mark_failed(Errno::IO.into())),
                 sent => break sent?,
             }
         };
@@ -136,15 +136,15 @@ impl FileRange {
 
     fn advance(&mut self, count: usize) -> io::Result<()> {
         if count == 0 && self.len > 0 {
-            return Err(self.failed(io::ErrorKind::UnexpectedEof.into()));
+            return Err(self.mark_failed(io::ErrorKind::UnexpectedEof.into()));
         }
         self.offset += count as u64;
         self.len -= count;
         Ok(())
     }
 
-    fn failed(&self, error: io::Error) -> io::Error {
-        self.file.failed.store(true, Ordering::Relaxed);
+    fn mark_failed(&self, error: io::Error) -> io::Error {
+        self.file.has_failed.store(true, Ordering::Relaxed);
         error
     }
 }

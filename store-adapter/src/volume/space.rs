@@ -39,11 +39,11 @@ pub enum Reserve {
 }
 
 impl Reserve {
-    const PART: u64 = 16;
-    const PART_MAX: u64 = 256 << 20;
+    const DIVISOR: u64 = 16;
+    const FRACTION_BYTES_MAX: u64 = 256 << 20;
     /// Copies up to this size are attempted regardless of free space. They may reclaim space on a
     /// full volume, and otherwise fail with `NoSpace`.
-    const SMALL: u64 = 1 << 20;
+    const SMALL_COPY_BYTES: u64 = 1 << 20;
 
     /// Whether free space is below the reserve, so that appends must be rejected.
     pub fn is_breached(self, space: Space) -> bool {
@@ -57,27 +57,38 @@ impl Reserve {
 
     /// Whether there is space for a copy of `bytes` that may reclaim nothing. It must leave half of
     /// the reserve free.
+    pub fn allows_copy(self, bytes: u64, space: Space) -> bool {
+        bytes <= Self::SMALL_COPY_BYTES
+            || space.free >= bytes.saturating_add(self.bytes(space.total) / 2)
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn has_room_for(self, bytes: u64, space: Space) -> bool {
-        bytes <= Self::SMALL || space.free >= bytes.saturating_add(self.bytes(space.total) / 2)
+        self.allows_copy(bytes, space)
     }
 
     /// Whether there is space for a copy of `bytes` that reclaims more than it uses. It may use the
     /// whole reserve, because nothing else would free space on a full volume.
+    pub fn allows_reclaim(self, bytes: u64, space: Space) -> bool {
+        bytes <= Self::SMALL_COPY_BYTES || space.free >= bytes
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn has_room_to_free(self, bytes: u64, space: Space) -> bool {
-        bytes <= Self::SMALL || space.free >= bytes
+        self.allows_reclaim(bytes, space)
     }
 
     /// The maximum size of a journal file. Reclaiming its space requires a copy, which on a full
     /// volume must fit into [`Reserve::Part`].
     pub fn file_bytes_max(space: Space) -> u64 {
-        (space.total / Self::PART).max(Self::SMALL)
+        (space.total / Self::DIVISOR).max(Self::SMALL_COPY_BYTES)
     }
 
     fn bytes(self, total: u64) -> u64 {
         match self {
             Self::None => 0,
             Self::Bytes(bytes) => bytes,
-            Self::Part => (total / Self::PART).min(Self::PART_MAX),
+            Self::Part => (total / Self::DIVISOR).min(Self::FRACTION_BYTES_MAX),
         }
     }
 }
@@ -150,7 +161,7 @@ impl SpaceWatch {
         if self.reserve_file_bytes(space) > 0 {
             let path = self.0.reserve_file.get_or_init(|| path);
             self.0.is_allocated.store(found, Ordering::Relaxed);
-            if found || self.has_enough(space) {
+            if found || self.has_enough_space(space) {
                 self.allocate_reserve_file(path, space).await;
             }
         } else if found && let Err(error) = volume.remove(&path).await {
@@ -164,11 +175,11 @@ impl SpaceWatch {
             Err(error) if error.is_not_found() => volume.create_new(path).await,
             file => file,
         };
-        let taken = match file {
+        let allocated = match file {
             Ok(file) => file.occupy(self.reserve_file_bytes(space)).await,
             Err(error) => Err(error),
         };
-        match taken {
+        match allocated {
             Ok(()) => self.0.is_allocated.store(true, Ordering::Relaxed),
             Err(error) => tracing::debug!(%error, "failed to allocate the disk reserve file"),
         }
@@ -238,7 +249,7 @@ impl SpaceWatch {
     /// A wrapper of the volume that reports `NoSpace` errors to this watch. Failed preallocations
     /// are not reported, because they may be retried with a smaller size.
     pub fn watched(&self) -> Arc<dyn Volume> {
-        Arc::new(Watched(self.clone()))
+        Arc::new(WatchedVolume(self.clone()))
     }
 
     /// Whether the volume is full.
@@ -255,14 +266,15 @@ impl SpaceWatch {
     pub fn mark_full(&self, path: &str) {
         let now = ms(self.0.env.clock.monotonic());
         self.0.last_rejected_ms.store(now, Ordering::Relaxed);
-        let begins = self.0.full.send_if_modified(|full| {
-            let begins = !*full;
+        let became_full = self.0.full.send_if_modified(|full| {
+            let became_full = !*full;
             *full = true;
-            begins
+            became_full
         });
-        if begins {
-            let what = "the disk is full: writes fail with a retriable error until space is freed";
-            tracing::error!(path, "{what}");
+        if became_full {
+            let message =
+                "the disk is full: writes fail with a retriable error until space is freed";
+            tracing::error!(path, "{message}");
             let watch = self.clone();
             let task = Box::pin(async move { watch.until_free().await });
             drop(self.0.env.runtime.spawn_io("space", task));
@@ -282,7 +294,7 @@ impl SpaceWatch {
             let rejected_ms = self.0.last_rejected_ms.load(Ordering::Relaxed);
             let is_quiet = ms(clock.monotonic()).saturating_sub(rejected_ms) >= ms(QUIET_PERIOD);
             match self.0.volume.space().await {
-                Ok(space) if self.has_enough(space) && is_quiet => {
+                Ok(space) if self.has_enough_space(space) && is_quiet => {
                     if let Some(path) = self.0.reserve_file.get() {
                         self.allocate_reserve_file(path, space).await;
                     }
@@ -297,7 +309,7 @@ impl SpaceWatch {
         }
     }
 
-    fn has_enough(&self, space: Space) -> bool {
+    fn has_enough_space(&self, space: Space) -> bool {
         let is_allocated = self.0.is_allocated.load(Ordering::Relaxed);
         let to_allocate = self.0.reserve_file.get().filter(|_| !is_allocated);
         let to_allocate = to_allocate.map_or(0, |_| self.reserve_file_bytes(space));
@@ -315,8 +327,11 @@ impl SpaceWatch {
         outcome
     }
 
-    fn step<'a, T: 'a>(&'a self, step: VolumeFuture<'a, T>) -> VolumeFuture<'a, T> {
-        Box::pin(async move { self.observe(step.await) })
+    fn observe_future<'a, T: 'a>(
+        &'a self,
+        observe_future: VolumeFuture<'a, T>,
+    ) -> VolumeFuture<'a, T> {
+        Box::pin(async move { self.observe(observe_future.await) })
     }
 
     fn open<'a>(
@@ -338,15 +353,15 @@ fn ms(duration: Duration) -> u64 {
 
 /// See [`SpaceWatch::watched`].
 #[derive(Debug)]
-struct Watched(SpaceWatch);
+struct WatchedVolume(SpaceWatch);
 
-impl Watched {
+impl WatchedVolume {
     fn inner(&self) -> &Arc<dyn Volume> {
         &self.0.0.volume
     }
 }
 
-impl Volume for Watched {
+impl Volume for WatchedVolume {
     fn create_new<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
         self.0.open(self.inner().create_new(path))
     }
@@ -363,10 +378,10 @@ impl Volume for Watched {
         self.inner().read(path, max)
     }
     fn rename<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        self.0.step(self.inner().rename(from, to))
+        self.0.observe_future(self.inner().rename(from, to))
     }
     fn swap<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, bool> {
-        self.0.step(self.inner().swap(from, to))
+        self.0.observe_future(self.inner().swap(from, to))
     }
     fn recycle<'a>(
         &'a self,
@@ -379,21 +394,21 @@ impl Volume for Watched {
         })
     }
     fn remove<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        self.0.step(self.inner().remove(path))
+        self.0.observe_future(self.inner().remove(path))
     }
     fn remove_dir<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        self.0.step(self.inner().remove_dir(path))
+        self.0.observe_future(self.inner().remove_dir(path))
     }
     fn list<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, Vec<DirEntry>> {
         self.inner().list(dir)
     }
     fn create_dir_all<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        self.0.step(self.inner().create_dir_all(dir))
+        self.0.observe_future(self.inner().create_dir_all(dir))
     }
     fn sync_dir<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()> {
         let count = &self.0.syncs().directories;
         count.fetch_add(1, Ordering::Relaxed);
-        self.0.step(self.inner().sync_dir(dir))
+        self.0.observe_future(self.inner().sync_dir(dir))
     }
     fn space(&self) -> VolumeFuture<'_, Space> {
         self.inner().space()
@@ -408,14 +423,15 @@ struct WatchedFile {
 
 impl VolumeFile for WatchedFile {
     fn write_at<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
-        self.watch.step(self.inner.write_at(offset, parts))
+        self.watch
+            .observe_future(self.inner.write_at(offset, parts))
     }
     fn read_at(&self, offset: u64, len: usize) -> VolumeFuture<'_, Bytes> {
         self.inner.read_at(offset, len)
     }
     fn sync_data(&self) -> VolumeFuture<'_, ()> {
         self.watch.syncs().files.fetch_add(1, Ordering::Relaxed);
-        self.watch.step(self.inner.sync_data())
+        self.watch.observe_future(self.inner.sync_data())
     }
     fn allocate(&self, len: u64) -> VolumeFuture<'_, ()> {
         self.inner.allocate(len)
@@ -508,7 +524,7 @@ mod tests {
             (Reserve::None, 60, true),
             (Reserve::None, 61, false),
         ] {
-            assert_eq!(reserve.has_room_for(mib << 20, space), fits, "{reserve:?}");
+            assert_eq!(reserve.allows_copy(mib << 20, space), fits, "{reserve:?}");
         }
         // A copy that reclaims space may use all of it. A small copy is always attempted.
         let full = Space { free: 0, ..space };
@@ -519,7 +535,7 @@ mod tests {
             (1, full, true),
             (2, full, false),
         ] {
-            assert_eq!(reserve.has_room_to_free(mib << 20, space), fits, "{mib}");
+            assert_eq!(reserve.allows_reclaim(mib << 20, space), fits, "{mib}");
         }
     }
 

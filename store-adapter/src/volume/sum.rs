@@ -50,14 +50,14 @@ pub fn append_checksum(json: &mut Vec<u8>) {
 /// If the checksum does not match the content.
 pub fn verify_checksum(bytes: &[u8]) -> Result<(), ChecksumMismatch> {
     let json = bytes.trim_ascii_end();
-    let blanks = bytes.get(json.len()..).unwrap_or_default();
-    let known = |blank: &u8| matches!(*blank, ZERO | ONE);
-    if blanks.len() != CHECKSUM_LEN || !blanks.iter().all(known) {
+    let trailer = bytes.get(json.len()..).unwrap_or_default();
+    let is_bit = |blank: &u8| matches!(*blank, ZERO | ONE);
+    if trailer.len() != CHECKSUM_LEN || !trailer.iter().all(is_bit) {
         // The checksum is absent or malformed. Assuming a single fault, the content is intact.
         return Ok(());
     }
     let bit = |sum: u32, blank: &u8| sum << 1 | u32::from(*blank == ONE);
-    let sum = blanks.iter().fold(0, bit);
+    let sum = trailer.iter().fold(0, bit);
     if sum == crc32c::crc32c(json) {
         Ok(())
     } else {

@@ -44,14 +44,14 @@ pub(super) fn reserve(_: &OwnedFd, _: u64) -> Result<bool> {
 
 /// Extends a file to `len` bytes, durably. They are random, so that no file system compresses them.
 pub(super) fn fill(fd: &OwnedFd, len: u64) -> Result<()> {
-    let mut at = u64::try_from(rustix::fs::fstat(fd)?.st_size).unwrap_or(0);
-    let (mut random, mut block) = (fastrand::Rng::with_seed(at), vec![0; 64 << 10]);
-    while at < len {
-        block.truncate(usize::try_from(len - at).unwrap_or(usize::MAX));
+    let mut offset = u64::try_from(rustix::fs::fstat(fd)?.st_size).unwrap_or(0);
+    let (mut random, mut block) = (fastrand::Rng::with_seed(offset), vec![0; 64 << 10]);
+    while offset < len {
+        block.truncate(usize::try_from(len - offset).unwrap_or(usize::MAX));
         random.fill(&mut block);
-        match retry_on_intr(|| rustix::io::pwrite(fd, &block, at))? {
+        match retry_on_intr(|| rustix::io::pwrite(fd, &block, offset))? {
             0 => return Err(Errno::IO),
-            written => at += written as u64,
+            written => offset += written as u64,
         }
     }
     sync_data(fd)

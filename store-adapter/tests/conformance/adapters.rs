@@ -156,7 +156,7 @@ impl Harness for Journal {
     fn kill(&self, store: &Arc<dyn LogStore>) -> bool {
         let brokers = self.brokers.lock();
         let broker = brokers.iter().find(|(held, _)| Arc::ptr_eq(held, store));
-        broker.unwrap().1.shut();
+        broker.unwrap().1.kill();
         counts::STOPS.add(1);
         true
     }
@@ -165,7 +165,7 @@ impl Harness for Journal {
             return false;
         };
         for (_, gate) in self.brokers.lock().iter() {
-            gate.shut();
+            gate.kill();
         }
         volume.power_cut(seed);
         counts::CUTS.add(1);

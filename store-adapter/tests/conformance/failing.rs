@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use store_adapter::conformance::full;
 use store_adapter::conformance::gate::GateVolume;
+use store_adapter::conformance::is_full_size;
 use store_adapter::ids::LogId;
 use store_adapter::runtime::Env;
 use store_adapter::store::{LogStore, StoreError};
@@ -201,7 +201,7 @@ async fn assert_after_reopen(layout: Layout, dir: &Path, what: &str) {
 /// The faults to inject at `step`: all eight at full size, otherwise two.
 fn fault_modes(step: usize) -> Vec<FaultMode> {
     let fault = |n: usize| FAULTS[n % FAULTS.len()];
-    if full() {
+    if is_full_size() {
         let all = FAULTS.into_iter();
         all.flat_map(|fault| [(fault, false), (fault, true)])
             .collect()

@@ -55,11 +55,11 @@ pub(crate) async fn failing_syncs_and_a_full_disk(layout: Layout) {
     let bounds = stores::check(&store, 0).await.unwrap();
     assert!((5..=7).contains(&bounds.end), "{bounds:?}");
     let end = bounds.end;
-    gate.fill(true);
+    gate.set_full(true);
     let full = store.submit(vec![stores::append(0, end)]).await;
     assert!(matches!(full, Err(StoreError::Full { .. })), "{full:?}");
     store.submit(vec![stores::trim(0, 3)]).await.unwrap();
-    gate.fill(false);
+    gate.set_full(false);
     store.submit(vec![stores::append(0, end)]).await.unwrap();
     stores::close(store).await;
     let store = stores::open(layout, dir.path(), 2).await;

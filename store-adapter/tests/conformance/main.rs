@@ -40,7 +40,7 @@ use std::time::{Duration, Instant};
 
 use libtest_mimic::{Arguments, Completion, Failed, FormatSetting, Trial};
 use parking_lot::{Mutex, RwLock};
-use store_adapter::conformance::{Harness, Run, full, points};
+use store_adapter::conformance::{Harness, Run, is_full_size, points};
 use tokio::runtime::Runtime;
 
 use self::adapters::ADAPTERS;
@@ -155,7 +155,7 @@ impl Case {
 
     /// Whether the case has a time limit and must not run concurrently with others.
     fn is_timed(&self) -> bool {
-        full() && TIMED.contains(&self.name)
+        is_full_size() && TIMED.contains(&self.name)
     }
 
     fn into_trial(self, shared: Arc<Shared>) -> Trial {
@@ -290,7 +290,7 @@ fn print_totals(outcomes: &Outcomes, took: Duration) {
          volumes in memory, {} flips and truncations, {} failed steps",
         outcomes.values().flatten().flatten().count(),
         took.as_secs_f64(),
-        if full() { " at full size" } else { "" },
+        if is_full_size() { " at full size" } else { "" },
         counts::KILLS.get(),
         counts::STOPS.get(),
         counts::CUTS.get(),

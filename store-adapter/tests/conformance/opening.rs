@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use store_adapter::conformance::{batch_of, full, full_or};
+use store_adapter::conformance::{batch_of, full_or, is_full_size};
 use store_adapter::runtime::Env;
 use store_adapter::store::StoreError;
 
@@ -47,7 +47,7 @@ pub(crate) async fn a_thousand_logs(layout: Layout) {
         Layout::Kv => 256,
     };
     assert!(kib < mib << 10, "{kib} KiB");
-    assert!(!full() || millis < 2000, "{millis} ms");
+    assert!(!is_full_size() || millis < 2000, "{millis} ms");
 }
 
 /// Memory use is bounded regardless of the amount of stored data.
@@ -199,5 +199,5 @@ pub(crate) async fn opening_time(layout: Layout) {
         layout.name()
     );
     let limits = (Duration::from_secs(1), Duration::from_secs(2));
-    assert!(!full() || (closed < limits.0 && killed < limits.1));
+    assert!(!is_full_size() || (closed < limits.0 && killed < limits.1));
 }

@@ -75,7 +75,7 @@ pub(crate) async fn space(layout: Layout) {
     let found = stores::read_all(&store, 0).await.unwrap();
     assert_eq!(found.len(), usize::try_from(batches).unwrap());
     stores::check(&store, 1).await.unwrap();
-    assert_eq!(counters.damaged_files(), Vec::<String>::new());
+    assert_eq!(counters.corrupt_files(), Vec::<String>::new());
     assert!(counters.rounds.load(Ordering::Relaxed) > 0 || layout == Layout::Kv);
     delete(layout, dir.path(), store).await;
 }

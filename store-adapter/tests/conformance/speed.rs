@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use store_adapter::conformance::{batch_of, full, full_or};
+use store_adapter::conformance::{batch_of, full_or, is_full_size};
 use store_adapter::journal::JournalCounters;
 use store_adapter::runtime::Env;
 use store_adapter::volume::PosixVolume;
@@ -29,7 +29,7 @@ pub(crate) async fn speed(layout: Layout) {
         large.1,
     );
     assert!(large.1 <= 1.2, "{}", large.1);
-    assert!(!full() || (small.0 >= 20_000.0 && large.0 * 16.384e-3 >= 200.0));
+    assert!(!is_full_size() || (small.0 >= 20_000.0 && large.0 * 16.384e-3 >= 200.0));
 }
 
 /// Returns appends per second and write amplification.

@@ -93,7 +93,7 @@ async fn flipped_bit_in_a_checkpoint_loses_nothing() {
             let all = read_all(&opened, partition).await.unwrap();
             assert_eq!(&all, expected, "byte {at}");
         }
-        assert_eq!(counters.damaged_files(), [path.as_str()], "byte {at}");
+        assert_eq!(counters.corrupt_files(), [path.as_str()], "byte {at}");
     }
 }
 

@@ -9,7 +9,7 @@ use store_adapter::ids::LeaderEpoch;
 use store_adapter::journal::{JournalStore, MemoryIndex, OfflineShard};
 use store_adapter::runtime::BoxFuture;
 use store_adapter::store::{
-    CompactionFilter, LogStore, Retained, Rewrite, Rewritten, StoreError, StoredBatch,
+    CompactionFilter, LogStore, Retained, Rewrite, RewriteReport, StoreError, StoredBatch,
 };
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 use tokio::sync::Notify;
@@ -64,7 +64,7 @@ pub(crate) fn keep_every(each: i64, epoch: LeaderEpoch, seal: bool) -> Rewrite {
     }
 }
 
-async fn compact(store: &JournalStore, epoch: LeaderEpoch) -> Result<Rewritten, StoreError> {
+async fn compact(store: &JournalStore, epoch: LeaderEpoch) -> Result<RewriteReport, StoreError> {
     store.rewrite(keep_every(4, epoch, true)).await
 }
 
@@ -196,7 +196,7 @@ struct StopAt {
 
 impl StepHook for StopAt {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
-        let counts = self.armed.load(Ordering::SeqCst) && step.op.changes();
+        let counts = self.armed.load(Ordering::SeqCst) && step.op.is_mutation();
         let mut outcome = StepOutcome::Proceed;
         if self.stopped.load(Ordering::SeqCst) {
             outcome = StepOutcome::Stop;
@@ -311,9 +311,9 @@ async fn in_doubt_rename_is_resolved_by_the_next_compaction() {
         let all = compact(&store, EPOCH).await.unwrap();
         assert_eq!(all.upto, BATCHES - 1, "{outcome:?}");
         assert_eq!(check(&store, &sent, "settled").await, KEPT, "{outcome:?}");
-        for _ in 0..volume.late().len() {
+        for _ in 0..volume.delayed_steps().len() {
             // A delayed rename fails if its ticket file is gone.
-            volume.run_late(0).ok();
+            volume.run_delayed(0).ok();
         }
         assert_eq!(check(&store, &sent, "late").await, KEPT, "{outcome:?}");
         store.close().await.unwrap();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use store_adapter::ids::LeaderEpoch;
 use store_adapter::journal::{JournalStore, MemoryIndex};
 use store_adapter::runtime::BoxFuture;
-use store_adapter::store::{LogStore, Op, Rewrite, Rewritten, StoreError, StoredBatch};
+use store_adapter::store::{LogStore, Op, Rewrite, RewriteReport, StoreError, StoredBatch};
 use store_adapter::volume::VolumePath;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOp, StepOutcome};
 use tokio::sync::{Notify, Semaphore};
@@ -74,7 +74,7 @@ async fn store_with_held_reads(
 fn spawn_compaction(
     store: &Arc<JournalStore>,
     rewrite: Rewrite,
-) -> tokio::task::JoinHandle<Result<Rewritten, StoreError>> {
+) -> tokio::task::JoinHandle<Result<RewriteReport, StoreError>> {
     let store = Arc::clone(store);
     tokio::spawn(async move { store.rewrite(rewrite).await })
 }

@@ -208,7 +208,7 @@ async fn reopened_shard_keeps_the_header_that_excludes_a_failed_commit() {
 /// Runs the delayed removal, and checks that the next owner finds what this one has.
 async fn survives_the_late_removal(volume: &MemoryVolume, store: &JournalStore) {
     let expected = read_all(store, 0).await.unwrap();
-    volume.run_late(0).unwrap();
+    volume.run_delayed(0).unwrap();
     let new_owner = store_on(volume, &empty_index());
     assert_eq!(open(&new_owner, 2).await.unwrap().damaged, []);
     assert_eq!(read_all(&new_owner, 0).await.unwrap(), expected);

@@ -223,7 +223,7 @@ async fn index_substitutes_for_corrupt_checkpoints() {
             let all = read_all(&opened, partition).await.unwrap();
             assert_eq!(&all, expected, "byte {at}");
         }
-        assert_eq!(counters.damaged_files(), [path.as_str()], "byte {at}");
+        assert_eq!(counters.corrupt_files(), [path.as_str()], "byte {at}");
         // Without the index the catalog is lost, and the error names the corrupt file.
         let volume = volume_from(&corrupted).await;
         let read = io(async move { OfflineShard::read(Arc::new(volume), SHARD).await });

@@ -238,7 +238,7 @@ async fn merge_is_invisible_to_readers() {
     for reader in readers {
         reader.await.unwrap();
     }
-    assert_eq!(counters.damaged_files(), Vec::<String>::new());
+    assert_eq!(counters.corrupt_files(), Vec::<String>::new());
     assert_eq!(counters.failed_reads.load(Ordering::SeqCst), 0);
 }
 
@@ -267,7 +267,7 @@ async fn obsolete_merge_target_is_kept_until_the_merge_ends() {
         tokio::task::yield_now().await;
     }
     assert_eq!(all(&store).await, expected);
-    assert_eq!(counters.damaged_files(), Vec::<String>::new());
+    assert_eq!(counters.corrupt_files(), Vec::<String>::new());
     std::mem::forget(store);
     let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
     assert_eq!(open(&new_owner, 3).await.unwrap().damaged, []);
@@ -322,9 +322,9 @@ async fn in_doubt_merge_restores_no_compacted_batch() {
         assert_eq!(done.upto, FILES - 1);
         // Simulate a kill.
         std::mem::forget(store);
-        for _ in 0..volume.late().len() {
+        for _ in 0..volume.delayed_steps().len() {
             // A delayed rename fails if its ticket file is gone.
-            volume.run_late(0).ok();
+            volume.run_delayed(0).ok();
         }
         let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
         assert_eq!(open(&new_owner, 3).await.unwrap().damaged, []);

@@ -181,7 +181,7 @@ fn is_rewrite_step(step: &Step) -> bool {
     let ticket = step.path.file_name().starts_with("t-");
     let dir = step.op == StepOp::SyncDir && step.path.file_name() == "journal";
     let removed = step.op == StepOp::Remove;
-    (ticket || dir || removed) && step.op.changes()
+    (ticket || dir || removed) && step.op.is_mutation()
 }
 
 impl StepHook for StopAt {
@@ -288,7 +288,7 @@ async fn rewrite_is_invisible_to_readers() {
     for reader in readers {
         reader.await.unwrap();
     }
-    assert_eq!(counters.damaged_files(), Vec::<String>::new());
+    assert_eq!(counters.corrupt_files(), Vec::<String>::new());
 }
 
 /// Blocks renames onto journal files, then applies `outcome`.
@@ -374,9 +374,9 @@ async fn reads_succeed_while_a_rename_is_in_doubt() {
         }
         hook.resume.close();
         store.close().await.unwrap();
-        for _ in 0..volume.late().len() {
+        for _ in 0..volume.delayed_steps().len() {
             // A delayed rename fails if its ticket file is gone.
-            volume.run_late(0).ok();
+            volume.run_delayed(0).ok();
         }
         let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));
         assert_eq!(

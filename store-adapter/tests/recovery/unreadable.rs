@@ -84,7 +84,7 @@ async fn failed_read_is_counted_and_retriable() {
     unreadable.0.store(false, Ordering::SeqCst);
     let found = store.read(log(0), 0, 1, i64::MAX).await.unwrap();
     assert_eq!(found.len(), 1);
-    assert!(counters.damaged_files().is_empty());
+    assert!(counters.corrupt_files().is_empty());
 }
 
 /// While it is set, every handle is stale. Opening a file clears it.
@@ -129,7 +129,7 @@ async fn missing_file_is_reported_as_corrupt_with_its_path() {
         panic!("{missing:?}");
     };
     assert_eq!(path, first.as_str());
-    assert_eq!(counters.damaged_files(), [first.as_str()]);
+    assert_eq!(counters.corrupt_files(), [first.as_str()]);
     let last = store.read(log(0), BATCHES - 1, 1, i64::MAX).await.unwrap();
     assert_eq!(last.len(), 1);
     submit(&store, 0, BATCHES, 1).await.unwrap();
@@ -150,7 +150,7 @@ async fn file_removed_by_a_new_owner_is_not_corruption() {
         matches!(missing, Err(StoreError::Unavailable(_))),
         "{missing:?}"
     );
-    assert!(counters.damaged_files().is_empty());
+    assert!(counters.corrupt_files().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -212,5 +212,5 @@ async fn newest_file_shorter_than_the_index_is_reported_corrupt() {
     let counters = Arc::clone(&config.counters);
     let store = JournalStore::new(Env::real(), cut, index, config);
     open(&store, 2).await.unwrap();
-    assert_eq!(counters.damaged_files(), [files[at].0.as_str()]);
+    assert_eq!(counters.corrupt_files(), [files[at].0.as_str()]);
 }

@@ -351,7 +351,7 @@ impl Disk {
             }
             StepOp::SyncData | StepOp::Allocate | StepOp::WriteAt => StepOutcome::Proceed,
             _ if self.should_fail(rates.fail_other) => {
-                if step.op.changes() && self.world.chance(50) {
+                if step.op.is_mutation() && self.world.chance(50) {
                     StepOutcome::FailAfter(StepFault::Io)
                 } else {
                     StepOutcome::Fail(StepFault::Io)

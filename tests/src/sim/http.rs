@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use admin_api::{Check, Parts, Views};
+use admin_api::{Check, Dependencies, Views};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
-use gateway::boot::Running;
+use gateway::boot::RunningBroker;
 use serde_json::Value;
 use store_adapter::runtime::Env;
 use tower::ServiceExt;
@@ -32,8 +32,8 @@ impl Views for StubViews {
 }
 
 /// The admin router of an instance.
-pub(crate) fn router(env: &Env, running: &Running) -> Router {
-    admin_api::router(Parts {
+pub(crate) fn router(env: &Env, running: &RunningBroker) -> Router {
+    admin_api::router(Dependencies {
         views: Arc::new(StubViews),
         txns: running.txn_views(env),
         token: None,

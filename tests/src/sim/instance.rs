@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Router;
 use coordinator::service::cluster::{Membership, Secret};
-use gateway::boot::{BootConfig, BootDeps, Running, Sharing};
+use gateway::boot::{BootConfig, BootDeps, ClusterParams, RunningBroker};
 use parking_lot::Mutex;
 use store_adapter::ids::BrokerId;
 use store_adapter::journal::{
@@ -60,7 +60,7 @@ pub(crate) struct Instance {
     pub(crate) number: u64,
     pub(crate) node: NodeId,
     pub(crate) disk: Arc<Disk>,
-    pub(crate) running: Arc<Running>,
+    pub(crate) running: Arc<RunningBroker>,
     admin: Router,
     pub(crate) env: Env,
     pub(crate) stop: CancellationToken,
@@ -92,7 +92,7 @@ pub(crate) struct Booting {
     pub(crate) node: NodeId,
     pub(crate) disk: Arc<Disk>,
     env: Env,
-    outcome: oneshot::Receiver<Result<Running, String>>,
+    outcome: oneshot::Receiver<Result<RunningBroker, String>>,
 }
 
 impl Instance {
@@ -176,7 +176,7 @@ impl Cluster {
             config.broker.cleaner.enable = !self.net.faults_stopped();
             config.broker.cleaner.backoff = Duration::from_millis(self.plan.clean_ms);
         }
-        let boot = Running::join(
+        let boot = RunningBroker::join(
             env.clone(),
             outside,
             config,
@@ -199,7 +199,7 @@ impl Cluster {
         }
     }
 
-    fn sharing(&self, role: Role) -> Option<Sharing> {
+    fn sharing(&self, role: Role) -> Option<ClusterParams> {
         let (heartbeat_ms, timeout_ms) = match role {
             Role::Standalone => (1_000, 2_000),
             Role::Member(_) => return None,
@@ -215,7 +215,7 @@ impl Cluster {
             net: self.net.clone(),
             script: self.plan.trio.clone().unwrap_or_default(),
         };
-        Some(Sharing::new(membership, Arc::new(transport)))
+        Some(ClusterParams::new(membership, Arc::new(transport)))
     }
 
     fn store(
@@ -285,7 +285,7 @@ impl Cluster {
             for (index, partition) in (0_u32..).zip(&topic.partitions) {
                 let shard = view.topics.by_id(topic.id).and_then(|t| t.shard(index));
                 let closed = partition
-                    .unavailable()
+                    .storage_error()
                     .or_else(|| partition.not_leader_error());
                 if let (None, Some(shard)) = (closed, shard) {
                     let tp = (topic.id, i32::try_from(index).unwrap_or(i32::MAX));
@@ -338,10 +338,10 @@ impl Cluster {
 
     /// Lets the file server execute some of its delayed operations.
     pub(crate) fn run_late(&self) {
-        while !self.volume.late().is_empty() && self.world.chance(60) {
-            let late = self.volume.late();
+        while !self.volume.delayed_steps().is_empty() && self.world.chance(60) {
+            let late = self.volume.delayed_steps();
             let index = self.world.index(late.len());
-            let outcome = self.volume.run_late(index);
+            let outcome = self.volume.run_delayed(index);
             if let (Ok(()), Some(step)) = (&outcome, late.get(index))
                 && let Some(to) = &step.to
             {

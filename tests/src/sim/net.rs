@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::Router;
 use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
 use gateway::broker::Broker;
-use gateway::order::{self, Pipeline, Settled};
+use gateway::order::{self, Pipeline, ReadyCounter};
 use gateway::turns::Turns;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -339,7 +339,8 @@ async fn read(
             return;
         }
         let overlaps = order::overlaps(sent.request.key(), sent.version);
-        let its_turn = async { line.free().await && (overlaps || line.settled().await) };
+        let its_turn =
+            async { line.wait_can_overlap().await && (overlaps || line.wait_idle().await) };
         let begins = tokio::select! {
             biased;
             () = server.stop.cancelled() => false,
@@ -349,7 +350,7 @@ async fn read(
             return;
         }
         let context = RequestContext {
-            admitted: gateway::admitted::Admitted::default(),
+            admitted: gateway::admitted::RequestMemory::default(),
             connection: connection.clone(),
             version: sent.version,
             client_id: None,
@@ -375,7 +376,7 @@ async fn write(
     net: Arc<Network>,
     env: Env,
     mut responses: mpsc::Receiver<PendingResponse>,
-    settled: Settled,
+    settled: ReadyCounter,
 ) {
     while let Some((staged, reply)) = responses.recv().await {
         let response = match staged {

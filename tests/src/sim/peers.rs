@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::machine::txn::{
-    AddClass, Added, Client, RequestedPartition, Session, TxnError, Verified,
+    AddKind, AddResult, Client, RequestedPartition, Session, TxnError, VerifyResult,
 };
 use coordinator::service::txns::{PendingMarkerReport, Txns};
 use gateway::broker::Peers;
@@ -70,7 +70,7 @@ impl Peers for OtherBroker {
         id: &str,
         session: Session,
         partitions: &[RequestedPartition],
-    ) -> ResponseFuture<Verified> {
+    ) -> ResponseFuture<VerifyResult> {
         let (id, partitions) = (id.to_owned(), partitions.to_vec());
         self.call(move |txns| {
             Box::pin(async move { txns.verify_partitions(&id, session, &partitions).await })
@@ -83,11 +83,11 @@ impl Peers for OtherBroker {
         session: Session,
         partitions: &[RequestedPartition],
         client: Option<&Client>,
-    ) -> ResponseFuture<Added> {
+    ) -> ResponseFuture<AddResult> {
         let (id, partitions, client) = (id.to_owned(), partitions.to_vec(), client.cloned());
         self.call(move |txns| {
             Box::pin(async move {
-                let (class, client) = (AddClass::Implicit, client.as_ref());
+                let (class, client) = (AddKind::Implicit, client.as_ref());
                 let added = txns.add_partitions(&id, session, &partitions, class, client);
                 added.await
             })
@@ -103,7 +103,7 @@ impl Peers for OtherBroker {
 
     fn undecided(&self, producers: &BTreeSet<ProducerId>) -> ResponseFuture<PendingMarkerReport> {
         let producers = producers.clone();
-        self.call(move |txns| Box::pin(async move { txns.undecided(&producers).await }))
+        self.call(move |txns| Box::pin(async move { txns.pending_markers(&producers).await }))
     }
 
     fn add_groups(
@@ -112,11 +112,11 @@ impl Peers for OtherBroker {
         session: Session,
         group: &Arc<str>,
         client: Option<&Client>,
-    ) -> ResponseFuture<Added> {
+    ) -> ResponseFuture<AddResult> {
         let (id, group, client) = (id.to_owned(), group.clone(), client.cloned());
         self.call(move |txns| {
             Box::pin(async move {
-                let (class, client) = (AddClass::Implicit, client.as_ref());
+                let (class, client) = (AddKind::Implicit, client.as_ref());
                 let added = txns.add_groups(&id, session, &group, class, client);
                 added.await
             })

@@ -11,8 +11,9 @@ use store_adapter::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use store_adapter::memory::MemoryStore;
 use store_adapter::runtime::Env;
 use store_adapter::store::{
-    Bounds, Caps, Commit, FetchedBatch, LogInfo, LogState, LogStore, Op, Piece, ReadParams,
-    Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, fetch_by_reading,
+    BatchRange, Bounds, Caps, Commit, FetchedBatch, LogInfo, LogState, LogStore, Op, ReadParams,
+    Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
+    fetch_by_reading,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
@@ -222,11 +223,11 @@ impl LogStore for SlowStore {
         self.delayed(self.inner.find_time(id, from, timestamp_ms))
     }
 
-    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
+    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>> {
         self.inner.pieces(id, from, min_bytes)
     }
 
-    fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
+    fn parts(&self, id: LogId, from: i64) -> Option<Vec<BatchRange>> {
         self.inner.parts(id, from)
     }
 
@@ -238,7 +239,7 @@ impl LogStore for SlowStore {
         self.inner.settled(id)
     }
 
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
+    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         Box::pin(async move {
             self.disk.fault_point("store rewrites", true).await;
             self.inner.rewrite(rewrite).await

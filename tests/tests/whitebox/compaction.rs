@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::machine::producer::ProducerEntry;
-use coordinator::volume::format::Restored;
-use gateway::admitted::Admitted;
+use coordinator::volume::format::RestoredState;
+use gateway::admitted::RequestMemory;
 use gateway::partition::{
-    AppendError, CompactionPass, CompactionRules, DECOMPRESSION_PERMITS_MIN, Isolation, Lane,
-    Marker, Partition, PartitionDeps, PartitionSnapshot, RetentionRules, SnapshotFiles, TxnStart,
-    compact_together,
+    AppendError, CompactionPass, CompactionRules, CompletionQueue, DECOMPRESSION_PERMITS_MIN,
+    Isolation, Marker, Partition, PartitionDeps, PartitionSnapshot, RetentionRules, SnapshotFiles,
+    TxnStart, compact_together,
 };
 use parking_lot::Mutex;
 use store_adapter::batch::{Batch, BatchHeader};
@@ -119,8 +119,8 @@ impl Random for Seeded {
 struct MemorySnapshots(Mutex<Option<PartitionSnapshot>>);
 
 impl SnapshotFiles for MemorySnapshots {
-    fn read(&self, _log: LogId) -> BoxFuture<'_, Option<Restored>> {
-        let restored = self.0.lock().clone().map(|snapshot| Restored {
+    fn read(&self, _log: LogId) -> BoxFuture<'_, Option<RestoredState>> {
+        let restored = self.0.lock().clone().map(|snapshot| RestoredState {
             proofs: snapshot.image.last_batch.into_iter().collect(),
             image: snapshot.image,
         });
@@ -144,7 +144,7 @@ struct StopAt {
 
 impl StepHook for StopAt {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
-        let counts = self.armed.load(Ordering::SeqCst) && step.op.changes();
+        let counts = self.armed.load(Ordering::SeqCst) && step.op.is_mutation();
         let mut outcome = StepOutcome::Proceed;
         if self.stopped.load(Ordering::SeqCst) {
             outcome = StepOutcome::Stop;
@@ -495,7 +495,7 @@ async fn compact_shared_files(handle: &tokio::runtime::Handle, budget: usize) {
 fn deps(env: &Env, store: Arc<dyn LogStore>, snapshots: Arc<MemorySnapshots>) -> PartitionDeps {
     PartitionDeps {
         snapshot_pace: Arc::default(),
-        lane: Lane::start(env, "lane").0,
+        lane: CompletionQueue::start(env, "lane").0,
         env: env.clone(),
         store,
         snapshots,
@@ -620,7 +620,7 @@ impl History {
         let left = tempfile::tempdir().unwrap();
         if matches!(end, End::Crashed) {
             copy(dir.path(), left.path());
-            gate.end();
+            gate.fail_stopped();
         }
         let closed = store.close().await;
         match end {
@@ -1004,7 +1004,7 @@ fn producer_state(leader: &Partition) -> (BTreeMap<ProducerId, ProducerEntry>, i
 /// Appends a batch. Returns its base offset and whether it was a duplicate.
 async fn send(leader: &Arc<Partition>, bytes: &Bytes) -> Result<(i64, bool), AppendError> {
     let batch = Batch::parse(bytes.clone()).unwrap();
-    let ticket = leader.append_opening(&batch, TxnStart::Unverified, Admitted::default());
+    let ticket = leader.append_in_txn(&batch, TxnStart::Unverified, RequestMemory::default());
     let appended = ticket.outcome().await?;
     Ok((appended.base_offset, appended.duplicate_of.is_some()))
 }

@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gateway::admitted::Admitted;
+use gateway::admitted::RequestMemory;
 use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
-use gateway::boot::{BootConfig, BootDeps, Running};
+use gateway::boot::{BootConfig, BootDeps, RunningBroker};
 use gateway::broker::{Broker, NewTopic, NoPeers};
 use gateway::turns::Turns;
 use store_adapter::journal::MemoryIndex;
@@ -45,12 +45,12 @@ impl StepHook for Faults {
     }
 }
 
-async fn start(faults: &Arc<Faults>) -> Running {
+async fn start(faults: &Arc<Faults>) -> RunningBroker {
     let volume = MemoryVolume::new().mount(Arc::clone(faults) as Arc<dyn StepHook>, None);
     start_on(volume, 1).await
 }
 
-async fn start_on(volume: MemoryVolume, shards: u32) -> Running {
+async fn start_on(volume: MemoryVolume, shards: u32) -> RunningBroker {
     let config = BootConfig {
         shards,
         ..lone::config()
@@ -62,7 +62,9 @@ async fn start_on(volume: MemoryVolume, shards: u32) -> Running {
         index: Arc::new(MemoryIndex::new()),
         peers: Arc::new(NoPeers),
     };
-    Running::start(Env::real(), outside, config).await.unwrap()
+    RunningBroker::start(Env::real(), outside, config)
+        .await
+        .unwrap()
 }
 
 async fn create(broker: &Arc<Broker>, name: &str) {
@@ -97,7 +99,7 @@ async fn produce(broker: &Arc<Broker>, topic: &str, sequence: i32) -> (i16, i64)
         version: 9,
         client_id: None,
         received: Duration::ZERO,
-        admitted: Admitted::default(),
+        admitted: RequestMemory::default(),
     };
     let staged = broker
         .call(&context, ApiRequest::Produce(Box::new(request)))
@@ -123,7 +125,7 @@ async fn produce_with_retry(broker: &Arc<Broker>, topic: &str, sequence: i32) ->
         }
         assert!([7, 56].contains(&code), "{code}");
     }
-    panic!("never taken: {:?}", broker.condition());
+    panic!("never taken: {:?}", broker.storage_health());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,12 +138,12 @@ async fn partition_created_on_a_full_disk_opens_once_space_is_free() {
     create(broker, "made").await;
     let (code, _) = produce(broker, "made", 0).await;
     assert!([7, 56].contains(&code), "{code}");
-    let condition = broker.condition();
+    let condition = broker.storage_health();
     assert_eq!((condition.partitions, condition.offline), (2, 1));
     assert!(condition.example.unwrap().starts_with("made-0: "));
     faults.full.store(false, Ordering::SeqCst);
     let mut ticker = tokio::time::interval(Duration::from_millis(20));
-    while broker.condition().offline > 0 {
+    while broker.storage_health().offline > 0 {
         ticker.tick().await;
     }
     // A batch that was in flight after the rejected one must not take its offset.
@@ -164,7 +166,7 @@ async fn offline_shard_reopens_with_its_acknowledged_records() {
     faults.broken.store(true, Ordering::SeqCst);
     assert_eq!(produce(broker, "one", 1).await.0, 7);
     let mut ticker = tokio::time::interval(Duration::from_millis(20));
-    while broker.condition().closed.is_empty() {
+    while broker.storage_health().closed.is_empty() {
         ticker.tick().await;
     }
     let (code, _) = produce(broker, "two", 1).await;
@@ -173,13 +175,13 @@ async fn offline_shard_reopens_with_its_acknowledged_records() {
     for topic in ["one", "two"] {
         assert_eq!(produce_with_retry(broker, topic, 1).await, 1);
     }
-    let condition = broker.condition();
+    let condition = broker.storage_health();
     assert_eq!((condition.offline, condition.closed.len()), (0, 0));
     running.stop().await;
 }
 
 /// Names of topics with the shards of their only partitions.
-fn shards_of(running: &Running) -> Vec<(String, u32)> {
+fn shards_of(running: &RunningBroker) -> Vec<(String, u32)> {
     let view = running.node.view();
     let topics = running.broker.topics();
     let topics = topics.iter().map(|topic| {
@@ -226,7 +228,7 @@ async fn corrupt_shard_does_not_block_startup_of_other_shards() {
                 assert_eq!(sent.0, 56, "{topic}");
             }
         }
-        let condition = running.broker.condition();
+        let condition = running.broker.storage_health();
         assert_eq!((condition.shards, condition.closed.len()), (2, 1));
         assert!(condition.closed[0].contains(path.as_str()), "{condition:?}");
         let corruption = running.node.corrupt_files();

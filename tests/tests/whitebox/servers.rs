@@ -6,7 +6,7 @@ use std::time::Duration;
 use blackbox::servers::proxy::{Fault, Proxy};
 use blackbox::servers::{Product, Server};
 use parking_lot::Mutex;
-use store_adapter::conformance::{Harness, World, batch, batch_of, points};
+use store_adapter::conformance::{Fixture, Harness, batch, batch_of, points};
 use store_adapter::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use store_adapter::runtime::Env;
 use store_adapter::store::{LogStore, StoreError};
@@ -92,7 +92,7 @@ async fn stores_each_batch_once(product: Product) {
     let server = Server::start(product).unwrap();
     for (name, fault) in [("lost", Fault::LoseResponse), ("late", Fault::Delay)] {
         let (harness, proxy) = behind_proxy(&server, name).await;
-        let world = World::with_log(&harness).await;
+        let world = Fixture::with_log(&harness).await;
         proxy.arm(TOPIC, fault);
         world.fill(LOG, 0..3).await;
         proxy.triggered().await;
@@ -107,7 +107,7 @@ async fn stores_each_batch_once(product: Product) {
 async fn fences_a_stalled_request(product: Product) {
     let server = Server::start(product).unwrap();
     let (harness, proxy) = behind_proxy(&server, "stalled").await;
-    let old = World::with_log(&harness).await;
+    let old = Fixture::with_log(&harness).await;
     old.fill(LOG, 0..2).await;
     proxy.arm(TOPIC, Fault::Stall);
     let stalled = old.submit(LOG, 2, &batch(2));
@@ -130,7 +130,7 @@ async fn fences_a_stalled_request(product: Product) {
         "acknowledged, but the log ends at {end}"
     );
     assert!(old.submit(LOG, 3, &batch(9)).await.is_err());
-    let last = World::open(&harness, 3).await;
+    let last = Fixture::open(&harness, 3).await;
     last.assert_fills(LOG, 0, 0..end.try_into().unwrap()).await;
 }
 
@@ -149,7 +149,7 @@ async fn frees_space(product: Product) {
     let server = Server::start(product).unwrap();
     let harness = OnServer::new(server.url("space")).await;
     let (world, slow) = (
-        World::with_log(&harness).await,
+        Fixture::with_log(&harness).await,
         LogId {
             topic: Uuid::max(),
             ..LOG
@@ -216,7 +216,7 @@ on!(s3, Product::Minio);
 async fn database_rollback_takes_the_shard_offline() {
     let server = Server::start(Product::Postgres).unwrap();
     let harness = OnServer::new(server.url("back")).await;
-    let world = World::with_log(&harness).await;
+    let world = Fixture::with_log(&harness).await;
     world.fill(LOG, 0..2).await;
     server
         .sql("UPDATE back.shards SET round = round - 1")
@@ -235,7 +235,7 @@ async fn database_rollback_takes_the_shard_offline() {
 async fn a_shard_is_offline_for_as_long_as_a_commit_hangs() {
     let server = Server::start(Product::Minio).unwrap();
     let (harness, proxy) = behind_proxy(&server, "hung").await;
-    let world = World::with_log(&harness).await;
+    let world = Fixture::with_log(&harness).await;
     proxy.arm(TOPIC, Fault::Stall);
     assert!(world.submit(LOG, 0, &batch(0)).await.is_err());
     let mut ticker = tokio::time::interval(Duration::from_millis(500));

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::machine::txn::{
-    AddClass, Added, EndTxn, InitProducerId, RequestedPartition, Session, TxnError, TxnState,
+    AddKind, AddResult, EndTxn, InitProducerId, RequestedPartition, Session, TxnError, TxnState,
 };
 use coordinator::volume::format::{Extra, MarkerQueueFile, TopicPartitionsEntry, encode};
 use coordinator::volume::layout::StateFile;
 use futures_util::FutureExt;
-use gateway::admitted::Admitted;
+use gateway::admitted::RequestMemory;
 use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
-use gateway::boot::{BootConfig, BootDeps, Running};
+use gateway::boot::{BootConfig, BootDeps, RunningBroker};
 use gateway::broker::{BrokerConfig, NewTopic, NoPeers};
 use gateway::partition::{Isolation, Partition};
 use gateway::turns::Turns;
@@ -60,7 +60,7 @@ impl StepHook for VolumeFaults {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let path = step.path.as_str();
         if self.crash_armed.load(Ordering::SeqCst)
-            && step.op.changes()
+            && step.op.is_mutation()
             && self.dies_at.fetch_sub(1, Ordering::SeqCst) == 0
         {
             self.dead.store(true, Ordering::SeqCst);
@@ -76,7 +76,7 @@ impl StepHook for VolumeFaults {
         } else {
             StepOutcome::Proceed
         };
-        if path.contains("producer_fences") && step.op.changes() {
+        if path.contains("producer_fences") && step.op.is_mutation() {
             self.fences.fetch_add(1, Ordering::SeqCst);
         }
         let (mut stalled, path) = (self.stalled.subscribe(), path.to_owned());
@@ -145,7 +145,7 @@ struct Site {
 
 /// One run of the broker.
 struct Process {
-    running: Running,
+    running: RunningBroker,
     faults: Arc<VolumeFaults>,
 }
 
@@ -199,7 +199,7 @@ impl Site {
         };
         let mut config = config();
         change(&mut config.broker);
-        let running = Running::start(env, outside, config).await.unwrap();
+        let running = RunningBroker::start(env, outside, config).await.unwrap();
         let process = Process { running, faults };
         process
             .wait_until(|p| p.running.broker.txns().slots_loading() == 0)
@@ -267,7 +267,12 @@ impl Process {
         with_retries(async || txns.init_producer_id(id, &request).await).await
     }
 
-    async fn add(&self, id: &str, session: Session, topics: &[&str]) -> Result<Added, TxnError> {
+    async fn add(
+        &self,
+        id: &str,
+        session: Session,
+        topics: &[&str],
+    ) -> Result<AddResult, TxnError> {
         let named: Vec<RequestedPartition> = topics
             .iter()
             .map(|topic| RequestedPartition {
@@ -276,13 +281,18 @@ impl Process {
                 partition: 0,
             })
             .collect();
-        let class = AddClass::Client(3);
+        let class = AddKind::Client(3);
         let txns = self.running.broker.txns();
         with_retries(async || txns.add_partitions(id, session, &named, class, None).await).await
     }
 
-    async fn add_group(&self, id: &str, session: Session, group: &str) -> Result<Added, TxnError> {
-        let class = AddClass::Client(3);
+    async fn add_group(
+        &self,
+        id: &str,
+        session: Session,
+        group: &str,
+    ) -> Result<AddResult, TxnError> {
+        let class = AddKind::Client(3);
         let txns = self.running.broker.txns();
         let group: Arc<str> = group.into();
         with_retries(async || txns.add_groups(id, session, &group, class, None).await).await
@@ -417,7 +427,7 @@ fn context(version: i16) -> RequestContext {
         version,
         client_id: None,
         received: Duration::ZERO,
-        admitted: Admitted::default(),
+        admitted: RequestMemory::default(),
     }
 }
 
@@ -478,7 +488,10 @@ async fn first_batch_below_v12_is_verified_with_the_coordinator() {
     );
     // The rejected batches were not appended.
     assert_eq!(watermarks(&a), (0, 0));
-    assert_eq!(one.add("tx", producer, &["a"]).await, Ok(Added::InTxn(1)));
+    assert_eq!(
+        one.add("tx", producer, &["a"]).await,
+        Ok(AddResult::InTxn(1))
+    );
     assert_eq!(one.produce(9, Some("tx"), "a", (producer, 0)).await, (0, 0));
     assert_eq!(one.produce(9, Some("tx"), "a", (producer, 1)).await, (0, 1));
     assert_eq!(
@@ -493,7 +506,10 @@ async fn first_batch_below_v12_is_verified_with_the_coordinator() {
     assert_eq!(watermarks(&a), (3, 3));
     assert_eq!(markers(&a).await, [(2, true, Some(1))]);
     // Sequence numbers continue in the session's next transaction.
-    assert_eq!(one.add("tx", producer, &["a"]).await, Ok(Added::InTxn(2)));
+    assert_eq!(
+        one.add("tx", producer, &["a"]).await,
+        Ok(AddResult::InTxn(2))
+    );
     assert_eq!(one.produce(9, Some("tx"), "a", (producer, 5)).await.0, 45);
     assert_eq!(one.produce(9, Some("tx"), "a", (producer, 2)).await, (0, 3));
     assert_eq!(one.end("tx", 3, producer, false).await, Ok(None));
@@ -740,7 +756,7 @@ async fn unfinished_transaction_blocks_the_next_one() {
     // The last stable offset cannot advance until the marker write is retried.
     assert_eq!(watermarks(&a).1, 0);
     one.faults.journal_fails.store(false, Ordering::SeqCst);
-    one.wait_until(|one| one.running.broker.condition().offline == 0)
+    one.wait_until(|one| one.running.broker.storage_health().offline == 0)
         .await;
     let txns = one.running.broker.txns().clone();
     while txns.reconcile("tx").await != Ok(true) {

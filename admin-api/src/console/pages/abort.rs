@@ -9,9 +9,9 @@ use maud::{Markup, html};
 use crate::console::components::{
     client, detail_heading, group_link, partition_link, producer, truncated_list, txn_path,
 };
-use crate::console::layout::{Page, STUCK, show};
+use crate::console::layout::{Page, STUCK, render};
 use crate::console::page_request::{PageError, PageRequest, url};
-use crate::console::text::{counted, duration, number};
+use crate::console::text::{duration, number, pluralize};
 use crate::model::{AbortOutcome, HangingAbort, HeldPartition};
 use crate::params::encode_segment;
 
@@ -31,12 +31,12 @@ pub(super) fn button(id: &str, (pid, epoch): (i64, i16), txn_seq: u64) -> Markup
     form("/ui/abort", &target)
 }
 
-pub(super) fn hanging_button(held: &HeldPartition, pid: i64) -> Markup {
+pub(super) fn hanging_button(partition: &HeldPartition, pid: i64) -> Markup {
     let target = [
-        ("topic", held.topic.clone()),
-        ("partition", held.partition.to_string()),
+        ("topic", partition.topic.clone()),
+        ("partition", partition.partition.to_string()),
         ("producer_id", pid.to_string()),
-        ("start_offset", held.first_offset.to_string()),
+        ("start_offset", partition.first_offset.to_string()),
     ];
     form("/ui/abort-hanging", &target)
 }
@@ -56,7 +56,7 @@ impl Confirmation {
         self.reason.as_ref().is_some_and(|it| !it.trim().is_empty())
     }
 
-    fn page(&self, request: &PageRequest, name: &str, effects: &Markup, back: &str) -> Page {
+    fn page(&self, request: &PageRequest, name: &str, effects: &Markup, cancel_url: &str) -> Page {
         let body = html! {
             (detail_heading(&html! { a href=(STUCK.1) { (STUCK.0) } }, name, &html! {}))
             section.card.problem.narrow {
@@ -74,7 +74,7 @@ impl Confirmation {
                     }
                     .actions {
                         button.danger.primary { "Abort transaction" }
-                        a.button href=(back) { "Cancel" }
+                        a.button href=(cancel_url) { "Cancel" }
                     }
                 }
             }
@@ -98,13 +98,13 @@ enum Step {
 async fn respond(request: &PageRequest, outcome: Result<Step, PageError>) -> Response {
     match outcome {
         Ok(Step::Done(next)) => Redirect::to(&next).into_response(),
-        Ok(Step::Confirm(page)) => show(request, STUCK, async { Ok(page) }).await,
+        Ok(Step::Confirm(page)) => render(request, STUCK, async { Ok(page) }).await,
         Err(error) if error.status == 412 => {
             let detail = "the transaction that was shown has ended, so nothing was aborted";
             let error = PageError::new(412, "Transaction has ended", detail);
-            show(request, STUCK, async { Err(error) }).await
+            render(request, STUCK, async { Err(error) }).await
         }
-        Err(error) => show(request, STUCK, async { Err(error) }).await,
+        Err(error) => render(request, STUCK, async { Err(error) }).await,
     }
 }
 
@@ -150,7 +150,7 @@ fn effects(result: &AbortOutcome) -> Markup {
         }
         @if plan.partition_count > 0 {
             li {
-                "Write an abort marker to " (counted(plan.partition_count, "partition")) ". "
+                "Write an abort marker to " (pluralize(plan.partition_count, "partition")) ". "
                 code { "read_committed" } " consumers skip the transaction's records."
                 (truncated_list(&plan.partitions, 10, |it| html! {
                     (partition_link(&it.topic, it.partition))
@@ -163,7 +163,7 @@ fn effects(result: &AbortOutcome) -> Markup {
         }
         @if !plan.groups.is_empty() {
             li {
-                "Discard the offsets staged for " (counted(plan.groups.len(), "group")) "."
+                "Discard the offsets staged for " (pluralize(plan.groups.len(), "group")) "."
                 (truncated_list(&plan.groups, 10, |it| group_link(it)))
             }
         }
@@ -200,7 +200,7 @@ pub(crate) async fn hanging(request: PageRequest, body: Bytes) -> Response {
             }
             li {
                 "Make " code { "read_committed" } " consumers skip its records from offset "
-                (number(offset)) ". It holds back " (counted(result.held_back, "offset")) "."
+                (number(offset)) ". It holds back " (pluralize(result.held_back, "offset")) "."
             }
         };
         Ok(Step::Confirm(confirmation.page(

@@ -4,7 +4,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::console::components::{badge, heading, pager, table, time, txn_link};
-use crate::console::layout::{AUDIT, Page, show};
+use crate::console::layout::{AUDIT, Page, render};
 use crate::console::page_request::PageRequest;
 use crate::model::{Audit, AuditEntry};
 
@@ -21,9 +21,9 @@ pub(crate) async fn page(request: PageRequest) -> Response {
             "Outcome",
             "From",
         ];
-        let lead = "Aborts, passes and fault changes through the console and the admin API.";
+        let subtitle = "Aborts, passes and fault changes through the console and the admin API.";
         let body = html! {
-            (heading("Audit log", lead))
+            (heading("Audit log", subtitle))
             .card {
                 (table("Audit log", &headings, audit.entries.iter().map(row), "No entries yet."))
                 (pager(
@@ -35,21 +35,21 @@ pub(crate) async fn page(request: PageRequest) -> Response {
         };
         Ok(Page::live("Audit log", body))
     };
-    show(&request, AUDIT, page).await
+    render(&request, AUDIT, page).await
 }
 
-fn row(it: &AuditEntry) -> Markup {
+fn row(entry: &AuditEntry) -> Markup {
     html! {
-        td { (time(it.at_ms)) }
-        td.nowrap { (it.action) }
+        td { (time(entry.at_ms)) }
+        td.nowrap { (entry.action) }
         td {
-            @match (&*it.action, &it.target) {
+            @match (&*entry.action, &entry.target) {
                 ("abort" | "abort-dry-run", Some(id)) => { (txn_link(id)) }
                 (_, target) => { span.id { (target.as_deref().unwrap_or("–")) } }
             }
         }
-        td.wide { (it.reason.as_deref().unwrap_or("–")) }
-        td { @if it.status >= 400 { (badge("failed")) " " } (it.outcome) }
-        td.mono { (it.who.as_deref().unwrap_or("–")) }
+        td.wide { (entry.reason.as_deref().unwrap_or("–")) }
+        td { @if entry.status >= 400 { (badge("failed")) " " } (entry.outcome) }
+        td.mono { (entry.who.as_deref().unwrap_or("–")) }
     }
 }

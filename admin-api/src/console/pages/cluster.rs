@@ -9,20 +9,20 @@ use crate::console::components::{
     ago, badge, card, group_link, heading, pager, partitions, producer, table, table_card,
     truncated_list, txn_link,
 };
-use crate::console::layout::{CLUSTER, Page, TRANSACTIONS, show};
+use crate::console::layout::{CLUSTER, Page, TRANSACTIONS, render};
 use crate::console::page_request::{PageRequest, optional, url};
-use crate::console::text::{counted, duration, number, or_dash, ranges};
+use crate::console::text::{duration, number, or_dash, pluralize, ranges};
 use crate::model::{Cluster, ClusterHealth, ClusterMember, Fences, MarkerQueue, ProducerIds};
 
 pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {
         let page_token = request.query().filter(|it| it.0 == "page_token");
-        let fenced = url("fences", page_token.chain([("page_size", "20")]));
-        let (cluster, health, queue, fenced, ids) = tokio::try_join!(
+        let fences_url = url("fences", page_token.chain([("page_size", "20")]));
+        let (cluster, health, queue, fence_page, ids) = tokio::try_join!(
             async { optional(request.get::<Cluster>("cluster").await) },
             request.get::<ClusterHealth>("health"),
             request.get::<MarkerQueue>("marker-queue?page_size=50"),
-            request.get::<Fences>(&fenced),
+            request.get::<Fences>(&fences_url),
             request.get::<ProducerIds>("producer-ids"),
         )?;
         let id = cluster
@@ -33,17 +33,17 @@ pub(crate) async fn page(request: PageRequest) -> Response {
             @if let Some(cluster) = &cluster { (brokers(cluster, &health)) (ownership(cluster)) }
             #faults { (faults(&health)) }
             (marker_queue(&queue))
-            (fences(&request, &fenced))
+            (fences(&request, &fence_page))
             (id_blocks(&ids))
         };
         Ok(Page::live("Cluster", body))
     };
-    show(&request, CLUSTER, page).await
+    render(&request, CLUSTER, page).await
 }
 
 fn health_label<'a>(member: &'a ClusterMember, health: &ClusterHealth) -> &'a str {
-    let own = health.brokers.iter().find(|it| it.broker == member.broker);
-    match own.map(|it| &it.problems) {
+    let member_health = health.brokers.iter().find(|it| it.broker == member.broker);
+    match member_health.map(|it| &it.problems) {
         _ if member.state != "alive" => &member.state,
         None => "unreachable",
         Some(problems) if problems.iter().any(|it| it.failed) => "not ready",
@@ -53,16 +53,16 @@ fn health_label<'a>(member: &'a ClusterMember, health: &ClusterHealth) -> &'a st
 }
 
 pub(super) fn brokers(cluster: &Cluster, health: &ClusterHealth) -> Markup {
-    let rows = cluster.members.iter().map(|it| {
+    let rows = cluster.members.iter().map(|member| {
         html! {
             td.nowrap {
-                "Broker " (it.broker)
-                @if it.broker == cluster.controller { " " (badge("controller")) }
+                "Broker " (member.broker)
+                @if member.broker == cluster.controller { " " (badge("controller")) }
             }
-            td { (badge(health_label(it, health))) }
-            td.mono { @for (name, address) in &it.listeners { div { (name) "://" (address) } } }
-            td { (it.version) }
-            td.num { (number(it.partitions)) }
+            td { (badge(health_label(member, health))) }
+            td.mono { @for (name, address) in &member.listeners { div { (name) "://" (address) } } }
+            td { (member.version) }
+            td.num { (number(member.partitions)) }
         }
     });
     let headings = [
@@ -76,10 +76,10 @@ pub(super) fn brokers(cluster: &Cluster, health: &ClusterHealth) -> Markup {
 }
 
 fn ownership(cluster: &Cluster) -> Markup {
-    let rows = cluster.members.iter().map(|it| {
+    let rows = cluster.members.iter().map(|member| {
         html! {
-            td.nowrap { "Broker " (it.broker) }
-            @for owned in [&it.txn_slots, &it.group_slots, &it.shards] {
+            td.nowrap { "Broker " (member.broker) }
+            @for owned in [&member.txn_slots, &member.group_slots, &member.shards] {
                 td {
                     strong { (owned.len()) }
                     @if !owned.is_empty() { " " span.muted { "(" (ranges(owned)) ")" } }
@@ -100,19 +100,19 @@ fn ownership(cluster: &Cluster) -> Markup {
 
 fn faults(health: &ClusterHealth) -> Markup {
     let rows = health.brokers.iter().flat_map(|broker| {
-        broker.faults.iter().map(|it| {
-            let rule = serde_json::json!(it.rule);
+        broker.faults.iter().map(|fault| {
+            let rule = serde_json::json!(fault.rule);
             let fields = rule.as_object().into_iter().flatten();
             html! {
-                td.nowrap { "Broker " (broker.broker) ", fault " (it.id) }
-                td { (badge(&it.rule.kind)) }
+                td.nowrap { "Broker " (broker.broker) ", fault " (fault.id) }
+                td { (badge(&fault.rule.kind)) }
                 td.id {
                     @for (name, value) in fields.filter(|it| it.0 != "kind") {
                         (name) "=" (value.to_string()) " "
                     }
                 }
-                td.num { (number(it.fired)) }
-                td { (ago(it.since_ms, health.source.as_of_ms)) }
+                td.num { (number(fault.fired)) }
+                td { (ago(fault.since_ms, health.source.as_of_ms)) }
             }
         })
     });
@@ -122,22 +122,22 @@ fn faults(health: &ClusterHealth) -> Markup {
 
 /// The transaction markers that coordinators have queued for other brokers to write.
 fn marker_queue(queue: &MarkerQueue) -> Markup {
-    let rows = queue.entries.iter().map(|it| {
+    let rows = queue.entries.iter().map(|entry| {
         html! {
-            td.nowrap { "Broker " (it.to) }
+            td.nowrap { "Broker " (entry.to) }
             td {
-                @if let Some(id) = &it.transactional_id { (txn_link(id)) }
-                @else { (producer(it.producer_id, it.record_epoch)) }
+                @if let Some(id) = &entry.transactional_id { (txn_link(id)) }
+                @else { (producer(entry.producer_id, entry.record_epoch)) }
             }
             td {
-                @if let Some(error) = &it.error { (badge("unreadable")) " " (error) }
-                @else if it.done { "confirmed" }
-                @else if it.commit == Some(true) { (badge("commit marker")) }
+                @if let Some(error) = &entry.error { (badge("unreadable")) " " (error) }
+                @else if entry.done { "confirmed" }
+                @else if entry.commit == Some(true) { (badge("commit marker")) }
                 @else { (badge("abort marker")) }
             }
-            td { (partitions(&it.partitions)) }
-            td { (truncated_list(&it.groups, 3, |group| group_link(group))) }
-            td.nowrap { (it.age_ms.map(duration).unwrap_or_default()) }
+            td { (partitions(&entry.partitions)) }
+            td { (truncated_list(&entry.groups, 3, |group| group_link(group))) }
+            td.nowrap { (entry.age_ms.map(duration).unwrap_or_default()) }
         }
     });
     let title = format!(
@@ -160,15 +160,15 @@ fn marker_queue(queue: &MarkerQueue) -> Markup {
     )
 }
 
-fn fences(request: &PageRequest, all: &Fences) -> Markup {
-    let rows = all.brokers.iter().flat_map(|file| {
-        file.fences.iter().map(|it| {
-            let id = it.producer_id.to_string();
+fn fences(request: &PageRequest, page: &Fences) -> Markup {
+    let rows = page.brokers.iter().flat_map(|file| {
+        file.fences.iter().map(|fence| {
+            let id = fence.producer_id.to_string();
             html! {
                 td.nowrap { "Broker " (file.broker) }
                 td.mono { a href=(url(TRANSACTIONS.1, [("producer_id", &*id)])) { (id) } }
-                td.num { (it.producer_epoch) }
-                td { @if let Some(at_ms) = it.seen_ms { (ago(at_ms, all.source.as_of_ms)) } }
+                td.num { (fence.producer_epoch) }
+                td { @if let Some(at_ms) = fence.seen_ms { (ago(at_ms, page.source.as_of_ms)) } }
             }
         })
     });
@@ -178,27 +178,27 @@ fn fences(request: &PageRequest, all: &Fences) -> Markup {
         "#Lowest accepted epoch",
         "Last raised or used",
     ];
-    let count: usize = all.brokers.iter().map(|it| it.count).sum();
+    let count: usize = page.brokers.iter().map(|it| it.count).sum();
     let body = html! {
-        @for error in all.brokers.iter().filter_map(|it| it.error.as_ref()) {
+        @for error in page.brokers.iter().filter_map(|it| it.error.as_ref()) {
             p.notice.bad { (error) }
         }
         (table("Fences", &headings, rows, "No producer is fenced."))
-        @if count > 0 { (pager(request, counted(count, "fence"), all.next_page_token.as_ref())) }
+        @if count > 0 { (pager(request, pluralize(count, "fence"), page.next_page_token.as_ref())) }
     };
     card("Fences", &body)
 }
 
 fn id_blocks(ids: &ProducerIds) -> Markup {
-    let rows = ids.brokers.iter().map(|it| {
+    let rows = ids.brokers.iter().map(|block| {
         html! {
-            td.nowrap { "Broker " (it.broker) }
-            td.mono { (it.first_producer_id) }
+            td.nowrap { "Broker " (block.broker) }
+            td.mono { (block.first_producer_id) }
             td.mono {
-                @if let Some(next) = it.next_producer_id { (next) }
-                @if let Some(error) = &it.error { (badge("unreadable")) " " (error) }
+                @if let Some(next) = block.next_producer_id { (next) }
+                @if let Some(error) = &block.error { (badge("unreadable")) " " (error) }
             }
-            td.num { (or_dash(it.reserved)) }
+            td.num { (or_dash(block.reserved)) }
         }
     });
     let headings = [

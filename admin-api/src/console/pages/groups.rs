@@ -9,9 +9,9 @@ use crate::console::components::{
     partition_link, partitions, producer, search, table, table_card, topic_link, truncated_list,
     txn_link,
 };
-use crate::console::layout::{GROUPS, Page, show};
+use crate::console::layout::{GROUPS, Page, render};
 use crate::console::page_request::PageRequest;
-use crate::console::text::{counted, number, or_dash};
+use crate::console::text::{number, or_dash, pluralize};
 use crate::model::{GroupDetail, GroupList, GroupOffsets};
 use crate::params::encode_segment;
 
@@ -24,20 +24,20 @@ pub(crate) async fn list(request: PageRequest) -> Response {
             &["id_contains", "topic", "page_size", "page_token"],
         );
         let list: GroupList = request.get(&path).await?;
-        let lead = "Lag counts offsets, including transaction markers. A read_committed consumer \
-                    can read only to the last stable offset.";
+        let subtitle = "Lag counts offsets, including transaction markers. A read_committed \
+                    consumer can read only to the last stable offset.";
         let body = html! {
-            (heading("Groups", lead))
+            (heading("Groups", subtitle))
             (search(&request, "Id contains", "id_contains"))
             .banners { (missing_brokers(&list.missing_brokers)) }
             .card {
                 (group_table(&list, "No groups found."))
-                (pager(&request, counted(list.matched, "group"), list.next_page_token.as_ref()))
+                (pager(&request, pluralize(list.matched, "group"), list.next_page_token.as_ref()))
             }
         };
         Ok(Page::live("Groups", body))
     };
-    show(&request, GROUPS, page).await
+    render(&request, GROUPS, page).await
 }
 
 /// The two lag cells. The first is highlighted if only a transaction holds the group back.
@@ -49,14 +49,14 @@ fn lags(lag: Option<i64>, to_stable: Option<i64>) -> Markup {
 }
 
 pub(super) fn group_table(list: &GroupList, empty: &str) -> Markup {
-    let rows = list.groups.iter().map(|it| {
+    let rows = list.groups.iter().map(|group| {
         html! {
-            td { (group_link(&it.group)) }
-            td { (badge(&it.state)) @if it.pending_count > 0 { " " (badge("staged")) } }
-            td { (it.group_type) }
-            td { (truncated_list(&it.topics, 3, |topic| topic_link(topic))) }
-            td.num { (number(it.member_count)) }
-            (lags(it.lag, it.lag_to_last_stable))
+            td { (group_link(&group.group)) }
+            td { (badge(&group.state)) @if group.pending_count > 0 { " " (badge("staged")) } }
+            td { (group.group_type) }
+            td { (truncated_list(&group.topics, 3, |topic| topic_link(topic))) }
+            td.num { (number(group.member_count)) }
+            (lags(group.lag, group.lag_to_last_stable))
         }
     });
     let headings = [
@@ -81,40 +81,40 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
             request.get::<GroupDetail>(&path),
             request.get::<GroupOffsets>(&offsets)
         )?;
-        let it = &detail.summary;
+        let summary = &detail.summary;
         let body = html! {
             (detail_heading(&html! { a href=(GROUPS.1) { (GROUPS.0) } }, id, &html! {
-                (badge(&it.state))
-                span.muted { "Coordinator: broker " (it.coordinator) }
-                span.muted { "Type: " (it.group_type) }
+                (badge(&summary.state))
+                span.muted { "Coordinator: broker " (summary.coordinator) }
+                span.muted { "Type: " (summary.group_type) }
                 @if let Some(name) = &detail.protocol { span.muted { "Assignor: " (name) } }
                 @if let Some(epoch) = detail.group_epoch { span.muted { "Epoch: " (epoch) } }
             }))
             (labeled_values("stats", &[
-                ("Members", &number(it.member_count)),
-                ("Lag to high watermark", &or_dash(it.lag)),
-                ("Lag to last stable offset", &or_dash(it.lag_to_last_stable)),
-                ("Staging transactions", &number(it.pending_count)),
+                ("Members", &number(summary.member_count)),
+                ("Lag to high watermark", &or_dash(summary.lag)),
+                ("Lag to last stable offset", &or_dash(summary.lag_to_last_stable)),
+                ("Staging transactions", &number(summary.pending_count)),
             ]))
-            (committed(&request, &offsets))
-            (staged(&offsets))
+            (committed_offsets(&request, &offsets))
+            (staged_offsets(&offsets))
             (members(&detail))
         };
         Ok(Page::live(id, body))
     };
-    show(&request, GROUPS, page).await
+    render(&request, GROUPS, page).await
 }
 
-fn committed(request: &PageRequest, offsets: &GroupOffsets) -> Markup {
-    let rows = offsets.offsets.iter().map(|it| {
+fn committed_offsets(request: &PageRequest, offsets: &GroupOffsets) -> Markup {
+    let rows = offsets.offsets.iter().map(|entry| {
         html! {
             td {
-                (partition_link(&it.topic, it.partition))
-                @if it.pending { " " (badge("staged")) }
+                (partition_link(&entry.topic, entry.partition))
+                @if entry.pending { " " (badge("staged")) }
             }
-            td.num { (number(it.offset)) }
-            (lags(it.lag, it.lag_to_last_stable))
-            td { @if let Some(at_ms) = it.commit_ms { (ago(at_ms, offsets.source.as_of_ms)) } }
+            td.num { (number(entry.offset)) }
+            (lags(entry.lag, entry.lag_to_last_stable))
+            td { @if let Some(at_ms) = entry.commit_ms { (ago(at_ms, offsets.source.as_of_ms)) } }
         }
     });
     let headings = [
@@ -126,17 +126,17 @@ fn committed(request: &PageRequest, offsets: &GroupOffsets) -> Markup {
     ];
     let body = html! {
         (table("Committed offsets", &headings, rows, "The group has committed no offsets."))
-        (pager(request, counted(offsets.matched, "offset"), offsets.next_page_token.as_ref()))
+        (pager(request, pluralize(offsets.matched, "offset"), offsets.next_page_token.as_ref()))
     };
     card("Committed offsets", &body)
 }
 
-fn staged(offsets: &GroupOffsets) -> Markup {
+fn staged_offsets(offsets: &GroupOffsets) -> Markup {
     let rows = offsets.pending.iter().flat_map(|txn| {
-        txn.offsets.iter().map(|it| {
+        txn.offsets.iter().map(|entry| {
             html! {
-                td { (partition_link(&it.topic, it.partition)) }
-                td.num { (number(it.offset)) }
+                td { (partition_link(&entry.topic, entry.partition)) }
+                td.num { (number(entry.offset)) }
                 td { (txn_link(&txn.transactional_id)) }
                 td { (producer(txn.producer_id, txn.producer_epoch)) }
             }
@@ -153,25 +153,25 @@ fn staged(offsets: &GroupOffsets) -> Markup {
 }
 
 fn members(detail: &GroupDetail) -> Markup {
-    let rows = detail.members.iter().take(ROWS_SHOWN).map(|it| {
-        let target = it
+    let rows = detail.members.iter().take(ROWS_SHOWN).map(|member| {
+        let target = member
             .target_assignment
             .as_ref()
-            .filter(|to| **to != it.assignment);
+            .filter(|to| **to != member.assignment);
         html! {
-            td.id { (it.client_id) }
-            td.nowrap { (it.host) }
+            td.id { (member.client_id) }
+            td.nowrap { (member.host) }
             td {
-                (partitions(&it.assignment))
+                (partitions(&member.assignment))
                 @if let Some(target) = target {
                     div.muted { "target: " (partitions(target)) }
                 }
             }
             td.id.muted {
-                (it.member_id)
-                @if let Some(instance) = &it.instance_id { div { "static: " (instance) } }
-                @if let Some(epoch) = it.member_epoch {
-                    div { (it.member_type) " protocol, epoch " (epoch) }
+                (member.member_id)
+                @if let Some(instance) = &member.instance_id { div { "static: " (instance) } }
+                @if let Some(epoch) = member.member_epoch {
+                    div { (member.member_type) " protocol, epoch " (epoch) }
                 }
             }
         }

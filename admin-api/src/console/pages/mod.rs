@@ -15,10 +15,10 @@ pub(super) mod transactions;
 
 use axum::response::Response;
 
-use super::layout::{OVERVIEW, show};
+use super::layout::{OVERVIEW, render};
 use super::page_request::{PageError, PageRequest};
 
 pub(super) async fn unknown(request: PageRequest) -> Response {
     let error = PageError::new(404, "Not found", "the console has no such page");
-    show(&request, OVERVIEW, async { Err(error) }).await
+    render(&request, OVERVIEW, async { Err(error) }).await
 }

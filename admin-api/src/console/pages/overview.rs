@@ -7,9 +7,9 @@ use maud::{Markup, html};
 use super::{cluster, stuck, transactions};
 use crate::console::charts::rate_chart;
 use crate::console::components::{badge, card, heading, labeled_values, missing_slots, txn_path};
-use crate::console::layout::{OVERVIEW, Page, show};
+use crate::console::layout::{OVERVIEW, Page, render};
 use crate::console::page_request::{PageError, PageRequest, optional, url};
-use crate::console::text::{counted, duration, number};
+use crate::console::text::{duration, number, pluralize};
 use crate::model::{Cluster, ClusterHealth, Findings, Summary};
 
 const FINDINGS_SHOWN: usize = 3;
@@ -19,11 +19,11 @@ pub(crate) async fn page(request: PageRequest) -> Response {
         // For compatibility, `/` with a query shows the filtered transaction list.
         return Box::pin(transactions::page(request)).await;
     }
-    show(&request, OVERVIEW, overview(&request)).await
+    render(&request, OVERVIEW, overview(&request)).await
 }
 
 async fn overview(request: &PageRequest) -> Result<Page, PageError> {
-    let (found, summary, health, cluster) = tokio::try_join!(
+    let (report, summary, health, cluster) = tokio::try_join!(
         request.get::<Findings>("stuck"),
         request.get::<Summary>("summary/transactions"),
         request.get::<ClusterHealth>("health"),
@@ -32,7 +32,7 @@ async fn overview(request: &PageRequest) -> Result<Page, PageError> {
     let (outcomes, interval) = (&summary.outcomes, summary.interval_ms);
     let body = html! {
         (heading("Overview", "The state of transactions and brokers across the cluster."))
-        div { (missing_slots(&summary.missing_slots)) (problems(&found)) }
+        div { (missing_slots(&summary.missing_slots)) (problems(&report)) }
         (totals(&summary))
         .columns {
             (rate_chart(("Commits", "good"), outcomes, interval, |it| it.commits))
@@ -53,14 +53,14 @@ async fn overview(request: &PageRequest) -> Result<Page, PageError> {
     Ok(Page::live("Overview", body))
 }
 
-fn problems(found: &Findings) -> Markup {
+fn problems(report: &Findings) -> Markup {
     html! {
-        @if found.findings.is_empty() {
-            (stuck::no_findings(found))
+        @if report.findings.is_empty() {
+            (stuck::no_findings(report))
         } @else {
             section.card.problem {
-                h2 { (counted(found.findings.len(), "transaction")) " blocking consumers" }
-                @for finding in found.findings.iter().take(FINDINGS_SHOWN) {
+                h2 { (pluralize(report.findings.len(), "transaction")) " blocking consumers" }
+                @for finding in report.findings.iter().take(FINDINGS_SHOWN) {
                     .row {
                         div {
                             p { (stuck::headline(finding)) }

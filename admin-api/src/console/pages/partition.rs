@@ -11,16 +11,16 @@ use crate::console::components::{
     ago, badge, card, detail_heading, labeled_values, pager, producer, table, table_card,
     topic_link, txn_link,
 };
-use crate::console::layout::{Page, TOPICS, show};
+use crate::console::layout::{Page, TOPICS, render};
 use crate::console::page_request::{PageError, PageRequest, url};
-use crate::console::text::{counted, number, or_dash};
+use crate::console::text::{number, or_dash, pluralize};
 use crate::model::{AbortedList, LsoView, Producers, TopicDetail};
 use crate::params::encode_segment;
 
-const OPEN_SHOWN: usize = 20;
+const OPEN_TXNS_MAX: usize = 20;
 
 pub(crate) async fn page(request: PageRequest) -> Response {
-    show(&request, TOPICS, partition(&request)).await
+    render(&request, TOPICS, partition(&request)).await
 }
 
 async fn partition(request: &PageRequest) -> Result<Page, PageError> {
@@ -30,7 +30,7 @@ async fn partition(request: &PageRequest) -> Result<Page, PageError> {
         encode_segment(request.path_param("partition"))
     );
     let view: LsoView = request.get(&format!("{path}/lso")).await?;
-    let window = RecordPage::read(request, &path, &view).await;
+    let record_page = RecordPage::read(request, &path, &view).await;
     let page_token = request.query().filter(|it| it.0 == "page_token");
     let paths = [
         url(
@@ -39,7 +39,10 @@ async fn partition(request: &PageRequest) -> Result<Page, PageError> {
         ),
         url(
             &format!("{path}/aborted"),
-            [("from", &*window.offset.to_string()), ("page_size", "10")],
+            [
+                ("from", &*record_page.offset.to_string()),
+                ("page_size", "10"),
+            ],
         ),
         format!("{topic}?page_size=1"),
     ];
@@ -56,7 +59,7 @@ async fn partition(request: &PageRequest) -> Result<Page, PageError> {
         .banners { (mirror_notice(&topic?.summary.topic)) }
         (offsets(&view))
         (open_transactions(&view))
-        (window.browser(request))
+        (record_page.browser(request))
         (producers(request, &producer_list?))
         @if let Ok(aborted) = &aborted { (aborted_ranges(request, aborted)) }
     };
@@ -84,19 +87,19 @@ fn offsets(view: &LsoView) -> Markup {
 
 /// A transaction's `standing` is its status at the coordinator, such as `ongoing` or `hanging`.
 fn open_transactions(view: &LsoView) -> Markup {
-    let rows = view.open_transactions.iter().take(OPEN_SHOWN).map(|it| {
+    let rows = view.open_transactions.iter().take(OPEN_TXNS_MAX).map(|txn| {
         html! {
             td {
-                @if let Some(id) = &it.transactional_id { (txn_link(id)) }
+                @if let Some(id) = &txn.transactional_id { (txn_link(id)) }
                 @else { span.muted { "unknown" } }
             }
             td {
-                (badge(&it.standing))
-                @if it.standing == "hanging" { " " a href="/ui/stuck?min_age_ms=0" { "Fix" } }
+                (badge(&txn.standing))
+                @if txn.standing == "hanging" { " " a href="/ui/stuck?min_age_ms=0" { "Fix" } }
             }
-            td { @if let Some((age, max)) = it.age_ms.zip(it.timeout_ms) { (age_bar(age, max)) } }
-            td { (producer(it.producer_id, it.producer_epoch)) }
-            td.num { (number(it.first_offset)) }
+            td { @if let Some((age, max)) = txn.age_ms.zip(txn.timeout_ms) { (age_bar(age, max)) } }
+            td { (producer(txn.producer_id, txn.producer_epoch)) }
+            td.num { (number(txn.first_offset)) }
         }
     });
     let headings = [
@@ -116,11 +119,11 @@ fn open_transactions(view: &LsoView) -> Markup {
 }
 
 fn producers(request: &PageRequest, list: &Producers) -> Markup {
-    let rows = list.producers.iter().map(|it| {
+    let rows = list.producers.iter().map(|state| {
         html! {
-            td { (producer(it.producer_id, it.producer_epoch)) }
+            td { (producer(state.producer_id, state.producer_epoch)) }
             td.wide {
-                @for batch in &it.window {
+                @for batch in &state.window {
                     span.tag {
                         (batch.first_sequence)
                         @if batch.last_sequence != batch.first_sequence {
@@ -129,28 +132,28 @@ fn producers(request: &PageRequest, list: &Producers) -> Markup {
                         " @ " (batch.base_offset)
                     } " "
                 }
-                @if it.window.is_empty() { span.muted { "empty" } }
+                @if state.window.is_empty() { span.muted { "empty" } }
             }
-            td.num { (or_dash(it.current_txn_start_offset)) }
-            td { (ago(it.last_append_ms, list.source.as_of_ms)) }
+            td.num { (or_dash(state.current_txn_start_offset)) }
+            td { (ago(state.last_append_ms, list.source.as_of_ms)) }
         }
     });
     let window = "Deduplication window (sequences @ offset)";
     let headings = ["Producer", window, "#Open from", "Last write"];
     let body = html! {
         (table("Producers", &headings, rows, "No idempotent producer has written here."))
-        (pager(request, counted(list.matched, "producer"), list.next_page_token.as_ref()))
+        (pager(request, pluralize(list.matched, "producer"), list.next_page_token.as_ref()))
     };
     card("Producers", &body)
 }
 
 fn aborted_ranges(request: &PageRequest, list: &AbortedList) -> Markup {
-    let rows = list.aborted.iter().map(|it| {
-        let records = request.replace_param("before", "offset", &it.first_offset.to_string());
+    let rows = list.aborted.iter().map(|range| {
+        let records = request.replace_param("before", "offset", &range.first_offset.to_string());
         html! {
-            td.mono { (it.producer_id) }
-            td.num { a href={ (records) "#records" } { (number(it.first_offset)) } }
-            td.num { (number(it.last_offset)) }
+            td.mono { (range.producer_id) }
+            td.num { a href={ (records) "#records" } { (number(range.first_offset)) } }
+            td.num { (number(range.last_offset)) }
         }
     });
     let title = format!(

@@ -4,11 +4,11 @@ use maud::{Markup, html};
 
 use crate::console::components::{badge, field, select_field, table, time};
 use crate::console::page_request::{PageError, PageRequest, url};
-use crate::console::text::{capitalize, counted, number};
+use crate::console::text::{capitalize, number, pluralize};
 use crate::model::{LsoView, RecordList};
 use crate::views::{Payload, Record};
 
-const RECORDS: u8 = 20;
+const PAGE_SIZE: u8 = 20;
 /// Maximum reads when searching for the records before an offset.
 const READS_MAX: usize = 24;
 
@@ -20,7 +20,7 @@ pub(super) struct RecordPage {
 
 impl RecordPage {
     async fn read_from(request: &PageRequest, partition: &str, offset: &str) -> Self {
-        let limit = RECORDS.to_string();
+        let limit = PAGE_SIZE.to_string();
         let query = request.query().filter(|it| it.0 == "isolation");
         let query = query.chain([("offset", offset), ("limit", &limit)]);
         Self {
@@ -45,25 +45,30 @@ impl RecordPage {
         };
         let before = request.param("before").and_then(|it| it.parse().ok());
         let end = before.unwrap_or(end).min(end).max(view.log_start_offset);
-        let back = |span: i64| end.saturating_sub(span).max(view.log_start_offset);
-        let mut best = Self::read_from(request, partition, &back(RECORDS.into()).to_string()).await;
+        let before_end = |span: i64| end.saturating_sub(span).max(view.log_start_offset);
+        let mut best = Self::read_from(
+            request,
+            partition,
+            &before_end(PAGE_SIZE.into()).to_string(),
+        )
+        .await;
         // A page from this offset ends before `end`.
         let mut too_early = None;
         for _ in 1..READS_MAX {
             let Ok(list) = &best.records else { break };
-            let found = list.records.iter().filter(|it| it.offset < end).count();
+            let record_count = list.records.iter().filter(|it| it.offset < end).count();
             // Widen the range eightfold until it overshoots, then bisect. Half a page is enough.
             let start = match too_early {
-                None => back((end - best.offset).saturating_mul(8)),
+                None => before_end((end - best.offset).saturating_mul(8)),
                 Some(early) => early + (best.offset - early + 1) / 2,
             };
-            if found >= usize::from(RECORDS / 2) || start == best.offset {
+            if record_count >= usize::from(PAGE_SIZE / 2) || start == best.offset {
                 break;
             }
-            let tried = Self::read_from(request, partition, &start.to_string()).await;
+            let candidate = Self::read_from(request, partition, &start.to_string()).await;
             let reaches_end = |it: &RecordList| it.next_offset.is_none_or(|next| next >= end);
-            if tried.records.as_ref().is_ok_and(reaches_end) {
-                best = tried;
+            if candidate.records.as_ref().is_ok_and(reaches_end) {
+                best = candidate;
             } else {
                 too_early = Some(start);
             }
@@ -128,23 +133,23 @@ fn payload(payload: Option<&Payload>) -> Markup {
         @if let Some(it) = payload {
             @if it.base64.is_some() { span.tag { "base64" } " " }
             span.id { (it.text.as_ref().or(it.base64.as_ref()).map_or("", String::as_str)) }
-            @if it.truncated { "… " span.tag { "cut from " (counted(it.size, "byte")) } }
+            @if it.truncated { "… " span.tag { "cut from " (pluralize(it.size, "byte")) } }
             @if it.size == 0 { span.muted { "empty" } }
         } @else { span.muted { "null" } }
     }
 }
 
-fn record(it: &Record) -> Markup {
-    let status = it
+fn record(record: &Record) -> Markup {
+    let status = record
         .marker
         .as_ref()
         .map(|outcome| format!("{outcome} marker"));
     html! {
-        td.num { (number(it.offset)) }
-        td { (badge(status.as_ref().unwrap_or(&it.status))) }
-        td { (time(it.timestamp_ms)) }
-        td.mono { (it.producer_id.map_or_else(|| "–".to_owned(), |id| id.to_string())) }
-        @if let Some(contents) = &it.contents {
+        td.num { (number(record.offset)) }
+        td { (badge(status.as_ref().unwrap_or(&record.status))) }
+        td { (time(record.timestamp_ms)) }
+        td.mono { (record.producer_id.map_or_else(|| "–".to_owned(), |id| id.to_string())) }
+        @if let Some(contents) = &record.contents {
             td { (payload(contents.key.as_ref())) }
             td.wide {
                 (payload(contents.value.as_ref()))
@@ -152,10 +157,10 @@ fn record(it: &Record) -> Markup {
                     .muted { (payload(Some(&header.name))) ": " (payload(header.value.as_ref())) }
                 }
                 @let hidden = contents.header_count - contents.headers.len();
-                @if hidden > 0 { .muted { "and " (counted(hidden, "more header")) } }
+                @if hidden > 0 { .muted { "and " (pluralize(hidden, "more header")) } }
             }
         } @else {
-            td.muted colspan="2" { @if it.status != "marker" { "hidden" } }
+            td.muted colspan="2" { @if record.status != "marker" { "hidden" } }
         }
     }
 }

@@ -10,20 +10,20 @@ use crate::console::components::{
     badge, client, group_link, heading, labeled_values, missing_brokers, missing_slots,
     partition_link, partition_path, producer, select_field, table, txn_link,
 };
-use crate::console::layout::{Page, STUCK, show};
+use crate::console::layout::{Page, STUCK, render};
 use crate::console::page_request::PageRequest;
-use crate::console::text::{counted, duration, number, or_dash, truncate};
+use crate::console::text::{duration, number, or_dash, pluralize, truncate};
 use crate::model::{Finding, Findings, PassOutcome};
 
 /// Maximum partitions, and maximum groups, shown per finding.
-const SHOWN: usize = 8;
+const ROWS_MAX: usize = 8;
 
 pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {
-        let found: Findings = request
+        let report: Findings = request
             .get(&request.url_with_params("stuck", &["min_age_ms"]))
             .await?;
-        let lead = "A read_committed consumer cannot read past the first record of an open \
+        let subtitle = "A read_committed consumer cannot read past the first record of an open \
                     transaction.";
         let ages = [
             ("0", "Any"),
@@ -32,25 +32,25 @@ pub(crate) async fn page(request: PageRequest) -> Response {
             ("900000", "15 min"),
         ];
         let body = html! {
-            (heading("Stuck consumers", lead))
+            (heading("Stuck consumers", subtitle))
             form.filters {
                 (select_field(&request, "Minimum age", "min_age_ms", &ages))
                 button { "Apply" }
             }
             .banners {
-                (missing_brokers(&found.missing_brokers))
-                (missing_slots(&found.missing_slots))
-                @if found.missing_partitions > 0 {
-                    p.notice.warn { "Offline partitions not checked: " (found.missing_partitions) }
+                (missing_brokers(&report.missing_brokers))
+                (missing_slots(&report.missing_slots))
+                @if report.missing_partitions > 0 {
+                    p.notice.warn { "Offline partitions not checked: " (report.missing_partitions) }
                 }
-                @if found.truncated { p.notice.warn { "There may be more than are shown here." } }
+                @if report.truncated { p.notice.warn { "There may be more than are shown here." } }
             }
-            @for one in &found.findings { (finding(one)) }
-            @if found.findings.is_empty() { (no_findings(&found)) }
+            @for one in &report.findings { (finding_card(one)) }
+            @if report.findings.is_empty() { (no_findings(&report)) }
         };
         Ok(Page::live("Stuck consumers", body))
     };
-    show(&request, STUCK, page).await
+    render(&request, STUCK, page).await
 }
 
 /// Handles the "Retry the markers" button.
@@ -58,18 +58,18 @@ pub(crate) async fn reconcile(request: PageRequest) -> Response {
     let body = serde_json::json!({ "reason": "requested in the console" });
     match request.post::<PassOutcome>("reconcile/run", body).await {
         Ok(_) => Redirect::to(STUCK.1).into_response(),
-        Err(error) => show(&request, STUCK, async { Err(error) }).await,
+        Err(error) => render(&request, STUCK, async { Err(error) }).await,
     }
 }
 
-pub(super) fn no_findings(found: &Findings) -> Markup {
-    let is_complete = found.missing_brokers.is_empty() && found.missing_slots.is_empty();
+pub(super) fn no_findings(report: &Findings) -> Markup {
+    let is_complete = report.missing_brokers.is_empty() && report.missing_slots.is_empty();
     html! {
-        @if is_complete && found.missing_partitions == 0 && !found.truncated {
+        @if is_complete && report.missing_partitions == 0 && !report.truncated {
             p.notice.good {
                 strong { "No stuck consumers. " }
                 "No transaction has blocked a partition or a group"
-                @if found.min_age_ms > 0 { " for more than " (duration(found.min_age_ms)) }
+                @if report.min_age_ms > 0 { " for more than " (duration(report.min_age_ms)) }
                 "."
             }
         } @else {
@@ -79,26 +79,26 @@ pub(super) fn no_findings(found: &Findings) -> Markup {
 }
 
 /// Names the transaction, and the groups or partitions that it blocks.
-pub(super) fn headline(it: &Finding) -> Markup {
+pub(super) fn headline(finding: &Finding) -> Markup {
     html! {
-        @if let Some(id) = &it.transactional_id { (txn_link(id)) }
-        @else { "Producer " (it.producer_id) }
+        @if let Some(id) = &finding.transactional_id { (txn_link(id)) }
+        @else { "Producer " (finding.producer_id) }
         " blocks "
-        @match (it.groups.as_slice(), it.partitions.first()) {
-            ([], Some(first)) if it.partition_count == 1 => {
+        @match (finding.groups.as_slice(), finding.partitions.first()) {
+            ([], Some(first)) if finding.partition_count == 1 => {
                 (partition_link(&first.topic, first.partition))
             }
-            ([], _) => { (counted(it.partition_count, "partition")) }
+            ([], _) => { (pluralize(finding.partition_count, "partition")) }
             ([first, rest @ ..], _) => {
                 "group " (group_link(&first.group))
-                @if !rest.is_empty() { " and " (counted(rest.len(), "other group")) }
+                @if !rest.is_empty() { " and " (pluralize(rest.len(), "other group")) }
             }
         }
     }
 }
 
-fn cause(it: &Finding) -> &'static str {
-    match &*it.cause {
+fn cause(finding: &Finding) -> &'static str {
+    match &*finding.cause {
         "ongoing" => {
             "The producer began a transaction and has neither committed nor aborted it. It may be \
              slow, or it may have crashed."
@@ -116,30 +116,30 @@ fn cause(it: &Finding) -> &'static str {
     }
 }
 
-fn finding(it: &Finding) -> Markup {
+fn finding_card(finding: &Finding) -> Markup {
     let age = html! {
-        @if let Some(timeout_ms) = it.timeout_ms { (age_bar(it.age_ms, timeout_ms)) }
-        @else { (duration(it.age_ms)) }
+        @if let Some(timeout_ms) = finding.timeout_ms { (age_bar(finding.age_ms, timeout_ms)) }
+        @else { (duration(finding.age_ms)) }
     };
-    let held_back = html! { strong { (number(it.held_back)) } .muted { "including markers" } };
+    let held_back = html! { strong { (number(finding.held_back)) } .muted { "including markers" } };
     html! {
         article.card.problem {
-            h2 { (headline(it)) " " (badge(&it.cause)) }
-            p.padded { (cause(it)) " " (it.next.text) }
+            h2 { (headline(finding)) " " (badge(&finding.cause)) }
+            p.padded { (cause(finding)) " " (finding.next.text) }
             (labeled_values("facts", &[
                 ("Records held up", &held_back),
-                (if it.txn_seq.is_some() { "Age" } else { "Since its last write" }, &age),
-                ("Producer", &producer(it.producer_id, it.producer_epoch)),
-                ("Client", &client(it.client.as_ref())),
+                (if finding.txn_seq.is_some() { "Age" } else { "Since its last write" }, &age),
+                ("Producer", &producer(finding.producer_id, finding.producer_epoch)),
+                ("Client", &client(finding.client.as_ref())),
             ]))
-            .split { (groups(it)) (held_partitions(it)) }
-            (remedies(it))
+            .split { (groups(finding)) (blocked_partitions(finding)) }
+            (remedies(finding))
         }
     }
 }
 
-fn groups(it: &Finding) -> Markup {
-    let rows = it.groups.iter().take(SHOWN).map(|group| {
+fn groups(finding: &Finding) -> Markup {
+    let rows = finding.groups.iter().take(ROWS_MAX).map(|group| {
         html! {
             td { (group_link(&group.group)) @if group.staged { " " (badge("staged")) } }
             td.num { (or_dash(group.member_count)) }
@@ -151,46 +151,48 @@ fn groups(it: &Finding) -> Markup {
         "No group reads these partitions.",
     );
     html! {
-        div { (table("Groups", &headings, rows, empty)) (more_note(it.groups.len(), "group")) }
+        div { (table("Groups", &headings, rows, empty)) (more_note(finding.groups.len(), "group")) }
     }
 }
 
-fn held_partitions(it: &Finding) -> Markup {
-    let rows = it.partitions.iter().take(SHOWN).map(|held| {
-        let path = partition_path(&held.topic, held.partition);
+fn blocked_partitions(finding: &Finding) -> Markup {
+    let rows = finding.partitions.iter().take(ROWS_MAX).map(|row| {
+        let path = partition_path(&row.topic, row.partition);
         html! {
-            td { (partition_link(&held.topic, held.partition)) }
+            td { (partition_link(&row.topic, row.partition)) }
             td.num {
-                a href={ (path) "?offset=" (held.first_offset) "#records" } {
-                    (number(held.first_offset))
+                a href={ (path) "?offset=" (row.first_offset) "#records" } {
+                    (number(row.first_offset))
                 }
             }
-            td.num { (number(held.held_back())) }
+            td.num { (number(row.held_back())) }
         }
     });
     let headings = ["Partition", "#First offset", "#Held up"];
     html! {
         div {
             (table("Partitions", &headings, rows, "It has written no records."))
-            (more_note(it.partition_count, "partition"))
+            (more_note(finding.partition_count, "partition"))
         }
     }
 }
 
-fn more_note(count: usize, thing: &str) -> Markup {
+fn more_note(count: usize, noun: &str) -> Markup {
     html! {
-        @if count > SHOWN { p.empty { "and " (counted(count - SHOWN, &format!("more {thing}"))) } }
+        @if count > ROWS_MAX {
+            p.empty { "and " (pluralize(count - ROWS_MAX, &format!("more {noun}"))) }
+        }
     }
 }
 
-fn remedies(it: &Finding) -> Markup {
-    let session = (it.producer_id, it.producer_epoch);
+fn remedies(finding: &Finding) -> Markup {
+    let pid_epoch = (finding.producer_id, finding.producer_epoch);
     html! {
         .remedies {
             div {
                 h3 { "What to do" }
                 ul {
-                    @for remedy in &it.remedies {
+                    @for remedy in &finding.remedies {
                         li {
                             (remedy.text)
                             @if let Some(line) = &remedy.command { code.line { (line) } }
@@ -202,9 +204,10 @@ fn remedies(it: &Finding) -> Markup {
                     }
                 }
             }
-            @match (&*it.cause, it.transactional_id.as_deref().zip(it.txn_seq), &*it.partitions) {
-                ("ongoing", Some((id, seq)), _) => { (abort::button(id, session, seq)) }
-                ("hanging", _, [held]) => { (abort::hanging_button(held, it.producer_id)) }
+            @let txn = finding.transactional_id.as_deref().zip(finding.txn_seq);
+            @match (&*finding.cause, txn, &*finding.partitions) {
+                ("ongoing", Some((id, seq)), _) => { (abort::button(id, pid_epoch, seq)) }
+                ("hanging", _, [held]) => { (abort::hanging_button(held, finding.producer_id)) }
                 ("deciding" | "queued", ..) => {
                     form method="post" action="/ui/reconcile" { button { "Retry the markers" } }
                 }

@@ -10,9 +10,9 @@ use crate::console::components::{
     badge, card, detail_heading, heading, labeled_values, pager, partition_link, search, table,
     table_card, topic_link,
 };
-use crate::console::layout::{Page, TOPICS, TRANSACTIONS, show};
+use crate::console::layout::{Page, TOPICS, TRANSACTIONS, render};
 use crate::console::page_request::{PageRequest, url};
-use crate::console::text::{counted, number};
+use crate::console::text::{number, pluralize};
 use crate::model::{GroupList, TopicDetail, TopicList};
 use crate::params::encode_segment;
 use crate::views::{LedPartition, Topic};
@@ -21,16 +21,16 @@ pub(crate) async fn list(request: PageRequest) -> Response {
     let page = async {
         let path = request.url_with_params("topics", &["name_contains", "page_size", "page_token"]);
         let list: TopicList = request.get(&path).await?;
-        let rows = list.topics.iter().map(|it| {
+        let rows = list.topics.iter().map(|summary| {
             html! {
                 td {
-                    (topic_link(&it.topic.name))
-                    @if it.topic.mirror { " " (badge("mirror")) }
-                    @if it.unavailable_count > 0 { " " (badge("partly unavailable")) }
+                    (topic_link(&summary.topic.name))
+                    @if summary.topic.mirror { " " (badge("mirror")) }
+                    @if summary.unavailable_count > 0 { " " (badge("partly unavailable")) }
                 }
-                td.num { (number(it.topic.partition_count)) }
-                td.num { (number(it.offsets)) }
-                td.num { (held_back(it.held_back)) }
+                td.num { (number(summary.topic.partition_count)) }
+                td.num { (number(summary.offsets)) }
+                td.num { (held_back(summary.held_back)) }
             }
         });
         let headings = ["Topic", "#Partitions", "#Offsets", "#Held back"];
@@ -39,12 +39,12 @@ pub(crate) async fn list(request: PageRequest) -> Response {
             (search(&request, "Name contains", "name_contains"))
             .card {
                 (table("Topics", &headings, rows, "No topics found."))
-                (pager(&request, counted(list.matched, "topic"), list.next_page_token.as_ref()))
+                (pager(&request, pluralize(list.matched, "topic"), list.next_page_token.as_ref()))
             }
         };
         Ok(Page::live("Topics", body))
     };
-    show(&request, TOPICS, page).await
+    render(&request, TOPICS, page).await
 }
 
 fn held_back(offsets: i64) -> Markup {
@@ -66,15 +66,15 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
     let page = async {
         let name = request.path_param("topic");
         let path = format!("topics/{}", encode_segment(name));
-        let (path, readers) = (
+        let (path, groups_url) = (
             request.url_with_params(&path, &["page_size", "page_token"]),
             url("groups", [("topic", name)]),
         );
-        let (detail, readers) = tokio::try_join!(
+        let (detail, consumers) = tokio::try_join!(
             request.get::<TopicDetail>(&path),
-            request.get::<GroupList>(&readers)
+            request.get::<GroupList>(&groups_url)
         )?;
-        let (it, topic) = (&detail.summary, &detail.summary.topic);
+        let (summary, topic) = (&detail.summary, &detail.summary.topic);
         let configs = topic.configs.iter();
         let configs = configs.map(|(key, value)| html! { td.mono { (key) } td.id { (value) } });
         let body = html! {
@@ -84,38 +84,40 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
             }))
             .banners {
                 (mirror_notice(topic))
-                @if it.unavailable_count > 0 {
-                    p.notice.bad { "Unavailable: " (counted(it.unavailable_count, "partition")) }
+                @if summary.unavailable_count > 0 {
+                    p.notice.bad {
+                        "Unavailable: " (pluralize(summary.unavailable_count, "partition"))
+                    }
                 }
             }
             (labeled_values("stats", &[
                 ("Partitions", &number(topic.partition_count)),
-                ("Offsets", &number(it.offsets)),
-                ("Held back", &held_back(it.held_back)),
-                ("Groups", &number(readers.matched)),
+                ("Offsets", &number(summary.offsets)),
+                ("Held back", &held_back(summary.held_back)),
+                ("Groups", &number(consumers.matched)),
             ]))
             (partition_table(&request, &detail))
-            (card("Groups", &groups::group_table(&readers, "No group reads this topic.")))
+            (card("Groups", &groups::group_table(&consumers, "No group reads this topic.")))
             (table_card("Configs", &["Key", "Value"], configs, "The broker's defaults apply."))
         };
         Ok(Page::live(name, body))
     };
-    show(&request, TOPICS, page).await
+    render(&request, TOPICS, page).await
 }
 
 fn partition_table(request: &PageRequest, detail: &TopicDetail) -> Markup {
     let topic = &detail.summary.topic;
-    let row = |it: &LedPartition| {
+    let row = |entry: &LedPartition| {
         html! {
-            td { (partition_link(&topic.name, it.partition)) }
-            td.num { (it.leader) }
+            td { (partition_link(&topic.name, entry.partition)) }
+            td.num { (entry.leader) }
             td.drawing {
-                (offset_bar(it.log_start_offset, it.last_stable_offset, it.high_watermark))
+                (offset_bar(entry.log_start_offset, entry.last_stable_offset, entry.high_watermark))
             }
-            td.num { (number(it.log_start_offset)) }
-            td.num { (number(it.last_stable_offset)) }
-            td.num { (number(it.high_watermark)) }
-            td.num { (held_back(it.high_watermark - it.last_stable_offset)) }
+            td.num { (number(entry.log_start_offset)) }
+            td.num { (number(entry.last_stable_offset)) }
+            td.num { (number(entry.high_watermark)) }
+            td.num { (held_back(entry.high_watermark - entry.last_stable_offset)) }
         }
     };
     let headings = [
@@ -130,7 +132,7 @@ fn partition_table(request: &PageRequest, detail: &TopicDetail) -> Markup {
     let (rows, total) = (detail.partitions.iter().map(row), topic.partition_count);
     let body = html! {
         (table("Partitions", &headings, rows, "No partition is available."))
-        (pager(request, counted(total, "partition"), detail.next_page_token.as_ref()))
+        (pager(request, pluralize(total, "partition"), detail.next_page_token.as_ref()))
     };
     card("Partitions", &body)
 }

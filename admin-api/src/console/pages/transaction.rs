@@ -11,7 +11,7 @@ use crate::console::components::{
     ago, badge, card, client, detail_heading, group_link, labeled_values, pager, partition_link,
     producer, table, table_card, time,
 };
-use crate::console::layout::{Page, TRANSACTIONS, show};
+use crate::console::layout::{Page, TRANSACTIONS, render};
 use crate::console::page_request::{PageError, PageRequest, optional, url};
 use crate::console::text::{number, or_dash};
 use crate::model::{History, Timeline, TransactionDetail};
@@ -21,7 +21,7 @@ const PARTITIONS_SHOWN: usize = 100;
 const JSON_LINES_SHOWN: usize = 500;
 
 pub(crate) async fn page(request: PageRequest) -> Response {
-    show(&request, TRANSACTIONS, transaction(&request)).await
+    render(&request, TRANSACTIONS, transaction(&request)).await
 }
 
 async fn transaction(request: &PageRequest) -> Result<Page, PageError> {
@@ -43,13 +43,13 @@ async fn transaction(request: &PageRequest) -> Result<Page, PageError> {
     let parent = html! { a href=(TRANSACTIONS.1) { (TRANSACTIONS.0) } };
     let body = html! {
         @if let Some(detail) = &detail {
-            @let it = &detail.transaction;
-            @let seq = it.txn_seq.to_string();
+            @let txn = &detail.transaction;
+            @let seq = txn.txn_seq.to_string();
             @let is_latest = request.param("txn_seq").is_none_or(|requested| requested == seq);
             (detail_heading(&parent, id, &html! {
-                @if is_latest { (transactions::state(it, detail.source.as_of_ms)) }
-                @if is_latest && it.state == "Ongoing" {
-                    (abort::button(id, (it.producer_id, it.producer_epoch), it.txn_seq))
+                @if is_latest { (transactions::state(txn, detail.source.as_of_ms)) }
+                @if is_latest && txn.state == "Ongoing" {
+                    (abort::button(id, (txn.producer_id, txn.producer_epoch), txn.txn_seq))
                 }
             }))
             @if is_latest { (summary(detail)) } @else {
@@ -60,29 +60,29 @@ async fn transaction(request: &PageRequest) -> Result<Page, PageError> {
                 }
             }
             div { @if let Some(txn_timeline) = &txn_timeline { (timeline_card(txn_timeline)) } }
-            div { @if is_latest { (open_partitions(detail)) (staged(detail)) } }
+            div { @if is_latest { (open_partitions(detail)) (staged_offsets(detail)) } }
         } @else {
             (detail_heading(&parent, id, &badge("expired")))
             p.notice.info { "This transactional id has expired. Only its history remains." }
         }
         (transitions(request, &history))
-        @if let Some(detail) = &detail { (slot(detail)) }
+        @if let Some(detail) = &detail { (stored_json(detail)) }
     };
     Ok(Page::live(id, body))
 }
 
 fn summary(detail: &TransactionDetail) -> Markup {
-    let it = &detail.transaction;
-    let coordinator = html! { "Broker " (it.coordinator) span.muted { ", slot " (it.slot) } };
+    let txn = &detail.transaction;
+    let coordinator = html! { "Broker " (txn.coordinator) span.muted { ", slot " (txn.slot) } };
     html! {
         section.card {
-            p.padded { (it.next.text) }
+            p.padded { (txn.next.text) }
             (labeled_values("facts", &[
-                ("Age and timeout", &transactions::age(it)),
-                ("Producer", &producer(it.producer_id, it.producer_epoch)),
-                ("Client", &client(it.client.as_ref())),
+                ("Age and timeout", &transactions::age(txn)),
+                ("Producer", &producer(txn.producer_id, txn.producer_epoch)),
+                ("Client", &client(txn.client.as_ref())),
                 ("Coordinator", &coordinator),
-                ("Updated", &ago(it.last_update_ms, detail.source.as_of_ms)),
+                ("Updated", &ago(txn.last_update_ms, detail.source.as_of_ms)),
             ]))
         }
     }
@@ -104,17 +104,17 @@ fn timeline_card(txn_timeline: &Timeline) -> Markup {
 
 fn open_partitions(detail: &TransactionDetail) -> Markup {
     let (states, missing) = (&detail.partition_states, &detail.partitions_missing);
-    let known = states.iter().map(|it| {
+    let known = states.iter().map(|state| {
         html! {
-            td { (partition_link(&it.topic, it.partition)) }
+            td { (partition_link(&state.topic, state.partition)) }
             td {
-                @if it.holds_last_stable_offset { (badge("blocking")) }
-                @else if it.open { (badge("open")) }
+                @if state.holds_last_stable_offset { (badge("blocking")) }
+                @else if state.open { (badge("open")) }
                 @else { span.muted { "no open records" } }
             }
-            td.num { (or_dash(it.first_offset)) }
-            td.num { (number(it.last_stable_offset)) }
-            td.num { (number(it.high_watermark)) }
+            td.num { (or_dash(state.first_offset)) }
+            td.num { (number(state.last_stable_offset)) }
+            td.num { (number(state.high_watermark)) }
         }
     });
     let unknown = missing.iter().map(|it| {
@@ -149,7 +149,7 @@ fn open_partitions(detail: &TransactionDetail) -> Markup {
     )
 }
 
-fn staged(detail: &TransactionDetail) -> Markup {
+fn staged_offsets(detail: &TransactionDetail) -> Markup {
     let rows = detail.staged.iter().flat_map(|group| {
         group.pending.iter().map(|it| {
             html! {
@@ -171,21 +171,23 @@ fn staged(detail: &TransactionDetail) -> Markup {
 }
 
 fn transitions(request: &PageRequest, history: &History) -> Markup {
-    let rows = history.transitions.iter().rev().map(|it| {
+    let rows = history.transitions.iter().rev().map(|step| {
         html! {
-            td { (time(it.at_ms)) }
+            td { (time(step.at_ms)) }
             td.num {
-                @if matches!(&*it.to, "Empty" | "Dead") { span.muted { "–" } }
+                @if matches!(&*step.to, "Empty" | "Dead") { span.muted { "–" } }
                 @else {
-                    a href=(request.with_param("txn_seq", &it.txn_seq.to_string())) { (it.txn_seq) }
+                    a href=(request.with_param("txn_seq", &step.txn_seq.to_string())) {
+                        (step.txn_seq)
+                    }
                 }
             }
-            td { (badge(if it.cause == "expired" { "expired" } else { &it.to })) }
+            td { (badge(if step.cause == "expired" { "expired" } else { &step.to })) }
             td.wide {
-                (it.text)
-                @if it.gap_before { span.muted { " Transitions before this one are missing." } }
+                (step.text)
+                @if step.gap_before { span.muted { " Transitions before this one are missing." } }
             }
-            td.num { (it.producer_epoch) }
+            td.num { (step.producer_epoch) }
         }
     });
     let headings = ["Time (UTC)", "#Transaction", "New state", "Cause", "#Epoch"];
@@ -197,7 +199,7 @@ fn transitions(request: &PageRequest, history: &History) -> Markup {
 }
 
 /// The ID's entry in its slot, the file that replaces a `__transaction_state` partition.
-fn slot(detail: &TransactionDetail) -> Markup {
+fn stored_json(detail: &TransactionDetail) -> Markup {
     let json = format!("{:#}", detail.slot_entry);
     html! {
         details.card {

@@ -8,9 +8,9 @@ use crate::console::components::{
     ago, badge, field, group_link, heading, missing_slots, pager, partitions, producer,
     select_field, table, truncated_list, txn_link,
 };
-use crate::console::layout::{Page, TRANSACTIONS, show};
+use crate::console::layout::{Page, TRANSACTIONS, render};
 use crate::console::page_request::{PageRequest, url};
-use crate::console::text::counted;
+use crate::console::text::pluralize;
 use crate::model::{Transaction, TransactionList};
 
 pub(super) const STATES: [&str; 6] = [
@@ -59,7 +59,7 @@ pub(crate) async fn page(request: PageRequest) -> Response {
         } else {
             "No producer has initialized a transactional id yet."
         };
-        let total = counted(list.matched, "transactional id");
+        let total = pluralize(list.matched, "transactional id");
         let body = html! {
             (heading("Transactions", "Each transactional id with its latest transaction."))
             (filters(&request, is_filtered))
@@ -71,7 +71,7 @@ pub(crate) async fn page(request: PageRequest) -> Response {
         };
         Ok(Page::live("Transactions", body))
     };
-    show(&request, TRANSACTIONS, page).await
+    render(&request, TRANSACTIONS, page).await
 }
 
 fn filters(request: &PageRequest, is_filtered: bool) -> Markup {
@@ -107,26 +107,26 @@ fn filters(request: &PageRequest, is_filtered: bool) -> Markup {
     }
 }
 
-pub(super) fn state(it: &Transaction, now_ms: i64) -> Markup {
-    let is_overdue = it.deadline_ms.is_some_and(|deadline| deadline < now_ms);
-    html! { (badge(&it.state)) @if is_overdue { " " (badge("overdue")) } }
+pub(super) fn state(txn: &Transaction, now_ms: i64) -> Markup {
+    let is_overdue = txn.deadline_ms.is_some_and(|deadline| deadline < now_ms);
+    html! { (badge(&txn.state)) @if is_overdue { " " (badge("overdue")) } }
 }
 
-pub(super) fn age(it: &Transaction) -> Markup {
+pub(super) fn age(txn: &Transaction) -> Markup {
     html! {
-        @if let Some(age_ms) = it.age_ms { (age_bar(age_ms, it.timeout_ms)) }
+        @if let Some(age_ms) = txn.age_ms { (age_bar(age_ms, txn.timeout_ms)) }
         @else { span.muted { "–" } }
     }
 }
 
-fn row(it: &Transaction, now_ms: i64) -> Markup {
+fn row(txn: &Transaction, now_ms: i64) -> Markup {
     html! {
-        td { (txn_link(&it.transactional_id)) }
-        td { (state(it, now_ms)) }
-        td { (age(it)) }
-        td { (partitions(&it.partitions)) }
-        td { (truncated_list(&it.groups, 3, |group| group_link(group))) }
-        td { (producer(it.producer_id, it.producer_epoch)) }
-        td { (ago(it.last_update_ms, now_ms)) }
+        td { (txn_link(&txn.transactional_id)) }
+        td { (state(txn, now_ms)) }
+        td { (age(txn)) }
+        td { (partitions(&txn.partitions)) }
+        td { (truncated_list(&txn.groups, 3, |group| group_link(group))) }
+        td { (producer(txn.producer_id, txn.producer_epoch)) }
+        td { (ago(txn.last_update_ms, now_ms)) }
     }
 }

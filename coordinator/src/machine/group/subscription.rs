@@ -23,8 +23,8 @@ fn read_topics(rest: &mut &[u8], into: &mut BTreeSet<String>) -> Option<i16> {
     if version < 0 {
         return None;
     }
-    for _ in 0..u32::try_from(number(rest)?).ok()? {
-        into.insert(name(rest)?);
+    for _ in 0..u32::try_from(read_i32(rest)?).ok()? {
+        into.insert(read_string(rest)?);
         if into.len() > TOPICS_MAX {
             return None;
         }
@@ -37,45 +37,45 @@ pub(super) type ByTopic = BTreeMap<String, Vec<i32>>;
 
 /// A whole `ConsumerProtocolSubscription`, without its user data.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Subscribed {
+pub(super) struct ParsedSubscription {
     pub(super) topics: BTreeSet<String>,
     pub(super) owned: ByTopic,
     pub(super) rack: Option<String>,
 }
 
 /// Parses a subscription. `None` if the bytes are malformed.
-pub(super) fn subscribed(mut metadata: &[u8]) -> Option<Subscribed> {
-    let (rest, mut found) = (&mut metadata, Subscribed::default());
-    let version = read_topics(rest, &mut found.topics)?;
-    user_data(rest)?;
+pub(super) fn parse_subscription(mut metadata: &[u8]) -> Option<ParsedSubscription> {
+    let (rest, mut parsed) = (&mut metadata, ParsedSubscription::default());
+    let version = read_topics(rest, &mut parsed.topics)?;
+    read_user_data(rest)?;
     if version >= 1 {
-        found.owned = by_topic(rest)?;
+        parsed.owned = read_partitions(rest)?;
     }
     if version >= 3 {
-        let _generation = number(rest)?;
-        found.rack = name(rest);
+        let _generation = read_i32(rest)?;
+        parsed.rack = read_string(rest);
     }
-    Some(found)
+    Some(parsed)
 }
 
 /// The partitions of a `ConsumerProtocolAssignment`, or `None` if it is malformed.
 pub(super) fn partitions(assignment: &[u8]) -> Option<ByTopic> {
     // The first two bytes are the version.
-    by_topic(&mut assignment.get(2..)?)
+    read_partitions(&mut assignment.get(2..)?)
 }
 
 /// Like `partitions`, but also `None` if there is user data. Empty input means no partitions.
-pub(super) fn plain_partitions(assignment: &[u8]) -> Option<ByTopic> {
+pub(super) fn partitions_without_user_data(assignment: &[u8]) -> Option<ByTopic> {
     if assignment.is_empty() {
         return Some(ByTopic::new());
     }
     let rest = &mut assignment.get(2..)?;
-    by_topic(rest).filter(|_| user_data(rest).is_some_and(<[u8]>::is_empty))
+    read_partitions(rest).filter(|_| read_user_data(rest).is_some_and(<[u8]>::is_empty))
 }
 
 /// Encodes a `ConsumerProtocolAssignment` in the version of the subscription in `metadata`, up to
 /// the latest known version, 3.
-pub(super) fn assignment(metadata: &[u8], topics: &BTreeMap<Arc<str>, Vec<i32>>) -> Bytes {
+pub(super) fn encode_assignment(metadata: &[u8], topics: &BTreeMap<Arc<str>, Vec<i32>>) -> Bytes {
     let version = take(&mut &*metadata).map_or(0, i16::from_be_bytes);
     let count = |len: usize| i32::try_from(len).unwrap_or(i32::MAX);
     let mut out = Vec::new();
@@ -92,26 +92,26 @@ pub(super) fn assignment(metadata: &[u8], topics: &BTreeMap<Arc<str>, Vec<i32>>)
     out.into()
 }
 
-fn by_topic(rest: &mut &[u8]) -> Option<ByTopic> {
-    let topics = usize::try_from(number(rest)?).ok()?;
+fn read_partitions(rest: &mut &[u8]) -> Option<ByTopic> {
+    let topics = usize::try_from(read_i32(rest)?).ok()?;
     let topics = (0..topics.min(TOPICS_MAX)).map(|_| {
-        let topic = name(rest)?;
-        let partitions = (0..number(rest)?).map(|_| number(rest));
+        let topic = read_string(rest)?;
+        let partitions = (0..read_i32(rest)?).map(|_| read_i32(rest));
         Some((topic, partitions.collect::<Option<_>>()?))
     });
     topics.collect()
 }
 
-fn user_data<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = usize::try_from(number(rest)?).unwrap_or(0);
+fn read_user_data<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(read_i32(rest)?).unwrap_or(0);
     rest.split_off(..length)
 }
 
-fn number(rest: &mut &[u8]) -> Option<i32> {
+fn read_i32(rest: &mut &[u8]) -> Option<i32> {
     take(rest).map(i32::from_be_bytes)
 }
 
-fn name(rest: &mut &[u8]) -> Option<String> {
+fn read_string(rest: &mut &[u8]) -> Option<String> {
     let length = usize::try_from(i16::from_be_bytes(take(rest)?)).ok()?;
     Some(
         std::str::from_utf8(rest.split_off(..length)?)

@@ -27,11 +27,11 @@ impl<K: Ord + Clone> Timers<K> {
     /// Sets `key` to fire `after_ms` from `now_ms`. The minimum is 1 ms, so that a timer that is
     /// reset while firing cannot loop forever.
     pub(super) fn set(&mut self, key: K, now_ms: u64, after_ms: u32) {
-        let at = now_ms.saturating_add(u64::from(after_ms.max(1)));
-        if let Some(old) = self.by_key.insert(key.clone(), at) {
+        let deadline = now_ms.saturating_add(u64::from(after_ms.max(1)));
+        if let Some(old) = self.by_key.insert(key.clone(), deadline) {
             self.queue.remove(&(old, key.clone()));
         }
-        self.queue.insert((at, key));
+        self.queue.insert((deadline, key));
     }
 
     pub(super) fn cancel(&mut self, key: K) {
@@ -47,7 +47,7 @@ impl<K: Ord + Clone> Timers<K> {
 
     /// The earliest deadline, in monotonic milliseconds.
     pub(super) fn next(&self) -> Option<u64> {
-        self.queue.first().map(|(at, _)| *at)
+        self.queue.first().map(|(deadline, _)| *deadline)
     }
 
     /// Removes and returns the earliest expired key.

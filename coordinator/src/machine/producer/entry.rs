@@ -119,8 +119,8 @@ impl ProducerEntry {
         let Some(txn_seq) = marker.txn_seq else {
             return false;
         };
-        let known = self.last_marker;
-        known.is_some_and(|last| last.covers(epoch, txn_seq))
+        let last_marker = self.last_marker;
+        last_marker.is_some_and(|last| last.covers(epoch, txn_seq))
             || (self.current_txn_first_offset.is_none() && epoch < self.epoch)
     }
 

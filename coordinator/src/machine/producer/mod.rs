@@ -20,7 +20,7 @@ mod model_tests;
 mod vector_tests;
 
 pub use entry::{LastMarker, ProducerEntry};
-pub use states::{BatchProof, Image, ProducerStates};
+pub use states::{BatchFingerprint, Image, ProducerStates};
 pub use txn_index::{AbortedTxn, TxnIndex};
 pub use window::{BatchMetadata, WINDOW_LEN, Window};
 
@@ -29,7 +29,7 @@ use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 
 // Released names.
 #[doc(hidden)]
-pub use self::rejected as refused;
+pub use self::{BatchFingerprint as BatchProof, rejected as refused};
 
 /// The content of a transaction marker (a COMMIT or ABORT control record).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -49,8 +49,9 @@ impl RejectedBatches {
         };
         let has_capacity = self.0.len() < PRODUCERS_MAX;
         match self.0.get_mut(&batch.producer_id) {
-            Some(known) if known.precedes(first) && known.is_unexpired(batch, limit_ms) => {}
-            Some(known) => *known = first,
+            Some(existing)
+                if existing.precedes(first) && existing.is_unexpired(batch, limit_ms) => {}
+            Some(existing) => *existing = first,
             None if has_capacity => {
                 self.0.insert(batch.producer_id, first);
             }

@@ -24,4 +24,12 @@ impl ProducerStates {
     pub fn refuse(&mut self, batch: &BatchMeta) {
         self.record_rejection(batch);
     }
+
+    pub fn redirect(&mut self, batch: &BatchMeta) {
+        self.record_unwritten(batch);
+    }
+
+    pub fn follows_redirected(&self, batch: &BatchMeta) -> bool {
+        self.follows_unwritten(batch)
+    }
 }

@@ -7,7 +7,7 @@
 use store_adapter::fault::{Flaw, has_flaw};
 use store_adapter::ids::Sequence;
 
-use super::states::REDIRECTED_MS;
+use super::states::RETRY_WINDOW_MS;
 use super::{BatchMeta, BatchMetadata, ProducerEntry, ProducerStates};
 
 impl ProducerStates {
@@ -20,13 +20,15 @@ impl ProducerStates {
     /// Whether an earlier batch of the producer reused a sequence number and just got a retriable
     /// error. librdkafka would take the success of this batch as that batch's acknowledgement.
     pub fn follows_reuse(&self, batch: &BatchMeta) -> bool {
-        let earlier = self.redirected.blocking_sequence(batch, REDIRECTED_MS);
+        let earlier = self
+            .awaiting_retry
+            .blocking_sequence(batch, RETRY_WINDOW_MS);
         earlier.is_some_and(|sequence| self.is_aborted(batch, sequence))
     }
 
     /// Notes that a batch that reuses a sequence number got its final response.
     pub fn resolve_reuse(&mut self, batch: &BatchMeta) {
-        self.redirected.remove(batch.producer_id);
+        self.awaiting_retry.remove(batch.producer_id);
     }
 
     /// Whether `sequence` belongs to an aborted batch in the deduplication window of `batch`'s

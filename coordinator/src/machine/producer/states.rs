@@ -22,7 +22,7 @@ use super::{BatchMeta, Duplicate, IMPORTED_MS, MarkerInfo, MarkerVerdict, Verdic
 
 /// Identifies a batch, so that a snapshot can be checked against its log (`INV-P4`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BatchProof {
+pub struct BatchFingerprint {
     /// Its first offset.
     pub base_offset: i64,
     /// Its CRC-32C.
@@ -39,12 +39,12 @@ pub struct Image {
     /// Offset after the last batch that the state covers.
     pub log_end_offset: i64,
     /// The last batch that the state covers; `None` for an empty log.
-    pub last_batch: Option<BatchProof>,
+    pub last_batch: Option<BatchFingerprint>,
 }
 
 /// A producer with queued batches: its state once they are durable.
 #[derive(Debug)]
-struct Queued {
+struct QueuedProducer {
     entry: ProducerEntry,
     batches: usize,
 }
@@ -57,18 +57,18 @@ pub struct ProducerStates {
     pub(super) txns: TxnIndex,
     pub(super) log_start_offset: i64,
     log_end_offset: i64,
-    last_batch: Option<BatchProof>,
+    last_batch: Option<BatchFingerprint>,
     tail: VecDeque<BatchMeta>,
-    queued: BTreeMap<ProducerId, Queued>,
+    queued: BTreeMap<ProducerId, QueuedProducer>,
     /// The first batches of unknown producers that got a retriable error.
     rejected: RejectedBatches,
     /// Batches that got a retriable error and either could not be written to the partition or reuse
     /// a sequence number.
-    pub(super) redirected: RejectedBatches,
+    pub(super) awaiting_retry: RejectedBatches,
 }
 
 /// How long a batch awaiting retry explains a sequence gap: longer than requests stay in flight.
-pub(super) const REDIRECTED_MS: i64 = 10_000;
+pub(super) const RETRY_WINDOW_MS: i64 = 10_000;
 
 impl ProducerStates {
     /// The state of an empty log. A producer without an append for `expiration_ms`
@@ -93,14 +93,14 @@ impl ProducerStates {
             tail: VecDeque::new(),
             queued: BTreeMap::new(),
             rejected: RejectedBatches::default(),
-            redirected: RejectedBatches::default(),
+            awaiting_retry: RejectedBatches::default(),
         }
     }
 
     /// Takes over the rejected batches tracked by `previous`, an earlier state of the same log.
-    pub fn inherit_rejections(&mut self, before: &mut Self) {
-        self.rejected = std::mem::take(&mut before.rejected);
-        self.redirected = std::mem::take(&mut before.redirected);
+    pub fn inherit_rejections(&mut self, previous: &mut Self) {
+        self.rejected = std::mem::take(&mut previous.rejected);
+        self.awaiting_retry = std::mem::take(&mut previous.awaiting_retry);
     }
 
     /// The durable state. Queued batches are not in it.
@@ -157,8 +157,8 @@ impl ProducerStates {
         }
         let Some(entry) = self.projected(id, batch.append_ms) else {
             // An unknown producer may start at any sequence, except in transaction version 2.
-            let tv2_start = batch.is_transactional && batch.implicit_add;
-            let not_first = tv2_start && batch.first_seq.0 != 0;
+            let is_txn_v2 = batch.is_transactional && batch.implicit_add;
+            let not_first = is_txn_v2 && batch.first_seq.0 != 0;
             return if not_first || self.rejected.blocks(batch, self.expiration_ms) {
                 Verdict::OutOfOrder
             } else {
@@ -268,13 +268,13 @@ impl ProducerStates {
         } else if has_state(&batch) {
             let id = batch.producer_id;
             let durable = self.durable.get(&id);
-            let queued = self.queued.entry(id).or_insert_with(|| Queued {
+            let queued = self.queued.entry(id).or_insert_with(|| QueuedProducer {
                 entry: durable
                     .cloned()
                     .unwrap_or_else(|| ProducerEntry::new(&batch)),
                 batches: 0,
             });
-            renew_if_expired(&mut queued.entry, &batch, self.expiration_ms);
+            reset_if_expired(&mut queued.entry, &batch, self.expiration_ms);
             queued.entry.apply(&batch);
             queued.batches += 1;
         }
@@ -310,22 +310,22 @@ impl ProducerStates {
     /// unknown, its later batches are rejected until the retry arrives. A batch that reuses an
     /// aborted sequence number is recorded for [`Self::follows_reuse`].
     pub fn record_rejection(&mut self, batch: &BatchMeta) {
-        let data = has_state(batch) && !batch.is_control && batch.first_seq.0 >= 0;
-        if data && self.projected(batch.producer_id, batch.append_ms).is_none() {
+        let is_data = has_state(batch) && !batch.is_control && batch.first_seq.0 >= 0;
+        if is_data && self.projected(batch.producer_id, batch.append_ms).is_none() {
             self.rejected.record(batch, self.expiration_ms);
-        } else if data && self.reuses_aborted(batch) {
-            self.redirected.record(batch, REDIRECTED_MS);
-            self.redirected.renew(batch);
+        } else if is_data && self.reuses_aborted(batch) {
+            self.awaiting_retry.record(batch, RETRY_WINDOW_MS);
+            self.awaiting_retry.renew(batch);
         }
     }
 
     /// Notes a data batch that was rejected because this broker did not lead the partition, or
     /// failed to write it.
-    pub fn redirect(&mut self, batch: &BatchMeta) {
+    pub fn record_unwritten(&mut self, batch: &BatchMeta) {
         self.record_rejection(batch);
         if has_state(batch) {
-            self.redirected.record(batch, REDIRECTED_MS);
-            self.redirected.renew(batch);
+            self.awaiting_retry.record(batch, RETRY_WINDOW_MS);
+            self.awaiting_retry.renew(batch);
         }
     }
 
@@ -335,14 +335,14 @@ impl ProducerStates {
         self.drop_tail();
         for mut batch in tail.into_iter().filter(|batch| !batch.is_control) {
             batch.append_ms = now_ms;
-            self.redirect(&batch);
+            self.record_unwritten(&batch);
         }
     }
 
     /// Whether an earlier batch of the producer is awaiting its retry, which explains a sequence
     /// gap before this one.
-    pub fn follows_redirected(&self, batch: &BatchMeta) -> bool {
-        self.redirected.blocks(batch, REDIRECTED_MS)
+    pub fn follows_unwritten(&self, batch: &BatchMeta) -> bool {
+        self.awaiting_retry.blocks(batch, RETRY_WINDOW_MS)
     }
 
     /// Applies a durable batch from the log, without validation. Batches must come in offset order,
@@ -359,7 +359,7 @@ impl ProducerStates {
     pub fn expire(&mut self, now_ms: i64) {
         let (queued, limit_ms) = (&self.queued, self.expiration_ms);
         self.rejected.expire(now_ms, limit_ms);
-        self.redirected.expire(now_ms, REDIRECTED_MS);
+        self.awaiting_retry.expire(now_ms, RETRY_WINDOW_MS);
         self.durable
             .retain(|id, entry| queued.contains_key(id) || !entry.is_expired(now_ms, limit_ms));
     }
@@ -372,12 +372,12 @@ impl ProducerStates {
         self.txns.trim(self.log_start_offset);
         // The marker of an imported transaction may have been deleted before it was copied.
         let start = self.log_start_offset;
-        let is_gone = |entry: &ProducerEntry| {
+        let is_deleted = |entry: &ProducerEntry| {
             let last = entry.window.batches().last();
             last.is_some_and(|last| last.last_offset() < start)
         };
-        let gone = self.imported_txns().filter(|(_, entry)| is_gone(entry));
-        for id in gone.map(|(id, _)| id).collect::<Vec<_>>() {
+        let deleted = self.imported_txns().filter(|(_, entry)| is_deleted(entry));
+        for id in deleted.map(|(id, _)| id).collect::<Vec<_>>() {
             let entry = self.durable.remove(&id);
             if let Some(first) = entry.and_then(|entry| entry.current_txn_first_offset) {
                 self.txns.discard(first);
@@ -394,7 +394,7 @@ impl ProducerStates {
     }
 
     /// The last durable batch.
-    pub fn last_batch(&self) -> Option<BatchProof> {
+    pub fn last_batch(&self) -> Option<BatchFingerprint> {
         self.last_batch
     }
 
@@ -447,7 +447,7 @@ impl ProducerStates {
     /// Records `batch` as the last durable batch.
     fn advance_log_end(&mut self, batch: &BatchMeta) {
         self.log_end_offset = batch.last_offset.saturating_add(1);
-        self.last_batch = Some(BatchProof {
+        self.last_batch = Some(BatchFingerprint {
             base_offset: batch.base_offset,
             crc: batch.crc,
         });
@@ -459,19 +459,21 @@ impl ProducerStates {
         }
         let id = batch.producer_id;
         self.rejected.remove(id);
-        self.redirected.remove(id);
+        self.awaiting_retry.remove(id);
         let entry = self
             .durable
             .entry(id)
             .or_insert_with(|| ProducerEntry::new(batch));
-        renew_if_expired(entry, batch, self.expiration_ms);
+        reset_if_expired(entry, batch, self.expiration_ms);
         match entry.apply(batch) {
             TxnChange::None => {}
-            TxnChange::Opened => self.txns.opened(batch.base_offset, id),
+            TxnChange::Opened => self.txns.record_open(batch.base_offset, id),
             TxnChange::Ended {
                 first_offset,
                 commit,
-            } => self.txns.ended(id, first_offset, batch.last_offset, commit),
+            } => self
+                .txns
+                .record_end(id, first_offset, batch.last_offset, commit),
         }
     }
 }
@@ -485,7 +487,7 @@ fn has_state(batch: &BatchMeta) -> bool {
 }
 
 /// Resets an expired producer, so that state depends only on the log and not on when `expire` ran.
-fn renew_if_expired(entry: &mut ProducerEntry, batch: &BatchMeta, limit_ms: i64) {
+fn reset_if_expired(entry: &mut ProducerEntry, batch: &BatchMeta, limit_ms: i64) {
     if entry.is_expired(batch.append_ms, limit_ms) {
         *entry = ProducerEntry::new(batch);
     }

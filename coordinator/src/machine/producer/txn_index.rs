@@ -58,7 +58,7 @@ impl TxnIndex {
         self.open.first_key_value().map(|(first, _)| *first)
     }
 
-    pub(super) fn opened(&mut self, first_offset: i64, producer_id: ProducerId) {
+    pub(super) fn record_open(&mut self, first_offset: i64, producer_id: ProducerId) {
         self.open.insert(first_offset, producer_id);
     }
 
@@ -68,7 +68,7 @@ impl TxnIndex {
     }
 
     /// A marker at `marker_offset` ended the transaction that began at `first_offset`.
-    pub(super) fn ended(
+    pub(super) fn record_end(
         &mut self,
         producer_id: ProducerId,
         first_offset: i64,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{
-    AfterPersist, Cause, Client, Ctx, Decision, GATE_WAIT_MS, RequestedPartition, Session,
+    AfterPersist, Cause, Client, Ctx, Decision, PREVIOUS_TXN_WAIT_MS, RequestedPartition, Session,
     TopicPartitions, TxnEntry, TxnError, TxnState, check_session, is_next_session, persist,
 };
 
@@ -17,14 +17,14 @@ pub const GROUPS_MAX: usize = 1_000;
 
 /// The kind of request that adds a partition or group to a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AddClass {
+pub enum AddKind {
     /// AddPartitionsToTxn (version 0 to 3) or AddOffsetsToTxn, with its API version.
     Client(i16),
     /// Implied by Produce version 12 or TxnOffsetCommit version 5 and later (KIP-890).
     Implicit,
 }
 
-impl AddClass {
+impl AddKind {
     fn lacks_producer_fenced(self) -> bool {
         match self {
             Self::Client(version) => version < 2,
@@ -52,7 +52,7 @@ impl AddClass {
 
 /// The result of adding partitions or a group.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Added {
+pub enum AddResult {
     /// Everything requested is in the transaction with this sequence number.
     InTxn(u64),
     /// Nothing was added, because these partitions do not exist.
@@ -61,7 +61,7 @@ pub enum Added {
 
 /// The result of verifying partitions against the open transaction.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Verified {
+pub struct VerifyResult {
     /// The transaction's sequence number.
     pub txn_seq: u64,
     /// The requested partitions that are not in the transaction.
@@ -73,36 +73,36 @@ pub fn add_partitions(
     entry: Option<&TxnEntry>,
     session: Session,
     requested: &[RequestedPartition],
-    class: AddClass,
+    kind: AddKind,
     client: Option<&Client>,
     ctx: &Ctx,
-) -> Decision<Added> {
+) -> Decision<AddResult> {
     let missing = partitions_of(
         requested
             .iter()
             .filter(|requested| requested.topic_id.is_none()),
     );
     if !missing.is_empty() {
-        return Decision::Answer(Added::Missing(missing));
+        return Decision::Answer(AddResult::Missing(missing));
     }
     add(
         entry,
         session,
-        class,
+        kind,
         client,
         ctx,
         requested.is_empty(),
         |next| {
-            for one in requested {
-                let before = one
+            for partition in requested {
+                let old_id = partition
                     .topic_id
-                    .and_then(|id| next.topic_ids.insert(one.topic.clone(), id));
-                if before.is_some_and(|before| Some(before) != one.topic_id) {
+                    .and_then(|id| next.topic_ids.insert(partition.topic.clone(), id));
+                if old_id.is_some_and(|old_id| Some(old_id) != partition.topic_id) {
                     // The topic was deleted and recreated, so its old partitions are gone.
-                    next.partitions.remove(&one.topic);
+                    next.partitions.remove(&partition.topic);
                 }
-                let known = next.partitions.entry(one.topic.clone()).or_default();
-                known.insert(one.partition);
+                let indexes = next.partitions.entry(partition.topic.clone()).or_default();
+                indexes.insert(partition.partition);
             }
             count(&next.partitions) <= PARTITIONS_MAX
         },
@@ -114,11 +114,11 @@ pub fn add_groups(
     entry: Option<&TxnEntry>,
     session: Session,
     group: &Arc<str>,
-    class: AddClass,
+    kind: AddKind,
     client: Option<&Client>,
     ctx: &Ctx,
-) -> Decision<Added> {
-    add(entry, session, class, client, ctx, false, |next| {
+) -> Decision<AddResult> {
+    add(entry, session, kind, client, ctx, false, |next| {
         next.groups.insert(group.clone());
         next.groups.len() <= GROUPS_MAX
     })
@@ -129,18 +129,18 @@ pub fn add_groups(
 fn add(
     entry: Option<&TxnEntry>,
     session: Session,
-    class: AddClass,
+    kind: AddKind,
     client: Option<&Client>,
     ctx: &Ctx,
     is_empty: bool,
     insert: impl FnOnce(&mut TxnEntry) -> bool,
-) -> Decision<Added> {
-    let entry = match check_can_add(entry, session, class.lacks_producer_fenced()) {
+) -> Decision<AddResult> {
+    let entry = match check_can_add(entry, session, kind.lacks_producer_fenced()) {
         Ok(entry) => entry,
         Err(blocked) => return blocked.into(),
     };
     if is_empty {
-        return Decision::Answer(Added::InTxn(entry.txn_seq));
+        return Decision::Answer(AddResult::InTxn(entry.txn_seq));
     }
     let mut next = entry.clone();
     if entry.state != TxnState::Ongoing {
@@ -150,13 +150,13 @@ fn add(
         next.txn_seq += 1;
     }
     if !insert(&mut next) {
-        return Decision::Refuse(class.limit_error());
+        return Decision::Refuse(kind.limit_error());
     }
-    let reply = Added::InTxn(next.txn_seq);
+    let reply = AddResult::InTxn(next.txn_seq);
     if next == *entry {
         return Decision::Answer(reply);
     }
-    next.txn_version = class.txn_version(ctx.version);
+    next.txn_version = kind.txn_version(ctx.version);
     if let Some(client) = client {
         next.client = Some(client.clone());
     }
@@ -169,22 +169,25 @@ pub fn verify_partitions(
     entry: Option<&TxnEntry>,
     session: Session,
     requested: &[RequestedPartition],
-) -> Decision<Verified> {
+) -> Decision<VerifyResult> {
     let entry = match check_can_add(entry, session, true) {
         Ok(entry) => entry,
         Err(blocked) => return blocked.into(),
     };
-    let is_in = |one: &&RequestedPartition| {
+    let is_in_txn = |partition: &&RequestedPartition| {
         // A recreated topic has a new ID, and its partitions are not in the transaction.
-        let ids = entry.topic_ids.get(&one.topic).zip(one.topic_id.as_ref());
-        let recreated = ids.is_some_and(|(known, requested)| known != requested);
-        let known = entry.partitions.get(&one.topic);
-        let known = known.is_some_and(|known| known.contains(&one.partition));
-        entry.state == TxnState::Ongoing && known && !recreated
+        let ids = entry
+            .topic_ids
+            .get(&partition.topic)
+            .zip(partition.topic_id.as_ref());
+        let recreated = ids.is_some_and(|(added, requested)| added != requested);
+        let indexes = entry.partitions.get(&partition.topic);
+        let added = indexes.is_some_and(|added| added.contains(&partition.partition));
+        entry.state == TxnState::Ongoing && added && !recreated
     };
-    Decision::Answer(Verified {
+    Decision::Answer(VerifyResult {
         txn_seq: entry.txn_seq,
-        missing: partitions_of(requested.iter().filter(|one| !is_in(one))),
+        missing: partitions_of(requested.iter().filter(|partition| !is_in_txn(partition))),
     })
 }
 
@@ -199,21 +202,21 @@ pub fn verify_group(
         Ok(entry) => entry,
         Err(blocked) => return blocked.into(),
     };
-    let inside = entry.state == TxnState::Ongoing && entry.groups.contains(group);
-    Decision::Answer(inside.then_some(entry.txn_seq))
+    let is_in_txn = entry.state == TxnState::Ongoing && entry.groups.contains(group);
+    Decision::Answer(is_in_txn.then_some(entry.txn_seq))
 }
 
 /// Why a request cannot join or begin a transaction now.
-enum Blocked {
+enum AddError {
     Reject(TxnError),
     Wait,
 }
 
-impl<R> From<Blocked> for Decision<R> {
-    fn from(blocked: Blocked) -> Self {
+impl<R> From<AddError> for Decision<R> {
+    fn from(blocked: AddError) -> Self {
         match blocked {
-            Blocked::Reject(error) => Self::Refuse(error),
-            Blocked::Wait => Self::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions),
+            AddError::Reject(error) => Self::Refuse(error),
+            AddError::Wait => Self::Wait(PREVIOUS_TXN_WAIT_MS, TxnError::ConcurrentTransactions),
         }
     }
 }
@@ -222,16 +225,16 @@ fn check_can_add(
     entry: Option<&TxnEntry>,
     session: Session,
     lacks_producer_fenced: bool,
-) -> Result<&TxnEntry, Blocked> {
-    let entry = entry.ok_or(Blocked::Reject(TxnError::InvalidProducerIdMapping))?;
+) -> Result<&TxnEntry, AddError> {
+    let entry = entry.ok_or(AddError::Reject(TxnError::InvalidProducerIdMapping))?;
     if is_next_session(entry, session) {
-        return Err(Blocked::Wait);
+        return Err(AddError::Wait);
     }
     check_session(entry, session.pid, session.epoch, lacks_producer_fenced)
-        .map_err(Blocked::Reject)?;
+        .map_err(AddError::Reject)?;
     // `INV-T2`: a transaction's records must never precede the previous transaction's marker.
-    if entry.state.prepared().is_some() || entry.is_gated() {
-        return Err(Blocked::Wait);
+    if entry.state.prepared().is_some() || entry.awaits_markers() {
+        return Err(AddError::Wait);
     }
     Ok(entry)
 }
@@ -245,9 +248,9 @@ pub fn partitions_of<'a>(
     requested: impl Iterator<Item = &'a RequestedPartition>,
 ) -> TopicPartitions {
     let mut partitions = TopicPartitions::new();
-    for one in requested {
-        let known = partitions.entry(one.topic.clone()).or_default();
-        known.insert(one.partition);
+    for partition in requested {
+        let indexes = partitions.entry(partition.topic.clone()).or_default();
+        indexes.insert(partition.partition);
     }
     partitions
 }

@@ -63,7 +63,7 @@ pub struct Plan {
 
 /// Identifies a marker queue entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct EntryName {
+pub struct QueueEntryName {
     /// The broker whose queue holds the entry.
     pub broker: BrokerId,
     /// The transaction's producer ID.
@@ -86,11 +86,13 @@ impl PendingWork {
         };
         for (topic, partitions) in &self.partitions {
             let id = self.topic_ids.get(topic);
-            let same = other.partitions.get(topic);
-            let Some(same) = same.filter(|_| other.topic_ids.get(topic) == id) else {
+            let other_partitions = other.partitions.get(topic);
+            let Some(other_partitions) =
+                other_partitions.filter(|_| other.topic_ids.get(topic) == id)
+            else {
                 continue;
             };
-            for partition in partitions.intersection(same) {
+            for partition in partitions.intersection(other_partitions) {
                 shared.add(topic, id.copied(), *partition);
             }
         }
@@ -100,11 +102,11 @@ impl PendingWork {
     fn remove(&mut self, done: &Self) {
         let done = self.shared_with(done);
         self.groups.retain(|group| !done.groups.contains(group));
-        for (topic, gone) in &done.partitions {
+        for (topic, removed) in &done.partitions {
             let Some(partitions) = self.partitions.get_mut(topic) else {
                 continue;
             };
-            partitions.retain(|partition| !gone.contains(partition));
+            partitions.retain(|partition| !removed.contains(partition));
             if partitions.is_empty() {
                 self.partitions.remove(topic);
                 self.topic_ids.remove(topic);
@@ -113,8 +115,8 @@ impl PendingWork {
     }
 
     fn add(&mut self, topic: &Arc<str>, id: Option<Uuid>, partition: i32) {
-        let known = self.partitions.entry(topic.clone()).or_default();
-        known.insert(partition);
+        let indexes = self.partitions.entry(topic.clone()).or_default();
+        indexes.insert(partition);
         if let Some(id) = id {
             self.topic_ids.insert(topic.clone(), id);
         }
@@ -151,7 +153,7 @@ impl Dispatch {
     }
 
     /// The record of pending work to keep once `entries` are queued for other brokers.
-    pub fn owed(&self, entries: BTreeMap<BrokerId, PendingWork>) -> PendingDecision {
+    pub fn pending_decision(&self, entries: BTreeMap<BrokerId, PendingWork>) -> PendingDecision {
         PendingDecision {
             txn_seq: self.txn_seq,
             producer_id: self.pid,
@@ -160,6 +162,11 @@ impl Dispatch {
             commit: self.commit,
             entries,
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn owed(&self, entries: BTreeMap<BrokerId, PendingWork>) -> PendingDecision {
+        self.pending_decision(entries)
     }
 
     /// The fence for the old epoch, if the markers bump it. The task that finishes the transaction
@@ -214,17 +221,21 @@ pub fn plan(
 /// to the broker later stays pending. Returns `None` if none of it was pending at that broker.
 pub fn confirm(
     entry: &TxnEntry,
-    done: &EntryName,
+    done: &QueueEntryName,
     txn_seq: u64,
     confirmed: &PendingWork,
 ) -> Option<Change> {
     let mut next = entry.clone();
     for pending in &mut next.owed {
-        let same = pending.txn_seq == txn_seq
+        let is_same_txn = pending.txn_seq == txn_seq
             && pending.producer_id == done.pid
             && pending.record_epoch == done.record_epoch;
-        if let Some(one) = pending.entries.get_mut(&done.broker).filter(|_| same) {
-            one.remove(confirmed);
+        if let Some(work) = pending
+            .entries
+            .get_mut(&done.broker)
+            .filter(|_| is_same_txn)
+        {
+            work.remove(confirmed);
         }
     }
     next.drop_confirmed();
@@ -234,20 +245,20 @@ pub fn confirm(
 /// Drops the pending markers of topics that have a tombstone. Returns `None` if there are none.
 pub fn forget_deleted(entry: &TxnEntry, is_deleted: impl Fn(Uuid) -> bool) -> Option<Change> {
     let mut next = entry.clone();
-    for one in next
+    for work in next
         .owed
         .iter_mut()
         .flat_map(|pending| pending.entries.values_mut())
     {
-        let gone: Vec<_> = {
-            let ids = one.topic_ids.iter();
+        let removed: Vec<_> = {
+            let ids = work.topic_ids.iter();
             ids.filter(|(_, id)| is_deleted(**id))
                 .map(|(topic, _)| topic.clone())
                 .collect()
         };
-        for topic in gone {
-            one.partitions.remove(&topic);
-            one.topic_ids.remove(&topic);
+        for topic in removed {
+            work.partitions.remove(&topic);
+            work.topic_ids.remove(&topic);
         }
     }
     next.drop_confirmed();
@@ -261,22 +272,22 @@ pub fn forget_deleted(entry: &TxnEntry, is_deleted: impl Fn(Uuid) -> bool) -> Op
 /// that is pending at that time, before it deletes these.
 pub fn reroute(
     entry: &TxnEntry,
-    own: BrokerId,
+    this_broker: BrokerId,
     partition_owner: impl Fn(&str, Option<Uuid>, i32) -> Destination,
     group_owner: impl Fn(&str) -> Destination,
-) -> Option<(Change, Vec<EntryName>)> {
+) -> Option<(Change, Vec<QueueEntryName>)> {
     let mut next = entry.clone();
     let mut obsolete = Vec::new();
     for pending in &mut next.owed {
-        let before = std::mem::take(&mut pending.entries);
-        for (broker, one) in &before {
+        let old_entries = std::mem::take(&mut pending.entries);
+        for (broker, work) in &old_entries {
             let target = |found: Destination| match found {
                 Destination::Broker(new) => new,
-                Destination::Here => own,
+                Destination::Here => this_broker,
                 Destination::Deleted | Destination::Unknown => *broker,
             };
-            for (topic, partitions) in &one.partitions {
-                let id = one.topic_ids.get(topic).copied();
+            for (topic, partitions) in &work.partitions {
+                let id = work.topic_ids.get(topic).copied();
                 for partition in partitions {
                     let to = target(partition_owner(topic, id, *partition));
                     pending
@@ -286,7 +297,7 @@ pub fn reroute(
                         .add(topic, id, *partition);
                 }
             }
-            for group in &one.groups {
+            for group in &work.groups {
                 let to = pending
                     .entries
                     .entry(target(group_owner(group)))
@@ -294,10 +305,10 @@ pub fn reroute(
                 to.groups.insert(group.clone());
             }
         }
-        let gone = before
+        let removed = old_entries
             .keys()
             .filter(|broker| !pending.entries.contains_key(broker));
-        obsolete.extend(gone.map(|broker| EntryName {
+        obsolete.extend(removed.map(|broker| QueueEntryName {
             broker: *broker,
             pid: pending.producer_id,
             record_epoch: pending.record_epoch,
@@ -309,7 +320,7 @@ pub fn reroute(
 impl TxnEntry {
     fn drop_confirmed(&mut self) {
         for pending in &mut self.owed {
-            pending.entries.retain(|_, one| !one.is_empty());
+            pending.entries.retain(|_, work| !work.is_empty());
         }
         self.owed.retain(|pending| !pending.entries.is_empty());
     }

@@ -5,8 +5,9 @@
 use store_adapter::ids::ProducerEpoch;
 
 use super::{
-    AfterPersist, Cause, Client, Ctx, Decision, END_WAIT_MS, EPOCH_LAST, Fence, GATE_WAIT_MS,
-    Session, TxnEntry, TxnError, TxnState, check_session, is_next_session, persist,
+    AfterPersist, Cause, Client, Ctx, Decision, END_WAIT_MS, EPOCH_LAST, Fence,
+    PREVIOUS_TXN_WAIT_MS, Session, TxnEntry, TxnError, TxnState, check_session, is_next_session,
+    persist,
 };
 
 /// An EndTxn request.
@@ -42,7 +43,7 @@ pub fn end_txn(entry: Option<&TxnEntry>, request: &EndTxn, ctx: &Ctx) -> Decisio
     }
     let Session { pid, epoch } = request.session;
     if is_next_session(entry, request.session) {
-        return Decision::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions);
+        return Decision::Wait(PREVIOUS_TXN_WAIT_MS, TxnError::ConcurrentTransactions);
     }
     if is_retry(entry, request.session) {
         return handle_retry(entry, request.commit);
@@ -85,7 +86,7 @@ fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
         // The client already has the bumped epoch: the coordinator responded, then crashed before
         // it saved Complete*.
         (Some(_), Some(_)) => {
-            return Decision::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions);
+            return Decision::Wait(PREVIOUS_TXN_WAIT_MS, TxnError::ConcurrentTransactions);
         }
         (None, _) => {}
     }
@@ -94,8 +95,8 @@ fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
             return Decision::Refuse(TxnError::InvalidTxnState);
         }
         // This abort counts as a new transaction, so the previous one must finish (`INV-T2`).
-        if entry.is_gated() {
-            return Decision::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions);
+        if entry.awaits_markers() {
+            return Decision::Wait(PREVIOUS_TXN_WAIT_MS, TxnError::ConcurrentTransactions);
         }
     }
     let mut next = entry.clone();
@@ -126,12 +127,12 @@ fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
 
 /// Whether the request carries the producer ID and epoch from just before the last bump.
 fn is_retry(entry: &TxnEntry, session: Session) -> bool {
-    let before = i32::from(entry.epoch.0) - 1;
-    let same =
-        session.pid == entry.pid && session.epoch.0 >= 0 && i32::from(session.epoch.0) == before;
+    let old_epoch = i32::from(entry.epoch.0) - 1;
+    let is_previous_epoch =
+        session.pid == entry.pid && session.epoch.0 >= 0 && i32::from(session.epoch.0) == old_epoch;
     let rotated =
         entry.prev_pid == Some(session.pid) && session.epoch.0 == EPOCH_LAST && entry.epoch.0 == 0;
-    same || rotated
+    is_previous_epoch || rotated
 }
 
 /// Handles a request with the previous epoch: its response was lost, or its producer was fenced.
@@ -186,10 +187,10 @@ fn bump_epoch(mut next: TxnEntry, version: i8, ctx: &Ctx) -> Option<TxnEntry> {
     if version >= 2 && next.epoch.0 >= EPOCH_LAST {
         next.next_pid = Some(ctx.spare?);
     }
-    let before = next.epoch;
-    next.epoch = ProducerEpoch(before.0.saturating_add(1));
-    next.record_epoch = Some(before);
-    next.last_epoch = (version >= 2).then_some(before);
+    let old_epoch = next.epoch;
+    next.epoch = ProducerEpoch(old_epoch.0.saturating_add(1));
+    next.record_epoch = Some(old_epoch);
+    next.last_epoch = (version >= 2).then_some(old_epoch);
     next.coordinator_epoch = Some(ctx.slot_epoch);
     next.txn_version = version;
     Some(next)

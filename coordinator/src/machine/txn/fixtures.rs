@@ -179,9 +179,9 @@ pub(super) fn show_end(reply: &EndReply) -> String {
     reply.as_ref().map_or("(-1, -1)".to_owned(), show_session)
 }
 
-pub(super) fn show_added(added: &Added) -> String {
+pub(super) fn show_added(added: &AddResult) -> String {
     match added {
-        Added::InTxn(seq) => format!("in #{seq}"),
-        Added::Missing(missing) => format!("55, but 3 for {missing:?}"),
+        AddResult::InTxn(seq) => format!("in #{seq}"),
+        AddResult::Missing(missing) => format!("55, but 3 for {missing:?}"),
     }
 }

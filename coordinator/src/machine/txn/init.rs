@@ -5,7 +5,7 @@ use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use super::end::{AbortOrigin, abort_open};
 use super::{
-    AfterPersist, Cause, Client, Ctx, Decision, EPOCH_LAST, Fence, GATE_WAIT_MS, TxnEntry,
+    AfterPersist, Cause, Client, Ctx, Decision, EPOCH_LAST, Fence, PREVIOUS_TXN_WAIT_MS, TxnEntry,
     TxnError, TxnState, is_next_session, persist,
 };
 
@@ -40,7 +40,7 @@ pub struct InitProducerId {
 
 impl InitProducerId {
     /// The client's current producer ID and epoch, if any. It is an error to specify only one.
-    fn claim(&self) -> Result<Option<Session>, TxnError> {
+    fn client_session(&self) -> Result<Option<Session>, TxnError> {
         match (self.claimed.pid.0, self.claimed.epoch.0) {
             (-1, -1) => Ok(None),
             (-1, _) | (_, -1) => Err(TxnError::InvalidRequest),
@@ -55,8 +55,8 @@ pub fn init_producer_id(
     request: &InitProducerId,
     ctx: &Ctx,
 ) -> Decision<InitReply> {
-    let claim = match request.claim() {
-        Ok(claim) => claim,
+    let provided = match request.client_session() {
+        Ok(provided) => provided,
         Err(error) => return Decision::Refuse(error),
     };
     if request.id_is_empty {
@@ -69,7 +69,7 @@ pub fn init_producer_id(
         return init_new_id(request, ctx);
     };
     let lacks_producer_fenced = request.version < 4;
-    match init_existing_id(entry, claim, request, ctx) {
+    match init_existing_id(entry, provided, request, ctx) {
         Decision::Refuse(error) => Decision::Refuse(error.downgrade_fenced(lacks_producer_fenced)),
         decision => decision,
     }
@@ -92,20 +92,20 @@ fn init_new_id(request: &InitProducerId, ctx: &Ctx) -> Decision<InitReply> {
 
 fn init_existing_id(
     entry: &TxnEntry,
-    claim: Option<Session>,
+    provided: Option<Session>,
     request: &InitProducerId,
     ctx: &Ctx,
 ) -> Decision<InitReply> {
-    let known = |claim: Session| {
-        let rotated = entry.prev_pid == Some(claim.pid) && claim.epoch.0 >= EPOCH_LAST;
-        claim.pid == entry.pid || rotated || is_next_session(entry, claim)
+    let is_known_pid = |provided: Session| {
+        let rotated = entry.prev_pid == Some(provided.pid) && provided.epoch.0 >= EPOCH_LAST;
+        provided.pid == entry.pid || rotated || is_next_session(entry, provided)
     };
-    if claim.is_some_and(|claim| !known(claim)) {
+    if provided.is_some_and(|provided| !is_known_pid(provided)) {
         return Decision::Refuse(TxnError::ProducerFenced);
     }
     // Wait until the previous transaction is complete and its markers are confirmed (`INV-T2`).
-    if entry.state.prepared().is_some() || entry.is_gated() {
-        return Decision::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions);
+    if entry.state.prepared().is_some() || entry.awaits_markers() {
+        return Decision::Wait(PREVIOUS_TXN_WAIT_MS, TxnError::ConcurrentTransactions);
     }
     if entry.state == TxnState::Ongoing && !planted(Fault::RejoinWithoutAbort) {
         // Abort first, or the new producer could commit records that the old one wrote. Only a bug
@@ -118,8 +118,8 @@ fn init_existing_id(
         };
         return abort_open(entry, origin, ctx, then);
     }
-    match next_session(entry, claim, ctx) {
-        Ok(Some(bumped)) => persist_session(entry, bumped, request, ctx),
+    match next_session(entry, provided, ctx) {
+        Ok(Some(bump)) => persist_session(entry, bump, request, ctx),
         Ok(None) => Decision::NeedsId,
         Err(error) => Decision::Refuse(error),
     }
@@ -127,7 +127,7 @@ fn init_existing_id(
 
 /// The entry's producer IDs and epochs after InitProducerId.
 #[derive(Debug, Clone, Copy)]
-struct Bumped {
+struct EpochBump {
     session: Session,
     last_epoch: Option<ProducerEpoch>,
     prev_pid: Option<ProducerId>,
@@ -137,34 +137,34 @@ struct Bumped {
 /// that needs a spare producer ID and `ctx` has none.
 fn next_session(
     entry: &TxnEntry,
-    claim: Option<Session>,
+    provided: Option<Session>,
     ctx: &Ctx,
-) -> Result<Option<Bumped>, TxnError> {
-    let current = claim.is_none_or(|c| c.pid == entry.pid && c.epoch == entry.epoch);
+) -> Result<Option<EpochBump>, TxnError> {
+    let is_current = provided.is_none_or(|c| c.pid == entry.pid && c.epoch == entry.epoch);
     if entry.epoch.0 >= EPOCH_LAST {
-        if !current {
+        if !is_current {
             return Err(TxnError::UnknownServerError);
         }
-        let bumped = ctx.spare.map(|pid| Bumped {
+        let bump = ctx.spare.map(|pid| EpochBump {
             session: Session {
                 pid,
                 epoch: ProducerEpoch(0),
             },
-            last_epoch: claim.map(|_| entry.epoch),
+            last_epoch: provided.map(|_| entry.epoch),
             prev_pid: Some(entry.pid),
         });
-        return Ok(bumped);
+        return Ok(bump);
     }
-    let (epoch, last_epoch) = if current {
+    let (epoch, last_epoch) = if is_current {
         let epoch = ProducerEpoch(entry.epoch.0 + 1);
-        (epoch, claim.map(|_| entry.epoch))
-    } else if claim.is_some_and(|claim| is_previous_session(entry, claim)) {
+        (epoch, provided.map(|_| entry.epoch))
+    } else if provided.is_some_and(|provided| is_previous_session(entry, provided)) {
         // A retry after a lost response: return the same epoch again.
         (entry.epoch, entry.last_epoch)
     } else {
         return Err(TxnError::ProducerFenced);
     };
-    Ok(Some(Bumped {
+    Ok(Some(EpochBump {
         session: Session {
             pid: entry.pid,
             epoch,
@@ -176,40 +176,40 @@ fn next_session(
 
 /// Whether `provided` is the session before the current one. Right after a rotation, that session
 /// has the previous producer ID.
-fn is_previous_session(entry: &TxnEntry, claim: Session) -> bool {
+fn is_previous_session(entry: &TxnEntry, provided: Session) -> bool {
     let rotated = entry.last_epoch.is_some_and(|last| last > entry.epoch);
     let pid = if rotated {
         entry.prev_pid
     } else {
         Some(entry.pid)
     };
-    entry.last_epoch == Some(claim.epoch) && pid == Some(claim.pid)
+    entry.last_epoch == Some(provided.epoch) && pid == Some(provided.pid)
 }
 
 /// Resets the entry to `Empty` for the new session. The fences make all partitions reject lower
 /// epochs, so one at `i16::MAX` retires a producer ID.
 fn persist_session(
     entry: &TxnEntry,
-    bumped: Bumped,
+    bump: EpochBump,
     request: &InitProducerId,
     ctx: &Ctx,
 ) -> Decision<InitReply> {
     let mut next = entry.clone();
-    next.pid = bumped.session.pid;
-    next.epoch = bumped.session.epoch;
-    next.last_epoch = bumped.last_epoch;
-    next.prev_pid = bumped.prev_pid;
+    next.pid = bump.session.pid;
+    next.epoch = bump.session.epoch;
+    next.last_epoch = bump.last_epoch;
+    next.prev_pid = bump.prev_pid;
     next.state = TxnState::Empty;
     next.clear_transaction();
     next.start_ms = None;
     next.timeout_ms = request.timeout_ms;
     next.client.clone_from(&request.client);
     let mut fences = Vec::new();
-    if bumped.session.pid == entry.pid {
-        if bumped.session.epoch.0 > 0 {
+    if bump.session.pid == entry.pid {
+        if bump.session.epoch.0 > 0 {
             fences.push(Fence {
                 pid: entry.pid,
-                epoch: bumped.session.epoch,
+                epoch: bump.session.epoch,
             });
         }
         // Publish the retired ID's fence again, in case of a crash right after the rotation.
@@ -223,6 +223,6 @@ fn persist_session(
             epoch: ProducerEpoch(i16::MAX),
         });
     }
-    let then = AfterPersist::Answer(bumped.session);
+    let then = AfterPersist::Answer(bump.session);
     persist(entry.state, next, fences, Cause::Client, ctx, then)
 }

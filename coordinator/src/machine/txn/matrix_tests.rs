@@ -136,9 +136,9 @@ fn client_rows(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row
         }
     }
     for (class, what) in [
-        (AddClass::Client(1), "AddPartitionsToTxn v1 A-0"),
-        (AddClass::Client(3), "AddPartitionsToTxn v3 A-0"),
-        (AddClass::Implicit, "implicit A-0"),
+        (AddKind::Client(1), "AddPartitionsToTxn v1 A-0"),
+        (AddKind::Client(3), "AddPartitionsToTxn v3 A-0"),
+        (AddKind::Implicit, "implicit A-0"),
     ] {
         push_per_version(&mut rows, |ctx| {
             let decision = add_partitions(entry, at, &[requested("A", 0)], class, None, ctx);
@@ -147,8 +147,8 @@ fn client_rows(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row
     }
     let group: Arc<str> = "h".into();
     for (class, what) in [
-        (AddClass::Client(3), "AddOffsetsToTxn v3 h"),
-        (AddClass::Implicit, "implicit h"),
+        (AddKind::Client(3), "AddOffsetsToTxn v3 h"),
+        (AddKind::Implicit, "implicit h"),
     ] {
         push_per_version(&mut rows, |ctx| {
             let decision = add_groups(entry, at, &group, class, None, ctx);
@@ -156,7 +156,7 @@ fn client_rows(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row
         });
     }
     let decision = verify_partitions(entry, at, &[requested("A", 0), requested("A", 1)]);
-    let show = |verified: &Verified| format!("but {:?}", verified.missing);
+    let show = |verified: &VerifyResult| format!("but {:?}", verified.missing);
     rows.push(row(entry, of("verify A-0 A-1"), &decision, show));
     for group in ["g", "h"] {
         let decision = verify_group(entry, at, group);

@@ -30,9 +30,11 @@ use std::sync::Arc;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 use uuid::Uuid;
 
-pub use add::{AddClass, Added, GROUPS_MAX, PARTITIONS_MAX, Verified, add_groups, add_partitions};
+pub use add::{
+    AddKind, AddResult, GROUPS_MAX, PARTITIONS_MAX, VerifyResult, add_groups, add_partitions,
+};
 pub use add::{partitions_of, verify_group, verify_partitions};
-pub use dispatch::{Destination, Dispatch, EntryName, Plan};
+pub use dispatch::{Destination, Dispatch, Plan, QueueEntryName};
 pub use dispatch::{confirm, dispatch_of, forget_deleted, plan, reroute};
 pub use end::{EndReply, EndTxn, end_txn};
 pub use entry::{
@@ -41,21 +43,23 @@ pub use entry::{
 };
 pub use error::TxnError;
 pub use init::{InitProducerId, InitReply, Session, init_producer_id};
-pub use server::{abort, complete, expire, is_expired, is_overdue, time_out};
-pub use trace::{Trace, Traces, Written};
+pub use server::{abort, complete, expire, is_expired, is_timed_out, time_out};
+pub use trace::{Trace, Traces, WritePosition};
 pub use view::{Outline, TxnView, awaiting_marker, merge, outline, producers, view_of};
 
 // Released names.
 #[doc(hidden)]
 pub use self::{
-    AfterPersist as Then, Destination as Home, PendingDecision as Owed, PendingWork as OwedEntry,
-    RequestedPartition as Named, TxnView as Shown, awaiting_marker as undecided,
-    dispatch_of as owed_by, view_of as shown,
+    AddKind as AddClass, AddResult as Added, AfterPersist as Then, Destination as Home,
+    PREVIOUS_TXN_WAIT_MS as GATE_WAIT_MS, PendingDecision as Owed, PendingWork as OwedEntry,
+    QueueEntryName as EntryName, RequestedPartition as Named, TxnView as Shown,
+    VerifyResult as Verified, WritePosition as Written, awaiting_marker as undecided,
+    dispatch_of as owed_by, is_timed_out as is_overdue, view_of as shown,
 };
 
 /// How long a request may wait for the previous transaction to finish, in ms. Waiting is faster
 /// than returning an error, because clients back off for 20 to 100 ms before they retry.
-pub const GATE_WAIT_MS: u64 = 100;
+pub const PREVIOUS_TXN_WAIT_MS: u64 = 100;
 /// How long EndTxn may wait for its markers, in ms.
 pub const END_WAIT_MS: u64 = 2_000;
 
@@ -212,11 +216,11 @@ fn persist<R>(
     then: AfterPersist<R>,
 ) -> Decision<R> {
     next.last_update_ms = ctx.now_ms;
-    let line = transition(from, &next, cause, ctx);
+    let record = transition(from, &next, cause, ctx);
     let change = Change {
         next: Some(next),
         fences,
-        transition: Some(line),
+        transition: Some(record),
     };
     Decision::Persist(Box::new(change), then)
 }

@@ -213,7 +213,7 @@ impl Run {
         let Some(pending) = entry.owed.first() else {
             return;
         };
-        let done = EntryName {
+        let done = QueueEntryName {
             broker: BrokerId(1),
             pid: pending.producer_id,
             record_epoch: pending.record_epoch,
@@ -308,8 +308,8 @@ impl Run {
         let producer = self.producers[index];
         let partition = i32::try_from(self.random.next(3)).unwrap();
         let class = match self.version {
-            2 => AddClass::Implicit,
-            _ => AddClass::Client(3),
+            2 => AddKind::Implicit,
+            _ => AddKind::Client(3),
         };
         let to_add = [requested("A", partition)];
         let at = producer.session;
@@ -327,7 +327,7 @@ impl Run {
                 let entry = self.memory.as_ref().unwrap();
                 assert_eq!(
                     (entry.state, added),
-                    (TxnState::Ongoing, Added::InTxn(entry.txn_seq))
+                    (TxnState::Ongoing, AddResult::InTxn(entry.txn_seq))
                 );
                 self.producers[index].open = true;
                 let seen = verify_partitions(Some(entry), at, &[requested("A", 9)]);
@@ -437,7 +437,7 @@ impl Run {
         }
         let Some(entry) = &self.memory else { return };
         assert!(
-            !entry.is_gated() && dispatch_of(entry).is_none(),
+            !entry.awaits_markers() && dispatch_of(entry).is_none(),
             "{entry:?}"
         );
         assert_ne!(entry.state, TxnState::Ongoing);

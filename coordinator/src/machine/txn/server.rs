@@ -15,12 +15,12 @@ use super::{
 /// [`TxnEntry::owed`]. Returns `None` outside Prepare*, or if a partition or group has no known
 /// broker (`plan.homeless`).
 pub fn complete(entry: &TxnEntry, plan: &Plan, ctx: &Ctx) -> Option<Change> {
-    let decided = dispatch::dispatch_of(entry)?;
+    let decision = dispatch::dispatch_of(entry)?;
     if !plan.homeless.is_empty() {
         return None;
     }
     let mut next = entry.clone();
-    next.state = TxnState::complete(decided.commit);
+    next.state = TxnState::complete(decision.commit);
     next.clear_transaction();
     next.record_epoch = None;
     if let Some(pid) = next.next_pid.take() {
@@ -29,23 +29,24 @@ pub fn complete(entry: &TxnEntry, plan: &Plan, ctx: &Ctx) -> Option<Change> {
         next.epoch = ProducerEpoch(0);
     }
     if !plan.remote.is_empty() {
-        next.owed.push(decided.owed(plan.remote.clone()));
+        next.owed
+            .push(decision.pending_decision(plan.remote.clone()));
     }
     next.last_update_ms = ctx.now_ms;
     // `next` has been cleared, but the history must list the partitions and groups.
-    let mut line = transition(entry.state, &next, Cause::Finished, ctx);
-    line.partitions.clone_from(&entry.partitions);
-    line.groups.clone_from(&entry.groups);
+    let mut record = transition(entry.state, &next, Cause::Finished, ctx);
+    record.partitions.clone_from(&entry.partitions);
+    record.groups.clone_from(&entry.groups);
     Some(Change {
         next: Some(next),
         fences: Vec::new(),
-        transition: Some(line),
+        transition: Some(record),
     })
 }
 
 /// Whether a transaction has been open for longer than its timeout. An open transaction with no
 /// start time counts as timed out.
-pub fn is_overdue(entry: &TxnEntry, now_ms: i64) -> bool {
+pub fn is_timed_out(entry: &TxnEntry, now_ms: i64) -> bool {
     let start_ms = entry.start_ms.unwrap_or(0);
     let end_ms = start_ms.saturating_add(entry.timeout_ms.into());
     entry.state == TxnState::Ongoing && end_ms < now_ms
@@ -53,7 +54,7 @@ pub fn is_overdue(entry: &TxnEntry, now_ms: i64) -> bool {
 
 /// Aborts the transaction if it has timed out. The result is whether it had.
 pub fn time_out(entry: &TxnEntry, ctx: &Ctx) -> Decision<bool> {
-    if !is_overdue(entry, ctx.now_ms) {
+    if !is_timed_out(entry, ctx.now_ms) {
         return Decision::Answer(false);
     }
     let origin = AbortOrigin {
@@ -85,11 +86,11 @@ pub fn abort(
     if let Err(error) = check_session(entry, session.pid, session.epoch, false) {
         return Decision::Refuse(error);
     }
-    if entry.state.prepared().is_some() || entry.is_gated() {
+    if entry.state.prepared().is_some() || entry.awaits_markers() {
         return Decision::Refuse(TxnError::ConcurrentTransactions);
     }
-    let another = txn_seq.is_some_and(|txn_seq| txn_seq != entry.txn_seq);
-    if entry.state != TxnState::Ongoing || another {
+    let is_other_txn = txn_seq.is_some_and(|txn_seq| txn_seq != entry.txn_seq);
+    if entry.state != TxnState::Ongoing || is_other_txn {
         return Decision::Refuse(TxnError::InvalidTxnState);
     }
     let origin = AbortOrigin {
@@ -104,7 +105,7 @@ pub fn abort(
 pub fn is_expired(entry: &TxnEntry, now_ms: i64, expiration_ms: i64) -> bool {
     let idle = entry.state == TxnState::Empty || entry.state.completed().is_some();
     let age_ms = now_ms.saturating_sub(entry.last_update_ms);
-    idle && !entry.is_gated() && age_ms >= expiration_ms
+    idle && !entry.awaits_markers() && age_ms >= expiration_ms
 }
 
 /// Removes an expired transactional ID. Its sequence number need not be kept: sequence numbers are
@@ -123,11 +124,11 @@ pub fn expire(entry: &TxnEntry, expiration_ms: i64, ctx: &Ctx) -> Decision<()> {
         then,
     ) {
         Decision::Persist(change, then) => {
-            let gone = Change {
+            let removal = Change {
                 next: None,
                 ..*change
             };
-            Decision::Persist(Box::new(gone), then)
+            Decision::Persist(Box::new(removal), then)
         }
         other => other,
     }

@@ -10,21 +10,21 @@ use store_adapter::ids::ProducerId;
 const PRODUCERS_MAX: usize = 1024;
 
 /// The time of a write in ms since the Unix epoch, and its offset if it went to a partition.
-pub type Written = (i64, Option<i64>);
+pub type WritePosition = (i64, Option<i64>);
 
 /// The first and last write of one transaction on a partition or group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Trace {
     /// Its first records or staged offsets.
-    pub first: Option<Written>,
+    pub first: Option<WritePosition>,
     /// Its marker, or the commit or discard of its staged offsets.
-    pub marker: Option<Written>,
+    pub marker: Option<WritePosition>,
 }
 
 #[derive(Debug, Default)]
 struct ProducerTraces {
-    open: Option<Written>,
+    open: Option<WritePosition>,
     /// The last transaction that ended, with its sequence number.
     ended: Option<(u64, Trace)>,
 }
@@ -35,7 +35,7 @@ struct ProducerTraces {
 pub struct Traces(BTreeMap<ProducerId, ProducerTraces>);
 
 impl Traces {
-    fn of(&mut self, pid: ProducerId) -> &mut ProducerTraces {
+    fn entry(&mut self, pid: ProducerId) -> &mut ProducerTraces {
         if self.0.len() >= PRODUCERS_MAX && !self.0.contains_key(&pid) {
             self.0.pop_first();
         }
@@ -43,34 +43,34 @@ impl Traces {
     }
 
     /// Records the first write of a transaction.
-    pub fn begin(&mut self, pid: ProducerId, first: Written) {
-        self.of(pid).open = Some(first);
+    pub fn begin(&mut self, pid: ProducerId, first: WritePosition) {
+        self.entry(pid).open = Some(first);
     }
 
     /// Records the end of a transaction. A duplicate changes nothing.
-    pub fn end(&mut self, pid: ProducerId, txn_seq: Option<u64>, marker: Written) {
-        let own = self.of(pid);
-        if txn_seq.is_some_and(|seq| own.ended.is_some_and(|(last, _)| seq <= last)) {
+    pub fn end(&mut self, pid: ProducerId, txn_seq: Option<u64>, marker: WritePosition) {
+        let traces = self.entry(pid);
+        if txn_seq.is_some_and(|seq| traces.ended.is_some_and(|(last, _)| seq <= last)) {
             return;
         }
-        let (first, marker) = (own.open.take(), Some(marker));
-        own.ended = txn_seq
+        let (first, marker) = (traces.open.take(), Some(marker));
+        traces.ended = txn_seq
             .map(|seq| (seq, Trace { first, marker }))
-            .or(own.ended);
+            .or(traces.ended);
     }
 
     /// The first write of the producer's open transaction.
-    pub fn open(&self, pid: ProducerId) -> Option<Written> {
+    pub fn open(&self, pid: ProducerId) -> Option<WritePosition> {
         self.0.get(&pid)?.open
     }
 
     /// A transaction's trace, if known. `is_active` means its coordinator has not completed it.
     pub fn get(&self, pid: ProducerId, txn_seq: u64, is_active: bool) -> Option<Trace> {
-        let own = self.0.get(&pid)?;
-        match own.ended {
+        let traces = self.0.get(&pid)?;
+        match traces.ended {
             Some((last, trace)) if last >= txn_seq => (last == txn_seq).then_some(trace),
             _ => is_active.then_some(Trace {
-                first: own.open,
+                first: traces.open,
                 marker: None,
             }),
         }

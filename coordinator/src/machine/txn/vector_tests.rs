@@ -21,7 +21,7 @@ fn add_response(
     version: i16,
     named: &[RequestedPartition],
 ) -> String {
-    let class = AddClass::Client(version);
+    let class = AddKind::Client(version);
     let decision = add_partitions(entry, session(pid, epoch), named, class, None, &ctx(1));
     show_decision(&decision, show_added)
 }
@@ -180,17 +180,17 @@ fn add_partitions_validates_and_begins_a_transaction() {
         Some(&ongoing(1)),
         session(PID, 1),
         &a,
-        AddClass::Client(0),
+        AddKind::Client(0),
         None,
         &ctx(1),
     );
-    assert_eq!(again, Decision::Answer(Added::InTxn(5)));
+    assert_eq!(again, Decision::Answer(AddResult::InTxn(5)));
     let fresh = completed(1, 0, true);
     let added = add_partitions(
         Some(&fresh),
         session(PID, 1),
         &[requested("B", 1)],
-        AddClass::Client(0),
+        AddKind::Client(0),
         None,
         &ctx(1),
     );
@@ -204,7 +204,7 @@ fn add_partitions_validates_and_begins_a_transaction() {
         Some(&fresh),
         session(PID, 0),
         &a,
-        AddClass::Implicit,
+        AddKind::Implicit,
         None,
         &ctx(2),
     );
@@ -225,14 +225,14 @@ fn partitions_and_groups_per_transaction_are_limited() {
         let many = &many[..count];
         add_partitions(Some(&open), session(PID, 1), many, class, None, &ctx(2))
     };
-    let rejected = add(AddClass::Implicit, 10_001);
+    let rejected = add(AddKind::Implicit, 10_001);
     assert_eq!(show_decision(&rejected, show_added), "120");
     let mut full = open.clone();
     full.groups = (0..1_000).map(|n| Arc::from(format!("g-{n}"))).collect();
     for (class, known, new) in [
-        (AddClass::Client(3), "0 in #5", "42"),
-        (AddClass::Client(4), "0 in #5", "120"),
-        (AddClass::Implicit, "0 in #5", "120"),
+        (AddKind::Client(3), "0 in #5", "42"),
+        (AddKind::Client(4), "0 in #5", "120"),
+        (AddKind::Implicit, "0 in #5", "120"),
     ] {
         for (group, expected) in [("g-7", known), ("another", new)] {
             let group = Arc::from(group);
@@ -432,7 +432,7 @@ fn next_transaction_waits_for_pending_markers() {
             Some(&entry),
             session(PID, 1),
             &c,
-            AddClass::Implicit,
+            AddKind::Implicit,
             None,
             &ctx(2),
         );
@@ -445,7 +445,7 @@ fn next_transaction_waits_for_pending_markers() {
             Some(&entry),
             session(PID, 1),
             &group,
-            AddClass::Client(3),
+            AddKind::Client(3),
             None,
             &ctx(1),
         );
@@ -522,7 +522,7 @@ fn offsets_only_transaction_needs_its_group_coordinator() {
             Some(&empty(0)),
             session(PID, 0),
             &group,
-            AddClass::Client(0),
+            AddKind::Client(0),
             None,
             &ctx(1),
         ),
@@ -553,7 +553,7 @@ fn pending_markers_clear_only_on_confirmation_or_deletion() {
     assert_eq!((entry.pid.0, entry.epoch.0), (SPARE, 0));
     let one = &entry.owed[0];
     assert_eq!((one.producer_id.0, one.record_epoch.0), (PID, 32_766));
-    let done = EntryName {
+    let done = QueueEntryName {
         broker: BrokerId(1),
         pid: ProducerId(PID),
         record_epoch: ProducerEpoch(32_766),
@@ -561,15 +561,15 @@ fn pending_markers_clear_only_on_confirmation_or_deletion() {
     let all = &one.entries[&BrokerId(1)];
     assert_eq!(confirm(&entry, &done, 4, all), None);
     let wrong = [
-        EntryName {
+        QueueEntryName {
             broker: BrokerId(2),
             ..done
         },
-        EntryName {
+        QueueEntryName {
             pid: ProducerId(PID + 1),
             ..done
         },
-        EntryName {
+        QueueEntryName {
             record_epoch: ProducerEpoch(32_765),
             ..done
         },
@@ -586,10 +586,10 @@ fn pending_markers_clear_only_on_confirmation_or_deletion() {
         assert_eq!(confirm(&entry, &done, 5, &nothing), None);
     }
     let confirmed = confirm(&entry, &done, 5, all).unwrap().next.unwrap();
-    assert!(!confirmed.is_gated());
+    assert!(!confirmed.awaits_markers());
     assert_eq!(forget_deleted(&entry, |id| id != topic_id()), None);
     let dropped = forget_deleted(&entry, |id| id == topic_id()).unwrap();
-    assert!(!dropped.next.unwrap().is_gated());
+    assert!(!dropped.next.unwrap().awaits_markers());
     let to_two = |_: &str, _: Option<Uuid>, _: i32| Destination::Broker(BrokerId(2));
     let (moved, obsolete) = reroute(&entry, BrokerId(0), to_two, |_| Destination::Here).unwrap();
     assert_eq!(obsolete, [done]);
@@ -665,7 +665,7 @@ fn recreated_topic_is_not_part_of_the_transaction() {
         topic_id: Some(new_id),
         partition: 77,
     };
-    let class = AddClass::Implicit;
+    let class = AddKind::Implicit;
     let added = add_partitions(
         Some(&entry),
         session(PID, 1),

@@ -119,9 +119,9 @@ pub fn merge(partitions: &mut TopicPartitions, more: TopicPartitions) {
 
 fn remaining(pending: &PendingDecision) -> (TopicPartitions, Groups) {
     let (mut partitions, mut groups) = (TopicPartitions::new(), Groups::new());
-    for one in pending.entries.values() {
-        merge(&mut partitions, one.partitions.clone());
-        groups.extend(one.groups.iter().cloned());
+    for work in pending.entries.values() {
+        merge(&mut partitions, work.partitions.clone());
+        groups.extend(work.groups.iter().cloned());
     }
     (partitions, groups)
 }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     fn pending_commit() -> PendingDecision {
-        let one = |topic: &str, numbers: &[i32]| PendingWork {
+        let work = |topic: &str, numbers: &[i32]| PendingWork {
             partitions: of(topic, numbers),
             groups: Groups::from([Arc::from(topic)]),
             ..PendingWork::default()
@@ -164,7 +164,10 @@ mod tests {
             record_epoch: ProducerEpoch(8),
             marker_epoch: ProducerEpoch(9),
             commit: true,
-            entries: BTreeMap::from([(BrokerId(1), one("u", &[2])), (BrokerId(2), one("u", &[5]))]),
+            entries: BTreeMap::from([
+                (BrokerId(1), work("u", &[2])),
+                (BrokerId(2), work("u", &[5])),
+            ]),
         }
     }
 

@@ -90,11 +90,11 @@ pub async fn audit(env: &Env, volume: &Arc<dyn Volume>, host: Arc<dyn Host>) -> 
         }
     };
     let reader = Reader {
-        owned: OwnedFiles::new(overlay, Arc::clone(&env.random)),
+        owned_files: OwnedFiles::new(overlay, Arc::clone(&env.random)),
         node: &node,
         errors: &mut errors,
     };
-    reader.read().await;
+    reader.check_all().await;
     Audit {
         damage: node.corrupt_files(),
         errors,
@@ -137,18 +137,18 @@ pub(super) async fn lowest_broker(volume: &Arc<dyn Volume>) -> Result<BrokerId, 
 
 /// Reads each kind of file in turn, so that the node reports the corrupt ones.
 struct Reader<'a> {
-    owned: OwnedFiles,
+    owned_files: OwnedFiles,
     node: &'a ClusterNode,
     errors: &'a mut Vec<AuditError>,
 }
 
 impl Reader<'_> {
-    async fn read(mut self) {
-        self.shards().await;
-        self.partitions().await;
-        self.txn_slots().await;
-        self.groups().await;
-        self.shared().await;
+    async fn check_all(mut self) {
+        self.check_shards().await;
+        self.check_partitions().await;
+        self.check_txn_slots().await;
+        self.check_groups().await;
+        self.check_shared_files().await;
     }
 
     fn record_read_error(&mut self, error: &dyn std::fmt::Display) {
@@ -157,16 +157,16 @@ impl Reader<'_> {
 
     /// Checks the files that earlier owners recorded as written in the directory of each shard (a
     /// journal that many partitions share).
-    async fn shards(&mut self) {
+    async fn check_shards(&mut self) {
         for (shard, epoch) in self.node.shards() {
             let owner = CurrentOwner {
                 epoch,
                 broker: self.node.broker(),
                 instance: self.node.instance(),
             };
-            let claim = self.owned.take_over(Area::Shard(shard), owner).await;
+            let claim = self.owned_files.take_over(Area::Shard(shard), owner).await;
             let outcome = match claim {
-                Ok(claim) => self.shard(shard, &claim).await,
+                Ok(claim) => self.check_shard(shard, &claim).await,
                 Err(error) => Err(error),
             };
             if let Err(error) = outcome {
@@ -175,16 +175,16 @@ impl Reader<'_> {
         }
     }
 
-    async fn shard(&self, shard: ShardId, claim: &Claim) -> Result<(), OwnedError> {
-        let dir = layout::shard_dir(shard);
-        for path in claim.written().await? {
+    async fn check_shard(&self, check_shard: ShardId, claim: &Claim) -> Result<(), OwnedError> {
+        let dir = layout::shard_dir(check_shard);
+        for path in claim.written_targets().await? {
             if path.parent() != dir {
                 continue;
             }
             match claim.read(&path, SHARD_FILE_MAX).await {
                 Ok(_) => {}
-                Err(OwnedError::Damaged { path, why }) => {
-                    self.node.report_damage(&path, &why).await;
+                Err(OwnedError::Damaged { path, why: reason }) => {
+                    self.node.report_corruption(&path, &reason).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -192,7 +192,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    async fn partitions(&mut self) {
+    async fn check_partitions(&mut self) {
         let view = self.node.view();
         for topic in view.topics.iter() {
             let partitions = u32::try_from(topic.shards.len()).unwrap_or(u32::MAX);
@@ -207,7 +207,7 @@ impl Reader<'_> {
     }
 
     /// Checks the files of transactional IDs: one per hash slot.
-    async fn txn_slots(&mut self) {
+    async fn check_txn_slots(&mut self) {
         let files = self.node.txn_files();
         for (slot, epoch) in self.node.txn_slots() {
             // `claim` has already reported any corruption.
@@ -218,30 +218,30 @@ impl Reader<'_> {
         }
     }
 
-    async fn groups(&mut self) {
+    async fn check_groups(&mut self) {
         let files = self.node.group_files();
         let slots = self.node.view().assignment.group_slots.len();
         let slots = u32::try_from(slots).unwrap_or(u32::MAX);
-        let mut found = Vec::new();
+        let mut groups = Vec::new();
         for (slot, epoch) in self.node.group_slots() {
             match files.claim(slot, epoch).await {
-                Ok(written) => found.extend(written),
+                Ok(written) => groups.extend(written),
                 Err(error) => self.record_read_error(&error),
             }
         }
         match files.list().await {
-            Ok(listed) => found.extend(listed),
+            Ok(listed) => groups.extend(listed),
             Err(error) => self.record_read_error(&error),
         }
-        found.sort();
-        found.dedup();
-        for group in found {
+        groups.sort();
+        groups.dedup();
+        for group in groups {
             let slot = group.slot(slots);
-            let named = match &group {
+            let group_id = match &group {
                 FoundGroup::Named(group) => Ok(Some(group.clone())),
                 FoundGroup::Hashed { name, .. } => files.identify(slot, name).await,
             };
-            let read = match named {
+            let read = match group_id {
                 Ok(Some(group)) => files.read(slot, &group).await.map(|_| ()),
                 Ok(None) => Ok(()),
                 Err(error) => Err(error),
@@ -254,7 +254,7 @@ impl Reader<'_> {
     }
 
     /// Checks the marker queues, security files, producer fences and producer ID blocks.
-    async fn shared(&mut self) {
+    async fn check_shared_files(&mut self) {
         if let Err(error) = self.node.queue_files().all().await {
             self.record_read_error(&error);
         }
@@ -275,9 +275,9 @@ impl Reader<'_> {
         match SharedFiles(self.node.volume()).id_blocks().await {
             Ok(blocks) => {
                 for block in blocks.iter().filter(|one| one.broker != self.node.broker()) {
-                    if let Err(why) = &block.content {
+                    if let Err(reason) = &block.content {
                         let path = StateFile::ProducerIds(block.broker).path();
-                        self.node.report_damage(path.as_str(), why).await;
+                        self.node.report_corruption(path.as_str(), reason).await;
                     }
                 }
             }

@@ -13,7 +13,7 @@ type Load = (usize, usize);
 /// Assigns every area without an eligible owner to the least loaded broker, then makes at most
 /// `moves` moves to even out the load. `weights` holds each area's partition count, which is 0 for
 /// slots. Changes nothing if no broker is eligible.
-pub(super) fn place(
+pub(super) fn assign_owners(
     owners: &mut [Option<BrokerId>],
     weights: &[usize],
     eligible: &[BrokerId],
@@ -77,28 +77,28 @@ fn best_move(
 
 /// Extends a topic's `shards` to `total` partitions. New partitions rotate over the brokers, and
 /// each goes to its broker's emptiest shard. `weights` holds each shard's partition count.
-pub(super) fn spread(
+pub(super) fn spread_partitions(
     owners: &[BrokerId],
     weights: &[usize],
     shards: &mut Vec<ShardId>,
     total: u32,
 ) {
     /// A broker's partitions of this topic, all its partitions, and its shards by weight.
-    type Share = (usize, usize, Vec<(usize, ShardId)>);
-    let mut brokers: BTreeMap<BrokerId, Share> = BTreeMap::new();
+    type BrokerLoad = (usize, usize, Vec<(usize, ShardId)>);
+    let mut brokers: BTreeMap<BrokerId, BrokerLoad> = BTreeMap::new();
     for ((shard, owner), weight) in (0..).map(ShardId).zip(owners).zip(weights) {
-        let (topic_partitions, all, own) = brokers.entry(*owner).or_default();
+        let (topic_partitions, total_partitions, owned_shards) = brokers.entry(*owner).or_default();
         *topic_partitions += shards.iter().filter(|used| **used == shard).count();
-        *all += weight;
-        own.push((*weight, shard));
+        *total_partitions += weight;
+        owned_shards.push((*weight, shard));
     }
     for _ in shards.len()..usize::try_from(total).unwrap_or(0) {
         let next = brokers.values_mut().min_by_key(|next| (next.0, next.1));
-        let Some((topic_partitions, all, own)) = next else {
+        let Some((topic_partitions, total_partitions, owned_shards)) = next else {
             return;
         };
-        (*topic_partitions, *all) = (*topic_partitions + 1, *all + 1);
-        if let Some((weight, shard)) = own.iter_mut().min() {
+        (*topic_partitions, *total_partitions) = (*topic_partitions + 1, *total_partitions + 1);
+        if let Some((weight, shard)) = owned_shards.iter_mut().min() {
             *weight += 1;
             shards.push(*shard);
         }
@@ -114,7 +114,7 @@ mod tests {
     fn placed(owners: &[i32], weights: &[usize], eligible: &[i32], moves: usize) -> Vec<i32> {
         let mut owners: Vec<_> = owners.iter().map(|id| Some(BrokerId(*id))).collect();
         let eligible: Vec<_> = eligible.iter().copied().map(BrokerId).collect();
-        place(&mut owners, weights, &eligible, moves);
+        assign_owners(&mut owners, weights, &eligible, moves);
         owners.iter().map(|owner| owner.unwrap().0).collect()
     }
 
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn new_partitions_rotate_over_brokers_and_then_their_shards() {
         let (owners, mut shards) = ([0, 0, 1, 1].map(BrokerId), vec![ShardId(2)]);
-        spread(&owners, &[100, 0, 1, 0], &mut shards, 5);
+        spread_partitions(&owners, &[100, 0, 1, 0], &mut shards, 5);
         assert_eq!(shards, [2, 1, 3, 1, 2].map(ShardId));
     }
 

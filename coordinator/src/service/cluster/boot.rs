@@ -34,7 +34,7 @@ use crate::volume::layout::{self, StateFile};
 
 /// A broker that has started.
 #[derive(Debug)]
-pub(super) struct Booted {
+pub(super) struct StartedNode {
     pub(super) shared: Shared,
     /// The right to write this broker's own files. Its epoch is the instance number.
     pub(super) claim: Arc<Claim>,
@@ -47,7 +47,7 @@ pub(super) struct Booted {
 pub(super) async fn boot(
     context: NodeContext,
     corruption_log: Arc<CorruptionLog>,
-) -> Result<Booted, StartError> {
+) -> Result<StartedNode, StartError> {
     let (env, id) = (context.env.clone(), context.config.broker_id);
     let files = Files {
         volume: context.volume.clone(),
@@ -55,23 +55,24 @@ pub(super) async fn boot(
         corruption_log,
         broker: id,
     };
-    let owned = OwnedFiles::new(context.volume.clone(), env.random.clone());
+    let owned_files = OwnedFiles::new(context.volume.clone(), env.random.clone());
     // Check before any write, so that another cluster's volume is left untouched.
     let cluster_id = check_volume(&context, &files).await?;
     make_dirs(&files, id).await?;
     check_rename(&files, id).await?;
     let mut scan = registration::scan(&files, &context).await?;
-    let running = scan.others.values().find(|other| other.seen);
-    if let (Some(other), Some(found), Some(wanted)) = (running, cluster_id, &context.new_cluster_id)
-        && found != *wanted
+    let running = scan.others.values().find(|other| other.seen_running);
+    if let (Some(other), Some(found), Some(own_id)) = (running, cluster_id, &context.new_cluster_id)
+        && found != *own_id
     {
-        let why = format!("its cluster id is {found}, but this broker's cluster.id is {wanted}");
-        let broker = other.registration.id;
-        return Err(StartError::CannotJoin { broker, why });
+        return Err(StartError::CannotJoin {
+            broker: other.registration.id,
+            why: format!("its cluster id is {found}, but this broker's cluster.id is {own_id}"),
+        });
     }
-    let claim = Arc::new(owned.claim_next(Area::Broker(id), id, None).await?);
+    let claim = Arc::new(owned_files.claim_next(Area::Broker(id), id, None).await?);
     let heartbeat = registration::register(&files, &claim, &context, scan.counter).await?;
-    if context.sharing().is_some() {
+    if context.shared_membership().is_some() {
         // Of two brokers that start together, at least one sees the other here.
         for (other, found) in registration::read_all(&files).await? {
             if other != id {
@@ -84,7 +85,7 @@ pub(super) async fn boot(
         view: watch::Sender::new(Arc::new(ClusterView::unassigned(id))),
         context: Arc::new(context),
         files,
-        owned,
+        owned_files,
     };
     let watcher = Watcher::new(shared.clone(), heartbeat, scan.others);
     let (roster, (watcher_commands, queue)) =
@@ -110,7 +111,7 @@ pub(super) async fn boot(
         watcher_task.await;
         return Err(error);
     }
-    Ok(Booted {
+    Ok(StartedNode {
         shared,
         claim,
         roster,
@@ -127,10 +128,11 @@ async fn lead_or_join(
     is_alone: bool,
 ) -> Result<(), StartError> {
     if is_alone {
-        let own = claim.owner();
-        let claiming = (shared.owned).claim_next(Area::Controller, own.broker, Some(own.instance));
+        let owner = claim.owner();
+        let claiming =
+            (shared.owned_files).claim_next(Area::Controller, owner.broker, Some(owner.instance));
         match async { node.become_controller(claiming.await?).await }.await {
-            Err(StartError::TakenOver) if shared.context.sharing().is_some() => {
+            Err(StartError::TakenOver) if shared.context.shared_membership().is_some() => {
                 shared.state.set_controller(false);
             }
             result => return result,
@@ -146,8 +148,8 @@ async fn lead_or_join(
 async fn make_dirs(files: &Files, broker: BrokerId) -> Result<(), StartError> {
     let volume = &files.volume;
     volume.create_dir_all(&layout::owners_dir()).await?;
-    for place in [StateFile::Broker(broker), StateFile::ProducerIds(broker)] {
-        volume.create_dir_all(&place.path().parent()).await?;
+    for file in [StateFile::Broker(broker), StateFile::ProducerIds(broker)] {
+        volume.create_dir_all(&file.path().parent()).await?;
     }
     volume.create_dir_all(&layout::deleted_dir()).await?;
     volume.create_dir_all(&layout::offsets_dir()).await?;

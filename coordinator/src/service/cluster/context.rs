@@ -29,7 +29,7 @@ pub(super) struct NodeContext {
 
 impl NodeContext {
     /// The membership settings; `None` if this broker cannot share the volume.
-    pub(super) fn sharing(&self) -> Option<&Membership> {
+    pub(super) fn shared_membership(&self) -> Option<&Membership> {
         let can_share = |own: &&Membership| own.exclusive.is_none() && !self.config.assigned;
         self.membership.as_ref().filter(can_share)
     }

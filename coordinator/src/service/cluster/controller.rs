@@ -38,7 +38,7 @@ pub(super) struct Controller {
     broker: BrokerId,
     pub(super) members: Vec<Member>,
     /// When the members last changed.
-    pub(super) changed_at: Duration,
+    pub(super) members_changed_at: Duration,
     /// `None` if this broker cannot share the volume.
     pub(super) membership: Option<Membership>,
     /// The file with the key for inter-broker authentication is known to exist.
@@ -46,7 +46,7 @@ pub(super) struct Controller {
     /// The written assignment needs no further balancing.
     pub(super) is_balanced: bool,
     /// The next assignment includes one rebalancing step.
-    pub(super) balancing: bool,
+    pub(super) rebalance_due: bool,
     /// The assignment is managed externally.
     externally_assigned: bool,
     pub(super) cluster: ClusterFile,
@@ -56,10 +56,10 @@ pub(super) struct Controller {
     /// This broker's own health, as the next assignment will list it.
     health: Health,
     /// The last assignment written. A write with an unknown outcome counts as written.
-    pub(super) written: Option<AssignmentFile>,
+    pub(super) last_assignment: Option<AssignmentFile>,
     pub(super) topics: TopicIndex,
     /// Topics whose files must be reread before they can be changed.
-    uncertain: BTreeSet<String>,
+    uncertain_topics: BTreeSet<String>,
     /// Whether the assignment on the volume is out of date.
     pub(super) dirty: bool,
 }
@@ -76,27 +76,30 @@ impl Controller {
     ) -> Result<Self, StartError> {
         let (env, config) = (&context.env, &context.config);
         let path = StateFile::Assignment.path();
-        let written: Option<AssignmentFile> = files.read(&claim, &path).await?;
+        let last_assignment: Option<AssignmentFile> = files.read(&claim, &path).await?;
         // The controller epoch is the number of the claim that won the role, unless an older volume
         // has had more controllers than claims.
-        let next_epoch = written.as_ref().map_or(0, |old| old.controller_epoch) + 1;
+        let next_epoch = last_assignment
+            .as_ref()
+            .map_or(0, |old| old.controller_epoch)
+            + 1;
         let mut controller = Self {
             env: env.clone(),
             broker: config.broker_id,
             members: Vec::new(),
-            changed_at: Duration::ZERO,
-            membership: context.sharing().cloned(),
+            members_changed_at: Duration::ZERO,
+            membership: context.shared_membership().cloned(),
             has_secret: false,
             is_balanced: false,
-            balancing: false,
-            externally_assigned: config.assigned && written.is_some(),
+            rebalance_due: false,
+            externally_assigned: config.assigned && last_assignment.is_some(),
             cluster: cluster.clone(),
             cluster_uncertain: false,
             epoch: claim.epoch().instance.max(next_epoch),
             health: Health::Alive,
-            written,
+            last_assignment,
             topics: TopicIndex::default(),
-            uncertain: BTreeSet::new(),
+            uncertain_topics: BTreeSet::new(),
             dirty: true,
             files: TopicFiles::new(files.clone(), claim),
         };
@@ -131,7 +134,7 @@ impl Controller {
         let known = KnownState {
             topics: &self.topics,
             has_all_tombstones,
-            assignment: self.written.as_ref(),
+            assignment: self.last_assignment.as_ref(),
         };
         let found = self.files.load(name, &known).await?;
         if let Some(old) = self.topics.get(name).cloned() {
@@ -144,7 +147,7 @@ impl Controller {
             LoadedTopic::Corrupt => self.topics.set_corrupt(name, true),
             LoadedTopic::Topic(topic) => self.topics.insert(Arc::new(topic)),
         }
-        self.uncertain.remove(name);
+        self.uncertain_topics.remove(name);
         self.dirty = true;
         Ok(())
     }
@@ -152,7 +155,7 @@ impl Controller {
     /// Rereads every file whose last write failed. Topics that cannot be read stay uncertain.
     pub(super) async fn reload_uncertain(&mut self) {
         self.reload_cluster_if_uncertain().await;
-        for name in self.uncertain.clone() {
+        for name in self.uncertain_topics.clone() {
             if let Err(error) = self.reload_topic(&name, false).await {
                 tracing::debug!(
                     %error,
@@ -184,7 +187,7 @@ impl Controller {
                 Ok(topic)
             }
             Err(error) => {
-                self.uncertain.insert(new.name.clone());
+                self.uncertain_topics.insert(new.name.clone());
                 Err(topic_error(error, &new.name))
             }
         }
@@ -193,9 +196,9 @@ impl Controller {
     fn check_new(&self, new: &NewTopic) -> Result<(), TopicError> {
         self.check_may_change()?;
         topic_name::validate(&new.name)?;
-        if self.uncertain.contains(&new.name) {
-            let why = "the outcome of an earlier change is still unknown".to_owned();
-            return Err(TopicError::Unavailable(why));
+        if self.uncertain_topics.contains(&new.name) {
+            let reason = "the outcome of an earlier change is still unknown".to_owned();
+            return Err(TopicError::Unavailable(reason));
         }
         check_new(&self.topics, &new.name, new.partitions)?;
         check_configs(&new.configs)
@@ -204,8 +207,8 @@ impl Controller {
     /// Rejects topic changes if the assignment is managed externally.
     fn check_may_change(&self) -> Result<(), TopicError> {
         if self.externally_assigned {
-            let why = "topics are managed by another controller".to_owned();
-            return Err(TopicError::Unavailable(why));
+            let reason = "topics are managed by another controller".to_owned();
+            return Err(TopicError::Unavailable(reason));
         }
         Ok(())
     }
@@ -214,9 +217,9 @@ impl Controller {
     fn topic_to_change(&self, id: Uuid) -> Result<Arc<Topic>, TopicError> {
         self.check_may_change()?;
         let topic = self.topics.by_id(id).ok_or(TopicError::UnknownId { id })?;
-        if self.uncertain.contains(&*topic.name) {
-            let why = "the outcome of an earlier change is still unknown".to_owned();
-            return Err(TopicError::Unavailable(why));
+        if self.uncertain_topics.contains(&*topic.name) {
+            let reason = "the outcome of an earlier change is still unknown".to_owned();
+            return Err(TopicError::Unavailable(reason));
         }
         Ok(topic.clone())
     }
@@ -261,7 +264,7 @@ impl Controller {
         outcome: Result<(), OwnedError>,
     ) -> Result<Arc<Topic>, TopicError> {
         if let Err(error) = outcome {
-            self.uncertain.insert(topic.name.to_string());
+            self.uncertain_topics.insert(topic.name.to_string());
             return Err(topic_error(error, &topic.name));
         }
         let topic = Arc::new(topic);
@@ -287,17 +290,17 @@ impl Controller {
     /// partitions. A single broker assigns them round-robin, starting at a shard derived from the
     /// topic ID.
     fn choose_shards(&self, topic: &Topic, total: u32) -> Vec<ShardId> {
-        let owners = self.written.iter().flat_map(|file| &file.shards);
+        let owners = self.last_assignment.iter().flat_map(|file| &file.shards);
         let owners: Vec<BrokerId> = owners.map(|shard| shard.broker).collect();
         let mut shards = topic.shards.clone();
         if self.is_shared() {
             let weights = self.topics.partitions_by_shard(owners.len());
-            balance::spread(&owners, &weights, &mut shards, total);
+            balance::spread_partitions(&owners, &weights, &mut shards, total);
         }
         let count = u32::try_from(owners.len()).unwrap_or(u32::MAX).max(1);
-        let (first, ..) = topic.id.as_fields();
+        let (id_prefix, ..) = topic.id.as_fields();
         let rest = (0..total).skip(shards.len());
-        shards.extend(rest.map(|n| ShardId((first % count + n % count) % count)));
+        shards.extend(rest.map(|n| ShardId((id_prefix % count + n % count) % count)));
         shards
     }
 
@@ -307,7 +310,7 @@ impl Controller {
         let name = topic.name.to_string();
         let now_ms = self.env.clock.wall_ms();
         if let Err(error) = self.files.commit_deletion(&topic, now_ms).await {
-            self.uncertain.insert(name.clone());
+            self.uncertain_topics.insert(name.clone());
             return Err(topic_error(error, &name));
         }
         self.topics.set_deleted(id);
@@ -320,14 +323,14 @@ impl Controller {
                 topic = name,
                 "failed to mark the topic directory as deleted; will retry"
             );
-            self.uncertain.insert(name);
+            self.uncertain_topics.insert(name);
         }
         Ok(())
     }
 
     /// Fails with `Stale` if another controller has claimed the role.
-    pub(super) async fn check(&self) -> Result<(), OwnedError> {
-        self.files.check().await
+    pub(super) async fn check_ownership(&self) -> Result<(), OwnedError> {
+        self.files.check_ownership().await
     }
 
     /// Changes this broker's health with the next commit.
@@ -347,11 +350,11 @@ impl Controller {
         };
         let version = |file: &AssignmentFile| (file.controller_epoch, file.assignment_version);
         let newer = self
-            .written
+            .last_assignment
             .as_ref()
             .is_none_or(|old| version(&found) > version(old));
         if newer {
-            self.written = Some(found);
+            self.last_assignment = Some(found);
         }
         Ok(newer)
     }
@@ -367,9 +370,9 @@ impl Controller {
 
     pub(super) fn next_assignment(&self, balance: bool) -> AssignmentFile {
         let mut members = self.members.clone();
-        for own in members.iter_mut().filter(|one| one.id == self.broker) {
+        for member in members.iter_mut().filter(|one| one.id == self.broker) {
             if self.health != Health::Alive {
-                own.health = Some(self.health);
+                member.health = Some(self.health);
             }
         }
         let inputs = Inputs {
@@ -383,13 +386,13 @@ impl Controller {
             group_slots: self.cluster.group_slots,
             topics: &self.topics,
         };
-        placement::next(self.written.as_ref(), &inputs)
+        placement::next(self.last_assignment.as_ref(), &inputs)
     }
 
     async fn write_assignment(&mut self) -> Result<(), OwnedError> {
         self.prepare_sharing().await?;
         self.prepare_decoy().await;
-        let balance = std::mem::take(&mut self.balancing);
+        let balance = std::mem::take(&mut self.rebalance_due);
         self.is_balanced = false;
         let mut next = self.next_assignment(balance);
         // Followers read the topic metadata from the assignment. The cached copy does not need it.
@@ -398,11 +401,11 @@ impl Controller {
         next.set_catalog(None);
         match &outcome {
             Ok(()) => {
-                self.written = Some(next);
+                self.last_assignment = Some(next);
                 self.dirty = false;
             }
             // Another broker may have read it, so its version and epochs count as used.
-            Err(OwnedError::MaybeApplied(_)) => self.written = Some(next),
+            Err(OwnedError::MaybeApplied(_)) => self.last_assignment = Some(next),
             Err(_) => {}
         }
         outcome
@@ -410,7 +413,7 @@ impl Controller {
 
     /// Builds the snapshot for readers. Call it only after a successful commit.
     pub(super) fn view(&self) -> Option<ClusterView> {
-        let file = self.written.as_ref()?;
+        let file = self.last_assignment.as_ref()?;
         let mut topics = self.topics.clone();
         topics.dirs = self.files.dirs.suffixed().clone();
         Some(ClusterView {

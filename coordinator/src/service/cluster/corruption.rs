@@ -30,7 +30,7 @@ pub struct CorruptFile {
 
 /// A failed write of coordinator state.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(super) struct WriteFailure {
     pub(super) path: VolumePath,
     pub(super) cause: String,
     pub(super) at: Duration,
@@ -39,34 +39,36 @@ pub(super) struct Failure {
 /// The corrupt files found since this process started, by path.
 #[derive(Debug, Default)]
 pub struct CorruptionLog {
-    found: Mutex<BTreeMap<String, CorruptFile>>,
+    by_path: Mutex<BTreeMap<String, CorruptFile>>,
     /// Serializes copies to quarantine.
-    copying: tokio::sync::Mutex<()>,
+    copy_lock: tokio::sync::Mutex<()>,
     /// The latest write of coordinator state that failed.
-    pub(super) failure: Mutex<Option<Failure>>,
+    pub(super) write_failure: Mutex<Option<WriteFailure>>,
 }
 
 impl CorruptionLog {
     /// Every corrupt file, ordered by path.
     pub fn list(&self) -> Vec<CorruptFile> {
-        self.found.lock().values().cloned().collect()
+        self.by_path.lock().values().cloned().collect()
     }
 
     /// The number of corrupt files.
     pub fn len(&self) -> usize {
-        self.found.lock().len()
+        self.by_path.lock().len()
     }
 
     /// Whether no corruption was found.
     pub fn is_empty(&self) -> bool {
-        self.found.lock().is_empty()
+        self.by_path.lock().is_empty()
     }
 
     /// Records and logs a corrupt file, unless it is already recorded with the same reason.
     pub(super) fn report(&self, file: CorruptFile) {
-        let mut found = self.found.lock();
-        let known = found.get(&file.path).map(|known| &known.why);
-        if known == Some(&file.why) {
+        let mut by_path = self.by_path.lock();
+        let known_reason = by_path
+            .get(&file.path)
+            .map(|known_reason| &known_reason.why);
+        if known_reason == Some(&file.why) {
             return;
         }
         tracing::error!(
@@ -75,8 +77,8 @@ impl CorruptionLog {
             copy = file.copy.as_deref().unwrap_or("none"),
             "found a corrupt file on the volume"
         );
-        if known.is_some() || found.len() < CORRUPT_FILES_MAX {
-            found.insert(file.path.clone(), file);
+        if known_reason.is_some() || by_path.len() < CORRUPT_FILES_MAX {
+            by_path.insert(file.path.clone(), file);
         }
     }
 }
@@ -116,7 +118,7 @@ impl Quarantine<'_> {
         bytes: Bytes,
     ) -> Result<VolumePath, QuarantineError> {
         // A concurrent copy's temporary file would be mistaken for a crash leftover and removed.
-        let _one_at_a_time = log.copying.lock().await;
+        let _one_at_a_time = log.copy_lock.lock().await;
         let dir = layout::quarantine_dir();
         self.volume.create_dir_all(&dir).await?;
         let copy = dir.join(&layout::quarantine_name(path, fnv1a64(&bytes)));

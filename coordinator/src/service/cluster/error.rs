@@ -126,7 +126,7 @@ impl From<OwnedError> for StartError {
     fn from(error: OwnedError) -> Self {
         match error {
             OwnedError::Stale => Self::TakenOver,
-            OwnedError::Damaged { path, why } => Self::Damaged { path, why },
+            OwnedError::Damaged { path, why: reason } => Self::Damaged { path, why: reason },
             OwnedError::NotApplied(error) | OwnedError::MaybeApplied(error) => Self::Volume(error),
         }
     }
@@ -161,7 +161,7 @@ impl From<OwnedError> for NodeError {
     fn from(error: OwnedError) -> Self {
         match error {
             OwnedError::Stale => Self::Fenced,
-            OwnedError::Damaged { path, why } => Self::Damaged { path, why },
+            OwnedError::Damaged { path, why: reason } => Self::Damaged { path, why: reason },
             OwnedError::NotApplied(error) | OwnedError::MaybeApplied(error) => {
                 Self::Unavailable(error.to_string())
             }

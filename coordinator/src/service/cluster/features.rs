@@ -19,7 +19,7 @@ pub(super) fn with_missing_levels(cluster: &ClusterFile, initial: &Levels) -> Op
 
 impl Controller {
     /// Finalizes levels of features. They are not visible before [`Controller::commit`].
-    pub(super) async fn finalize(&mut self, levels: Levels) -> Result<(), NodeError> {
+    pub(super) async fn finalize_features(&mut self, levels: Levels) -> Result<(), NodeError> {
         let change = |cluster: &mut ClusterFile| {
             let before = cluster.features.clone();
             cluster.features.extend(levels);
@@ -54,16 +54,16 @@ impl Controller {
         change: impl FnOnce(&mut ClusterFile) + Send,
     ) -> Result<(), NodeError> {
         if self.cluster_uncertain {
-            let why = "the outcome of an earlier change is still unknown".to_owned();
-            return Err(NodeError::Unavailable(why));
+            let reason = "the outcome of an earlier change is still unknown".to_owned();
+            return Err(NodeError::Unavailable(reason));
         }
         let mut next = self.cluster.clone();
         change(&mut next);
         if next == self.cluster {
             return Ok(());
         }
-        let written = self.files.replace(&StateFile::Cluster.path(), &next).await;
-        match &written {
+        let outcome = self.files.replace(&StateFile::Cluster.path(), &next).await;
+        match &outcome {
             Ok(()) => {
                 self.cluster = next;
                 self.dirty = true;
@@ -71,7 +71,7 @@ impl Controller {
             Err(OwnedError::MaybeApplied(_)) => self.cluster_uncertain = true,
             Err(_) => {}
         }
-        Ok(written?)
+        Ok(outcome?)
     }
 
     /// Rereads `cluster.json` if the outcome of the last write is unknown.

@@ -25,16 +25,16 @@ pub(super) async fn check_volume(
     context: &NodeContext,
     files: &Files,
 ) -> Result<Option<String>, StartError> {
-    let remembered = read_local_cluster_id(context)?;
+    let local_id = read_local_cluster_id(context)?;
     let cluster = match peek_cluster(files).await? {
         Some(cluster) => cluster,
-        None => match check_volume_is_new(files, remembered.as_deref(), Listing::Cached).await {
+        None => match check_volume_is_new(files, local_id.as_deref(), Listing::Cached).await {
             Ok(()) => return Ok(None),
             // Another broker may have created the cluster meanwhile.
             Err(error) => peek_cluster(files).await?.ok_or(error)?,
         },
     };
-    check_cluster(&cluster, remembered.as_deref())?;
+    check_cluster(&cluster, local_id.as_deref())?;
     Ok(Some(cluster.cluster_id))
 }
 
@@ -74,18 +74,18 @@ async fn peek_cluster(files: &Files) -> Result<Option<ClusterFile>, StartError> 
     }
 }
 
-fn check_cluster(cluster: &ClusterFile, remembered: Option<&str>) -> Result<(), StartError> {
+fn check_cluster(cluster: &ClusterFile, local_id: Option<&str>) -> Result<(), StartError> {
     if !(CLUSTER_VERSION..=SHARED_VERSION).contains(&cluster.version) {
         let found = cluster.version;
         return Err(StartError::UnsupportedVersion { found });
     }
-    check_same_cluster(&cluster.cluster_id, remembered)
+    check_same_cluster(&cluster.cluster_id, local_id)
 }
 
-fn check_same_cluster(found: &str, remembered: Option<&str>) -> Result<(), StartError> {
-    match remembered {
-        Some(remembered) if remembered != found => Err(StartError::OtherCluster {
-            remembered: remembered.to_owned(),
+fn check_same_cluster(found: &str, local_id: Option<&str>) -> Result<(), StartError> {
+    match local_id {
+        Some(local_id) if local_id != found => Err(StartError::OtherCluster {
+            remembered: local_id.to_owned(),
             found: found.to_owned(),
         }),
         _ => Ok(()),
@@ -105,17 +105,19 @@ enum Listing {
 /// records no cluster ID, and the volume holds only leftovers of an interrupted first startup.
 async fn check_volume_is_new(
     files: &Files,
-    remembered: Option<&str>,
+    local_id: Option<&str>,
     listing: Listing,
 ) -> Result<(), StartError> {
-    if let Some(remembered) = remembered {
-        let remembered = remembered.to_owned();
-        return Err(StartError::VolumeMissing { remembered });
+    if let Some(local_id) = local_id {
+        let local_id = local_id.to_owned();
+        return Err(StartError::VolumeMissing {
+            remembered: local_id,
+        });
     }
     let root = VolumePath::root();
     // The first name is expected in the root, and the others in the cluster directory.
     let own_dirs = layout::EMPTY_VOLUME_DIRS;
-    for (dir, known) in [
+    for (dir, expected_names) in [
         (root, &own_dirs[..1]),
         (layout::cluster_dir(), &own_dirs[1..]),
     ] {
@@ -129,7 +131,7 @@ async fn check_volume_is_new(
         };
         for entry in names {
             let name = entry.name;
-            let skipped = layout::is_foreign(&name) || known.contains(&name.as_str());
+            let skipped = layout::is_foreign(&name) || expected_names.contains(&name.as_str());
             if skipped || (!entry.is_dir && layout::is_probe(&name)) {
                 continue;
             }
@@ -166,12 +168,12 @@ pub(super) async fn load_or_create_cluster(
     files: &Files,
     claim: &Claim,
 ) -> Result<ClusterFile, StartError> {
-    let remembered = read_local_cluster_id(context)?;
-    let remembered = remembered.as_deref();
+    let local_id = read_local_cluster_id(context)?;
+    let local_id = local_id.as_deref();
     let path = StateFile::Cluster.path();
     let found: Option<ClusterFile> = files.read(claim, &path).await?;
     let cluster = if let Some(cluster) = found {
-        check_cluster(&cluster, remembered)?;
+        check_cluster(&cluster, local_id)?;
         match features::with_missing_levels(&cluster, &context.config.features) {
             Some(completed) => {
                 files.replace(claim, &path, &completed).await?;
@@ -180,11 +182,11 @@ pub(super) async fn load_or_create_cluster(
             None => cluster,
         }
     } else {
-        check_volume_is_new(files, remembered, Listing::Fresh).await?;
-        let wanted = context.new_cluster_id.clone();
+        check_volume_is_new(files, local_id, Listing::Fresh).await?;
+        let configured_id = context.new_cluster_id.clone();
         let cluster = ClusterFile {
             version: CLUSTER_VERSION,
-            cluster_id: wanted.unwrap_or_else(|| new_cluster_id(&context.env)),
+            cluster_id: configured_id.unwrap_or_else(|| new_cluster_id(&context.env)),
             txn_slots: TXN_SLOTS,
             group_slots: GROUP_SLOTS,
             features: context.config.features.clone(),

@@ -49,7 +49,7 @@ impl SharedFiles {
     /// # Errors
     /// When the directory can't be read.
     pub async fn fences(&self) -> Result<Vec<BrokerFile<FencesFile>>, VolumeError> {
-        let writer = |place| match place {
+        let writer = |file| match file {
             StateFile::ProducerFences(broker) => Some(broker),
             _ => None,
         };
@@ -61,7 +61,7 @@ impl SharedFiles {
     /// # Errors
     /// When the directory can't be read.
     pub async fn id_blocks(&self) -> Result<Vec<BrokerFile<IdBlockFile>>, VolumeError> {
-        let writer = |place| match place {
+        let writer = |file| match file {
             StateFile::ProducerIds(broker) => Some(broker),
             _ => None,
         };
@@ -74,15 +74,15 @@ impl SharedFiles {
         dir: &VolumePath,
         writer: impl Fn(StateFile) -> Option<BrokerId>,
     ) -> Result<Vec<BrokerFile<T>>, VolumeError> {
-        let mut found = Vec::new();
+        let mut files = Vec::new();
         for path in self.list(dir).await? {
             if let Some(broker) = StateFile::parse(&path).and_then(&writer) {
                 let content = self.read(&path).await;
-                found.push(BrokerFile { broker, content });
+                files.push(BrokerFile { broker, content });
             }
         }
-        found.sort_by_key(|file| file.broker);
-        Ok(found)
+        files.sort_by_key(|file| file.broker);
+        Ok(files)
     }
 
     /// The queues of every broker, and how many entries are not read because there are more than
@@ -91,8 +91,8 @@ impl SharedFiles {
     /// # Errors
     /// When a directory can't be read.
     pub async fn queues(&self) -> Result<(Vec<QueuedMarkers>, usize), VolumeError> {
-        let mut found = Vec::new();
-        let mut more = 0;
+        let mut entries = Vec::new();
+        let mut omitted = 0;
         for dir in self.list(&layout::marker_queues_dir()).await? {
             if layout::marker_queue_owner(&dir).is_none() {
                 continue;
@@ -103,8 +103,8 @@ impl SharedFiles {
                     Some(StateFile::MarkerDone(to, pid, epoch, seq)) => (to, pid, epoch, Some(seq)),
                     _ => continue,
                 };
-                if found.len() >= QUEUE_SHOWN_MAX {
-                    more += 1;
+                if entries.len() >= QUEUE_SHOWN_MAX {
+                    omitted += 1;
                     continue;
                 }
                 // Skip an entry that was completed or removed since the listing.
@@ -113,7 +113,7 @@ impl SharedFiles {
                     Err(error) => Err(error.to_string()),
                     Ok(bytes) => decode(&bytes).map_err(|error| error.0),
                 };
-                found.push(QueuedMarkers {
+                entries.push(QueuedMarkers {
                     to,
                     pid,
                     epoch,
@@ -122,8 +122,8 @@ impl SharedFiles {
                 });
             }
         }
-        found.sort_by_key(|entry| (entry.to, entry.pid, entry.epoch, entry.done));
-        Ok((found, more))
+        entries.sort_by_key(|entry| (entry.to, entry.pid, entry.epoch, entry.done));
+        Ok((entries, omitted))
     }
 
     fn volume(&self) -> &Arc<dyn Volume> {
@@ -153,8 +153,8 @@ mod tests {
 
     use super::*;
 
-    fn put(volume: &Arc<dyn Volume>, place: &StateFile, text: &'static str) {
-        let path = place.path();
+    fn put(volume: &Arc<dyn Volume>, file: &StateFile, text: &'static str) {
+        let path = file.path();
         block_on(async {
             volume.create_dir_all(&path.parent()).await.unwrap();
             let file = volume.create_new(&path).await.unwrap();
@@ -194,8 +194,8 @@ mod tests {
             r#""coordinatorEpoch":1,"partitions":[],"txnSeq":5}"#
         );
         put(&volume, &StateFile::MarkerQueue(to, pid, epoch), entry);
-        let (queued, more) = block_on(files.queues()).unwrap();
-        assert_eq!((queued.len(), more), (2, 0));
+        let (queued, omitted) = block_on(files.queues()).unwrap();
+        assert_eq!((queued.len(), omitted), (2, 0));
         assert_eq!(queued[0].content.as_ref().unwrap().txn_seq, Some(5));
         assert_eq!(queued[1].done, Some(4));
         assert!(queued[1].content.is_err());

@@ -19,7 +19,7 @@ pub(super) struct WatchedBroker {
     /// How long the broker has been watched without a heartbeat.
     pub(super) silent_for: Duration,
     /// Whether this process has observed the broker running.
-    pub(super) seen: bool,
+    pub(super) seen_running: bool,
 }
 
 impl WatchedBroker {
@@ -27,7 +27,7 @@ impl WatchedBroker {
         Self {
             registration,
             silent_for: Duration::ZERO,
-            seen: true,
+            seen_running: true,
         }
     }
 
@@ -45,7 +45,7 @@ impl WatchedBroker {
         } else {
             Health::Alive
         };
-        self.seen.then_some(health)
+        self.seen_running.then_some(health)
     }
 }
 
@@ -56,14 +56,14 @@ pub(super) type OtherBrokers = BTreeMap<BrokerId, WatchedBroker>;
 pub(super) fn observe(
     others: &mut OtherBrokers,
     id: BrokerId,
-    found: Option<Registration>,
+    registration: Option<Registration>,
     elapsed: Duration,
 ) {
-    match (others.get_mut(&id), found) {
-        (Some(known), Some(found)) if known.registration == found => {
+    match (others.get_mut(&id), registration) {
+        (Some(known), Some(registration)) if known.registration == registration => {
             known.silent_for = known.silent_for.saturating_add(elapsed);
         }
-        (_, Some(found)) => drop(others.insert(id, WatchedBroker::running(found))),
+        (_, Some(registration)) => drop(others.insert(id, WatchedBroker::running(registration))),
         (Some(known), None) => known.silent_for = known.silent_for.saturating_add(elapsed),
         (None, None) => {}
     }
@@ -116,7 +116,7 @@ impl Election {
     /// Returns the claim number to attempt now, if any.
     pub(super) fn step(
         &mut self,
-        own: BrokerId,
+        own_id: BrokerId,
         role: ControllerRole,
         members: &[Member],
         elapsed: Duration,
@@ -126,7 +126,7 @@ impl Election {
         // This broker is a follower, so the role is vacant if it is the recorded holder.
         if role
             .holding_member(members)
-            .is_some_and(|one| one.id != own)
+            .is_some_and(|one| one.id != own_id)
         {
             self.vacant_for = Duration::ZERO;
             return None;
@@ -136,22 +136,22 @@ impl Election {
         } else {
             Duration::ZERO
         };
-        let held = role.holder.map_or(0, |holder| holder.epoch.instance);
-        let highest = held.max(role.highest_claim).max(self.last_claim);
+        let holder_claim = role.holder.map_or(0, |holder| holder.epoch.instance);
+        let highest = holder_claim.max(role.highest_claim).max(self.last_claim);
         let candidates = members
             .iter()
-            .filter(|m| m.is_live() && m.conflict.is_none());
+            .filter(|m| m.is_live() && m.incompatibility.is_none());
         // Lowest ID first, but brokers that are shutting down come last.
         let mut order: Vec<_> = candidates
             .map(|member| (member.health == Some(Health::Draining), member.id))
             .collect();
         order.sort_unstable();
-        let rank = order.iter().position(|(_, id)| *id == own)?;
+        let rank = order.iter().position(|(_, id)| *id == own_id)?;
         let mut wait = heartbeat * u32::try_from(rank).ok()?;
-        if highest > held {
+        if highest > holder_claim {
             // A candidate has claimed a higher number, and may still finish its takeover.
             wait += timeout;
-        } else if self.last_claim == held && held > 0 {
+        } else if self.last_claim == holder_claim && holder_claim > 0 {
             // This broker won the election and then failed to load the controller's files.
             wait += heartbeat;
         }
@@ -178,12 +178,12 @@ pub(super) mod tests {
             peer: None,
             version: String::new(),
             shards: 2,
-            conflict: None,
+            incompatibility: None,
         }
     }
 
     /// A broker's first two claims within ten seconds, as (time in ms, claim number).
-    fn claims(own: i32, highest_claim: u64, health: [Option<Health>; 3]) -> Vec<(u64, u64)> {
+    fn claims(own_id: i32, highest_claim: u64, health: [Option<Health>; 3]) -> Vec<(u64, u64)> {
         let holder = CurrentOwner {
             epoch: OwnerEpoch::single(7),
             broker: BrokerId(0),
@@ -196,8 +196,15 @@ pub(super) mod tests {
         let members: Vec<_> = (0..).zip(health).map(|(id, h)| member(id, h)).collect();
         let ms = Duration::from_millis;
         let mut election = Election::default();
-        let mut step =
-            || election.step(BrokerId(own), role, &members, ms(250), (ms(1000), ms(3500)));
+        let mut step = || {
+            election.step(
+                BrokerId(own_id),
+                role,
+                &members,
+                ms(250),
+                (ms(1000), ms(3500)),
+            )
+        };
         let claims = (0..40).filter_map(|tick| Some((tick * 250, step()?)));
         claims.take(2).collect()
     }

@@ -110,7 +110,7 @@ pub struct Member {
     /// Its [`NodeConfig::shards`].
     pub(super) shards: u32,
     /// Why it cannot be in one cluster with this broker.
-    pub(super) conflict: Option<String>,
+    pub(super) incompatibility: Option<String>,
 }
 
 impl Member {
@@ -121,7 +121,7 @@ impl Member {
 }
 
 /// Why a broker with these settings cannot join the one that registered as `other`.
-pub(super) fn conflict(
+pub(super) fn incompatibility(
     own: &MemberInfo,
     listeners: &[Listener],
     other: &Registration,

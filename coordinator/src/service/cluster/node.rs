@@ -16,7 +16,7 @@ use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore};
 use super::identity;
 use super::membership::Roster;
 use super::node_state::{self, NodeStatus, Writer};
-use super::security::Change;
+use super::security::SecurityChange;
 use super::topic_limits::NewTopic;
 use super::watcher::{Shared, WatcherCommand};
 use crate::service::metadata::settings::{Configs, Levels};
@@ -33,11 +33,11 @@ pub(super) type Reply<T> = oneshot::Sender<T>;
 #[derive(Debug)]
 pub(super) enum Command {
     Topic(TopicChange, Reply<Result<Arc<Topic>, TopicError>>),
-    Delete(Uuid, Reply<Result<(), TopicError>>),
-    Finalize(Levels, Reply<Result<(), NodeError>>),
+    DeleteTopic(Uuid, Reply<Result<(), TopicError>>),
+    FinalizeFeatures(Levels, Reply<Result<(), NodeError>>),
     /// A broker ID, or an empty string for the cluster-wide defaults, and the new configs.
     AlterBroker(String, Configs, Reply<Result<(), NodeError>>),
-    Security(Change, Reply<Result<(), NodeError>>),
+    Security(SecurityChange, Reply<Result<(), NodeError>>),
     ReadPartition(LogId, Reply<Result<PartitionContent, NodeError>>),
     WritePartition(LogId, Box<PartitionFile>, Reply<Result<(), NodeError>>),
     /// The file's path, and what is wrong with it.
@@ -91,7 +91,11 @@ impl Node {
     ) -> Self {
         let owner = claim.owner();
         Self {
-            partitions: PartitionStore::new(shared.owned.clone(), owner.broker, owner.instance),
+            partitions: PartitionStore::new(
+                shared.owned_files.clone(),
+                owner.broker,
+                owner.instance,
+            ),
             shared,
             claim,
             controller: None,
@@ -120,10 +124,13 @@ impl Node {
     pub(super) async fn join(&mut self) -> Result<(), StartError> {
         let mut view = self.shared.view.subscribe();
         let mut status = self.shared.state.status.subscribe();
-        let own = self.claim.owner();
+        let this_process = self.claim.owner();
         loop {
             self.follow_roster().await?;
-            let admitted = view.borrow_and_update().assignment.admits(own);
+            let admitted = view
+                .borrow_and_update()
+                .assignment
+                .lists_as_live(this_process);
             if *status.borrow_and_update() == NodeStatus::Fenced {
                 return Err(StartError::TakenOver);
             }
@@ -156,7 +163,7 @@ impl Node {
                 Ok(()) = self.roster.changed() => self.roster_changed().await,
                 command = commands.recv() => {
                     let Some(command) = command else { return };
-                    if self.batch(command, &mut commands).await {
+                    if self.run_batch(command, &mut commands).await {
                         return;
                     }
                 }
@@ -184,8 +191,11 @@ impl Node {
             return Ok(());
         }
         if let Some(other) = roster.rejected_by {
-            let (broker, why) = (other.id, other.conflict.unwrap_or_default());
-            return Err(StartError::CannotJoin { broker, why });
+            let (broker, reason) = (other.id, other.incompatibility.unwrap_or_default());
+            return Err(StartError::CannotJoin {
+                broker,
+                why: reason,
+            });
         }
         let Some(claim_number) = roster
             .claim_number
@@ -202,7 +212,11 @@ impl Node {
         let result = async {
             // A process that was replaced must not depose its successor.
             self.claim.check().await?;
-            let claim = self.shared.owned.take_over(Area::Controller, owner).await?;
+            let claim = self
+                .shared
+                .owned_files
+                .take_over(Area::Controller, owner)
+                .await?;
             self.become_controller(claim).await
         };
         let result = result.await;
@@ -219,7 +233,7 @@ impl Node {
         let Some(controller) = &mut self.controller else {
             return;
         };
-        let checked = controller.check().await;
+        let ownership = controller.check_ownership().await;
         controller.reload_uncertain().await;
         controller.plan_balancing();
         match controller.follow_external_assignment().await {
@@ -227,7 +241,7 @@ impl Node {
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "failed to read the cluster assignment"),
         }
-        let error = checked.and(self.commit().await).err();
+        let error = ownership.and(self.commit().await).err();
         (self.shared.state).record_write(Writer::Controller, error.as_ref());
         if error == Some(OwnedError::Stale) {
             self.step_down().await;
@@ -236,21 +250,21 @@ impl Node {
 
     /// Applies up to [`BATCH_MAX`] queued commands and writes the assignment once for all of them.
     /// Returns whether the node has stopped.
-    async fn batch(&mut self, first: Command, commands: &mut mpsc::Receiver<Command>) -> bool {
+    async fn run_batch(&mut self, first: Command, commands: &mut mpsc::Receiver<Command>) -> bool {
         if let Some(controller) = &mut self.controller {
             controller.reload_uncertain().await;
         }
         let mut pending = Vec::new();
         let mut next = Some(first);
         let mut stop = None;
-        let mut taken = 0;
+        let mut count = 0;
         while let Some(command) = next.take() {
-            taken += 1;
+            count += 1;
             match command {
                 Command::Stop(reply) => stop = Some(reply),
                 command => pending.extend(self.apply(command).await),
             }
-            if stop.is_none() && taken < BATCH_MAX {
+            if stop.is_none() && count < BATCH_MAX {
                 next = commands.try_recv().ok();
             }
         }
@@ -283,24 +297,26 @@ impl Node {
             Command::Topic(change, reply) => {
                 let outcome = match (controller, change) {
                     (None, _) => Err(TopicError::NotController),
-                    (Some(it), TopicChange::Create(new)) => it.create(new).await,
-                    (Some(it), TopicChange::AlterConfigs(id, new)) => {
-                        it.alter_configs(id, new).await
+                    (Some(active), TopicChange::Create(new)) => active.create(new).await,
+                    (Some(active), TopicChange::AlterConfigs(id, new)) => {
+                        active.alter_configs(id, new).await
                     }
-                    (Some(it), TopicChange::AddPartitions(id, n)) => it.add_partitions(id, n).await,
+                    (Some(active), TopicChange::AddPartitions(id, n)) => {
+                        active.add_partitions(id, n).await
+                    }
                 };
                 return Some(PendingResponse::TopicChanged(outcome, reply));
             }
-            Command::Delete(id, reply) => {
+            Command::DeleteTopic(id, reply) => {
                 let outcome = match controller {
                     Some(controller) => controller.delete(id).await,
                     None => Err(TopicError::NotController),
                 };
                 return Some(PendingResponse::TopicDeleted(outcome, reply));
             }
-            Command::Finalize(levels, reply) => {
+            Command::FinalizeFeatures(levels, reply) => {
                 let outcome = match controller {
-                    Some(controller) => controller.finalize(levels).await,
+                    Some(controller) => controller.finalize_features(levels).await,
                     None => Err(NodeError::Fenced),
                 };
                 return Some(PendingResponse::ClusterChanged(outcome, reply));
@@ -325,8 +341,8 @@ impl Node {
             Command::WritePartition(log, file, reply) => {
                 respond(reply, self.partitions.write(files, &view, log, *file).await);
             }
-            Command::ReportCorrupt(path, why, reply) => {
-                files.report_corrupt_store_file(&path, why).await;
+            Command::ReportCorrupt(path, reason, reply) => {
+                files.report_corrupt_store_file(&path, reason).await;
                 respond(reply, ());
             }
             Command::Drain(reply) => {
@@ -379,7 +395,7 @@ impl Node {
     /// or is fenced if it cannot share the volume or has been replaced.
     async fn step_down(&mut self) {
         let state = &self.shared.state;
-        if self.shared.context.sharing().is_none() {
+        if self.shared.context.shared_membership().is_none() {
             return state.fence();
         }
         if self.controller.take().is_none() {

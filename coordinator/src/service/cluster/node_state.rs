@@ -41,7 +41,7 @@ pub(super) enum Writer {
 struct Failures {
     heartbeat: Option<String>,
     controller: Option<String>,
-    logged: LogLimiter,
+    log_limiter: LogLimiter,
 }
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub(super) struct NodeState {
     pub(super) status: watch::Sender<NodeStatus>,
     failures: Mutex<Failures>,
     /// Until when the view counts as current, in monotonic milliseconds.
-    lease_ms: AtomicU64,
+    lease_until_ms: AtomicU64,
     /// This process is the controller, or is claiming the role.
     is_controller: AtomicBool,
     /// The key for inter-broker authentication.
@@ -68,7 +68,7 @@ impl NodeState {
             clock,
             status: watch::Sender::new(NodeStatus::Running),
             failures: Mutex::default(),
-            lease_ms: AtomicU64::new(UNLIMITED),
+            lease_until_ms: AtomicU64::new(UNLIMITED),
             is_controller: AtomicBool::new(false),
             secret: Mutex::default(),
             security: RwLock::default(),
@@ -96,14 +96,14 @@ impl NodeState {
     }
 
     pub(super) fn is_current(&self) -> bool {
-        let until = self.lease_ms.load(Ordering::Relaxed);
+        let until = self.lease_until_ms.load(Ordering::Relaxed);
         until == UNLIMITED || millis(self.clock.monotonic()) < until
     }
 
     /// Sets how long the view counts as current; `None` means indefinitely.
     pub(super) fn set_lease(&self, until: Option<Duration>) {
         let until = until.map_or(UNLIMITED, millis);
-        self.lease_ms.store(until, Ordering::Relaxed);
+        self.lease_until_ms.store(until, Ordering::Relaxed);
     }
 
     pub(super) fn secret(&self) -> Option<Secret> {
@@ -135,7 +135,7 @@ impl NodeState {
             Writer::Controller => &mut failures.controller,
         } = reported.map(ToString::to_string);
         if let Some(error) = error {
-            if reported.is_some() && failures.logged.is_due(self.clock.monotonic()) {
+            if reported.is_some() && failures.log_limiter.is_due(self.clock.monotonic()) {
                 tracing::warn!(
                     %error,
                     "failed to write a heartbeat or assignment to the volume; make the file \
@@ -145,7 +145,10 @@ impl NodeState {
                 tracing::debug!(%error, "failed to write a heartbeat or assignment");
             }
         }
-        if failures.heartbeat.is_none() && failures.controller.is_none() && failures.logged.end() {
+        if failures.heartbeat.is_none()
+            && failures.controller.is_none()
+            && failures.log_limiter.end()
+        {
             tracing::info!("heartbeat and assignment writes to the volume have recovered");
         }
     }

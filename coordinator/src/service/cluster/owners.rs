@@ -18,22 +18,22 @@ type OwnerResult = Result<Option<CurrentOwner>, OwnedError>;
 pub(super) struct OwnerReader(mpsc::UnboundedSender<(Area, oneshot::Sender<OwnerResult>)>);
 
 impl OwnerReader {
-    pub(super) fn start(env: &Env, owned: OwnedFiles) -> Self {
+    pub(super) fn start(env: &Env, owned_files: OwnedFiles) -> Self {
         let (requests, mut queue) =
             mpsc::unbounded_channel::<(Area, oneshot::Sender<OwnerResult>)>();
         let task = async move {
-            let mut taken = Vec::new();
-            while queue.recv_many(&mut taken, 1024).await > 0 {
+            let mut batch = Vec::new();
+            while queue.recv_many(&mut batch, 1024).await > 0 {
                 // Requests for the same area share one read.
-                let mut waiting: BTreeMap<Area, Vec<_>> = BTreeMap::new();
-                for (area, reply) in taken.drain(..) {
-                    waiting.entry(area).or_default().push(reply);
+                let mut by_area: BTreeMap<Area, Vec<_>> = BTreeMap::new();
+                for (area, reply) in batch.drain(..) {
+                    by_area.entry(area).or_default().push(reply);
                 }
-                for (area, replies) in waiting {
-                    let found = owned.present_owner(area).await;
+                for (area, replies) in by_area {
+                    let owner = owned_files.current_owner(area).await;
                     for reply in replies {
                         // The caller may be gone.
-                        reply.send(found.clone()).unwrap_or_default();
+                        reply.send(owner.clone()).unwrap_or_default();
                     }
                 }
             }
@@ -44,8 +44,8 @@ impl OwnerReader {
 
     /// Returns the area's owner, from a read that begins after this call (`INV-V2`).
     pub(super) async fn read(&self, area: Area) -> Result<Option<CurrentOwner>, NodeError> {
-        let (reply, found) = oneshot::channel();
+        let (reply, owner) = oneshot::channel();
         self.0.send((area, reply)).map_err(|_| NodeError::Stopped)?;
-        Ok(found.await.map_err(|_| NodeError::Stopped)??)
+        Ok(owner.await.map_err(|_| NodeError::Stopped)??)
     }
 }

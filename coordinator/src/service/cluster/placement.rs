@@ -49,11 +49,11 @@ pub(super) struct Inputs<'a> {
 
 /// The next assignment.
 pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> AssignmentFile {
-    let at = rfc3339(inputs.now_ms);
-    let brokers = brokers(old.map_or(&[], |old| &old.brokers), inputs, &at);
+    let timestamp = rfc3339(inputs.now_ms);
+    let brokers = brokers(old.map_or(&[], |old| &old.brokers), inputs, &timestamp);
     let alive = brokers.iter().filter(|entry| entry.health == Health::Alive);
     let alive: Vec<BrokerId> = alive.map(|entry| entry.id).collect();
-    let place = |old: Option<&Vec<SlotEntry>>, count: u32, are_shards: bool| {
+    let assign = |old: Option<&Vec<SlotEntry>>, count: u32, are_shards: bool| {
         let old = old.map_or(&[][..], Vec::as_slice);
         let count = old.len().max(usize::try_from(count).unwrap_or(0));
         let mut owners: Vec<_> = (0..count).map(|n| Some(old.get(n)?.broker)).collect();
@@ -63,15 +63,15 @@ pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> Assignm
             (Vec::new(), count)
         };
         let moves = if inputs.balance { moves } else { 0 };
-        balance::place(&mut owners, &weights, &alive, moves);
+        balance::assign_owners(&mut owners, &weights, &alive, moves);
         next_slots(old, &owners, inputs.controller)
     };
-    let slots = |old, count| place(old, count, false);
-    let shards = place(old.map(|old| &old.shards), shard_count(inputs), true);
+    let slots = |old, count| assign(old, count, false);
+    let shards = assign(old.map(|old| &old.shards), shard_count(inputs), true);
     AssignmentFile {
         controller_epoch: inputs.controller_epoch,
         assignment_version: old.map_or(0, |old| old.assignment_version) + 1,
-        generated_at: at,
+        generated_at: timestamp,
         controller: inputs.controller,
         partitions: partitions(old, &shards, inputs),
         txn_slots: slots(old.map(|old| &old.txn_slots), inputs.txn_slots),
@@ -87,14 +87,14 @@ fn shard_count(inputs: &Inputs<'_>) -> u32 {
     let used = inputs.topics.iter().flat_map(|topic| &topic.shards);
     let used = used.map(|shard| shard.0.saturating_add(1)).max();
     let live = || inputs.members.iter().filter(|member| member.is_live());
-    let wanted = live().map(|member| member.shards).max();
-    let shared = Some(live().count()).filter(|live| *live > 1);
-    let shared = shared.and_then(|live| u32::try_from(live * SHARDS_PER_BROKER).ok());
-    used.max(wanted).max(shared).unwrap_or(0).max(1)
+    let configured = live().map(|member| member.shards).max();
+    let cluster_min = Some(live().count()).filter(|live| *live > 1);
+    let cluster_min = cluster_min.and_then(|live| u32::try_from(live * SHARDS_PER_BROKER).ok());
+    used.max(configured).max(cluster_min).unwrap_or(0).max(1)
 }
 
 /// Every broker that was ever listed. One whose health is not known yet keeps its entry.
-fn brokers(old: &[BrokerEntry], inputs: &Inputs<'_>, at: &str) -> Vec<BrokerEntry> {
+fn brokers(old: &[BrokerEntry], inputs: &Inputs<'_>, timestamp: &str) -> Vec<BrokerEntry> {
     let mut brokers: BTreeMap<BrokerId, BrokerEntry> = BTreeMap::new();
     for entry in old {
         let mut entry = entry.clone();
@@ -114,7 +114,7 @@ fn brokers(old: &[BrokerEntry], inputs: &Inputs<'_>, at: &str) -> Vec<BrokerEntr
         let mut entry = BrokerEntry {
             id: member.id,
             health,
-            last_seen: at.into(),
+            last_seen: timestamp.into(),
             listeners: member.listeners.clone(),
             extra: old.map(|old| old.extra).unwrap_or_default(),
         };
@@ -131,11 +131,11 @@ fn next_slots(
     owners: &[Option<BrokerId>],
     controller: BrokerId,
 ) -> Vec<SlotEntry> {
-    let mut before = old.iter();
+    let mut previous = old.iter();
     let slot = |(slot, owner): (u32, &Option<BrokerId>)| {
-        let before = before.next();
+        let previous = previous.next();
         let (broker, epoch) = owner_and_epoch(
-            before.map(|before| (before.broker, before.epoch)),
+            previous.map(|previous| (previous.broker, previous.epoch)),
             owner.unwrap_or(controller),
             FIRST_SLOT_EPOCH,
         );
@@ -143,7 +143,7 @@ fn next_slots(
             slot,
             broker,
             epoch,
-            extra: before.map(|old| old.extra.clone()).unwrap_or_default(),
+            extra: previous.map(|old| old.extra.clone()).unwrap_or_default(),
         }
     };
     (0..).zip(owners).map(slot).collect()
@@ -151,12 +151,12 @@ fn next_slots(
 
 /// Returns the owner and its epoch, which is incremented if the owner changes.
 fn owner_and_epoch(
-    before: Option<(BrokerId, u32)>,
+    previous: Option<(BrokerId, u32)>,
     owner: BrokerId,
-    first: u32,
+    first_epoch: u32,
 ) -> (BrokerId, u32) {
-    match before {
-        None => (owner, first),
+    match previous {
+        None => (owner, first_epoch),
         Some((broker, epoch)) if broker == owner => (owner, epoch),
         Some((_, epoch)) => (owner, epoch.saturating_add(1)),
     }
@@ -168,15 +168,15 @@ fn partitions(
     inputs: &Inputs<'_>,
 ) -> Vec<PartitionEntry> {
     let old = old.map_or(&[][..], |old| &old.partitions);
-    let before: BTreeMap<(&str, u32), &PartitionEntry> = old
+    let previous: BTreeMap<(&str, u32), &PartitionEntry> = old
         .iter()
         .map(|entry| ((entry.topic.as_str(), entry.partition), entry))
         .collect();
     let entry = |name: &str, partition: u32, shard: ShardId| {
-        let before = before.get(&(name, partition));
+        let previous = previous.get(&(name, partition));
         let owner = shards.get(usize::try_from(shard.0).ok()?)?.broker;
         let (broker, epoch) = owner_and_epoch(
-            before.map(|before| (before.broker, before.epoch)),
+            previous.map(|previous| (previous.broker, previous.epoch)),
             owner,
             FIRST_LEADER_EPOCH,
         );
@@ -186,7 +186,7 @@ fn partitions(
             broker,
             epoch,
             role: Role::Leader,
-            extra: before.map_or_else(Extra::new, |old| old.extra.clone()),
+            extra: previous.map_or_else(Extra::new, |old| old.extra.clone()),
         })
     };
     let mut entries: Vec<PartitionEntry> = Vec::with_capacity(inputs.topics.partitions());
@@ -197,7 +197,7 @@ fn partitions(
     // A corrupt topic's partitions are unknown, so keep its entries until it is repaired.
     let corrupt = old
         .iter()
-        .filter(|old| inputs.topics.is_damaged(&old.topic));
+        .filter(|old| inputs.topics.is_corrupt(&old.topic));
     entries.extend(corrupt.cloned());
     entries.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     entries
@@ -247,15 +247,18 @@ mod tests {
     #[test]
     fn single_broker_keeps_all_areas_across_restart() {
         let topics = topics(&[("a", &[0, 1]), ("b", &[0])]);
-        let first = next(None, &inputs(&topics, 3, 1));
-        assert_eq!(first.assignment_version, 1);
-        assert_eq!(owners(&first.shards), [(3, 1), (3, 1)]);
-        assert_eq!((first.txn_slots.len(), first.group_slots.len()), (50, 50));
-        let second = next(Some(&first), &inputs(&topics, 3, 2));
+        let first_epoch = next(None, &inputs(&topics, 3, 1));
+        assert_eq!(first_epoch.assignment_version, 1);
+        assert_eq!(owners(&first_epoch.shards), [(3, 1), (3, 1)]);
+        assert_eq!(
+            (first_epoch.txn_slots.len(), first_epoch.group_slots.len()),
+            (50, 50)
+        );
+        let second = next(Some(&first_epoch), &inputs(&topics, 3, 2));
         assert_eq!((second.controller_epoch, second.assignment_version), (2, 2));
-        assert_eq!(second.partitions, first.partitions);
-        assert_eq!(second.shards, first.shards);
-        let keys: Vec<_> = first
+        assert_eq!(second.partitions, first_epoch.partitions);
+        assert_eq!(second.shards, first_epoch.shards);
+        let keys: Vec<_> = first_epoch
             .partitions
             .iter()
             .map(|p| (p.topic.as_str(), p.partition, p.broker.0, p.epoch))
@@ -266,8 +269,8 @@ mod tests {
     #[test]
     fn takeover_moves_all_areas_with_higher_epochs() {
         let topics = topics(&[("a", &[0])]);
-        let first = next(None, &inputs(&topics, 0, 1));
-        let second = next(Some(&first), &inputs(&topics, 1, 2));
+        let first_epoch = next(None, &inputs(&topics, 0, 1));
+        let second = next(Some(&first_epoch), &inputs(&topics, 1, 2));
         assert_eq!(owners(&second.shards), [(1, 2), (1, 2)]);
         assert_eq!(second.partitions[0].epoch, 1);
         let health: Vec<_> = second.brokers.iter().map(|b| (b.id.0, b.health)).collect();
@@ -277,23 +280,23 @@ mod tests {
     #[test]
     fn stopped_broker_keeps_its_areas_and_epochs() {
         let topics = topics(&[("a", &[0])]);
-        let first = next(None, &inputs(&topics, 0, 1));
+        let first_epoch = next(None, &inputs(&topics, 0, 1));
         let stopped = Inputs {
             members: &[member(0, Some(Health::Dead))],
             ..inputs(&topics, 0, 1)
         };
-        let second = next(Some(&first), &stopped);
-        assert_eq!(second.shards, first.shards);
-        assert_eq!(second.partitions, first.partitions);
+        let second = next(Some(&first_epoch), &stopped);
+        assert_eq!(second.shards, first_epoch.shards);
+        assert_eq!(second.partitions, first_epoch.partitions);
     }
 
     #[test]
     fn shards_never_shrink() {
         let none = topics(&[]);
         let with = topics(&[("a", &[4])]);
-        let first = next(None, &inputs(&with, 0, 1));
-        assert_eq!(first.shards.len(), 5);
-        let second = next(Some(&first), &inputs(&none, 0, 2));
+        let first_epoch = next(None, &inputs(&with, 0, 1));
+        assert_eq!(first_epoch.shards.len(), 5);
+        let second = next(Some(&first_epoch), &inputs(&none, 0, 2));
         assert_eq!(second.shards.len(), 5);
         assert!(second.partitions.is_empty());
     }
@@ -301,11 +304,11 @@ mod tests {
     #[test]
     fn corrupt_topic_keeps_its_partition_entries() {
         let intact = topics(&[("a", &[0]), ("b", &[0])]);
-        let first = next(None, &inputs(&intact, 0, 1));
+        let first_epoch = next(None, &inputs(&intact, 0, 1));
         let mut corrupt = topics(&[("b", &[0])]);
         corrupt.set_corrupt("a", true);
-        let second = next(Some(&first), &inputs(&corrupt, 0, 2));
-        assert_eq!(second.partitions, first.partitions);
+        let second = next(Some(&first_epoch), &inputs(&corrupt, 0, 2));
+        assert_eq!(second.partitions, first_epoch.partitions);
     }
 
     #[test]

@@ -45,7 +45,7 @@ struct StoredLog {
     name: String,
     shard: ShardId,
     epoch: u32,
-    end: i64,
+    end_offset: i64,
 }
 
 /// The facts about a store that [`recover`] needs.
@@ -55,11 +55,11 @@ pub struct StoreContents {
     logs: BTreeMap<LogId, StoredLog>,
     shard_epochs: BTreeMap<ShardId, u32>,
     /// For each broker, the highest position in its producer ID range that the store contains.
-    ids: BTreeMap<BrokerId, i64>,
+    max_producer_ids: BTreeMap<BrokerId, i64>,
     /// The highest epoch and transaction number of each transactional producer.
     sessions: BTreeMap<i64, (i16, u64)>,
     /// Producers whose last batch in some log has no marker.
-    open: BTreeSet<i64>,
+    open_producers: BTreeSet<i64>,
 }
 
 impl StoreContents {
@@ -75,7 +75,7 @@ impl StoreContents {
             name,
             shard,
             epoch,
-            end,
+            end_offset: end,
         };
         self.logs.insert(id, log);
     }
@@ -84,7 +84,7 @@ impl StoreContents {
     pub fn add_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, txn_seq: Option<u64>) {
         // Broker n issues the IDs from (n + 1) * LOCAL_MAX upward.
         if let Ok(broker @ 0..=BROKER_ID_MAX) = i32::try_from(id.0 / LOCAL_MAX - 1) {
-            let highest = self.ids.entry(BrokerId(broker)).or_default();
+            let highest = self.max_producer_ids.entry(BrokerId(broker)).or_default();
             *highest = (id.0 % LOCAL_MAX).max(*highest);
         }
         if let Some(txn_seq) = txn_seq {
@@ -95,7 +95,7 @@ impl StoreContents {
 
     /// Adds a producer whose transaction has no marker in some log.
     pub fn add_open_transaction(&mut self, id: ProducerId) {
-        self.open.insert(id.0);
+        self.open_producers.insert(id.0);
     }
 
     /// Why a transactional id must get a new producer id, if it must.
@@ -112,14 +112,14 @@ impl StoreContents {
         // `owed` holds the markers that other brokers have not confirmed yet.
         let will_write_marker =
             (is_decided || !entry.owed.is_empty()) && entry.txn_seq <= txn_seq + 1;
-        (self.open.contains(&entry.pid) && !will_write_marker)
+        (self.open_producers.contains(&entry.pid) && !will_write_marker)
             .then_some("it has an open transaction")
     }
 
     /// A log that the store lacks starts again at 0.
-    fn end(&self, topic: Uuid, partition: u32) -> i64 {
+    fn end_offset(&self, topic: Uuid, partition: u32) -> i64 {
         let log = self.logs.get(&LogId { topic, partition });
-        log.map_or(0, |log| log.end)
+        log.map_or(0, |log| log.end_offset)
     }
 
     /// The topics that `known` lacks, or has with fewer partitions.
@@ -198,23 +198,23 @@ pub async fn recover(
     };
     let mut recovery = Recovery {
         files: node.block_file().files,
-        owned: OwnedFiles::new(Arc::clone(volume), Arc::clone(&env.random)),
+        owned_files: OwnedFiles::new(Arc::clone(volume), Arc::clone(&env.random)),
         topics: Arc::clone(&node.view().topics),
         store,
         report: Vec::new(),
     };
-    let outcome = recovery.as_broker(&node).await;
+    let outcome = recovery.recover_broker_state(&node).await;
     node.stop().await?;
     outcome?;
-    recovery.producer_ids().await?;
+    recovery.advance_producer_ids().await?;
     // Last, because brokers start as soon as the volume has every topic.
-    recovery.as_controller(node.instance()).await?;
+    recovery.recover_metadata(node.instance()).await?;
     Ok(recovery.report)
 }
 
 struct Recovery<'a> {
     files: Files,
-    owned: OwnedFiles,
+    owned_files: OwnedFiles,
     /// The topics that the volume had before recovery.
     topics: Arc<TopicIndex>,
     store: &'a StoreContents,
@@ -222,20 +222,24 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn note(&mut self, kind: &'static str, name: &str, what: String) {
+    fn note(&mut self, kind: &'static str, name: &str, detail: String) {
         let name = name.to_owned();
-        self.report.push(RecoveryNote { kind, name, what });
+        self.report.push(RecoveryNote {
+            kind,
+            name,
+            what: detail,
+        });
     }
 
     /// Resets snapshots and offsets that are ahead of the store, and forgets the transactional IDs
     /// that conflict with it.
-    async fn as_broker(&mut self, node: &ClusterNode) -> Outcome {
-        if let Some(name) = self.topics.damaged().next() {
+    async fn recover_broker_state(&mut self, node: &ClusterNode) -> Outcome {
+        if let Some(name) = self.topics.corrupt_names().next() {
             return Err(format!("the files of topic {name} are corrupt; repair them first").into());
         }
         for topic in Arc::clone(&self.topics).iter() {
             for partition in 0..topic.partitions() {
-                self.snapshots(node, topic, partition).await?;
+                self.reset_snapshots(node, topic, partition).await?;
             }
         }
         let (slots, store) = (node.txn_files(), self.store);
@@ -243,10 +247,14 @@ impl Recovery<'_> {
         for (slot, epoch) in node.txn_slots() {
             let (mut file, before) = (slots.claim(slot, epoch).await?, forgotten.len());
             file.ids.retain(|id, entry| {
-                let Some(why) = store.conflict(entry) else {
+                let Some(reason) = store.conflict(entry) else {
                     return true;
                 };
-                self.note("transactional-id", id, format!("forgotten, because {why}"));
+                self.note(
+                    "transactional-id",
+                    id,
+                    format!("forgotten, because {reason}"),
+                );
                 forgotten.insert(entry.pid);
                 false
             });
@@ -255,7 +263,7 @@ impl Recovery<'_> {
             }
         }
         // These come first: a repeated recovery would no longer know the forgotten producers.
-        self.groups(node, &forgotten).await?;
+        self.recover_groups(node, &forgotten).await?;
         for entry in SharedFiles(node.volume()).queues().await?.0 {
             if forgotten.contains(&entry.pid.0) {
                 let path = StateFile::MarkerQueue(entry.to, entry.pid, entry.epoch).path();
@@ -272,23 +280,28 @@ impl Recovery<'_> {
     }
 
     /// Empties the snapshots that describe records which the store has lost.
-    async fn snapshots(&mut self, node: &ClusterNode, topic: &Topic, partition: u32) -> Outcome {
+    async fn reset_snapshots(
+        &mut self,
+        node: &ClusterNode,
+        topic: &Topic,
+        partition: u32,
+    ) -> Outcome {
         let (log, end) = (
             LogId {
                 topic: topic.id,
                 partition,
             },
-            self.store.end(topic.id, partition),
+            self.store.end_offset(topic.id, partition),
         );
         let name = format!("{}-{partition}", topic.name);
         if !self.store.logs.contains_key(&log) {
-            let what = "is not in the store, and starts empty".to_owned();
-            self.note("partition", &name, what);
+            let detail = "is not in the store, and starts empty".to_owned();
+            self.note("partition", &name, detail);
         }
-        let found = node.read_partition(log).await?;
-        let covered = found.producer_state.and_then(|it| it.log_end_offset);
-        let known = covered.max(found.manifest.map(|it| it.high_watermark));
-        let Some(known) = known.filter(|known| *known > end) else {
+        let content = node.read_partition(log).await?;
+        let snapshot_end = content.producer_state.and_then(|it| it.log_end_offset);
+        let known_end = snapshot_end.max(content.manifest.map(|it| it.high_watermark));
+        let Some(known_end) = known_end.filter(|known_end| *known_end > end) else {
             return Ok(());
         };
         let writer = SnapshotWriter {
@@ -308,13 +321,13 @@ impl Recovery<'_> {
         ] {
             node.write_partition(log, file).await?;
         }
-        let what = format!("ends at offset {end}, but had reached at least {known}");
-        self.note("partition", &name, what);
+        let detail = format!("ends at offset {end}, but had reached at least {known_end}");
+        self.note("partition", &name, detail);
         Ok(())
     }
 
     /// Drops the uncommitted offsets of the `forgotten` producers, and rewinds every group.
-    async fn groups(&mut self, node: &ClusterNode, forgotten: &BTreeSet<i64>) -> Outcome {
+    async fn recover_groups(&mut self, node: &ClusterNode, forgotten: &BTreeSet<i64>) -> Outcome {
         let files = node.group_files();
         for (slot, epoch) in node.group_slots() {
             files.claim(slot, epoch).await?;
@@ -331,8 +344,8 @@ impl Recovery<'_> {
             };
             let mut file = old.clone();
             (file.staged).retain(|txn| !forgotten.contains(&txn.producer_id));
-            for what in self.rewind(&mut file) {
-                self.note("group", &group, what);
+            for detail in self.rewind(&mut file) {
+                self.note("group", &group, detail);
             }
             if file != old {
                 files.replace(slot, &group, file).await?;
@@ -347,14 +360,14 @@ impl Recovery<'_> {
             let (name, partition) = key.rsplit_once('/')?;
             let id = self.topics.get(name)?.id;
             let is_same = file.topic_ids.get(name).is_none_or(|it| *it == id);
-            let end = self.store.end(id, partition.parse().ok()?);
+            let end = self.store.end_offset(id, partition.parse().ok()?);
             is_same.then(|| (format!("{name}-{partition}"), end))
         };
-        let mut moved = Vec::new();
+        let mut notes = Vec::new();
         let mut rewind = |key: &str, offset: &mut i64| {
             let past = end_of(key).filter(|(_, end)| *offset > *end);
             past.map(|(partition, end)| {
-                moved.push(format!(
+                notes.push(format!(
                     "moved from offset {offset} to {end} in {partition}"
                 ));
                 *offset = end;
@@ -370,43 +383,45 @@ impl Recovery<'_> {
                 staged.leader_epoch = None;
             }
         }
-        moved
+        notes
     }
 
     /// Moves each broker's next producer ID past those in the store.
-    async fn producer_ids(&mut self) -> Outcome {
-        for (&broker, &highest) in &self.store.ids {
-            let claim = self.owned.claim_next(Area::Broker(broker), broker, None);
+    async fn advance_producer_ids(&mut self) -> Outcome {
+        for (&broker, &highest) in &self.store.max_producer_ids {
+            let claim = self
+                .owned_files
+                .claim_next(Area::Broker(broker), broker, None);
             let (claim, path) = (claim.await?, StateFile::ProducerIds(broker).path());
             let old: IdBlockFile = self.files.read(&claim, &path).await?.unwrap_or_default();
             if old.next_block <= highest {
                 let next_block = highest + ID_MARGIN;
                 let file = IdBlockFile { next_block, ..old };
                 self.files.replace(&claim, &path, &file).await?;
-                let what = "issues producer ids above those in the store".to_owned();
-                self.note("broker", &broker.0.to_string(), what);
+                let detail = "issues producer ids above those in the store".to_owned();
+                self.note("broker", &broker.0.to_string(), detail);
             }
         }
         Ok(())
     }
 
     /// Adds the missing topics, and raises every epoch above those of the volume and the store.
-    async fn as_controller(&mut self, instance: u64) -> Outcome {
+    async fn recover_metadata(&mut self, instance: u64) -> Outcome {
         let broker = self.files.broker;
-        let claim = (self.owned).claim_next(Area::Controller, broker, Some(instance));
+        let claim = (self.owned_files).claim_next(Area::Controller, broker, Some(instance));
         let mut files = TopicFiles::new(self.files.clone(), claim.await?);
         files.find_dirs().await?;
         let mut topics = (*self.topics).clone();
         for topic in self.store.missing_topics(&self.topics) {
             let count = topic.partitions();
-            let what = if self.topics.by_id(topic.id).is_some() {
+            let detail = if self.topics.by_id(topic.id).is_some() {
                 files.replace_shards(&topic.name, &topic.shards).await?;
                 format!("grown to {count} partitions")
             } else {
                 files.create(&topic).await?;
                 format!("added with retention off (partitions: {count})")
             };
-            self.note("topic", &topic.name, what);
+            self.note("topic", &topic.name, detail);
             topics.insert(Arc::new(topic));
         }
         let file = files.read_assignment().await?;

@@ -25,7 +25,7 @@ use crate::volume::format::{self, Extra, Format, FormatError, MemberInfo, Regist
 use crate::volume::layout::{self, StateFile};
 
 /// How often startup polls a registration while it waits for a heartbeat.
-const WATCH_STEP: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The field of a registration with [`Host::pid_namespace`].
 const PID_NAMESPACE: &str = "pidNamespace";
@@ -41,19 +41,24 @@ enum ProcessState {
     Unknown,
 }
 
-fn process_state(found: &Registration, host: &dyn Host) -> ProcessState {
-    if found.stopped {
+fn process_state(registration: &Registration, host: &dyn Host) -> ProcessState {
+    if registration.stopped {
         return ProcessState::Ended;
     }
     let boot_id = host.boot_id();
-    let here = !boot_id.is_empty() && found.boot_id == boot_id && found.host == host.name();
+    let same_host =
+        !boot_id.is_empty() && registration.boot_id == boot_id && registration.host == host.name();
     // Brokers that share a process, as in tests, cannot be distinguished by process ID.
-    let own = found.pid == host.pid() && found.start_time == host.start_time();
+    let same_process =
+        registration.pid == host.pid() && registration.start_time == host.start_time();
     // Containers may share host name and boot id without seeing each other's processes.
-    let namespace = found.extra.get(PID_NAMESPACE).and_then(Value::as_str);
-    if !here || own || namespace.unwrap_or_default() != host.pid_namespace() {
+    let namespace = registration
+        .extra
+        .get(PID_NAMESPACE)
+        .and_then(Value::as_str);
+    if !same_host || same_process || namespace.unwrap_or_default() != host.pid_namespace() {
         ProcessState::Unknown
-    } else if host.is_running(found.pid, found.start_time) {
+    } else if host.is_running(registration.pid, registration.start_time) {
         ProcessState::Running
     } else {
         ProcessState::Ended
@@ -76,9 +81,9 @@ impl StartupScan {
     fn add_running(
         &mut self,
         context: &NodeContext,
-        found: Registration,
+        registration: Registration,
     ) -> Result<(), StartError> {
-        let (broker, host, pid) = (found.id, found.host.clone(), found.pid);
+        let (broker, host, pid) = (registration.id, registration.host.clone(), registration.pid);
         if broker == context.config.broker_id {
             return Err(StartError::RunsAlready { broker, host, pid });
         }
@@ -86,10 +91,14 @@ impl StartupScan {
             return Err(StartError::NotAlone { broker, host, pid });
         };
         let (own, listeners) = (own.info(&context.config), &context.config.listeners);
-        if let Some(why) = membership::conflict(&own, listeners, &found) {
-            return Err(StartError::CannotJoin { broker, why });
+        if let Some(reason) = membership::incompatibility(&own, listeners, &registration) {
+            return Err(StartError::CannotJoin {
+                broker,
+                why: reason,
+            });
         }
-        self.others.insert(broker, WatchedBroker::running(found));
+        self.others
+            .insert(broker, WatchedBroker::running(registration));
         Ok(())
     }
 }
@@ -124,21 +133,21 @@ pub(super) async fn scan(files: &Files, context: &NodeContext) -> Result<Startup
         .values()
         .any(|found| waited < 2 * heartbeat_interval(found))
     {
-        files.clock.sleep(WATCH_STEP).await;
-        waited += WATCH_STEP;
+        files.clock.sleep(POLL_INTERVAL).await;
+        waited += POLL_INTERVAL;
         for (id, before) in watched.clone() {
-            let now = read_one(files, id).await?;
+            let latest = read_one(files, id).await?;
             if id == files.broker {
-                result.counter = result.counter.max(counter_of(now.as_ref()));
+                result.counter = result.counter.max(counter_of(latest.as_ref()));
             }
-            if let Some(Ok(now)) = now.filter(|now| *now != before) {
+            if let Some(Ok(latest)) = latest.filter(|latest| *latest != before) {
                 watched.remove(&id);
-                if now.stopped {
+                if latest.stopped {
                     result
                         .others
-                        .insert(id, not_seen_running(now, Duration::MAX));
+                        .insert(id, not_seen_running(latest, Duration::MAX));
                 } else {
-                    result.add_running(context, now)?;
+                    result.add_running(context, latest)?;
                 }
             }
         }
@@ -151,11 +160,11 @@ pub(super) async fn scan(files: &Files, context: &NodeContext) -> Result<Startup
     Ok(result)
 }
 
-fn not_seen_running(registration: Registration, not_seen_running: Duration) -> WatchedBroker {
+fn not_seen_running(registration: Registration, silent_for: Duration) -> WatchedBroker {
     WatchedBroker {
         registration,
-        silent_for: not_seen_running,
-        seen: false,
+        silent_for,
+        seen_running: false,
     }
 }
 
@@ -175,8 +184,8 @@ fn counter_of(found: Option<&RegistrationRead>) -> u64 {
 
 /// The broker IDs in a listing of the registration directory.
 pub(super) fn ids(listed: &[DirEntry]) -> impl Iterator<Item = BrokerId> {
-    let place = |entry: &DirEntry| StateFile::parse(&layout::brokers_dir().join(&entry.name));
-    listed.iter().filter_map(move |entry| match place(entry) {
+    let parse = |entry: &DirEntry| StateFile::parse(&layout::brokers_dir().join(&entry.name));
+    listed.iter().filter_map(move |entry| match parse(entry) {
         Some(StateFile::Broker(id)) => Some(id),
         _ => None,
     })
@@ -245,17 +254,17 @@ pub(super) async fn register(
     };
     let member = context.membership.as_ref().map(|own| own.info(config));
     registration.set_member(member.as_ref());
-    claim.replace(&path, padded(&registration)?).await?;
+    claim.replace(&path, encode_padded(&registration)?).await?;
     Ok(Heartbeat {
         registration,
         claim: claim.clone(),
-        edited: false,
+        has_edits: false,
     })
 }
 
 /// Encodes the registration, padded with spaces for the counter's maximum width, so that
 /// overwriting it in place never changes its length.
-fn padded(registration: &Registration) -> Result<Bytes, OwnedError> {
+fn encode_padded(registration: &Registration) -> Result<Bytes, OwnedError> {
     const DIGITS_MAX: usize = 20;
     let body = format::encode(registration).map_err(|error| corrupt_error(registration, &error))?;
     let mut body = body.to_vec();
@@ -277,7 +286,7 @@ pub(super) struct Heartbeat {
     /// What the file should contain.
     registration: Registration,
     claim: Arc<Claim>,
-    edited: bool,
+    has_edits: bool,
 }
 
 impl Heartbeat {
@@ -290,18 +299,18 @@ impl Heartbeat {
         if let Some(mut member) = self.registration.member() {
             edit(&mut member);
             self.registration.set_member(Some(&member));
-            self.edited = true;
+            self.has_edits = true;
         }
     }
 
     /// Whether there was an edit since the last call.
     pub(super) fn take_edited(&mut self) -> bool {
-        std::mem::take(&mut self.edited)
+        std::mem::take(&mut self.has_edits)
     }
 
     /// Raises the counter, writes any edit, and checks that no later process has replaced this one.
     /// With `repair`, a missing or corrupt registration is written again.
-    pub(super) async fn beat(&mut self, files: &Files, repair: bool) -> Result<(), OwnedError> {
+    pub(super) async fn write(&mut self, files: &Files, repair: bool) -> Result<(), OwnedError> {
         self.registration.counter = self.registration.counter.saturating_add(1);
         let written = self.write_counter(files).await;
         self.claim.check().await?;
@@ -314,7 +323,9 @@ impl Heartbeat {
             Err(error) => return Err(error),
         }
         let path = StateFile::Broker(self.registration.id).path();
-        self.claim.replace(&path, padded(&self.registration)?).await
+        self.claim
+            .replace(&path, encode_padded(&self.registration)?)
+            .await
     }
 
     /// Overwrites the counter in place, which needs neither free space nor an fsync, and returns
@@ -326,18 +337,18 @@ impl Heartbeat {
         let len = file.size().await.map_err(OwnedError::NotApplied)?;
         let len = usize::try_from(len.min(Registration::LEN_MAX)).unwrap_or(usize::MAX);
         let bytes = file.read_at(0, len).await.map_err(OwnedError::NotApplied)?;
-        let found = format::decode::<Registration>(&bytes);
-        let mut found = found.map_err(|error| corrupt_error(&self.registration, &error))?;
-        if found.instance != self.registration.instance {
+        let stored = format::decode::<Registration>(&bytes);
+        let mut stored = stored.map_err(|error| corrupt_error(&self.registration, &error))?;
+        if stored.instance != self.registration.instance {
             return Err(OwnedError::Stale);
         }
-        found.counter = self.registration.counter;
-        let wrote = file.write_at(0, &[padded(&found)?]).await;
-        wrote.map(|()| found).map_err(OwnedError::MaybeApplied)
+        stored.counter = self.registration.counter;
+        let wrote = file.write_at(0, &[encode_padded(&stored)?]).await;
+        wrote.map(|()| stored).map_err(OwnedError::MaybeApplied)
     }
 
     /// Records a clean shutdown, so that the next process need not wait for a heartbeat.
-    pub(super) async fn stopped(&mut self) -> Result<(), OwnedError> {
+    pub(super) async fn mark_stopped(&mut self) -> Result<(), OwnedError> {
         self.registration.stopped = true;
         let path = StateFile::Broker(self.registration.id).path();
         let body = format::encode(&self.registration);

@@ -30,7 +30,7 @@ const ACLS: &str = "acls";
 const CREDENTIALS: &str = "credentials";
 const DECOY: &str = "decoy";
 /// Length of a file's prefix that contains its revision.
-const HEAD_LEN: usize = 96;
+const PREFIX_LEN: usize = 96;
 
 /// The name of the `cluster.json` field that records that a file has been written.
 fn written_flag(name: &str) -> String {
@@ -55,10 +55,10 @@ pub struct SecurityView {
 impl SecurityView {
     /// Whether either file was reloaded between two views.
     pub fn differs(&self, other: &Self) -> bool {
-        let copies = |it: &Self| {
+        let copies = |view: &Self| {
             (
-                Arc::as_ptr(&it.acls),
-                it.credentials.as_ref().map(Arc::as_ptr),
+                Arc::as_ptr(&view.acls),
+                view.credentials.as_ref().map(Arc::as_ptr),
             )
         };
         copies(self) != copies(other)
@@ -67,12 +67,12 @@ impl SecurityView {
 
 pub(super) type Edit<T> = Box<dyn FnOnce(&mut BTreeSet<T>) + Send>;
 
-pub(super) enum Change {
+pub(super) enum SecurityChange {
     Acls(Edit<Acl>),
     Credentials(Edit<Credential>),
 }
 
-impl fmt::Debug for Change {
+impl fmt::Debug for SecurityChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Change")
     }
@@ -81,15 +81,18 @@ impl fmt::Debug for Change {
 /// The error does not quote the file, and no copy goes to quarantine: both could reveal keys.
 fn decode<T: Ord + Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<BTreeSet<T>, String> {
     let file = format::decode::<SecurityFile<T>>(bytes);
-    let why = |_| "its content is invalid, or from a newer release".to_owned();
-    file.map(|file| file.entries).map_err(why)
+    let reason = |_| "its content is invalid, or from a newer release".to_owned();
+    file.map(|file| file.entries).map_err(reason)
 }
 
 impl Controller {
-    pub(super) async fn change_security(&mut self, change: Change) -> Result<(), NodeError> {
+    pub(super) async fn change_security(
+        &mut self,
+        change: SecurityChange,
+    ) -> Result<(), NodeError> {
         match change {
-            Change::Acls(edit) => self.edit(ACLS, edit).await,
-            Change::Credentials(edit) => {
+            SecurityChange::Acls(edit) => self.edit(ACLS, edit).await,
+            SecurityChange::Credentials(edit) => {
                 self.edit(CREDENTIALS, edit).await?;
                 self.prepare_decoy().await;
                 Ok(())
@@ -142,9 +145,9 @@ impl Controller {
         T: Ord + Clone + Serialize + DeserializeOwned,
     {
         let (path, max) = (security_path(name), SecurityFile::<T>::LEN_MAX);
-        let corrupt = |why: String| NodeError::Damaged {
+        let corrupt = |reason: String| NodeError::Damaged {
             path: path.to_string(),
-            why,
+            why: reason,
         };
         let created = self
             .files
@@ -165,17 +168,17 @@ impl Controller {
         if file.entries != before {
             // Allow 64 bytes for the checksum.
             if format::encode(&file).is_ok_and(|bytes| bytes.len() as u64 + 64 > max) {
-                let why = format!("{path} would exceed its limit of {} MiB", max >> 20);
-                return Err(NodeError::Unavailable(why));
+                let reason = format!("{path} would exceed its limit of {} MiB", max >> 20);
+                return Err(NodeError::Unavailable(reason));
             }
             self.files.replace_private(&path, &file).await?;
         } else if before.is_empty() {
             return Ok(());
         }
-        let written = |cluster: &mut ClusterFile| {
+        let set_written_flag = |cluster: &mut ClusterFile| {
             cluster.extra.insert(written_flag(name), Value::Bool(true));
         };
-        self.change_cluster(written).await
+        self.change_cluster(set_written_flag).await
     }
 }
 
@@ -193,9 +196,9 @@ impl ChangeDetector {
         let read = async {
             let file = volume.open(&path).await?;
             // On NFS these fail if the file was just replaced.
-            let head = (file.size().await.ok()).zip(file.read_at(0, HEAD_LEN).await.ok());
+            let prefix = (file.size().await.ok()).zip(file.read_at(0, PREFIX_LEN).await.ok());
             drop(file);
-            if head.is_some() && head == self.0 {
+            if prefix.is_some() && prefix == self.0 {
                 return Ok(None);
             }
             let bytes = volume.read(&path, SecurityFile::<T>::LEN_MAX).await?;
@@ -208,9 +211,9 @@ impl ChangeDetector {
             Err(VolumeError::NotFound { .. }) if self.0.is_none() => return Ok(None),
             Err(error) => return Err(format!("failed to read {path}: {error}")),
         };
-        let entries = decode(&bytes).map_err(|why| format!("{path} is corrupt: {why}"))?;
-        let head = Bytes::copy_from_slice(&bytes[..bytes.len().min(HEAD_LEN)]);
-        self.0 = Some((bytes.len() as u64, head));
+        let entries = decode(&bytes).map_err(|reason| format!("{path} is corrupt: {reason}"))?;
+        let prefix = Bytes::copy_from_slice(&bytes[..bytes.len().min(PREFIX_LEN)]);
+        self.0 = Some((bytes.len() as u64, prefix));
         Ok(Some(entries))
     }
 }

@@ -29,7 +29,7 @@ impl Controller {
     pub(super) fn set_members(&mut self, members: &[Member]) {
         let mut members = members.to_vec();
         for member in &mut members {
-            if member.conflict.is_some() && member.is_live() {
+            if member.incompatibility.is_some() && member.is_live() {
                 member.health = Some(Health::Dead);
             }
             // Not part of the assignment.
@@ -49,22 +49,22 @@ impl Controller {
             }
         }
         self.members = members;
-        self.changed_at = self.env.clock.monotonic();
+        self.members_changed_at = self.env.clock.monotonic();
         self.dirty = true;
     }
 
     /// Schedules one rebalancing step for the next commit, if one is due.
     pub(super) fn plan_balancing(&mut self) {
         let is_enabled = self.membership.as_ref().is_some_and(|own| own.rebalance);
-        let is_stable = self.env.clock.monotonic() >= self.changed_at + STABLE_FOR;
+        let is_stable = self.env.clock.monotonic() >= self.members_changed_at + STABLE_FOR;
         if is_enabled && is_stable && self.is_shared() && !self.is_balanced {
             let owners = |file: &AssignmentFile| {
                 [&file.txn_slots, &file.group_slots, &file.shards].map(Clone::clone)
             };
             let next = owners(&self.next_assignment(true));
-            self.is_balanced = self.written.as_ref().map(owners) == Some(next);
-            self.balancing = !self.is_balanced;
-            self.dirty |= self.balancing;
+            self.is_balanced = self.last_assignment.as_ref().map(owners) == Some(next);
+            self.rebalance_due = !self.is_balanced;
+            self.dirty |= self.rebalance_due;
         }
     }
 
@@ -77,8 +77,8 @@ impl Controller {
     /// Both must be durable before an assignment lists a second live broker.
     pub(super) async fn prepare_sharing(&mut self) -> Result<(), OwnedError> {
         let live = self.members.iter().filter(|member| member.is_live());
-        let is_wanted = self.is_shared() || live.count() > 1;
-        let Some(membership) = self.membership.as_ref().filter(|_| is_wanted) else {
+        let needs_sharing = self.is_shared() || live.count() > 1;
+        let Some(membership) = self.membership.as_ref().filter(|_| needs_sharing) else {
             return Ok(());
         };
         if !self.has_secret {
@@ -123,7 +123,7 @@ impl Controller {
             features_epoch: self.cluster.features_epoch,
             broker_configs: self.cluster.broker_configs.clone(),
             topics: topics.collect(),
-            corrupt: self.topics.damaged().map(str::to_owned).collect(),
+            corrupt: self.topics.corrupt_names().map(str::to_owned).collect(),
             deleted: self.topics.deleted().collect(),
         }
     }

@@ -34,7 +34,7 @@ pub(super) fn check_new(
     partitions: u32,
 ) -> Result<(), TopicError> {
     topic_name::validate(name)?;
-    if topics.is_damaged(name) {
+    if topics.is_corrupt(name) {
         let name = name.to_owned();
         return Err(TopicError::Damaged { name });
     }

@@ -26,9 +26,9 @@ use crate::volume::format::{self, AssignmentFile, Format, Health, Registration};
 use crate::volume::layout::{self, StateFile};
 
 /// How many times per heartbeat interval a clustered broker polls the other brokers' files.
-const POLLS_PER_BEAT: u32 = 4;
+const POLLS_PER_HEARTBEAT: u32 = 4;
 /// Length of the assignment's prefix that contains its controller epoch and version.
-const HEAD_LEN: usize = 96;
+const PREFIX_LEN: usize = 96;
 
 /// A command to the watcher. Queued refreshes are bounded by the requests that the broker admits.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(super) enum WatcherCommand {
     /// Load the ACLs and credentials, and poll them from now on.
     FollowSecurity(oneshot::Sender<Result<(), String>>),
     /// Publish the address at which other brokers can connect.
-    Peer(String),
+    SetPeerAddress(String),
     /// Publish that this broker is about to stop.
     Drain,
     Stop(oneshot::Sender<Result<(), OwnedError>>),
@@ -49,7 +49,7 @@ pub(super) enum WatcherCommand {
 pub(super) struct Shared {
     pub(super) context: Arc<NodeContext>,
     pub(super) files: Files,
-    pub(super) owned: OwnedFiles,
+    pub(super) owned_files: OwnedFiles,
     pub(super) state: Arc<NodeState>,
     pub(super) view: watch::Sender<Arc<ClusterView>>,
 }
@@ -62,16 +62,16 @@ pub(super) struct Watcher {
     election: Election,
     pub(super) roster: watch::Sender<Roster>,
     /// When the last successful heartbeat began.
-    beat_at: Duration,
+    heartbeat_at: Duration,
     /// Whether the last heartbeat succeeded.
-    is_beating: bool,
-    watched_at: Duration,
+    heartbeat_ok: bool,
+    polled_at: Duration,
     /// When the roster last changed, or the cluster last lacked a controller.
     changed_at: Duration,
     /// Whether the cluster is idle, so that the next poll can wait for the next heartbeat.
     is_idle: bool,
     /// The beginning of the last assignment that was read, and whether the view includes it.
-    head: (Bytes, bool),
+    last_prefix: (Bytes, bool),
     /// Since when the assignment file has appeared empty.
     empty_since: Option<Duration>,
     /// The controller epoch under which the secret was read.
@@ -88,12 +88,12 @@ impl Watcher {
             others,
             election: Election::default(),
             roster: watch::Sender::default(),
-            beat_at: now,
-            is_beating: true,
-            watched_at: now,
+            heartbeat_at: now,
+            heartbeat_ok: true,
+            polled_at: now,
             changed_at: now,
             is_idle: false,
-            head: (Bytes::new(), false),
+            last_prefix: (Bytes::new(), false),
             empty_since: None,
             secret_epoch: None,
             security: None,
@@ -107,16 +107,16 @@ impl Watcher {
     pub(super) async fn run(mut self, mut commands: mpsc::UnboundedReceiver<WatcherCommand>) {
         let context = self.shared.context.clone();
         let (clock, interval) = (&context.env.clock, context.heartbeat_interval());
-        let (mut next_beat, mut taken) = (clock.monotonic(), Vec::new());
+        let (mut next_heartbeat, mut batch) = (clock.monotonic(), Vec::new());
         loop {
             let mut refreshes = Vec::new();
-            for command in taken.drain(..) {
+            for command in batch.drain(..) {
                 match command {
                     WatcherCommand::Refresh(reply) => refreshes.push(reply),
                     WatcherCommand::FollowSecurity(reply) => {
                         reply.send(self.follow_security().await).unwrap_or_default();
                     }
-                    WatcherCommand::Peer(address) => {
+                    WatcherCommand::SetPeerAddress(address) => {
                         self.heartbeat.edit(|own| own.peer = Some(address));
                     }
                     WatcherCommand::Drain if self.is_clustered() => {
@@ -124,30 +124,32 @@ impl Watcher {
                     }
                     WatcherCommand::Drain => {}
                     WatcherCommand::Stop(reply) => {
-                        let stopped = self.heartbeat.stopped().await;
+                        let stopped = self.heartbeat.mark_stopped().await;
                         return reply.send(stopped).unwrap_or_default();
                     }
                 }
             }
-            if clock.monotonic() >= next_beat || self.heartbeat.take_edited() {
-                self.beat().await;
-                next_beat = clock.monotonic() + interval;
+            if clock.monotonic() >= next_heartbeat || self.heartbeat.take_edited() {
+                self.write_heartbeat().await;
+                next_heartbeat = clock.monotonic() + interval;
             }
-            let is_current = match context.sharing() {
-                Some(membership) if self.shared.state.is_running() => self.watch(membership).await,
+            let is_current = match context.shared_membership() {
+                Some(membership) if self.shared.state.is_running() => {
+                    self.poll_cluster(membership).await
+                }
                 _ => self.shared.state.is_running(),
             };
             self.poll_security().await;
             for reply in refreshes {
                 reply.send(is_current).unwrap_or_default();
             }
-            let mut wait = next_beat.saturating_sub(clock.monotonic());
+            let mut wait = next_heartbeat.saturating_sub(clock.monotonic());
             if self.is_clustered() && !self.is_idle {
-                wait = wait.min(interval / POLLS_PER_BEAT);
+                wait = wait.min(interval / POLLS_PER_HEARTBEAT);
             }
             tokio::select! {
                 biased;
-                count = commands.recv_many(&mut taken, 1024) => if count == 0 { return },
+                count = commands.recv_many(&mut batch, 1024) => if count == 0 { return },
                 () = clock.sleep(wait) => {}
             }
         }
@@ -170,13 +172,13 @@ impl Watcher {
         }
     }
 
-    async fn beat(&mut self) {
-        let began = self.shared.files.clock.monotonic();
+    async fn write_heartbeat(&mut self) {
+        let started_at = self.shared.files.clock.monotonic();
         let repair = self.is_clustered();
-        let error = self.heartbeat.beat(&self.shared.files, repair).await.err();
-        self.is_beating = error.is_none();
+        let error = self.heartbeat.write(&self.shared.files, repair).await.err();
+        self.heartbeat_ok = error.is_none();
         match error {
-            None => self.beat_at = began,
+            None => self.heartbeat_at = started_at,
             Some(OwnedError::Stale) => self.shared.state.fence(),
             Some(_) => {}
         }
@@ -185,7 +187,7 @@ impl Watcher {
 
     /// Whether another broker may be running, or may have taken anything over.
     fn is_clustered(&self) -> bool {
-        let Some(membership) = self.shared.context.sharing() else {
+        let Some(membership) = self.shared.context.shared_membership() else {
             return false;
         };
         let timeout = membership.session_timeout;
@@ -195,18 +197,18 @@ impl Watcher {
 
     /// Polls the controller role, the registrations and the assignment. Returns whether the view is
     /// up to date.
-    async fn watch(&mut self, membership: &Membership) -> bool {
+    async fn poll_cluster(&mut self, membership: &Membership) -> bool {
         // Read the controller role first, so that its holder's registration is at least as new.
         let role = self.read_controller_role().await;
         let now = self.shared.files.clock.monotonic();
         // Count time only while this broker's own heartbeat succeeds, and cap each step: a stalled
         // volume or a pause of this process must not make the others look dead.
-        let elapsed = now.saturating_sub(std::mem::replace(&mut self.watched_at, now));
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.polled_at, now));
         let (interval, timeout) = (membership.heartbeat_interval, membership.session_timeout);
         let limit = interval / if self.is_idle { 1 } else { 2 };
-        let elapsed = elapsed.min(limit) * u32::from(self.is_beating);
+        let elapsed = elapsed.min(limit) * u32::from(self.heartbeat_ok);
         self.read_registrations(role, elapsed).await;
-        self.publish(membership, role, elapsed);
+        self.publish_roster(membership, role, elapsed);
         let is_clustered = self.is_clustered();
         let must_follow = is_clustered || self.shared.view.borrow().assignment.is_shared;
         let is_current = !must_follow
@@ -218,9 +220,9 @@ impl Watcher {
         let state = &self.shared.state;
         match (is_clustered, is_current) {
             (false, _) => state.set_lease(None),
-            (true, true) => state.set_lease(Some(self.beat_at + timeout)),
+            (true, true) => state.set_lease(Some(self.heartbeat_at + timeout)),
             // This was a single broker, and another one has replaced it.
-            (true, false) if !self.head.1 => state.set_lease(Some(now)),
+            (true, false) if !self.last_prefix.1 => state.set_lease(Some(now)),
             (true, false) => {}
         }
         self.is_idle = membership.polls_sparingly
@@ -242,9 +244,9 @@ impl Watcher {
         if self.skips_role_read() {
             return None;
         }
-        let owned = &self.shared.owned;
+        let owned = &self.shared.owned_files;
         let highest_claim = owned.highest_claim(Area::Controller).await.ok()?;
-        let holder = match owned.present_owner(Area::Controller).await {
+        let holder = match owned.current_owner(Area::Controller).await {
             Ok(holder) => holder,
             // The owner file is not synced, so a power cut may tear it.
             Err(OwnedError::Damaged { .. }) => None,
@@ -280,7 +282,7 @@ impl Watcher {
     }
 
     /// Advances the election, and publishes its result with the current members.
-    fn publish(
+    fn publish_roster(
         &mut self,
         membership: &Membership,
         role: Option<ControllerRole>,
@@ -290,8 +292,8 @@ impl Watcher {
         let times = (membership.heartbeat_interval, membership.session_timeout);
         let controller = role.and_then(|role| role.holding_member(&members));
         let is_vacant = controller.is_none() && !self.skips_role_read();
-        let rejected_by = controller.filter(|one| one.is_live() && one.conflict.is_some());
-        let role = role.filter(|_| self.is_beating && !self.shared.state.is_controller());
+        let rejected_by = controller.filter(|one| one.is_live() && one.incompatibility.is_some());
+        let role = role.filter(|_| self.heartbeat_ok && !self.shared.state.is_controller());
         let claim_number =
             role.and_then(|role| self.election.step(own, role, &members, elapsed, times));
         let next = Roster {
@@ -301,7 +303,7 @@ impl Watcher {
         };
         let changes = |roster: &mut Roster| std::mem::replace(roster, next) != *roster;
         if self.roster.send_if_modified(changes) || is_vacant {
-            self.changed_at = self.watched_at;
+            self.changed_at = self.polled_at;
         }
     }
 
@@ -318,7 +320,7 @@ impl Watcher {
                 version: registration.version.clone(),
                 shards: theirs.as_ref().map_or(context.config.shards, |m| m.shards),
                 peer: theirs.and_then(|theirs| theirs.peer),
-                conflict,
+                incompatibility: conflict,
             }
         };
         let health = if info.as_ref().is_some_and(|info| info.draining) {
@@ -327,9 +329,10 @@ impl Watcher {
             Health::Alive
         };
         let mut members = vec![member(own, Some(health), None)];
-        if let (Some(membership), Some(info)) = (context.sharing(), &info) {
+        if let (Some(membership), Some(info)) = (context.shared_membership(), &info) {
             members.extend(self.others.values().map(|other| {
-                let conflict = membership::conflict(info, &own.listeners, &other.registration);
+                let conflict =
+                    membership::incompatibility(info, &own.listeners, &other.registration);
                 let health = other.health(membership.session_timeout);
                 member(&other.registration, health, conflict)
             }));
@@ -342,10 +345,10 @@ impl Watcher {
     async fn follow_assignment(&mut self) -> Result<bool, VolumeError> {
         let (files, path) = (&self.shared.files, StateFile::Assignment.path());
         let empty_since = self.empty_since.take();
-        let head = files.volume.open(&path).await?.read_at(0, HEAD_LEN).await;
+        let prefix = files.volume.open(&path).await?.read_at(0, PREFIX_LEN).await;
         let current = self.shared.view.borrow().assignment.epoch_and_version();
         // On NFS that read fails if the file was just replaced.
-        if head.is_ok_and(|head| head == self.head.0) && self.head.1 {
+        if prefix.is_ok_and(|prefix| prefix == self.last_prefix.0) && self.last_prefix.1 {
             return Ok(true);
         }
         let bytes = files.volume.read(&path, AssignmentFile::LEN_MAX).await?;
@@ -358,7 +361,7 @@ impl Watcher {
         {
             return Ok(false);
         }
-        let head = bytes.slice(..bytes.len().min(HEAD_LEN));
+        let prefix = bytes.slice(..bytes.len().min(PREFIX_LEN));
         let is_included = match format::decode::<AssignmentFile>(&bytes) {
             Ok(file) if (file.controller_epoch, file.assignment_version) <= current => true,
             Ok(file) => match sharing::view_of(&file) {
@@ -379,7 +382,7 @@ impl Watcher {
                 true
             }
         };
-        self.head = (head, is_included);
+        self.last_prefix = (prefix, is_included);
         Ok(is_included)
     }
 

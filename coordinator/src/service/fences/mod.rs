@@ -21,7 +21,7 @@ pub use crate::service::txns::last_use::LastUse;
 
 use self::worker::{Request, Worker};
 use crate::machine::txn::Fence;
-use crate::service::txns::{Done, FenceSink, PortError};
+use crate::service::txns::{FenceSink, PortError, PortFuture};
 use crate::volume::format::{FENCES_MAX, FencesFile};
 
 /// Why a fence file could not be read or replaced.
@@ -52,7 +52,7 @@ pub trait FenceFiles: Send + Sync + Debug + 'static {
 pub struct Fences {
     table: Arc<FenceTable>,
     requests: mpsc::UnboundedSender<Request>,
-    failing: Arc<AtomicBool>,
+    is_failing: Arc<AtomicBool>,
 }
 
 impl Fences {
@@ -71,21 +71,21 @@ impl Fences {
     ) -> Self {
         let (requests, receiver) = mpsc::unbounded_channel();
         let table = Arc::new(FenceTable::default());
-        let failing = Arc::<AtomicBool>::default();
-        let keeper = Worker::new(
+        let is_failing = Arc::<AtomicBool>::default();
+        let worker = Worker::new(
             env.clock.clone(),
             files,
             table.clone(),
             expiration_ms,
             fences_max,
-            failing.clone(),
+            is_failing.clone(),
         );
-        let task = Box::pin(keeper.run(receiver));
+        let task = Box::pin(worker.run(receiver));
         drop(env.runtime.spawn_io("fences", task));
         Self {
             table,
             requests,
-            failing,
+            is_failing,
         }
     }
 
@@ -108,8 +108,9 @@ impl Fences {
     ///
     /// # Errors
     /// See [`Fences::load`].
-    pub async fn poll(&self, uses: Arc<dyn LastUse>) -> Result<(), FenceFileError> {
-        self.request(|reply| Request::Poll(Some(uses), reply)).await
+    pub async fn poll(&self, usage: Arc<dyn LastUse>) -> Result<(), FenceFileError> {
+        self.request(|reply| Request::Poll(Some(usage), reply))
+            .await
     }
 
     /// Publishes fences. On success they are durable and in effect on this broker. Concurrent calls
@@ -136,15 +137,15 @@ impl Fences {
 }
 
 impl FenceSink for Fences {
-    fn ready(&self) -> Done<'_> {
-        if !self.failing.load(Ordering::Relaxed) {
+    fn ready(&self) -> PortFuture<'_> {
+        if !self.is_failing.load(Ordering::Relaxed) {
             return Box::pin(std::future::ready(Ok(())));
         }
         // An empty publish checks whether the file is accessible again.
         FenceSink::publish(self, Vec::new())
     }
 
-    fn publish(&self, fences: Vec<Fence>) -> Done<'_> {
+    fn publish(&self, fences: Vec<Fence>) -> PortFuture<'_> {
         Box::pin(async move {
             let published = Self::publish(self, fences).await;
             published.map_err(|error| PortError(error.to_string()))

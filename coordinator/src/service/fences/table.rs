@@ -15,17 +15,17 @@ use crate::machine::txn::Fence;
 pub struct FenceTable {
     epochs: RwLock<BTreeMap<ProducerId, ProducerEpoch>>,
     /// Whether the table has entries. On most brokers it has none, so batches skip the lock.
-    any: AtomicBool,
+    has_entries: AtomicBool,
 }
 
 impl FenceTable {
     /// Whether a data batch of this producer and epoch must be rejected.
     pub fn is_stale(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
-        if id.0 < 0 || !self.any.load(Ordering::Acquire) {
+        if id.0 < 0 || !self.has_entries.load(Ordering::Acquire) {
             return false;
         }
         let epochs = self.epochs.read();
-        epochs.get(&id).is_some_and(|lowest| epoch < *lowest)
+        epochs.get(&id).is_some_and(|min_epoch| epoch < *min_epoch)
     }
 
     /// Every fence, in order of producer ids.
@@ -42,16 +42,17 @@ impl FenceTable {
     pub fn raise(&self, fences: impl IntoIterator<Item = Fence>) {
         let mut epochs = self.epochs.write();
         for fence in fences {
-            let lowest = epochs.entry(fence.pid).or_insert(fence.epoch);
-            *lowest = fence.epoch.max(*lowest);
+            let min_epoch = epochs.entry(fence.pid).or_insert(fence.epoch);
+            *min_epoch = fence.epoch.max(*min_epoch);
         }
-        self.any.store(!epochs.is_empty(), Ordering::Release);
+        self.has_entries
+            .store(!epochs.is_empty(), Ordering::Release);
     }
 
     /// Replaces all fences.
     pub(super) fn replace(&self, all: BTreeMap<ProducerId, ProducerEpoch>) {
         let mut epochs = self.epochs.write();
-        self.any.store(!all.is_empty(), Ordering::Release);
+        self.has_entries.store(!all.is_empty(), Ordering::Release);
         let before = std::mem::replace(&mut *epochs, all);
         drop(epochs);
         // Free the old map outside the lock, so that no batch waits for it.

@@ -36,12 +36,12 @@ pub(super) struct Worker {
     /// Maximum number of fences in this broker's file.
     fences_max: usize,
     /// Whether the last request failed.
-    failing: Arc<AtomicBool>,
+    is_failing: Arc<AtomicBool>,
     /// The content of this broker's file; `None` before the first read and after a failure.
-    own: Option<FencesFile>,
+    own_file: Option<FencesFile>,
     /// The last write failed, so the file's content may not be durable and must be rewritten.
     needs_rewrite: bool,
-    others: Vec<(BrokerId, Arc<FencesFile>)>,
+    other_files: Vec<(BrokerId, Arc<FencesFile>)>,
 }
 
 impl Worker {
@@ -51,7 +51,7 @@ impl Worker {
         table: Arc<FenceTable>,
         expiration_ms: i64,
         fences_max: usize,
-        failing: Arc<AtomicBool>,
+        is_failing: Arc<AtomicBool>,
     ) -> Self {
         Self {
             clock,
@@ -59,10 +59,10 @@ impl Worker {
             table,
             expiration_ms,
             fences_max,
-            failing,
-            own: None,
+            is_failing,
+            own_file: None,
             needs_rewrite: false,
-            others: Vec::new(),
+            other_files: Vec::new(),
         }
     }
 
@@ -71,27 +71,27 @@ impl Worker {
         let mut requests = Vec::new();
         while receiver.recv_many(&mut requests, BATCH_MAX).await > 0 {
             let (mut fences, mut publishers, mut pollers) = (Vec::new(), Vec::new(), Vec::new());
-            let mut uses = None;
+            let mut usage = None;
             for request in requests.drain(..) {
                 match request {
-                    Request::Publish(some, reply) => {
-                        fences.extend(some);
+                    Request::Publish(new_fences, reply) => {
+                        fences.extend(new_fences);
                         publishers.push(reply);
                     }
                     Request::Poll(last_use, reply) => {
-                        uses = last_use.or(uses);
+                        usage = last_use.or(usage);
                         pollers.push(reply);
                     }
                 }
             }
             if !publishers.is_empty() {
                 let outcome = self.publish(fences).await;
-                self.failing.store(outcome.is_err(), Ordering::Relaxed);
+                self.is_failing.store(outcome.is_err(), Ordering::Relaxed);
                 respond(publishers, &outcome);
             }
             if !pollers.is_empty() {
-                let outcome = self.poll(uses).await;
-                self.failing.store(outcome.is_err(), Ordering::Relaxed);
+                let outcome = self.poll(usage).await;
+                self.is_failing.store(outcome.is_err(), Ordering::Relaxed);
                 respond(pollers, &outcome);
             }
         }
@@ -99,88 +99,88 @@ impl Worker {
 
     async fn publish(&mut self, fences: Vec<Fence>) -> Result<(), FenceFileError> {
         let now_ms = self.clock.wall_ms();
-        let mut own = self.take_own().await?;
+        let mut own_file = self.take_own_file().await?;
         let mut changed = false;
         for fence in &fences {
-            changed |= own.raise(fence.pid.0, fence.epoch.0, now_ms);
+            changed |= own_file.raise(fence.pid.0, fence.epoch.0, now_ms);
         }
-        let dropped = own.keep_newest(self.fences_max);
+        let dropped = own_file.keep_newest(self.fences_max);
         if dropped > 0 {
             tracing::warn!(
                 dropped,
                 "too many fenced producers; dropped the oldest fences"
             );
         }
-        self.save(own, changed).await?;
+        self.save(own_file, changed).await?;
         self.table.raise(fences);
         Ok(())
     }
 
-    async fn poll(&mut self, uses: Option<Arc<dyn LastUse>>) -> Result<(), FenceFileError> {
-        self.others = self.files.others().await;
-        let outcome = match self.take_own().await {
-            Ok(mut own) => {
-                let changed = uses.is_some_and(|uses| self.expire(&mut own, &*uses));
-                self.save(own, changed).await
+    async fn poll(&mut self, usage: Option<Arc<dyn LastUse>>) -> Result<(), FenceFileError> {
+        self.other_files = self.files.others().await;
+        let outcome = match self.take_own_file().await {
+            Ok(mut own_file) => {
+                let changed = usage.is_some_and(|usage| self.expire(&mut own_file, &*usage));
+                self.save(own_file, changed).await
             }
             Err(error) => Err(error),
         };
-        let mut all = BTreeMap::new();
-        if self.own.is_none() {
+        let mut min_epochs = BTreeMap::new();
+        if self.own_file.is_none() {
             // Keep the current fences in effect until this broker's file can be read again.
-            all.extend(
+            min_epochs.extend(
                 self.table
                     .list()
                     .iter()
                     .map(|fence| (fence.pid, fence.epoch)),
             );
         }
-        let others = self.others.iter().map(|(_, file)| &**file);
-        for file in self.own.iter().chain(others) {
+        let others = self.other_files.iter().map(|(_, file)| &**file);
+        for file in self.own_file.iter().chain(others) {
             for (pid, epoch) in &file.fences {
                 let epoch = ProducerEpoch(*epoch);
-                let lowest = all.entry(ProducerId(*pid)).or_insert(epoch);
-                *lowest = epoch.max(*lowest);
+                let min_epoch = min_epochs.entry(ProducerId(*pid)).or_insert(epoch);
+                *min_epoch = epoch.max(*min_epoch);
             }
         }
-        self.table.replace(all);
+        self.table.replace(min_epochs);
         outcome
     }
 
     /// Drops expired fences and returns whether there were any. Queries `usage` only for producers
     /// whose last recorded use is older than the expiration time.
-    fn expire(&self, own: &mut FencesFile, uses: &dyn LastUse) -> bool {
+    fn expire(&self, own_file: &mut FencesFile, usage: &dyn LastUse) -> bool {
         let now_ms = self.clock.wall_ms();
-        let before_ms = now_ms.saturating_sub(self.expiration_ms);
-        let old = own.unused_since(before_ms, now_ms);
-        if old.is_empty() {
+        let cutoff_ms = now_ms.saturating_sub(self.expiration_ms);
+        let idle_producers = own_file.unused_since(cutoff_ms, now_ms);
+        if idle_producers.is_empty() {
             return false;
         }
-        let Some(used) = uses.last_use(&old) else {
+        let Some(used) = usage.last_use(&idle_producers) else {
             return false;
         };
         for (pid, at_ms) in used {
-            own.touch(pid.0, at_ms);
+            own_file.touch(pid.0, at_ms);
         }
-        own.expire(before_ms)
+        own_file.expire(cutoff_ms)
     }
 
     /// Takes the cached file or reads it. The cache stays empty on failure, which forces a reread.
-    async fn take_own(&mut self) -> Result<FencesFile, FenceFileError> {
-        match self.own.take() {
-            Some(own) => Ok(own),
+    async fn take_own_file(&mut self) -> Result<FencesFile, FenceFileError> {
+        match self.own_file.take() {
+            Some(own_file) => Ok(own_file),
             None => self.files.own().await,
         }
     }
 
     /// Writes this broker's file if it changed or may not be durable, then caches it.
-    async fn save(&mut self, own: FencesFile, changed: bool) -> Result<(), FenceFileError> {
+    async fn save(&mut self, own_file: FencesFile, changed: bool) -> Result<(), FenceFileError> {
         if changed || self.needs_rewrite {
             self.needs_rewrite = true;
-            self.files.replace(&own).await?;
+            self.files.replace(&own_file).await?;
             self.needs_rewrite = false;
         }
-        self.own = Some(own);
+        self.own_file = Some(own_file);
         Ok(())
     }
 }

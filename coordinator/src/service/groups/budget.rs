@@ -67,8 +67,8 @@ impl Groups {
     }
 
     /// Whether `added_bytes` fit in the member budget. Concurrent requests may overshoot it.
-    pub(super) fn fits_member_budget(&self, grows: usize) -> bool {
-        grows <= self.member_budget_left()
+    pub(super) fn fits_member_budget(&self, added_bytes: usize) -> bool {
+        added_bytes <= self.member_budget_left()
     }
 
     pub(super) fn member_budget_left(&self) -> usize {
@@ -90,8 +90,8 @@ impl Groups {
             // No group can grow by more than `BYTES_MAX`, so skip computing the growth.
             return Ok(());
         }
-        let grows = growth();
-        if grows == 0 || used.saturating_add(grows) <= max {
+        let added_bytes = growth();
+        if added_bytes == 0 || used.saturating_add(added_bytes) <= max {
             return Ok(());
         }
         Err(GroupError::CoordinatorNotAvailable)
@@ -99,18 +99,18 @@ impl Groups {
 
     /// Updates both budgets with the group's current size.
     pub(super) fn update_budgets(&self, cell: &GroupCell, state: &mut CellState) {
-        let is_loaded = !state.unloaded;
-        let count = |all: &AtomicUsize, counted: &mut usize, bytes: usize| {
-            let now = if is_loaded {
+        let is_loaded = !state.is_unloaded;
+        let charge = |total: &AtomicUsize, charged: &mut usize, bytes: usize| {
+            let new_bytes = if is_loaded {
                 bytes + cell.id().len()
             } else {
                 0
             };
-            let before = std::mem::replace(counted, now);
-            if now > before {
-                all.fetch_add(now - before, Ordering::Relaxed);
-            } else if now < before {
-                all.fetch_sub(before - now, Ordering::Relaxed);
+            let old_bytes = std::mem::replace(charged, new_bytes);
+            if new_bytes > old_bytes {
+                total.fetch_add(new_bytes - old_bytes, Ordering::Relaxed);
+            } else if new_bytes < old_bytes {
+                total.fetch_sub(old_bytes - new_bytes, Ordering::Relaxed);
             }
         };
         let consumers = state.consumer.as_ref().map_or(0, ConsumerGroup::bytes);
@@ -118,15 +118,7 @@ impl Groups {
             state.classic.bytes() + consumers,
             state.offsets.book.bytes(),
         );
-        count(
-            &self.shared.members_bytes,
-            &mut state.counted_bytes,
-            members,
-        );
-        count(
-            &self.shared.offsets_bytes,
-            &mut state.counted_offsets,
-            offsets,
-        );
+        charge(&self.shared.members_bytes, &mut state.member_bytes, members);
+        charge(&self.shared.offsets_bytes, &mut state.offset_bytes, offsets);
     }
 }

@@ -15,7 +15,7 @@ use super::offsets::membership;
 use crate::machine::group::classic::{
     ClassicGroup, ClassicState, DelayedResponse, Effects, GroupEvent, Token,
 };
-use crate::machine::group::classic::{JoinReply, Joined, SyncReply, Synced};
+use crate::machine::group::classic::{JoinReply, JoinSuccess, SyncReply, SyncSuccess};
 use crate::machine::group::consumer::{ConsumerGroup, Roster};
 use crate::machine::group::offsets::{Change, PrepareError};
 use crate::machine::group::{GroupError, Now};
@@ -42,26 +42,26 @@ pub struct CellState {
     /// The group's offsets and the state of its file.
     pub offsets: OffsetState,
     /// Pending requests: at most one JoinGroup and one SyncGroup per member.
-    parked: BTreeMap<Token, Parked>,
+    pending_requests: BTreeMap<Token, PendingRequest>,
     /// The deadline under which the group is queued, in monotonic milliseconds.
-    pub(super) queued: Option<u64>,
+    pub(super) queued_deadline: Option<u64>,
     /// The deadline for the previous coordinator's members to rejoin, in monotonic milliseconds.
     rejoin_deadline: Option<u64>,
     /// The cell is no longer in the map: look the group up again.
-    pub(super) unloaded: bool,
+    pub(super) is_unloaded: bool,
     /// Another process now coordinates the group, so the cell is being removed from the map
     /// regardless of I/O in flight.
-    pub(super) abandoned: bool,
+    pub(super) ownership_lost: bool,
     /// Bytes that this group has charged to the budget for members.
-    pub(super) counted_bytes: usize,
+    pub(super) member_bytes: usize,
     /// Bytes that this group has charged to the budget for offsets.
-    pub(super) counted_offsets: usize,
+    pub(super) offset_bytes: usize,
     /// When recent transactions added offsets to this group and ended, for the admin API.
     pub(super) traces: Traces,
 }
 
 #[derive(Debug)]
-enum Parked {
+enum PendingRequest {
     Join(oneshot::Sender<JoinReply>),
     Sync(oneshot::Sender<SyncReply>),
 }
@@ -75,13 +75,13 @@ impl GroupCell {
                 classic: ClassicGroup::new(now),
                 consumer: None,
                 offsets,
-                parked: BTreeMap::new(),
-                queued: None,
+                pending_requests: BTreeMap::new(),
+                queued_deadline: None,
                 rejoin_deadline: None,
-                unloaded: false,
-                abandoned: false,
-                counted_bytes: 0,
-                counted_offsets: 0,
+                is_unloaded: false,
+                ownership_lost: false,
+                member_bytes: 0,
+                offset_bytes: 0,
                 traces: Traces::default(),
             }),
         }
@@ -102,7 +102,7 @@ impl GroupCell {
 impl CellState {
     /// Whether the cell can be dropped without losing state.
     pub fn is_idle(&self) -> bool {
-        self.is_vacant() && !self.offsets.book.remembers()
+        self.is_unused() && !self.offsets.book.has_decisions()
     }
 
     /// Schedules the removal of a deleted group's file, if the group is idle.
@@ -113,9 +113,9 @@ impl CellState {
     }
 
     /// Whether the group has no members and no offsets. It may still record transaction decisions.
-    pub(super) fn is_vacant(&self) -> bool {
+    pub(super) fn is_unused(&self) -> bool {
         let has_no_members = self.classic.can_forget() && !self.has_consumers();
-        has_no_members && self.parked.is_empty() && self.offsets.is_blank()
+        has_no_members && self.pending_requests.is_empty() && self.offsets.is_blank()
     }
 
     /// Whether it is a consumer group with members.
@@ -138,7 +138,7 @@ impl CellState {
 
     /// Drops all members. Pending joins and syncs fail with `error`.
     pub(super) fn drop_members(&mut self, group: &str, error: GroupError, now: Now) {
-        let effects = self.classic.die(error, now);
+        let effects = self.classic.mark_dead(error, now);
         self.apply_effects(group, effects);
         (self.consumer, self.rejoin_deadline) = (None, None);
     }
@@ -146,7 +146,7 @@ impl CellState {
     /// Whether requests should treat the group as nonexistent: it has no members, no offsets and no
     /// generation yet.
     pub fn is_missing(&self) -> bool {
-        self.is_vacant() && self.classic.generation() == 0
+        self.is_unused() && self.classic.generation() == 0
     }
 
     /// Restores the members after the first read of the group's file. If the group had members that
@@ -193,10 +193,10 @@ impl CellState {
         let (members, book) = (membership(self), &mut self.offsets.book);
         if self.classic.state() == ClassicState::Stable {
             // Store that the group exists, even if it has no offsets.
-            book.begin(&members);
+            book.record_existence(&members);
         }
-        book.note_membership(&members);
-        if let Some(generation) = self.classic.completed() {
+        book.record_membership(&members);
+        if let Some(generation) = self.classic.completed_generation() {
             book.record_generation(generation, &members);
         }
     }
@@ -204,36 +204,41 @@ impl CellState {
     /// Prepares a write of a consumer group's state. A response must wait for the returned change.
     pub(super) fn store_roster(&mut self) -> Result<Change, PrepareError> {
         let Some(consumer) = &self.consumer else {
-            return self.offsets.book.unchanged();
+            return self.offsets.book.last_change();
         };
         let members = membership(self);
         self.offsets.book.record_roster(consumer.roster(), &members)
     }
 
     /// Delays a JoinGroup response in a consumer group until its epoch is durable (INV-G3).
-    pub(super) fn wait_for_epoch(&mut self, joined: Joined) -> oneshot::Receiver<JoinReply> {
-        let (reply, wait) = oneshot::channel();
+    pub(super) fn wait_for_epoch(&mut self, joined: JoinSuccess) -> oneshot::Receiver<JoinReply> {
+        let (reply, receiver) = oneshot::channel();
         self.offsets.respond_to_join(reply, joined);
-        wait
+        receiver
     }
 
     /// Delays a successful SyncGroup response until all earlier changes are durable.
-    pub(super) fn wait_for_assignment(&mut self, synced: Synced) -> oneshot::Receiver<SyncReply> {
-        let (reply, wait) = oneshot::channel();
+    pub(super) fn wait_for_assignment(
+        &mut self,
+        synced: SyncSuccess,
+    ) -> oneshot::Receiver<SyncReply> {
+        let (reply, receiver) = oneshot::channel();
         self.offsets.respond_to_sync(reply, synced);
-        wait
+        receiver
     }
 
-    pub(super) fn park_join(&mut self, token: Token) -> oneshot::Receiver<JoinReply> {
-        let (reply, wait) = oneshot::channel();
-        self.parked.insert(token, Parked::Join(reply));
-        wait
+    pub(super) fn delay_join(&mut self, token: Token) -> oneshot::Receiver<JoinReply> {
+        let (reply, receiver) = oneshot::channel();
+        self.pending_requests
+            .insert(token, PendingRequest::Join(reply));
+        receiver
     }
 
-    pub(super) fn park_sync(&mut self, token: Token) -> oneshot::Receiver<SyncReply> {
-        let (reply, wait) = oneshot::channel();
-        self.parked.insert(token, Parked::Sync(reply));
-        wait
+    pub(super) fn delay_sync(&mut self, token: Token) -> oneshot::Receiver<SyncReply> {
+        let (reply, receiver) = oneshot::channel();
+        self.pending_requests
+            .insert(token, PendingRequest::Sync(reply));
+        receiver
     }
 
     /// Sends the state machine's responses (`answers`) and logs its events (`facts`).
@@ -249,18 +254,18 @@ impl CellState {
         }
     }
 
-    fn respond(&mut self, respond: DelayedResponse) {
-        let delivered = match respond {
-            DelayedResponse::Join(token, reply) => match self.parked.remove(&token) {
-                Some(Parked::Join(sender)) => sender.send(reply).is_ok(),
-                other => unexpected(token, other.is_some()),
+    fn respond(&mut self, response: DelayedResponse) {
+        let delivered = match response {
+            DelayedResponse::Join(token, reply) => match self.pending_requests.remove(&token) {
+                Some(PendingRequest::Join(sender)) => sender.send(reply).is_ok(),
+                other => log_unmatched(token, other.is_some()),
             },
-            DelayedResponse::Sync(token, reply) => match self.parked.remove(&token) {
-                Some(Parked::Sync(sender)) => match reply {
+            DelayedResponse::Sync(token, reply) => match self.pending_requests.remove(&token) {
+                Some(PendingRequest::Sync(sender)) => match reply {
                     Ok(synced) => return self.offsets.respond_to_sync(sender, synced),
                     Err(error) => sender.send(Err(error)).is_ok(),
                 },
-                other => unexpected(token, other.is_some()),
+                other => log_unmatched(token, other.is_some()),
             },
         };
         if !delivered {
@@ -269,13 +274,18 @@ impl CellState {
     }
 
     /// The number of pending JoinGroup and SyncGroup requests.
+    pub fn pending_count(&self) -> usize {
+        self.pending_requests.len()
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn parked(&self) -> usize {
-        self.parked.len()
+        self.pending_count()
     }
 }
 
 /// Logs a response that has no pending request. Returns false: it was not delivered.
-fn unexpected(token: Token, of_another_kind: bool) -> bool {
+fn log_unmatched(token: Token, of_another_kind: bool) -> bool {
     tracing::error!(
         token = token.0,
         of_another_kind,

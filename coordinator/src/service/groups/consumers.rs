@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::{CellState, Groups, Pending};
+use super::{CellState, Groups, PendingWrite};
 use crate::machine::group::classic::{ClassicGroup, Effects};
 use crate::machine::group::consumer::{
     CallContext, ConsumerConfig, ConsumerError, ConsumerGroup, Heartbeat, HeartbeatReply,
-    Partition, Resolved, Revision, Roster, Topics, by_name,
+    Partition, ResolvedRegex, Revision, Roster, Topics, by_name,
 };
 use crate::machine::group::{GroupError, Now};
 use crate::service::metadata::view::ClusterView;
@@ -48,31 +48,36 @@ impl Groups {
         &self,
         group: &str,
         request: &Heartbeat,
-    ) -> Result<(HeartbeatReply, Pending), ConsumerError> {
+    ) -> Result<(HeartbeatReply, PendingWrite), ConsumerError> {
         self.admit(group)?;
         // Epoch 0 is a join. An unknown group may also exist in a file whose ID could not be read.
         let create = request.epoch == 0 || self.shared.slots.may_have_unidentified_file(group);
-        let decided = self.decide(group, create, |state, now| {
+        let result = self.decide(group, create, |state, now| {
             self.with_context(group, state, now, |state, ctx| {
-                state.offsets.check_read()?;
+                state.offsets.check_loaded()?;
                 let reply = heartbeat(group, state, request, ctx)?;
                 let stored = state.store_roster();
-                Ok((reply, state.offsets.pending(stored)?))
+                Ok((reply, state.offsets.add_waiter(stored)?))
             })
         })?;
-        decided.unwrap_or(Err(GroupError::GroupIdNotFound.into()))
+        result.unwrap_or(Err(GroupError::GroupIdNotFound.into()))
     }
 
     /// Resolves a regex subscription to the topics that `matches` accepts. It takes no lock.
-    pub fn resolve(&self, regex: Arc<str>, matches: impl Fn(&str) -> bool) -> Resolved {
+    pub fn resolve_regex(&self, regex: Arc<str>, matches: impl Fn(&str) -> bool) -> ResolvedRegex {
         let view = self.shared.routing.cluster();
         let topics = view.iter().flat_map(|it| it.topics.iter());
         let names = topics.map(|it| &it.name).filter(|it| matches(it));
-        Resolved {
+        ResolvedRegex {
             regex,
             revision: view.revision(),
             names: Arc::new(names.cloned().collect()),
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn resolve(&self, regex: Arc<str>, matches: impl Fn(&str) -> bool) -> ResolvedRegex {
+        self.resolve_regex(regex, matches)
     }
 
     /// The stored members and assignments of a consumer group. `None` for a missing or classic
@@ -86,7 +91,7 @@ impl Groups {
             return Ok(None);
         };
         let state = cell.lock();
-        state.offsets.check_read()?;
+        state.offsets.check_loaded()?;
         Ok(state.durable_roster().cloned())
     }
 
@@ -120,20 +125,24 @@ impl Groups {
         let (view, config) = (self.shared.routing.cluster(), self.consumer_config());
         let mut ctx = CallContext::new(config, &view, now);
         ctx.budget_left = self.member_budget_left();
-        let all = view
+        let all_configs = view
             .as_ref()
             .map(|it| &it.broker_configs)
             .filter(|it| !it.is_empty());
-        if let Some(own) = all.and_then(|it| it.get(&format!("{GROUP_CONFIGS_PREFIX}{group}"))) {
-            ctx.timing = config.timing_of(own);
+        if let Some(group_configs) =
+            all_configs.and_then(|it| it.get(&format!("{GROUP_CONFIGS_PREFIX}{group}")))
+        {
+            ctx.timing = config.timing_of(group_configs);
         }
         let reply = decide(state, &mut ctx);
         // If the write cannot be prepared now, the next decision or retention check retries it.
         state.store_roster().map(drop).unwrap_or_default();
         let (classic, mut effects) = (&self.shared.config.classic, Effects::default());
         let consumer = state.consumer.as_ref();
-        if let Some(generation) = consumer.and_then(|it| it.downgraded(classic.max_size, &ctx)) {
-            (state.classic, effects) = ClassicGroup::resume(generation, classic, now);
+        if let Some(generation) =
+            consumer.and_then(|it| it.to_classic_generation(classic.max_size, &ctx))
+        {
+            (state.classic, effects) = ClassicGroup::from_downgrade(generation, classic, now);
             state.consumer = None;
         }
         // `facts` are the events to log. The decision's come before those of the conversion.
@@ -183,7 +192,7 @@ fn heartbeat(
     if request.epoch != 0 {
         return Err(GroupError::GroupIdNotFound.into());
     }
-    let mut consumer = ConsumerGroup::upgraded(&state.classic, ctx).inspect_err(|error| {
+    let mut consumer = ConsumerGroup::from_classic(&state.classic, ctx).inspect_err(|error| {
         // Clients report only that the group does not exist.
         tracing::info!(group, %error, "rejected a member with the consumer protocol");
     })?;

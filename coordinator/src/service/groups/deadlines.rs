@@ -16,7 +16,7 @@ use crate::machine::group::consumer::ConsumerGroup;
 pub(super) async fn run(env: Env, shared: Weak<Shared>, wake: Arc<Notify>) {
     loop {
         let wait = match shared.upgrade() {
-            Some(shared) => Groups { shared }.expire(),
+            Some(shared) => Groups { shared }.fire_due_deadlines(),
             None => return,
         };
         let Some(wait) = wait else {
@@ -42,42 +42,42 @@ impl Groups {
         let Some(next) = consumer.or(state.classic.next_deadline()) else {
             return;
         };
-        if state.queued.is_some_and(|queued| queued <= next) {
+        if state.queued_deadline.is_some_and(|queued| queued <= next) {
             return;
         }
         let mut deadlines = self.shared.deadlines.lock();
-        if let Some(queued) = state.queued.replace(next) {
+        if let Some(queued) = state.queued_deadline.replace(next) {
             deadlines.remove(&(queued, Arc::clone(cell.id())));
         }
         deadlines.insert((next, Arc::clone(cell.id())));
-        let first = deadlines.first().map(|(at, _)| *at);
+        let first = deadlines.first().map(|(deadline, _)| *deadline);
         drop(deadlines);
         if first == Some(next) {
-            self.shared.wake.notify_one();
+            self.shared.deadline_changed.notify_one();
         }
     }
 
     /// Fires all due deadlines, and returns the time until the next one.
-    fn expire(&self) -> Option<Duration> {
+    fn fire_due_deadlines(&self) -> Option<Duration> {
         loop {
             let now = self.now();
             let due = {
                 let mut deadlines = self.shared.deadlines.lock();
-                let (at, _) = deadlines.first()?;
-                if *at > now.mono_ms {
-                    return Some(Duration::from_millis(*at - now.mono_ms));
+                let (deadline, _) = deadlines.first()?;
+                if *deadline > now.mono_ms {
+                    return Some(Duration::from_millis(*deadline - now.mono_ms));
                 }
                 deadlines.pop_first()
             };
-            let (at, group) = due?;
+            let (deadline, group) = due?;
             let Some(cell) = self.cell(&group) else {
                 continue;
             };
             let mut state = cell.lock();
-            if state.queued != Some(at) {
+            if state.queued_deadline != Some(deadline) {
                 continue;
             }
-            state.queued = None;
+            state.queued_deadline = None;
             let effects =
                 match self.with_consumer_group(&group, &mut state, now, ConsumerGroup::on_deadline)
                 {

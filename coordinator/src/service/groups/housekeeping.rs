@@ -27,9 +27,9 @@ pub(super) struct Housekeeper {
 }
 
 /// The reason that the task woke up.
-enum Woken {
-    Failure,
-    Topics,
+enum WakeReason {
+    RetryScheduled,
+    ViewChanged,
     Interval,
 }
 
@@ -39,56 +39,58 @@ impl Housekeeper {
         let clock = Arc::clone(&self.env.clock);
         let interval = self.groups.config().offsets.retention_check_interval;
         let mut topics = Arc::clone(&self.view.borrow_and_update().topics);
-        let mut next = clock.monotonic() + interval;
+        let mut next_check = clock.monotonic() + interval;
         let mut next_retry: Option<Duration> = None;
         while !self.queue.is_closed() {
             let now = clock.monotonic();
             if next_retry.is_some_and(|at| at <= now) {
-                next_retry = self.queue.retry(now);
+                next_retry = self.queue.queue_due_retries(now);
             }
-            if next <= now {
-                next = now + interval;
+            if next_check <= now {
+                next_check = now + interval;
                 self.check_retention();
             }
             let wait = next_retry
-                .map_or(next, |at| at.min(next))
+                .map_or(next_check, |at| at.min(next_check))
                 .saturating_sub(now);
-            let woken = tokio::select! {
+            let reason = tokio::select! {
                 biased;
-                () = self.queue.retry_scheduled.notified() => Woken::Failure,
+                () = self.queue.retry_scheduled.notified() => WakeReason::RetryScheduled,
                 changed = self.view.changed() => match changed {
-                    Ok(()) => Woken::Topics,
+                    Ok(()) => WakeReason::ViewChanged,
                     Err(_) => return,
                 },
-                () = clock.sleep(wait) => Woken::Interval,
+                () = clock.sleep(wait) => WakeReason::Interval,
             };
-            match woken {
-                Woken::Failure => next_retry = self.queue.retry(clock.monotonic()),
-                Woken::Topics => {
-                    let now = Arc::clone(&self.view.borrow_and_update().topics);
-                    self.topics_changed(&topics, &now);
-                    topics = now;
+            match reason {
+                WakeReason::RetryScheduled => {
+                    next_retry = self.queue.queue_due_retries(clock.monotonic());
                 }
-                Woken::Interval => {}
+                WakeReason::ViewChanged => {
+                    let current = Arc::clone(&self.view.borrow_and_update().topics);
+                    self.topics_changed(&topics, &current);
+                    topics = current;
+                }
+                WakeReason::Interval => {}
             }
         }
     }
 
     /// Drops the offsets of topics that were deleted between two cluster views.
-    fn topics_changed(&self, before: &TopicIndex, now: &TopicIndex) {
-        let gone: BTreeSet<(Arc<str>, Uuid)> = before
+    fn topics_changed(&self, before: &TopicIndex, current: &TopicIndex) {
+        let deleted: BTreeSet<(Arc<str>, Uuid)> = before
             .iter()
-            .filter(|topic| now.by_id(topic.id).is_none() && now.is_deleted(topic.id))
+            .filter(|topic| current.by_id(topic.id).is_none() && current.is_deleted(topic.id))
             .map(|topic| (Arc::clone(&topic.name), topic.id))
             .collect();
-        if gone.is_empty() {
+        if deleted.is_empty() {
             return;
         }
-        let names: BTreeSet<&str> = gone.iter().map(|(name, _)| &**name).collect();
+        let names: BTreeSet<&str> = deleted.iter().map(|(name, _)| &**name).collect();
         self.for_each_group(|_, state, _| {
             // Older volumes store no topic ID, so their offsets are matched by name.
             let purged = state.offsets.book.purge(|name, id| match id {
-                Some(id) => names.contains(name) && gone.contains(&(name.into(), id)),
+                Some(id) => names.contains(name) && deleted.contains(&(name.into(), id)),
                 None => names.contains(name),
             });
             log_deferred(purged.err());
@@ -99,9 +101,9 @@ impl Housekeeper {
     fn check_retention(&self) {
         let config = self.groups.config().offsets.clone();
         let topics = Arc::clone(&self.view.borrow().topics);
-        let mut vacant = Vec::new();
+        let mut unused = Vec::new();
         self.for_each_group(|group, state, now_ms| {
-            if state.offsets.check().is_err() {
+            if state.offsets.check_ready().is_err() {
                 return;
             }
             let purged = state
@@ -112,14 +114,14 @@ impl Housekeeper {
             state.store_members();
             expire(state, now_ms, config.retention_ms);
             // Transaction outcomes are kept to reject late commits, until the producer ID expires.
-            let before_ms = now_ms.saturating_sub(config.producer_id_expiration_ms);
-            state.offsets.book.forget_decisions(before_ms);
-            if state.is_vacant() {
-                vacant.push(Arc::clone(group));
+            let cutoff_ms = now_ms.saturating_sub(config.producer_id_expiration_ms);
+            state.offsets.book.forget_decisions(cutoff_ms);
+            if state.is_unused() {
+                unused.push(Arc::clone(group));
             }
         });
-        for group in vacant {
-            if self.groups.forget(&group) {
+        for group in unused {
+            if self.groups.unload_if_idle(&group) {
                 tracing::debug!(%group, "unloaded a group with no members or offsets");
             }
         }
@@ -131,7 +133,7 @@ impl Housekeeper {
         let now = self.groups.now();
         for cell in self.groups.cells() {
             let mut state = cell.lock();
-            if state.unloaded {
+            if state.is_unloaded {
                 continue;
             }
             state.expire_rejoin_wait(now);
@@ -147,14 +149,14 @@ impl Housekeeper {
 /// Removes a group's expired offsets. As in Kafka (KIP-211), the rule depends on its state:
 /// `Simple` is a group that never had members, and nothing expires while it is `Changing`.
 fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
-    let known = state.classic.knows_subscriptions();
-    let topics = state.offsets.book.ahead().committed().keys();
+    let knows_subscriptions = state.classic.knows_subscriptions();
+    let topics = state.offsets.book.working().committed().keys();
     let subscribed: BTreeSet<Arc<str>> = topics
         .filter(|topic| state.is_subscribed_to(topic))
         .cloned()
         .collect();
     let members = membership(state);
-    let group = match (state.reported_state(), members.protocol_type) {
+    let retention = match (state.reported_state(), members.protocol_type) {
         _ if state.has_consumers() => Retention::Stable(Some(&subscribed)),
         (ClassicState::Empty, Some(_)) => match members.empty_since_ms {
             Some(since) => Retention::EmptySince(since),
@@ -162,11 +164,11 @@ fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
         },
         (ClassicState::Empty, None) => Retention::Simple,
         _ if is_stable(state) && state.classic.uses_consumer_protocol() => {
-            Retention::Stable(known.then_some(&subscribed))
+            Retention::Stable(knows_subscriptions.then_some(&subscribed))
         }
         _ => Retention::Changing,
     };
-    match state.offsets.book.expire(now_ms, period_ms, group) {
+    match state.offsets.book.expire(now_ms, period_ms, retention) {
         Ok(Some(_)) => tracing::info!("removed expired offsets of a group"),
         Ok(None) => {}
         Err(error) => log_deferred(Some(error)),

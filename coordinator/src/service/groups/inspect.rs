@@ -31,31 +31,31 @@ impl Groups {
     /// found all the groups assigned to it, and has tried to read each one's file.
     pub fn list(&self) -> Result<Vec<ListedGroup>, GroupError> {
         self.check_running()?;
-        if self.shared.slots.loading() > 0 {
+        if self.shared.slots.loading_count() > 0 {
             return Err(GroupError::CoordinatorLoading);
         }
         let now = self.now();
-        let mut listed = Vec::new();
+        let mut groups = Vec::new();
         for cell in self.cells() {
             let mut state = cell.lock();
             if !state.offsets.check_read_attempted()? || state.is_missing() {
                 continue;
             }
             state.expire_rejoin_wait(now);
-            let (group_type, reported) = match state.durable_roster() {
+            let (group_type, state_name) = match state.durable_roster() {
                 Some(roster) => (GroupType::Consumer, roster.state()),
                 // Its first write is in flight.
                 None if state.consumer.is_some() => continue,
                 None => (GroupType::Classic, state.reported_state().name()),
             };
-            listed.push(ListedGroup {
+            groups.push(ListedGroup {
                 group: Arc::clone(cell.id()),
                 group_type,
-                state: reported,
+                state: state_name,
                 protocol_type: membership(&state).protocol_type.unwrap_or_default(),
             });
         }
-        Ok(listed)
+        Ok(groups)
     }
 
     /// When a transaction added offsets to this group and when it ended, if this broker saw it.
@@ -72,13 +72,13 @@ impl Offsets {
     /// # Errors
     /// As [`Offsets::fetch`].
     pub fn table(&self, group: &str) -> Result<Option<Arc<OffsetTable>>, GroupError> {
-        let reported = self.with_cell(group, false, |state, _| {
-            state.offsets.check()?;
+        let table = self.with_cell(group, false, |state, _| {
+            state.offsets.check_ready()?;
             if state.is_missing() {
                 return Ok(None);
             }
             Ok(Some(state.offsets.book.durable_table()))
         })?;
-        reported.unwrap_or(Ok(None))
+        table.unwrap_or(Ok(None))
     }
 }

@@ -19,7 +19,7 @@ use super::slots::Phase;
 use super::{Groups, OffsetState};
 
 /// Maximum slots that are claimed concurrently.
-const CLAIMERS: usize = 8;
+const CLAIM_TASKS_MAX: usize = 8;
 /// The backoff before the first retry.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
@@ -27,7 +27,7 @@ pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 const IDENTIFY_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// The slots that the assignment gives to this broker.
-pub(super) type Assigned = BTreeMap<u32, OwnerEpoch>;
+pub(super) type AssignedSlots = BTreeMap<u32, OwnerEpoch>;
 
 /// The I/O task that takes over and releases slots.
 #[derive(Debug, Clone)]
@@ -36,27 +36,31 @@ pub(super) struct Loader {
     pub(super) groups: Groups,
     pub(super) files: Arc<dyn GroupFiles>,
     /// The number of group slots in the cluster.
-    pub(super) slots: u32,
+    pub(super) slot_count: u32,
 }
 
 /// The result of each slot's claim.
-type Claimed = Arc<Mutex<BTreeMap<u32, Result<Vec<FoundGroup>, GroupFileError>>>>;
+type ClaimResults = Arc<Mutex<BTreeMap<u32, Result<Vec<FoundGroup>, GroupFileError>>>>;
 
 /// Slots that are claimed but still loading, with the files recorded as written there. A retry must
 /// not claim again: writers use the claim and its state as soon as one group is found.
-type Held = BTreeMap<u32, BTreeSet<FoundGroup>>;
+type LoadingSlots = BTreeMap<u32, BTreeSet<FoundGroup>>;
 
 impl Loader {
     /// Follows `assigned` until its sender is dropped. The slots in `current` are already
     /// `Loading`.
-    pub(super) async fn run(self, mut own: Assigned, mut assigned: watch::Receiver<Assigned>) {
-        let (mut waiting, mut held) = (own.clone(), Held::new());
+    pub(super) async fn run(
+        self,
+        mut current: AssignedSlots,
+        mut assigned: watch::Receiver<AssignedSlots>,
+    ) {
+        let (mut unclaimed, mut loading) = (current.clone(), LoadingSlots::new());
         let mut identify_backoff = RETRY_BACKOFF;
         loop {
-            self.claim(&mut waiting, &mut held).await;
-            self.discover_groups(&mut held).await;
-            let is_loading = !waiting.is_empty() || !held.is_empty();
-            let has_unidentified = !self.groups.shared.slots.unidentified().is_empty();
+            self.claim(&mut unclaimed, &mut loading).await;
+            self.discover_groups(&mut loading).await;
+            let is_loading = !unclaimed.is_empty() || !loading.is_empty();
+            let has_unidentified = !self.groups.shared.slots.unidentified_files().is_empty();
             let wait = if is_loading {
                 RETRY_BACKOFF
             } else {
@@ -69,8 +73,8 @@ impl Loader {
                         return;
                     }
                     let next = assigned.borrow_and_update().clone();
-                    self.reassign(&own, &next, &mut waiting, &mut held).await;
-                    own = next;
+                    self.reassign(&current, &next, &mut unclaimed, &mut loading).await;
+                    current = next;
                 }
                 () = self.env.clock.sleep(wait), if is_loading || has_unidentified => {
                     if !is_loading {
@@ -85,34 +89,40 @@ impl Loader {
     /// Any change of a slot's epoch discards its groups: another broker may have had it in between.
     async fn reassign(
         &self,
-        own: &Assigned,
-        next: &Assigned,
-        waiting: &mut Assigned,
-        held: &mut Held,
+        current: &AssignedSlots,
+        next: &AssignedSlots,
+        unclaimed: &mut AssignedSlots,
+        loading: &mut LoadingSlots,
     ) {
-        for (slot, _) in own.iter().filter(|(slot, by)| next.get(slot) != Some(by)) {
+        for (slot, _) in current
+            .iter()
+            .filter(|(slot, epoch)| next.get(slot) != Some(epoch))
+        {
             self.groups.unload_slot(*slot);
-            waiting.remove(slot);
-            held.remove(slot);
+            unclaimed.remove(slot);
+            loading.remove(slot);
         }
         let slots = &self.groups.shared.slots;
         slots.drain_io().await;
-        for (slot, epoch) in next.iter().filter(|(slot, by)| own.get(slot) != Some(by)) {
-            slots.begin(*slot, *epoch);
-            waiting.insert(*slot, *epoch);
+        for (slot, epoch) in next
+            .iter()
+            .filter(|(slot, by)| current.get(slot) != Some(by))
+        {
+            slots.begin_loading(*slot, *epoch);
+            unclaimed.insert(*slot, *epoch);
         }
     }
 
     /// Claims the `unclaimed` slots, and gives up any that another process owns.
-    async fn claim(&self, waiting: &mut BTreeMap<u32, OwnerEpoch>, held: &mut Held) {
-        for (slot, outcome) in self.claim_all(waiting).await {
+    async fn claim(&self, unclaimed: &mut BTreeMap<u32, OwnerEpoch>, loading: &mut LoadingSlots) {
+        for (slot, outcome) in self.claim_all(unclaimed).await {
             match outcome {
                 Ok(written) => {
-                    waiting.remove(&slot);
-                    held.insert(slot, written.into_iter().collect());
+                    unclaimed.remove(&slot);
+                    loading.insert(slot, written.into_iter().collect());
                 }
                 Err(GroupFileError::Stale) => {
-                    waiting.remove(&slot);
+                    unclaimed.remove(&slot);
                     self.groups.unload_slot(slot);
                 }
                 Err(error) => tracing::warn!(
@@ -125,8 +135,8 @@ impl Loader {
     }
 
     /// Discovers the groups of claimed slots. A slot stays in `loading` only if it needs a retry.
-    async fn discover_groups(&self, held: &mut Held) {
-        if held.is_empty() {
+    async fn discover_groups(&self, loading: &mut LoadingSlots) {
+        if loading.is_empty() {
             return;
         }
         let listed = match self.files.list().await {
@@ -136,47 +146,47 @@ impl Loader {
                 return;
             }
         };
-        let mut found = held.clone();
+        let mut by_slot = loading.clone();
         for group in listed {
-            if let Some(groups) = found.get_mut(&group.slot(self.slots)) {
+            if let Some(groups) = by_slot.get_mut(&group.slot(self.slot_count)) {
                 groups.insert(group);
             }
         }
-        for (slot, groups) in found {
-            if self.install(slot, groups).await {
-                self.groups.shared.slots.set(slot, Phase::Ready);
-                held.remove(&slot);
+        for (slot, groups) in by_slot {
+            if self.add_groups(slot, groups).await {
+                self.groups.shared.slots.set_phase(slot, Phase::Ready);
+                loading.remove(&slot);
             }
         }
     }
 
     async fn claim_all(
         &self,
-        waiting: &BTreeMap<u32, OwnerEpoch>,
+        unclaimed: &BTreeMap<u32, OwnerEpoch>,
     ) -> BTreeMap<u32, Result<Vec<FoundGroup>, GroupFileError>> {
-        let claimed = Claimed::default();
-        let slots: Vec<(u32, OwnerEpoch)> = waiting.iter().map(|(s, e)| (*s, *e)).collect();
-        let mut running = Vec::new();
-        for share in slots.chunks(slots.len().div_ceil(CLAIMERS).max(1)) {
-            let (share, files) = (share.to_vec(), self.files.clone());
-            let claimed = claimed.clone();
+        let results = ClaimResults::default();
+        let slots: Vec<(u32, OwnerEpoch)> = unclaimed.iter().map(|(s, e)| (*s, *e)).collect();
+        let mut tasks = Vec::new();
+        for chunk in slots.chunks(slots.len().div_ceil(CLAIM_TASKS_MAX).max(1)) {
+            let (chunk, files) = (chunk.to_vec(), self.files.clone());
+            let results = results.clone();
             let task: BoxFuture<'static, ()> = Box::pin(async move {
-                for (slot, epoch) in share {
+                for (slot, epoch) in chunk {
                     let outcome = files.claim(slot, epoch).await;
-                    claimed.lock().insert(slot, outcome);
+                    results.lock().insert(slot, outcome);
                 }
             });
-            running.push(self.env.runtime.spawn_io("group-claim", task));
+            tasks.push(self.env.runtime.spawn_io("group-claim", task));
         }
-        for task in running {
+        for task in tasks {
             task.await;
         }
-        std::mem::take(&mut *claimed.lock())
+        std::mem::take(&mut *results.lock())
     }
 
     /// Creates a cell for each group of a slot. Returns false if the slot needs a retry. Files
     /// whose group ID is unreadable are skipped; a request for such a group finds its file again.
-    async fn install(&self, slot: u32, groups: BTreeSet<FoundGroup>) -> bool {
+    async fn add_groups(&self, slot: u32, groups: BTreeSet<FoundGroup>) -> bool {
         for group in groups {
             let group = match group {
                 FoundGroup::Named(group) => group,
@@ -208,7 +218,7 @@ impl Loader {
 
     /// Creates a group's cell. Returns false if there are too many groups.
     fn make_cell(&self, slot: u32, group: &str) -> bool {
-        let installed = self.groups.install(group, OffsetState::unread());
+        let installed = self.groups.add_stored_group(group, OffsetState::unread());
         if let Err(error) = installed {
             tracing::error!(%error, slot, "failed to load a group: too many groups");
         }
@@ -218,7 +228,7 @@ impl Loader {
     /// Retries the files whose group ID was unreadable. Until it is identified or a client names
     /// it, such a group is not listed.
     async fn retry_unidentified(&self) {
-        for (name, slot) in self.groups.shared.slots.unidentified() {
+        for (name, slot) in self.groups.shared.slots.unidentified_files() {
             match self.files.identify(slot, &name).await {
                 // The file stays marked as unidentified until a writer has read it.
                 Ok(Some(group)) => drop(self.make_cell(slot, &group)),

@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use super::offsets::membership;
-use super::{Groups, Pending, Reply};
+use super::{Groups, PendingWrite, Reply};
 use crate::machine::group::GroupError;
 use crate::machine::group::classic::{
-    Caller, ClassicState, Described, Effects, Join, JoinRejected, JoinReply, Leaving, Outcome,
-    Sync, SyncReply,
+    Caller, ClassicDescription, ClassicState, Effects, Join, JoinRejected, JoinReply,
+    LeavingMember, Outcome, Sync, SyncReply,
 };
 
 impl Groups {
@@ -35,23 +35,25 @@ impl Groups {
         // A new member creates its group. An unknown group may also exist in a file whose ID could
         // not be read.
         let create = member_id.is_empty() || self.shared.slots.may_have_unidentified_file(group);
-        let decided = self.decide(group, create, |state, now| {
-            if let Err(error) = state.offsets.check() {
+        let decision = self.decide(group, create, |state, now| {
+            if let Err(error) = state.offsets.check_ready() {
                 return (reject(error), Effects::default());
             }
-            let mut unique = || self.shared.env.uuid().to_string();
+            let mut new_uuid = || self.shared.env.uuid().to_string();
             if !state.has_consumers() && member_id.is_empty() {
                 // An empty group takes the type of its first member.
                 state.consumer = None;
             }
             let joined =
-                self.with_consumer_group(group, state, now, |it, ctx| match it.empty_since() {
-                    Some(_) => Err(rejection(GroupError::UnknownMemberId)),
-                    None => it.classic_join(&join, unique, ctx),
+                self.with_consumer_group(group, state, now, |consumer, ctx| {
+                    match consumer.empty_since() {
+                        Some(_) => Err(rejection(GroupError::UnknownMemberId)),
+                        None => consumer.classic_join(&join, new_uuid, ctx),
+                    }
                 });
             match joined {
-                Some((Ok(it), effects)) => {
-                    return (Reply::Later(state.wait_for_epoch(it)), effects);
+                Some((Ok(response), effects)) => {
+                    return (Reply::Later(state.wait_for_epoch(response)), effects);
                 }
                 Some((rejected, effects)) => return (Reply::Now(rejected), effects),
                 None => {}
@@ -62,14 +64,14 @@ impl Groups {
                     Effects::default(),
                 );
             }
-            let (outcome, effects) = state.classic.join(config, join, &mut unique, now);
+            let (outcome, effects) = state.classic.join(config, join, &mut new_uuid, now);
             let reply = match outcome {
                 Outcome::Now(reply) => Reply::Now(reply),
-                Outcome::Parked(token) => Reply::Later(state.park_join(token)),
+                Outcome::Parked(token) => Reply::Later(state.delay_join(token)),
             };
             (reply, effects)
         });
-        match decided {
+        match decision {
             Ok(Some(reply)) => {
                 self.track_issued_id(group, &reply);
                 reply
@@ -83,15 +85,15 @@ impl Groups {
     /// durable.
     pub fn sync(&self, group: &str, sync: Sync<'_>) -> Reply<SyncReply> {
         let config = &self.shared.config.classic;
-        let decided = self.admit_named(group).and_then(|()| {
+        let decision = self.validate_and_admit(group).and_then(|()| {
             self.decide(group, false, |state, now| {
                 let fits = self.fits_member_budget(state.classic.sync_growth(&sync));
-                if state.offsets.check().is_err() || !fits {
+                if state.offsets.check_ready().is_err() || !fits {
                     let rejected = Err(GroupError::CoordinatorNotAvailable);
                     return (Reply::Now(rejected), Effects::default());
                 }
-                let synced = self.with_consumer_group(group, state, now, |it, ctx| {
-                    Outcome::Now(it.classic_sync(&sync, ctx))
+                let synced = self.with_consumer_group(group, state, now, |consumer, ctx| {
+                    Outcome::Now(consumer.classic_sync(&sync, ctx))
                 });
                 let (outcome, effects) =
                     synced.unwrap_or_else(|| state.classic.sync(config, sync, now));
@@ -102,12 +104,12 @@ impl Groups {
                 let reply = match outcome {
                     Outcome::Now(Ok(synced)) => Reply::Later(state.wait_for_assignment(synced)),
                     Outcome::Now(Err(error)) => Reply::Now(Err(error)),
-                    Outcome::Parked(token) => Reply::Later(state.park_sync(token)),
+                    Outcome::Parked(token) => Reply::Later(state.delay_sync(token)),
                 };
                 (reply, effects)
             })
         });
-        match decided {
+        match decision {
             Ok(Some(reply)) => reply,
             Ok(None) => Reply::Now(Err(GroupError::UnknownMemberId)),
             Err(error) => Reply::Now(Err(error)),
@@ -121,78 +123,83 @@ impl Groups {
         caller: Caller<'_>,
         generation: i32,
     ) -> Result<(), GroupError> {
-        self.admit_named(group)?;
-        let decided = self.decide(group, false, |state, now| {
-            let result = self.with_consumer_group(group, state, now, |it, ctx| {
-                it.classic_heartbeat(caller, generation, ctx)
+        self.validate_and_admit(group)?;
+        let decision = self.decide(group, false, |state, now| {
+            let result = self.with_consumer_group(group, state, now, |consumer, ctx| {
+                consumer.classic_heartbeat(caller, generation, ctx)
             });
             result.unwrap_or_else(|| {
-                let read = state.offsets.check_read();
+                let read = state.offsets.check_loaded();
                 let reply = read.and_then(|()| state.classic.heartbeat(caller, generation, now));
                 (reply, Effects::default())
             })
         })?;
-        decided.unwrap_or(Err(GroupError::UnknownMemberId))
+        decision.unwrap_or(Err(GroupError::UnknownMemberId))
     }
 
     /// Handles LeaveGroup. Returns one result per member, in request order.
     pub fn leave(
         &self,
         group: &str,
-        leaving: &[Leaving],
+        leaving: &[LeavingMember],
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
-        self.admit_named(group)?;
+        self.validate_and_admit(group)?;
         let config = &self.shared.config.classic;
-        let decided = self.decide(group, false, |state, now| {
-            let left = self.with_consumer_group(group, state, now, |it, ctx| {
+        let decision = self.decide(group, false, |state, now| {
+            let results = self.with_consumer_group(group, state, now, |consumer, ctx| {
                 Ok(leaving
                     .iter()
-                    .map(|one| it.classic_leave(one, ctx))
+                    .map(|member| consumer.classic_leave(member, ctx))
                     .collect())
             });
-            left.unwrap_or_else(|| match state.offsets.check_read() {
+            results.unwrap_or_else(|| match state.offsets.check_loaded() {
                 Ok(()) => state.classic.leave(config, leaving, now),
                 Err(error) => (Err(error), Effects::default()),
             })
         })?;
-        decided.unwrap_or_else(|| Ok(vec![Err(GroupError::UnknownMemberId); leaving.len()]))
+        decision.unwrap_or_else(|| Ok(vec![Err(GroupError::UnknownMemberId); leaving.len()]))
     }
 
     /// The in-flight write that records that a group is empty. LeaveGroup waits for it, so that a
     /// restart does not restore the last member. In a consumer group, every leave waits.
-    pub fn emptied(&self, group: &str) -> Option<Pending> {
+    pub fn pending_leave_write(&self, group: &str) -> Option<PendingWrite> {
         let cell = self.cell(group)?;
         let mut state = cell.lock();
         state.classic.empty_since()?;
         // The latest change to the group's file, unless its write has already finished.
-        let change = state.offsets.book.unchanged().ok();
-        let change = change.filter(|change| !state.offsets.book.is_concluded(*change))?;
-        state.offsets.pending(Ok(change)).ok()
+        let change = state.offsets.book.last_change().ok();
+        let change = change.filter(|change| !state.offsets.book.is_completed(*change))?;
+        state.offsets.add_waiter(Ok(change)).ok()
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn emptied(&self, group: &str) -> Option<PendingWrite> {
+        self.pending_leave_write(group)
     }
 
     /// Describes a classic group. Returns `None` for a missing group or a consumer group.
     ///
     /// # Errors
     /// [`GroupError::CoordinatorLoading`] until its file is read, and as [`Groups::admit`].
-    pub fn describe(&self, group: &str) -> Result<Option<Described>, GroupError> {
+    pub fn describe(&self, group: &str) -> Result<Option<ClassicDescription>, GroupError> {
         self.admit(group)?;
         let Some(cell) = self.cell(group) else {
             return Ok(None);
         };
         let mut state = cell.lock();
-        state.offsets.check_read()?;
+        state.offsets.check_loaded()?;
         if state.is_missing() || state.consumer.is_some() {
             return Ok(None);
         }
         state.expire_rejoin_wait(self.now());
-        Ok(Some(Described {
+        Ok(Some(ClassicDescription {
             state: state.reported_state(),
             protocol_type: membership(&state).protocol_type,
             ..state.classic.describe()
         }))
     }
 
-    fn admit_named(&self, group: &str) -> Result<(), GroupError> {
+    fn validate_and_admit(&self, group: &str) -> Result<(), GroupError> {
         if group.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }

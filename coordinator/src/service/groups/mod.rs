@@ -40,7 +40,7 @@ pub use self::consumers::GROUP_CONFIGS_PREFIX;
 pub use self::files::{FoundGroup, GroupFileError, GroupFiles};
 pub use self::inspect::ListedGroup;
 pub use self::offset_service::Offsets;
-pub use self::offset_state::{OffsetState, Pending};
+pub use self::offset_state::{OffsetState, PendingWrite};
 pub use self::offsets::{FetchedOffset, FetchedTopic, OffsetCommit, OffsetConfig, TopicPartitions};
 pub use self::routing::{GroupRouting, Route};
 use self::slots::Slots;
@@ -50,6 +50,10 @@ use self::writers::WriteQueue;
 use crate::machine::group::classic::{ClassicConfig, ClassicGroup, Effects};
 use crate::machine::group::consumer::ConsumerConfig;
 use crate::machine::group::{GroupError, Now};
+
+// Released names.
+#[doc(hidden)]
+pub use self::PendingWrite as Pending;
 
 /// Maximum groups in memory. Creating another fails with `COORDINATOR_NOT_AVAILABLE (15)`.
 pub const GROUPS_MAX: usize = 1 << 20;
@@ -105,7 +109,7 @@ struct Shared {
     cells: RwLock<BTreeMap<Arc<str>, Arc<GroupCell>>>,
     /// Groups ordered by their next deadline, with at most one entry per group.
     deadlines: Mutex<BTreeSet<(u64, Arc<str>)>>,
-    wake: Arc<Notify>,
+    deadline_changed: Arc<Notify>,
     stopped: AtomicBool,
     /// Memory used by the members of all groups.
     members_bytes: AtomicUsize,
@@ -121,7 +125,7 @@ struct Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        self.wake.notify_one();
+        self.deadline_changed.notify_one();
     }
 }
 
@@ -146,7 +150,7 @@ impl Groups {
             routing,
             cells: RwLock::default(),
             deadlines: Mutex::default(),
-            wake: Arc::clone(&wake),
+            deadline_changed: Arc::clone(&wake),
             stopped: AtomicBool::new(false),
             members_bytes: AtomicUsize::new(0),
             offsets_bytes: AtomicUsize::new(0),
@@ -240,7 +244,7 @@ impl Groups {
                 }
             };
             let mut state = cell.lock();
-            if state.unloaded {
+            if state.is_unloaded {
                 continue;
             }
             // INV-G1: check under the lock, so that `stop` or the loss of the slot sees every
@@ -250,9 +254,9 @@ impl Groups {
             state.expire_rejoin_wait(now);
             let (reply, effects) = decide(&mut state, now);
             self.apply_decision(&cell, &mut state, effects);
-            let is_blank = create && state.is_missing();
+            let is_missing = create && state.is_missing();
             drop(state);
-            if is_blank {
+            if is_missing {
                 // The request did not create the group after all, so drop its cell.
                 self.unload_if_missing(group);
             }
@@ -278,7 +282,7 @@ impl Groups {
 
     /// Unloads a group without members or offsets, and returns whether it did. If the group still
     /// records transaction decisions, it keeps its cell and only its membership is reset.
-    pub fn forget(&self, group: &str) -> bool {
+    pub fn unload_if_idle(&self, group: &str) -> bool {
         let idle = |state: &CellState| {
             let idle = state.is_idle();
             if idle {
@@ -293,15 +297,20 @@ impl Groups {
         }
         if let Some(cell) = self.cell(group) {
             let mut state = cell.lock();
-            if state.is_vacant() {
+            if state.is_unused() {
                 (state.classic, state.consumer) = (ClassicGroup::new(self.now()), None);
             }
         }
         false
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn forget(&self, group: &str) -> bool {
+        self.unload_if_idle(group)
+    }
+
     /// Creates the cell for a group that has a file, unless the cell exists, and queues the read.
-    fn install(&self, group: &str, mut offsets: OffsetState) -> Result<(), GroupError> {
+    fn add_stored_group(&self, group: &str, mut offsets: OffsetState) -> Result<(), GroupError> {
         let now = self.now();
         let mut cells = self.shared.cells.write();
         if cells.contains_key(group) {
@@ -349,17 +358,17 @@ impl Groups {
         let cell = cells.get(group).ok_or(GroupError::GroupIdNotFound)?;
         let cell = Arc::clone(cell);
         let mut state = cell.lock();
-        if state.offsets.removing && !state.abandoned {
+        if state.offsets.removal_pending && !state.ownership_lost {
             // A new cell could write the file while it is being removed.
             return Err(GroupError::CoordinatorNotAvailable);
         }
         precondition(&state)?;
-        state.unloaded = true;
+        state.is_unloaded = true;
         state.drop_members(group, pending_error, self.now());
         self.update_budgets(&cell, &mut state);
         cells.remove(group);
-        if let Some(queued) = state.queued.take() {
-            let entry = (queued, Arc::clone(cell.id()));
+        if let Some(deadline) = state.queued_deadline.take() {
+            let entry = (deadline, Arc::clone(cell.id()));
             self.shared.deadlines.lock().remove(&entry);
         }
         Ok(())

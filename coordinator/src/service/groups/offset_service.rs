@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::cell::GroupCell;
 use super::files::GroupFiles;
 use super::housekeeping::Housekeeper;
-use super::loader::{Assigned, Loader};
+use super::loader::{AssignedSlots, Loader};
 use super::writers::{OffsetCounters, WriteQueue, Writer};
 use super::{Groups, Route};
 use crate::service::metadata::view::ClusterView;
@@ -27,7 +27,7 @@ pub(super) struct Shared {
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
     queue: Arc<WriteQueue>,
     counters: Arc<OffsetCounters>,
-    assigned: watch::Sender<Assigned>,
+    assigned_slots: watch::Sender<AssignedSlots>,
 }
 
 impl Drop for Shared {
@@ -48,10 +48,10 @@ impl Offsets {
         slots: Vec<(u32, OwnerEpoch)>,
     ) -> Self {
         let queue = Arc::clone(&groups.shared.writes);
-        let slots = Assigned::from_iter(slots);
+        let slots = AssignedSlots::from_iter(slots);
         groups.shared.slots.set_uses_files();
         for (slot, epoch) in &slots {
-            groups.shared.slots.begin(*slot, *epoch);
+            groups.shared.slots.begin_loading(*slot, *epoch);
         }
         let (assigned, changes) = watch::channel(slots.clone());
         let counters = Arc::new(OffsetCounters::default());
@@ -68,7 +68,7 @@ impl Offsets {
             env: env.clone(),
             groups: groups.clone(),
             files: Arc::clone(files),
-            slots: u32::try_from(count).unwrap_or(u32::MAX),
+            slot_count: u32::try_from(count).unwrap_or(u32::MAX),
         };
         let task = Box::pin(loader.run(slots, changes));
         drop(env.runtime.spawn_io("group-slots", task));
@@ -86,7 +86,7 @@ impl Offsets {
             view,
             queue,
             counters,
-            assigned,
+            assigned_slots: assigned,
         };
         Self {
             shared: Arc::new(shared),
@@ -100,7 +100,7 @@ impl Offsets {
 
     /// Slots that are still being taken over.
     pub fn slots_loading(&self) -> usize {
-        self.shared.groups.shared.slots.loading()
+        self.shared.groups.shared.slots.loading_count()
     }
 
     /// Whether a slot is still being taken over, or its groups' files are still being read.
@@ -108,22 +108,27 @@ impl Offsets {
         let groups = &self.shared.groups;
         let is_unread = |cell: &Arc<GroupCell>| cell.lock().offsets.check_read_attempted().is_err();
         let slots = &groups.shared.slots;
-        slots.loading() > 0 || slots.has_unread(|| groups.cells().iter().any(is_unread))
+        slots.loading_count() > 0 || slots.has_unread(|| groups.cells().iter().any(is_unread))
     }
 
     /// Sets this broker's slots to `owned`: takes over new slots and unloads those not listed.
     pub fn assign(&self, owned: Vec<(u32, OwnerEpoch)>) {
-        let next = Assigned::from_iter(owned);
-        let assigned = &self.shared.assigned;
-        assigned.send_if_modified(|held| std::mem::replace(held, next) != *held);
+        let next = AssignedSlots::from_iter(owned);
+        let assigned = &self.shared.assigned_slots;
+        assigned.send_if_modified(|current| std::mem::replace(current, next) != *current);
     }
 
     /// The group's slot and the epoch at which this broker took it over, if it still owns it.
-    pub fn held_slot(&self, group: &str) -> Option<(u32, OwnerEpoch)> {
+    pub fn owned_slot(&self, group: &str) -> Option<(u32, OwnerEpoch)> {
         let groups = &self.shared.groups;
         let Route::Here { slot, .. } = groups.route(group) else {
             return None;
         };
         Some((slot, groups.shared.slots.epoch(slot)?))
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn held_slot(&self, group: &str) -> Option<(u32, OwnerEpoch)> {
+        self.owned_slot(group)
     }
 }

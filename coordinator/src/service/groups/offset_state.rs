@@ -11,7 +11,9 @@ use tokio::sync::oneshot;
 
 use super::loader::RETRY_BACKOFF;
 use crate::machine::group::GroupError;
-use crate::machine::group::classic::{JoinRejected, JoinReply, Joined, SyncReply, Synced};
+use crate::machine::group::classic::{
+    JoinRejected, JoinReply, JoinSuccess, SyncReply, SyncSuccess,
+};
 use crate::machine::group::offsets::{Change, Image, OffsetBook, PrepareError};
 use crate::volume::format::{GroupOffsetsFile, PreservedFields};
 
@@ -20,9 +22,9 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(8);
 
 /// A prepared change: its order is fixed, but it may not be durable yet.
 #[derive(Debug)]
-pub struct Pending(oneshot::Receiver<Result<(), GroupError>>);
+pub struct PendingWrite(oneshot::Receiver<Result<(), GroupError>>);
 
-impl Pending {
+impl PendingWrite {
     /// A change that needs no wait.
     pub(super) fn ready() -> Self {
         let (done, wait) = oneshot::channel();
@@ -47,9 +49,9 @@ enum Waiter {
     /// The request that prepared the change.
     Change(oneshot::Sender<Result<(), GroupError>>),
     /// A SyncGroup that was decided after the change.
-    Sync(oneshot::Sender<SyncReply>, Synced),
+    Sync(oneshot::Sender<SyncReply>, SyncSuccess),
     /// A JoinGroup in a consumer group.
-    Join(oneshot::Sender<JoinReply>, Joined),
+    Join(oneshot::Sender<JoinReply>, JoinSuccess),
 }
 
 impl Waiter {
@@ -77,8 +79,8 @@ pub struct OffsetState {
     /// The durable offsets, and the numbered changes that are not written yet.
     pub book: OffsetBook,
     /// The file's other fields, which every write preserves.
-    kept: PreservedFields,
-    waiting: VecDeque<(Change, Waiter)>,
+    preserved_fields: PreservedFields,
+    waiters: VecDeque<(Change, Waiter)>,
     /// The last read of the file failed.
     unreadable: bool,
     /// Consecutive failed reads or writes.
@@ -86,14 +88,14 @@ pub struct OffsetState {
     /// The file is known to exist.
     file_exists: bool,
     /// The file's removal is scheduled or in flight. The group must stay loaded until it is done.
-    pub(super) removing: bool,
+    pub(super) removal_pending: bool,
     /// The group is in the write queue, held by a writer, or waiting for a retry.
-    queued: bool,
+    is_queued: bool,
 }
 
 /// What a writer does next.
 #[derive(Debug)]
-pub(super) enum Work {
+pub(super) enum FileOperation {
     /// Read the file.
     Read,
     /// Write this snapshot of the group.
@@ -117,12 +119,12 @@ impl OffsetState {
     /// Whether the group has no stored state and no change in flight. A writer that has just
     /// written its deletion may still hold the group, but has no more work for it.
     pub fn is_blank(&self) -> bool {
-        self.book.is_blank() && self.waiting.is_empty()
+        self.book.is_blank() && self.waiters.is_empty()
     }
 
     /// Fails while the file must be read or rewritten before offsets can be served.
-    pub(super) fn check(&self) -> Result<(), GroupError> {
-        if self.book.is_settled() {
+    pub(super) fn check_ready(&self) -> Result<(), GroupError> {
+        if self.book.is_in_sync() {
             Ok(())
         } else {
             Err(GroupError::CoordinatorLoading)
@@ -130,7 +132,7 @@ impl OffsetState {
     }
 
     /// Fails until the group's file, and so its members, have been read.
-    pub(super) fn check_read(&self) -> Result<(), GroupError> {
+    pub(super) fn check_loaded(&self) -> Result<(), GroupError> {
         if self.book.is_unread() {
             return Err(GroupError::CoordinatorLoading);
         }
@@ -149,43 +151,51 @@ impl OffsetState {
     }
 
     /// Records a failed read.
-    pub(super) fn read_failed(&mut self) {
+    pub(super) fn on_read_failed(&mut self) {
         self.unreadable = true;
     }
 
     /// Registers a waiter that completes once the prepared change is durable (INV-G2).
-    pub(super) fn pending(
+    pub(super) fn add_waiter(
         &mut self,
         prepared: Result<Change, PrepareError>,
-    ) -> Result<Pending, GroupError> {
+    ) -> Result<PendingWrite, GroupError> {
         let change = prepared.map_err(|error| match error {
             PrepareError::Unsettled => GroupError::CoordinatorLoading,
             PrepareError::TooLarge => GroupError::OffsetsTooLarge,
         })?;
-        if self.book.is_concluded(change) || planted(Fault::OffsetBeforeDurable) {
-            return Ok(Pending::ready());
+        if self.book.is_completed(change) || planted(Fault::OffsetBeforeDurable) {
+            return Ok(PendingWrite::ready());
         }
         let (done, wait) = oneshot::channel();
-        self.waiting.push_back((change, Waiter::Change(done)));
-        Ok(Pending(wait))
+        self.waiters.push_back((change, Waiter::Change(done)));
+        Ok(PendingWrite(wait))
     }
 
     /// Responds to a SyncGroup once all earlier changes are durable. These include the group's
     /// creation, and commits of earlier generations, which the member may fetch next.
-    pub(super) fn respond_to_sync(&mut self, sender: oneshot::Sender<SyncReply>, synced: Synced) {
+    pub(super) fn respond_to_sync(
+        &mut self,
+        sender: oneshot::Sender<SyncReply>,
+        synced: SyncSuccess,
+    ) {
         self.respond_when_durable(Waiter::Sync(sender, synced));
     }
 
-    pub(super) fn respond_to_join(&mut self, sender: oneshot::Sender<JoinReply>, joined: Joined) {
+    pub(super) fn respond_to_join(
+        &mut self,
+        sender: oneshot::Sender<JoinReply>,
+        joined: JoinSuccess,
+    ) {
         self.respond_when_durable(Waiter::Join(sender, joined));
     }
 
     fn respond_when_durable(&mut self, waiter: Waiter) {
-        let now = |change| self.book.is_concluded(change) || planted(Fault::SyncBeforeDurable);
-        let delivered = match self.book.unchanged() {
-            Ok(change) if now(change) => waiter.complete(Ok(())),
+        let is_done = |change| self.book.is_completed(change) || planted(Fault::SyncBeforeDurable);
+        let delivered = match self.book.last_change() {
+            Ok(change) if is_done(change) => waiter.complete(Ok(())),
             Ok(change) => {
-                self.waiting.push_back((change, waiter));
+                self.waiters.push_back((change, waiter));
                 return;
             }
             Err(_) => waiter.complete(Err(GroupError::CoordinatorNotAvailable)),
@@ -197,91 +207,95 @@ impl OffsetState {
 
     /// Returns true, and marks the group as queued, if it needs I/O and is not queued yet.
     pub(super) fn try_mark_queued(&mut self) -> bool {
-        let work = self.book.must_read() || self.book.must_write() || self.removing;
-        let wants = work && !self.queued;
-        self.queued |= wants;
-        wants
+        let work = self.book.must_read() || self.book.must_write() || self.removal_pending;
+        let should_queue = work && !self.is_queued;
+        self.is_queued |= should_queue;
+        should_queue
     }
 
     /// The next file operation. If there is none, the group is no longer marked as queued.
-    pub(super) fn next_work(&mut self) -> Option<Work> {
+    pub(super) fn next_operation(&mut self) -> Option<FileOperation> {
         let work = if self.book.must_read() {
-            Some(Work::Read)
+            Some(FileOperation::Read)
         } else {
-            let image = self.book.image();
-            match image {
-                Some(image) => {
-                    self.removing = false;
-                    Some(Work::Write(image, self.kept.clone()))
+            let snapshot = self.book.image();
+            match snapshot {
+                Some(snapshot) => {
+                    self.removal_pending = false;
+                    Some(FileOperation::Write(
+                        snapshot,
+                        self.preserved_fields.clone(),
+                    ))
                 }
-                None => self.removing.then_some(Work::Remove),
+                None => self.removal_pending.then_some(FileOperation::Remove),
             }
         };
-        self.queued = work.is_some();
+        self.is_queued = work.is_some();
         work
     }
 
-    pub(super) fn read(&mut self, file: Option<GroupOffsetsFile>, now_ms: i64) {
+    pub(super) fn on_read(&mut self, file: Option<GroupOffsetsFile>, now_ms: i64) {
         self.unreadable = false;
         self.failures = 0;
         self.file_exists = file.is_some();
-        let (table, kept) = file.unwrap_or_default().into_table(now_ms);
-        self.kept = kept;
-        self.book.reloaded(table);
+        let (table, preserved_fields) = file.unwrap_or_default().into_table(now_ms);
+        self.preserved_fields = preserved_fields;
+        self.book.on_read(table);
     }
 
     /// Counts a failed read or write, and returns the backoff before the retry.
-    pub(super) fn failed(&mut self) -> Duration {
+    pub(super) fn next_backoff(&mut self) -> Duration {
         let wait = RETRY_BACKOFF.saturating_mul(1 << self.failures.min(16));
         self.failures = self.failures.saturating_add(1);
         wait.min(RETRY_BACKOFF_MAX)
     }
 
-    pub(super) fn written(&mut self, image: &Image) {
+    pub(super) fn on_written(&mut self, snapshot: &Image) {
         self.failures = 0;
         self.file_exists = true;
-        self.book.written(image);
-        self.complete_waiters(image.change, Ok(()));
+        self.book.on_write_succeeded(snapshot);
+        self.complete_waiters(snapshot.change, Ok(()));
     }
 
     /// Schedules the file's removal if it records the group's deletion and has no unknown fields
     /// from other writers.
     pub(super) fn plan_removal(&mut self) {
         let is_deleted = self.is_blank() && self.book.durable().is_deleted();
-        self.removing = is_deleted && self.file_exists && self.kept.extra.is_empty();
+        self.removal_pending =
+            is_deleted && self.file_exists && self.preserved_fields.extra.is_empty();
     }
 
     /// Records a removal attempt. If it failed, the file stays until a coordinator next loads it.
-    pub(super) fn removed(&mut self) {
-        self.removing = false;
+    pub(super) fn on_removed(&mut self) {
+        self.removal_pending = false;
         self.file_exists = false;
-        self.kept = PreservedFields::default();
+        self.preserved_fields = PreservedFields::default();
     }
 
-    pub(super) fn not_written(&mut self) {
-        let change = self.book.not_written();
+    pub(super) fn on_write_failed(&mut self) {
+        let change = self.book.on_write_failed();
         self.complete_waiters(change, Err(GroupError::CoordinatorNotAvailable));
     }
 
-    pub(super) fn maybe_written(&mut self) {
-        let change = self.book.maybe_written();
+    pub(super) fn on_write_uncertain(&mut self) {
+        let change = self.book.on_write_uncertain();
         self.complete_waiters(change, Err(GroupError::CoordinatorNotAvailable));
     }
 
     /// Invalidates the state and fails all waiters, because another process owns the group.
-    pub(super) fn lost(&mut self) {
-        let change = self.book.maybe_written();
+    pub(super) fn on_ownership_lost(&mut self) {
+        let change = self.book.on_write_uncertain();
         self.complete_waiters(change, Err(GroupError::NotCoordinator));
-        self.queued = false;
-        self.removing = false;
+        self.is_queued = false;
+        self.removal_pending = false;
     }
 
     fn complete_waiters(&mut self, up_to: Change, outcome: Result<(), GroupError>) {
-        while let Some((change, _)) = self.waiting.front() {
+        while let Some((change, _)) = self.waiters.front() {
             if *change > up_to {
                 return;
             }
-            if let Some((_, waiter)) = self.waiting.pop_front()
+            if let Some((_, waiter)) = self.waiters.pop_front()
                 && !waiter.complete(outcome)
             {
                 tracing::trace!("offset change result dropped; the caller is gone");

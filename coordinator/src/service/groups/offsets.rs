@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::{CellState, Offsets, Pending};
+use super::{CellState, Offsets, PendingWrite};
 use crate::machine::group::classic::{Caller, ClassicState, Effects};
 use crate::machine::group::consumer::ConsumerError;
 use crate::machine::group::offsets::{
-    CommitContext, Decided, Fetched, Membership, NewOffset, NewTxn, StageError, TxnEnd,
+    CommitContext, DecisionOutcome, Membership, NewOffset, NewTxn, OffsetLookup, StageError, TxnEnd,
 };
 use crate::machine::group::{GroupError, Now};
 use crate::service::metadata::view::TopicIndex;
@@ -98,8 +98,8 @@ pub(super) fn is_topic_deleted(topics: &TopicIndex, name: &str, id: Option<Uuid>
     let Some(id) = id else {
         return false;
     };
-    let other = topics.get(name).is_some_and(|topic| topic.id != id);
-    other || topics.is_deleted(id)
+    let is_recreated = topics.get(name).is_some_and(|topic| topic.id != id);
+    is_recreated || topics.is_deleted(id)
 }
 
 impl Offsets {
@@ -109,9 +109,13 @@ impl Offsets {
     /// A membership error; [`GroupError::CoordinatorLoading`] while the group's file is unreadable;
     /// [`GroupError::OffsetsTooLarge`]; or [`GroupError::CoordinatorNotAvailable`] if the offset
     /// budget is exhausted.
-    pub fn commit(&self, group: &str, commit: OffsetCommit<'_>) -> Result<Pending, GroupError> {
+    pub fn commit(
+        &self,
+        group: &str,
+        commit: OffsetCommit<'_>,
+    ) -> Result<PendingWrite, GroupError> {
         self.commit_by_epoch(group, commit, true)
-            .map_err(ConsumerError::classic)
+            .map_err(ConsumerError::into_classic)
     }
 
     /// Like [`Offsets::commit`], with the errors of consumer groups. `has_epoch` is true if the
@@ -124,17 +128,17 @@ impl Offsets {
         group: &str,
         commit: OffsetCommit<'_>,
         has_epoch: bool,
-    ) -> Result<Pending, ConsumerError> {
+    ) -> Result<PendingWrite, ConsumerError> {
         // A standalone consumer does not use group membership, and its commit may create the group.
-        let simple = commit.generation < 0;
-        let missing = commit.missing;
+        let is_standalone = commit.generation < 0;
+        let not_found_error = commit.missing;
         let groups = &self.shared.groups;
-        let committed = self.with_cell(group, simple, |state, now| {
-            state.offsets.check_read()?;
-            if !simple && state.is_missing() {
-                return Err(missing.into());
+        let committed = self.with_cell(group, is_standalone, |state, now| {
+            state.offsets.check_loaded()?;
+            if !is_standalone && state.is_missing() {
+                return Err(not_found_error.into());
             }
-            if simple && state.is_awaiting_rejoin() {
+            if is_standalone && state.is_awaiting_rejoin() {
                 return Err(GroupError::UnknownMemberId.into());
             }
             let member = (commit.caller.member_id, commit.generation);
@@ -144,10 +148,10 @@ impl Offsets {
                     .classic
                     .check_commit(commit.caller, commit.generation)?,
             }
-            state.offsets.check()?;
+            state.offsets.check_ready()?;
             state.classic.touch(commit.caller.member_id, now);
             if commit.offsets.is_empty() {
-                return Ok(Pending::ready());
+                return Ok(PendingWrite::ready());
             }
             let book = &state.offsets.book;
             groups.check_offset_budget(|| book.growth(&commit.offsets))?;
@@ -157,9 +161,9 @@ impl Offsets {
                 membership: membership(state),
             };
             let prepared = state.offsets.book.commit(commit.offsets, &context);
-            Ok(state.offsets.pending(prepared)?)
+            Ok(state.offsets.add_waiter(prepared)?)
         })?;
-        committed.unwrap_or(Err(missing.into()))
+        committed.unwrap_or(Err(not_found_error.into()))
     }
 
     /// Handles OffsetFetch for the requested partitions, or with `None` for all that have an
@@ -175,8 +179,8 @@ impl Offsets {
     ) -> Result<Vec<FetchedTopic>, GroupError> {
         let topics = Arc::clone(&self.shared.view.borrow().topics);
         let fetched = self.with_cell(group, false, |state, _| {
-            state.offsets.check()?;
-            Ok(fetch_in(state, requested, require_stable, &topics))
+            state.offsets.check_ready()?;
+            Ok(fetch_offsets(state, requested, require_stable, &topics))
         })?;
         fetched.unwrap_or_else(|| Ok(no_offsets(requested)))
     }
@@ -191,7 +195,7 @@ impl Offsets {
         &self,
         group: &str,
         topics: &[TopicPartitions],
-    ) -> Result<(Vec<Result<(), GroupError>>, Pending), GroupError> {
+    ) -> Result<(Vec<Result<(), GroupError>>, PendingWrite), GroupError> {
         if group.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
@@ -200,15 +204,15 @@ impl Offsets {
                 return Err(GroupError::GroupIdNotFound);
             }
             state.classic.can_delete_offsets()?;
-            let awaiting = state.is_awaiting_rejoin();
-            let consumers = membership(state).protocol_type.as_deref() == Some("consumer");
-            if awaiting && !consumers {
+            let awaiting_rejoin = state.is_awaiting_rejoin();
+            let is_consumer_type = membership(state).protocol_type.as_deref() == Some("consumer");
+            if awaiting_rejoin && !is_consumer_type {
                 return Err(GroupError::NonEmptyGroup);
             }
             let mut keys = Vec::new();
             let outcomes = topics.iter().map(|requested| {
                 // The subscriptions of members that have not rejoined yet are unknown.
-                if awaiting || state.is_subscribed_to(&requested.topic) {
+                if awaiting_rejoin || state.is_subscribed_to(&requested.topic) {
                     return Err(GroupError::SubscribedToTopic);
                 }
                 let partitions = requested.partitions.iter();
@@ -217,7 +221,7 @@ impl Offsets {
             });
             let outcomes = outcomes.collect();
             let prepared = state.offsets.book.delete(&keys);
-            Ok((outcomes, state.offsets.pending(prepared)?))
+            Ok((outcomes, state.offsets.add_waiter(prepared)?))
         })?;
         deleted.unwrap_or(Err(GroupError::GroupIdNotFound))
     }
@@ -234,7 +238,7 @@ impl Offsets {
     ) -> impl Future<Output = Result<(), GroupError>> + Send + use<> {
         let deleted = self.with_cell(group, false, |state, _| {
             state.classic.can_delete()?;
-            state.offsets.check()?;
+            state.offsets.check_ready()?;
             if state.is_missing() {
                 return Err(GroupError::GroupIdNotFound);
             }
@@ -242,17 +246,17 @@ impl Offsets {
                 return Err(GroupError::NonEmptyGroup);
             }
             if state.offsets.is_blank() {
-                return Ok(Pending::ready());
+                return Ok(PendingWrite::ready());
             }
             let prepared = state.offsets.book.delete_group();
-            state.offsets.pending(prepared)
+            state.offsets.add_waiter(prepared)
         });
         let (groups, group) = (self.shared.groups.clone(), group.to_owned());
         async move {
             let deleted = deleted?.unwrap_or(Err(GroupError::GroupIdNotFound));
             deleted?.durable().await?;
             // If a client has joined or committed meanwhile, this is a new group and stays loaded.
-            groups.forget(&group);
+            groups.unload_if_idle(&group);
             Ok(())
         }
     }
@@ -268,28 +272,28 @@ impl Offsets {
         generation: i32,
         txn: &NewTxn,
         offsets: Vec<NewOffset>,
-    ) -> Result<Result<Pending, StageError>, GroupError> {
-        let simple = generation < 0;
+    ) -> Result<Result<PendingWrite, StageError>, GroupError> {
+        let is_standalone = generation < 0;
         let (view, groups) = (&self.shared.view, &self.shared.groups);
-        let staged = self.with_cell(group, simple, |state, now| {
-            state.offsets.check_read()?;
-            if !simple && state.is_missing() {
+        let staged = self.with_cell(group, is_standalone, |state, now| {
+            state.offsets.check_loaded()?;
+            if !is_standalone && state.is_missing() {
                 return Err(GroupError::IllegalGeneration);
             }
             let names_member = !caller.member_id.is_empty() || caller.instance_id.is_some();
-            if simple && names_member && state.is_awaiting_rejoin() {
+            if is_standalone && names_member && state.is_awaiting_rejoin() {
                 return Err(GroupError::UnknownMemberId);
             }
             match &state.consumer {
                 Some(consumer) => consumer.check_txn_commit(caller, generation, &offsets)?,
                 None => state.classic.check_txn_commit(caller, generation)?,
             }
-            state.offsets.check()?;
+            state.offsets.check_ready()?;
             // The topic may have been recreated since the request arrived. Staging for the old
             // topic must not discard offsets committed for the new one.
             let topics = Arc::clone(&view.borrow().topics);
-            let mut named = offsets.iter();
-            if named.any(|new| is_topic_deleted(&topics, &new.topic, Some(new.topic_id))) {
+            let mut new_offsets = offsets.iter();
+            if new_offsets.any(|new| is_topic_deleted(&topics, &new.topic, Some(new.topic_id))) {
                 return Ok(Err(StageError::TopicGone));
             }
             let book = &state.offsets.book;
@@ -301,7 +305,7 @@ impl Offsets {
                     if state.traces.open(txn.producer_id).is_none() {
                         state.traces.begin(txn.producer_id, (now.wall_ms, None));
                     }
-                    Ok(Ok(state.offsets.pending(Ok(change))?))
+                    Ok(Ok(state.offsets.add_waiter(Ok(change))?))
                 }
                 Err(error) => Ok(Err(error)),
             }
@@ -316,25 +320,25 @@ impl Offsets {
     ///
     /// # Errors
     /// As [`Offsets::fetch`].
-    pub fn decide(&self, group: &str, end: TxnEnd) -> Result<Option<Pending>, GroupError> {
+    pub fn decide(&self, group: &str, end: TxnEnd) -> Result<Option<PendingWrite>, GroupError> {
         if group.is_empty() {
             // No offsets can be staged under an empty group ID.
-            return Ok(Some(Pending::ready()));
+            return Ok(Some(PendingWrite::ready()));
         }
         let decided = self.with_cell(group, true, |state, now| {
-            state.offsets.check()?;
+            state.offsets.check_ready()?;
             let book = &mut state.offsets.book;
             let decided = book.decide(end, now.wall_ms);
             let prepared = match decided {
-                Ok(Decided::EarlierOpen) => return Ok(None),
-                Ok(Decided::With(change)) => {
+                Ok(DecisionOutcome::EarlierOpen) => return Ok(None),
+                Ok(DecisionOutcome::With(change)) => {
                     let (pid, txn_seq) = (end.producer_id, Some(end.number.txn_seq));
                     state.traces.end(pid, txn_seq, (now.wall_ms, None));
                     Ok(change)
                 }
                 Err(error) => Err(error),
             };
-            state.offsets.pending(prepared).map(Some)
+            state.offsets.add_waiter(prepared).map(Some)
         })?;
         decided.unwrap_or(Err(GroupError::CoordinatorNotAvailable))
     }
@@ -371,7 +375,7 @@ pub(super) fn membership(state: &CellState) -> Membership {
         };
     }
     // No member has joined since the group was loaded, so the stored summary still applies.
-    let table = state.offsets.book.ahead();
+    let table = state.offsets.book.working();
     let empty_since = state
         .classic
         .empty_since()
@@ -386,7 +390,7 @@ pub(super) fn is_stable(state: &CellState) -> bool {
     state.classic.state() == ClassicState::Stable
 }
 
-fn fetch_in(
+fn fetch_offsets(
     state: &CellState,
     requested: Option<&[TopicPartitions]>,
     require_stable: bool,
@@ -394,19 +398,19 @@ fn fetch_in(
 ) -> Vec<FetchedTopic> {
     let book = &state.offsets.book;
     let topic_exists = |name: &str, id: Option<Uuid>| !is_topic_deleted(topics, name, id);
-    let one = |topic: &str, partition: i32| match book.fetch(
+    let fetch_one = |topic: &str, partition: i32| match book.fetch(
         topic,
         partition,
         require_stable,
         topic_exists,
     ) {
-        Fetched::Committed(committed) => FetchedOffset::Committed {
+        OffsetLookup::Committed(committed) => FetchedOffset::Committed {
             offset: committed.offset,
             leader_epoch: committed.leader_epoch.unwrap_or(-1),
             metadata: Arc::clone(&committed.metadata),
         },
-        Fetched::None => FetchedOffset::None,
-        Fetched::Unstable => FetchedOffset::Unstable,
+        OffsetLookup::None => FetchedOffset::None,
+        OffsetLookup::Unstable => FetchedOffset::Unstable,
     };
     if let Some(requested) = requested {
         let topic = |requested: &TopicPartitions| FetchedTopic {
@@ -414,20 +418,21 @@ fn fetch_in(
             partitions: requested
                 .partitions
                 .iter()
-                .map(|number| (*number, one(&requested.topic, *number)))
+                .map(|number| (*number, fetch_one(&requested.topic, *number)))
                 .collect(),
         };
         return requested.iter().map(topic).collect();
     }
     let ids = book.durable().topic_ids();
-    let known = book.durable().committed().iter();
-    let known = known.filter(|(topic, _)| topic_exists(topic, ids.get(*topic).copied()));
-    known
+    let live_topics = book.durable().committed().iter();
+    let live_topics =
+        live_topics.filter(|(topic, _)| topic_exists(topic, ids.get(*topic).copied()));
+    live_topics
         .map(|(topic, partitions)| FetchedTopic {
             topic: Arc::clone(topic),
             partitions: partitions
                 .keys()
-                .map(|number| (*number, one(topic, *number)))
+                .map(|number| (*number, fetch_one(topic, *number)))
                 .collect(),
         })
         .collect()

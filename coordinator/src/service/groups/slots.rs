@@ -36,12 +36,12 @@ pub(super) struct Slots {
     may_have_unread: Mutex<bool>,
     /// Files with hashed names whose group ID is unknown because they are corrupt or unreadable.
     /// Maps each file name to its slot.
-    unidentified: RwLock<BTreeMap<String, u32>>,
+    unidentified_files: RwLock<BTreeMap<String, u32>>,
 }
 
 impl Slots {
     /// Marks a slot as loading at `epoch`.
-    pub(super) fn begin(&self, slot: u32, epoch: OwnerEpoch) {
+    pub(super) fn begin_loading(&self, slot: u32, epoch: OwnerEpoch) {
         self.phases.write().insert(slot, (Phase::Loading, epoch));
     }
 
@@ -51,30 +51,34 @@ impl Slots {
     }
 
     /// Sets a slot's phase. A lost slot stays lost until the next `begin_loading`.
-    pub(super) fn set(&self, slot: u32, phase: Phase) {
+    pub(super) fn set_phase(&self, slot: u32, phase: Phase) {
         if phase == Phase::Ready {
             *self.may_have_unread.lock() = true;
         }
-        if let Some((held, _)) = self.phases.write().get_mut(&slot)
-            && *held != Phase::Lost
+        if let Some((current, _)) = self.phases.write().get_mut(&slot)
+            && *current != Phase::Lost
         {
-            *held = phase;
+            *current = phase;
         }
         if phase == Phase::Lost {
-            self.unidentified.write().retain(|_, of| *of != slot);
+            self.unidentified_files
+                .write()
+                .retain(|_, file_slot| *file_slot != slot);
         }
     }
 
     /// The owner epoch of a slot that this process holds.
     pub(super) fn epoch(&self, slot: u32) -> Option<OwnerEpoch> {
-        let held = self.phases.read().get(&slot).copied();
-        held.and_then(|(phase, epoch)| (phase != Phase::Lost).then_some(epoch))
+        let entry = self.phases.read().get(&slot).copied();
+        entry.and_then(|(phase, epoch)| (phase != Phase::Lost).then_some(epoch))
     }
 
     /// Checks that a slot, which is assigned at `epoch`, can serve requests.
     pub(super) fn check(&self, slot: u32, epoch: u32) -> Result<(), GroupError> {
         match self.phases.read().get(&slot) {
-            Some((_, held)) if held.assignment != epoch => Err(GroupError::NotCoordinator),
+            Some((_, owned_epoch)) if owned_epoch.assignment != epoch => {
+                Err(GroupError::NotCoordinator)
+            }
             Some((Phase::Ready, _)) => Ok(()),
             Some((Phase::Loading, _)) => Err(GroupError::CoordinatorLoading),
             None if !self.uses_files.load(Ordering::Relaxed) => Ok(()),
@@ -83,9 +87,9 @@ impl Slots {
     }
 
     /// The number of slots that are still loading.
-    pub(super) fn loading(&self) -> usize {
+    pub(super) fn loading_count(&self) -> usize {
         let phases = self.phases.read();
-        let loading = phases.values().filter(|held| held.0 == Phase::Loading);
+        let loading = phases.values().filter(|entry| entry.0 == Phase::Loading);
         loading.count()
     }
 
@@ -104,29 +108,29 @@ impl Slots {
 
     /// Waits for file I/O that began before this call. It must not continue after a new takeover.
     pub(super) async fn drain_io(&self) {
-        let before = std::mem::take(&mut *self.io_in_flight.lock());
-        before.closed().await;
+        let in_flight = std::mem::take(&mut *self.io_in_flight.lock());
+        in_flight.closed().await;
     }
 
     /// Marks a file as unidentified: its group ID could not be read.
     pub(super) fn mark_unidentified(&self, slot: u32, file_name: String) {
-        self.unidentified.write().insert(file_name, slot);
+        self.unidentified_files.write().insert(file_name, slot);
     }
 
     /// The unidentified files, with their slots.
-    pub(super) fn unidentified(&self) -> BTreeMap<String, u32> {
-        self.unidentified.read().clone()
+    pub(super) fn unidentified_files(&self) -> BTreeMap<String, u32> {
+        self.unidentified_files.read().clone()
     }
 
     /// Clears a file's unidentified mark.
     pub(super) fn mark_file_identified(&self, file_name: &str) {
-        self.unidentified.write().remove(file_name);
+        self.unidentified_files.write().remove(file_name);
     }
 
     /// Clears the mark from every file name that the group may use, after a successful read.
     pub(super) fn mark_group_identified(&self, group: &str) {
-        if !self.unidentified.read().is_empty() {
-            let mut unidentified = self.unidentified.write();
+        if !self.unidentified_files.read().is_empty() {
+            let mut unidentified = self.unidentified_files.write();
             file_names(group).for_each(|name| {
                 unidentified.remove(&name);
             });
@@ -135,7 +139,7 @@ impl Slots {
 
     /// Whether an unidentified file may belong to the group, and so must be read before serving it.
     pub(super) fn may_have_unidentified_file(&self, group: &str) -> bool {
-        let unidentified = self.unidentified.read();
+        let unidentified = self.unidentified_files.read();
         !unidentified.is_empty() && file_names(group).any(|name| unidentified.contains_key(&name))
     }
 

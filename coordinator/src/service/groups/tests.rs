@@ -2,9 +2,11 @@
 
 use store_adapter::ids::BrokerId;
 
-use super::offset_state::Work;
+use super::offset_state::FileOperation;
 use super::*;
-use crate::machine::group::classic::{Caller, Join, JoinReply, Joined, Leaving, Protocol, Sync};
+use crate::machine::group::classic::{
+    Caller, Join, JoinReply, JoinSuccess, LeavingMember, Protocol, Sync,
+};
 use crate::machine::group::offsets::Membership;
 
 /// Routes every group to this broker, except those named `elsewhere` and `nobody`.
@@ -66,7 +68,7 @@ fn later(reply: Reply<JoinReply>) -> oneshot::Receiver<JoinReply> {
     }
 }
 
-async fn joined(reply: Reply<JoinReply>) -> Joined {
+async fn joined(reply: Reply<JoinReply>) -> JoinSuccess {
     later(reply).await.unwrap().unwrap()
 }
 
@@ -153,8 +155,8 @@ async fn stop_rejects_pending_and_new_requests() {
 async fn only_idle_groups_are_unloaded() {
     let groups = groups(0);
     let first = joined(groups.join("g", member(""))).await;
-    assert!(!groups.forget("g"));
-    let leaving = Leaving {
+    assert!(!groups.unload_if_idle("g"));
+    let leaving = LeavingMember {
         member_id: first.member_id.0.clone(),
         instance_id: None,
         reason: None,
@@ -162,19 +164,19 @@ async fn only_idle_groups_are_unloaded() {
     assert_eq!(groups.leave("g", &[leaving]), Ok(vec![Ok(())]));
     assert!(groups.describe("g").unwrap().is_some());
     let stale = groups.cell("g").unwrap();
-    assert!(groups.forget("g"));
+    assert!(groups.unload_if_idle("g"));
     assert_eq!(groups.describe("g"), Ok(None));
     // A holder of the old cell must look the group up again. A new join recreates the group.
-    assert!(stale.lock().unloaded);
+    assert!(stale.lock().is_unloaded);
     assert_eq!(joined(groups.join("g", member(""))).await.generation, 1);
-    assert!(!groups.forget("g"));
+    assert!(!groups.unload_if_idle("g"));
 }
 
 #[tokio::test]
 async fn group_can_be_unloaded_once_its_deletion_is_durable() {
     let groups = groups(0);
     let first = joined(groups.join("g", member(""))).await;
-    let leaving = Leaving {
+    let leaving = LeavingMember {
         member_id: first.member_id.0.clone(),
         instance_id: None,
         reason: None,
@@ -187,23 +189,23 @@ async fn group_can_be_unloaded_once_its_deletion_is_durable() {
             protocol_type: Some("consumer".into()),
             empty_since_ms: None,
         };
-        assert!(state.offsets.book.begin(&members).is_some());
+        assert!(state.offsets.book.record_existence(&members).is_some());
         let begun = state.offsets.book.image().unwrap();
-        state.offsets.written(&begun);
+        state.offsets.on_written(&begun);
         let deleted = state.offsets.book.delete_group();
-        let pending = state.offsets.pending(deleted).unwrap();
+        let pending = state.offsets.add_waiter(deleted).unwrap();
         assert!(state.offsets.try_mark_queued());
-        let Some(Work::Write(image, _)) = state.offsets.next_work() else {
+        let Some(FileOperation::Write(image, _)) = state.offsets.next_operation() else {
             panic!("nothing to write");
         };
-        state.offsets.written(&image);
+        state.offsets.on_written(&image);
         pending
     };
     // The writer has not checked for more work yet.
     assert_eq!(pending.durable().await, Ok(()));
-    assert!(groups.forget("g"));
+    assert!(groups.unload_if_idle("g"));
     assert!(groups.cell("g").is_none());
-    assert!(cell.lock().offsets.next_work().is_none());
+    assert!(cell.lock().offsets.next_operation().is_none());
 }
 
 #[tokio::test]
@@ -225,11 +227,11 @@ async fn all_groups_share_one_member_memory_budget() {
     let unavailable = GroupError::CoordinatorNotAvailable;
     assert_eq!(join_error(groups.join("c", large(""))), unavailable);
     assert!(groups.cell("c").is_none(), "nothing is kept of it");
-    let assignments_for = |joined: &Joined, length: usize| {
+    let assignments_for = |joined: &JoinSuccess, length: usize| {
         let assignment = bytes::Bytes::from(vec![0; length]);
         vec![(joined.member_id.0.clone(), assignment)]
     };
-    let sync = |joined: &Joined, length: usize| {
+    let sync = |joined: &JoinSuccess, length: usize| {
         let caller = Caller {
             member_id: joined.member_id.as_str(),
             instance_id: None,
@@ -254,7 +256,7 @@ async fn all_groups_share_one_member_memory_budget() {
     assert_eq!(again.generation, 2);
     assert!(matches!(sync(&again, 1_000), Reply::Later(_)));
     // A member that leaves releases its share of the budget.
-    let leaving = Leaving {
+    let leaving = LeavingMember {
         member_id: second.member_id.0.clone(),
         instance_id: None,
         reason: None,

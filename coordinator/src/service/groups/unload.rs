@@ -9,11 +9,11 @@ impl Groups {
     /// with `NOT_COORDINATOR (16)` (INV-G1).
     pub(super) fn unload_slot(&self, slot: u32) {
         // Do this first, so that no request creates a group after the scan below.
-        self.shared.slots.set(slot, Phase::Lost);
+        self.shared.slots.set_phase(slot, Phase::Lost);
         for cell in self.cells() {
-            let kept = matches!(self.route(cell.id()), Route::Here { slot: other, .. }
+            let is_still_owned = matches!(self.route(cell.id()), Route::Here { slot: other, .. }
                 if other != slot);
-            if !kept {
+            if !is_still_owned {
                 self.unload_moved_group(&cell);
             }
         }
@@ -22,13 +22,13 @@ impl Groups {
     /// Unloads a group that another process owns, and fails its pending requests.
     pub(super) fn unload_moved_group(&self, cell: &GroupCell) {
         let mut state = cell.lock();
-        state.offsets.lost();
-        state.abandoned = true;
+        state.offsets.on_ownership_lost();
+        state.ownership_lost = true;
         drop(state);
         let (group, error) = (&**cell.id(), GroupError::NotCoordinator);
         // The group may have been loaded again by now, and that copy must stay.
         let dropped = self.drop_cell(group, error, |state| {
-            state.abandoned.then_some(()).ok_or(error)
+            state.ownership_lost.then_some(()).ok_or(error)
         });
         if dropped.is_ok() {
             tracing::debug!(group, "unloaded a group that another process owns");

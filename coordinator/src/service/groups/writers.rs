@@ -15,7 +15,7 @@ use store_adapter::runtime::{BoxFuture, Env};
 use tokio::sync::{Notify, Semaphore};
 
 use super::files::{GroupFileError, GroupFiles};
-use super::offset_state::Work;
+use super::offset_state::FileOperation;
 use super::{CellState, GroupCell, Groups, Route};
 use crate::machine::group::offsets::Image;
 use crate::volume::format::{GroupOffsetsFile, PreservedFields};
@@ -45,9 +45,9 @@ pub(super) struct WriteQueue {
     /// The number of writer tasks.
     writers: AtomicUsize,
     /// The number of idle writer tasks.
-    free: AtomicUsize,
+    idle_writers: AtomicUsize,
     /// Groups whose file could not be read or written, ordered by retry time.
-    failed: Mutex<BTreeMap<Retry, Arc<GroupCell>>>,
+    retries: Mutex<BTreeMap<Retry, Arc<GroupCell>>>,
     /// Notified when a retry is scheduled.
     pub(super) retry_scheduled: Notify,
 }
@@ -58,8 +58,8 @@ impl WriteQueue {
             groups: Mutex::default(),
             ready: Semaphore::new(0),
             writers: AtomicUsize::new(0),
-            free: AtomicUsize::new(0),
-            failed: Mutex::default(),
+            idle_writers: AtomicUsize::new(0),
+            retries: Mutex::default(),
             retry_scheduled: Notify::new(),
         }
     }
@@ -70,22 +70,22 @@ impl WriteQueue {
     }
 
     /// Schedules a retry of the group at `until`.
-    fn schedule_retry(&self, group: Arc<GroupCell>, until: Duration) {
-        let key = (until, Arc::clone(group.id()));
-        self.failed.lock().insert(key, group);
+    fn schedule_retry(&self, group: Arc<GroupCell>, retry_at: Duration) {
+        let key = (retry_at, Arc::clone(group.id()));
+        self.retries.lock().insert(key, group);
         self.retry_scheduled.notify_one();
     }
 
     /// Queues the retries that are due at `now`, and returns the time of the next one.
-    pub(super) fn retry(&self, now: Duration) -> Option<Duration> {
+    pub(super) fn queue_due_retries(&self, now: Duration) -> Option<Duration> {
         loop {
             let (_, group) = {
-                let mut failed = self.failed.lock();
-                let ((at, _), _) = failed.first_key_value()?;
+                let mut retries = self.retries.lock();
+                let ((at, _), _) = retries.first_key_value()?;
                 if *at > now {
                     return Some(*at);
                 }
-                failed.pop_first()?
+                retries.pop_first()?
             };
             self.push(group);
         }
@@ -112,7 +112,8 @@ impl WriteQueue {
         let one_more = |writers| (writers < WRITERS_MAX).then_some(writers + 1);
         let (set, fetch) = (Ordering::Relaxed, Ordering::Relaxed);
         let added = self.writers.fetch_update(set, fetch, one_more).is_ok();
-        self.free.fetch_add(usize::from(added), Ordering::Relaxed);
+        self.idle_writers
+            .fetch_add(usize::from(added), Ordering::Relaxed);
         added
     }
 }
@@ -151,11 +152,11 @@ impl Writer {
     fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while let Some(group) = self.queue.next().await {
-                if self.queue.free.fetch_sub(1, Ordering::Relaxed) == 1 {
+                if self.queue.idle_writers.fetch_sub(1, Ordering::Relaxed) == 1 {
                     self.start();
                 }
                 self.serve(group).await;
-                self.queue.free.fetch_add(1, Ordering::Relaxed);
+                self.queue.idle_writers.fetch_add(1, Ordering::Relaxed);
             }
         })
     }
@@ -167,25 +168,28 @@ impl Writer {
             self.groups.unload_moved_group(&cell);
             return;
         };
-        let work = |state: &mut CellState| (!state.unloaded).then(|| state.offsets.next_work())?;
+        let work =
+            |state: &mut CellState| (!state.is_unloaded).then(|| state.offsets.next_operation())?;
         let Some(work) = work(&mut cell.lock()) else {
             return;
         };
-        let done = match work {
-            Work::Read => self.read(&cell, slot).await,
-            Work::Write(image, kept) => self.write(&cell, slot, &image, &kept).await,
-            Work::Remove => self.remove(&cell, slot).await,
+        let io_outcome = match work {
+            FileOperation::Read => self.read(&cell, slot).await,
+            FileOperation::Write(snapshot, preserved_fields) => {
+                self.write(&cell, slot, &snapshot, &preserved_fields).await
+            }
+            FileOperation::Remove => self.remove(&cell, slot).await,
         };
-        match done {
+        match io_outcome {
             IoOutcome::Finished => {
-                if cell.lock().offsets.next_work().is_some() {
+                if cell.lock().offsets.next_operation().is_some() {
                     self.queue.push(cell);
                 } else {
                     self.groups.unload_if_missing(cell.id());
                 }
             }
             IoOutcome::Retry => {
-                let wait = cell.lock().offsets.failed();
+                let wait = cell.lock().offsets.next_backoff();
                 self.queue
                     .schedule_retry(cell, self.env.clock.monotonic() + wait);
             }
@@ -202,9 +206,9 @@ impl Writer {
                 let now = self.groups.now();
                 self.groups.shared.slots.mark_group_identified(cell.id());
                 let mut state = cell.lock();
-                let first = state.offsets.book.is_unread();
-                state.offsets.read(file, now.wall_ms);
-                if first {
+                let is_first_read = state.offsets.book.is_unread();
+                state.offsets.on_read(file, now.wall_ms);
+                if is_first_read {
                     self.groups.restore(cell.id(), &mut state, now);
                     self.groups.schedule_deadline(cell, &mut state);
                 }
@@ -219,7 +223,7 @@ impl Writer {
                     group = %cell.id(),
                     "failed to read group offsets; will retry"
                 );
-                cell.lock().offsets.read_failed();
+                cell.lock().offsets.on_read_failed();
                 IoOutcome::Retry
             }
         }
@@ -239,7 +243,7 @@ impl Writer {
                 "failed to remove the file of a deleted group"
             );
         }
-        cell.lock().offsets.removed();
+        cell.lock().offsets.on_removed();
         IoOutcome::Finished
     }
 
@@ -247,10 +251,10 @@ impl Writer {
         &self,
         cell: &GroupCell,
         slot: u32,
-        image: &Image,
-        kept: &PreservedFields,
+        snapshot: &Image,
+        preserved_fields: &PreservedFields,
     ) -> IoOutcome {
-        let file = GroupOffsetsFile::of(cell.id(), &image.table, kept);
+        let file = GroupOffsetsFile::of(cell.id(), &snapshot.table, preserved_fields);
         let outcome = self.files.replace(slot, cell.id(), file).await;
         let count = match outcome {
             Ok(()) => &self.counters.writes,
@@ -258,9 +262,9 @@ impl Writer {
         };
         count.fetch_add(1, Ordering::Relaxed);
         let mut state = cell.lock();
-        let done = match outcome {
+        let io_outcome = match outcome {
             Ok(()) => {
-                state.offsets.written(image);
+                state.offsets.on_written(snapshot);
                 state.plan_removal();
                 IoOutcome::Finished
             }
@@ -271,14 +275,14 @@ impl Writer {
                     group = %cell.id(),
                     "failed to write group offsets; the outcome is unknown"
                 );
-                state.offsets.maybe_written();
+                state.offsets.on_write_uncertain();
                 IoOutcome::Retry
             }
             Err(error) => {
                 tracing::warn!(%error, group = %cell.id(), "failed to write group offsets");
-                state.offsets.not_written();
+                state.offsets.on_write_failed();
                 // The failed changes were discarded. Retry only if the file still needs a write.
-                if state.offsets.book.is_settled() {
+                if state.offsets.book.is_in_sync() {
                     IoOutcome::Finished
                 } else {
                     IoOutcome::Retry
@@ -286,6 +290,6 @@ impl Writer {
             }
         };
         self.groups.update_budgets(cell, &mut state);
-        done
+        io_outcome
     }
 }

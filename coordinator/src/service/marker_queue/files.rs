@@ -72,7 +72,7 @@ pub trait QueueFiles: Send + Sync + Debug + 'static {
     /// Durably renames an applied entry in this broker's queue to its done file. An entry without a
     /// transaction number is removed instead, because no coordinator waits for it. An entry that
     /// has gained work since it was read is left in place.
-    fn done<'a>(&'a self, one: &'a ReceivedEntry) -> BoxFuture<'a, Result<(), QueueFileError>>;
+    fn done<'a>(&'a self, entry: &'a ReceivedEntry) -> BoxFuture<'a, Result<(), QueueFileError>>;
     /// The status of the entry for transaction `txn_seq`, which should list the work in `wanted`.
     fn look<'a>(
         &'a self,

@@ -18,21 +18,24 @@ use store_adapter::runtime::{BoxFuture, Env};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::files::{ListedFile, QueueEntryStatus, QueueFileError, QueueFiles};
-pub use self::owner::SettleError;
+pub use self::owner::ReconcileError;
 pub use crate::service::txns::queue_name::QueueName;
 
-use crate::service::txns::{Done, MarkerQueue, PortError};
+use crate::service::txns::{MarkerQueue, PortError, PortFuture};
 use crate::volume::format::MarkerQueueFile;
 
 // Released names.
 #[doc(hidden)]
-pub use self::{ListedFile as Stray, QueueEntryStatus as Standing, ReceivedEntry as Received};
+pub use self::{
+    ListedFile as Stray, QueueEntryStatus as Standing, ReceivedEntry as Received,
+    ReconcileError as SettleError,
+};
 
 /// A file operation to run in an I/O task.
 type Work = Box<dyn FnOnce(Arc<dyn QueueFiles>) -> BoxFuture<'static, ()> + Send>;
 
 /// Number of I/O tasks for per-producer operations. One extra task lists directories.
-const LANES: usize = 8;
+const WORKERS: usize = 8;
 
 /// A shared handle to the marker queue service. Dropping the last clone ends its I/O tasks.
 #[derive(Clone)]
@@ -40,7 +43,7 @@ pub struct MarkerQueues {
     env: Env,
     files: Arc<dyn QueueFiles>,
     /// Each task starts when it is first needed.
-    lanes: Arc<[OnceLock<mpsc::UnboundedSender<Work>>; LANES + 1]>,
+    workers: Arc<[OnceLock<mpsc::UnboundedSender<Work>>; WORKERS + 1]>,
 }
 
 impl std::fmt::Debug for MarkerQueues {
@@ -66,14 +69,14 @@ impl MarkerQueues {
         Self {
             env: env.clone(),
             files,
-            lanes: Arc::default(),
+            workers: Arc::default(),
         }
     }
 
     /// The channel to a producer's task, or with `None` to the task that lists directories.
-    fn lane(&self, producer: Option<ProducerId>) -> &mpsc::UnboundedSender<Work> {
-        let of = |pid: ProducerId| usize::from(pid.0.to_le_bytes()[0]) % LANES;
-        self.lanes[producer.map_or(LANES, of)].get_or_init(|| {
+    fn worker_for(&self, producer: Option<ProducerId>) -> &mpsc::UnboundedSender<Work> {
+        let index_of = |pid: ProducerId| usize::from(pid.0.to_le_bytes()[0]) % WORKERS;
+        self.workers[producer.map_or(WORKERS, index_of)].get_or_init(|| {
             let (work, mut queue) = mpsc::unbounded_channel::<Work>();
             let files = self.files.clone();
             let task = Box::pin(async move {
@@ -103,29 +106,39 @@ impl MarkerQueues {
     ///
     /// # Errors
     /// If the queue can't be read.
-    pub async fn received(&self) -> Result<Vec<ReceivedEntry>, QueueFileError> {
+    pub async fn received_entries(&self) -> Result<Vec<ReceivedEntry>, QueueFileError> {
         let mut received = self
             .run(None, async move |files| files.received().await)
             .await?;
-        received.sort_by_key(|one| (one.pid, one.record_epoch, one.file.txn_seq));
+        received.sort_by_key(|entry| (entry.pid, entry.record_epoch, entry.file.txn_seq));
         Ok(received)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn received(&self) -> Result<Vec<ReceivedEntry>, QueueFileError> {
+        self.received_entries().await
     }
 
     /// Durably acknowledges that an entry in this broker's queue has been applied.
     ///
     /// # Errors
     /// See [`QueueFileError`]. The acknowledgement may have been stored anyway.
-    pub async fn done(&self, one: &ReceivedEntry) -> Result<(), QueueFileError> {
-        let one = one.clone();
-        self.run(Some(one.pid), async move |files| files.done(&one).await)
+    pub async fn acknowledge(&self, entry: &ReceivedEntry) -> Result<(), QueueFileError> {
+        let entry = entry.clone();
+        self.run(Some(entry.pid), async move |files| files.done(&entry).await)
             .await
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn done(&self, entry: &ReceivedEntry) -> Result<(), QueueFileError> {
+        self.acknowledge(entry).await
     }
 
     /// The status of the entry for transaction `txn_seq`, which should list the work in `wanted`.
     ///
     /// # Errors
     /// If the queue cannot be read.
-    pub async fn look(
+    pub async fn entry_status(
         &self,
         name: QueueName,
         txn_seq: u64,
@@ -135,6 +148,16 @@ impl MarkerQueues {
             files.look(name, txn_seq, &wanted).await
         })
         .await
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn look(
+        &self,
+        name: QueueName,
+        txn_seq: u64,
+        wanted: MarkerQueueFile,
+    ) -> Result<QueueEntryStatus, QueueFileError> {
+        self.entry_status(name, txn_seq, wanted).await
     }
 
     /// Removes a done file after its acknowledgement has been recorded.
@@ -152,8 +175,13 @@ impl MarkerQueues {
     ///
     /// # Errors
     /// If a queue can't be read.
-    pub async fn all(&self) -> Result<Vec<ListedFile>, QueueFileError> {
+    pub async fn list_all(&self) -> Result<Vec<ListedFile>, QueueFileError> {
         self.run(None, async move |files| files.all().await).await
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn all(&self) -> Result<Vec<ListedFile>, QueueFileError> {
+        self.list_all().await
     }
 
     /// Removes an obsolete entry or done file.
@@ -184,7 +212,9 @@ impl MarkerQueues {
                 drop(reply.send(work(files).await));
             })
         });
-        self.lane(producer).send(work).map_err(|_| stopped())?;
+        self.worker_for(producer)
+            .send(work)
+            .map_err(|_| stopped())?;
         response.await.unwrap_or_else(|_| Err(stopped()))
     }
 }
@@ -195,7 +225,7 @@ impl MarkerQueue for MarkerQueues {
         to: BrokerId,
         record_epoch: ProducerEpoch,
         entry: MarkerQueueFile,
-    ) -> Done<'_> {
+    ) -> PortFuture<'_> {
         Box::pin(async move {
             let name = QueueName {
                 to,

@@ -7,12 +7,12 @@ use store_adapter::ids::{BrokerId, ProducerId};
 use uuid::Uuid;
 
 use super::{MarkerQueues, QueueEntryStatus, QueueFileError, QueueName};
-use crate::machine::txn::{EntryName, TxnError};
+use crate::machine::txn::{QueueEntryName, TxnError};
 use crate::service::txns::{PendingQueueFile, Txns};
 
 /// Why a transactional ID's pending markers could not be reconciled. The attempt is retried.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SettleError {
+pub enum ReconcileError {
     /// The transactional ID's state is unavailable or could not be written.
     #[error(transparent)]
     Txn(#[from] TxnError),
@@ -25,30 +25,41 @@ impl MarkerQueues {
     /// Reconciles the markers of `id` that are pending on other brokers. Drops those for deleted
     /// topics, reroutes those whose partition or group has moved, records acknowledgements and
     /// rewrites missing entries.
+    pub async fn reconcile(
+        &self,
+        txns: &Txns,
+        id: &str,
+        this_broker: BrokerId,
+        is_deleted: impl Fn(Uuid) -> bool,
+    ) {
+        if let Err(error) = self.try_reconcile(txns, id, this_broker, is_deleted).await {
+            tracing::warn!(%id, %error, "failed to reconcile markers pending on other brokers");
+        }
+    }
+
+    #[doc(hidden)] // Released name.
     pub async fn settle(
         &self,
         txns: &Txns,
         id: &str,
-        own: BrokerId,
+        this_broker: BrokerId,
         is_deleted: impl Fn(Uuid) -> bool,
     ) {
-        if let Err(error) = self.try_reconcile(txns, id, own, is_deleted).await {
-            tracing::warn!(%id, %error, "failed to reconcile markers pending on other brokers");
-        }
+        self.reconcile(txns, id, this_broker, is_deleted).await;
     }
 
     async fn try_reconcile(
         &self,
         txns: &Txns,
         id: &str,
-        own: BrokerId,
+        this_broker: BrokerId,
         is_deleted: impl Fn(Uuid) -> bool,
-    ) -> Result<(), SettleError> {
+    ) -> Result<(), ReconcileError> {
         txns.forget_deleted(id, is_deleted).await?;
-        txns.reroute(id, own).await?;
+        txns.reroute(id, this_broker).await?;
         // A failing queue must not block the other queues.
         let mut outcome = Ok(());
-        for pending in txns.owed_entries(id)? {
+        for pending in txns.pending_entries(id)? {
             let reconciled = self.reconcile_entry(txns, id, pending).await;
             outcome = outcome.and(reconciled);
         }
@@ -60,7 +71,7 @@ impl MarkerQueues {
         txns: &Txns,
         id: &str,
         mut pending: PendingQueueFile,
-    ) -> Result<(), SettleError> {
+    ) -> Result<(), ReconcileError> {
         let name = QueueName {
             to: pending.broker,
             pid: ProducerId(pending.file.producer_id),
@@ -68,7 +79,10 @@ impl MarkerQueues {
         };
         let txn_seq = pending.txn_seq;
         loop {
-            let done = match self.look(name, txn_seq, pending.file.clone()).await? {
+            let done = match self
+                .entry_status(name, txn_seq, pending.file.clone())
+                .await?
+            {
                 QueueEntryStatus::Queued => return Ok(()),
                 // A deliberate bug that only tests enable: a lost entry counts as acknowledged.
                 QueueEntryStatus::Missing if planted(Fault::OwedDropped) => {
@@ -79,7 +93,7 @@ impl MarkerQueues {
                 }
                 QueueEntryStatus::Done(done) => done,
             };
-            let entry_name = EntryName {
+            let entry_name = QueueEntryName {
                 broker: name.to,
                 pid: name.pid,
                 record_epoch: name.record_epoch,
@@ -90,14 +104,14 @@ impl MarkerQueues {
                 .await?;
             self.remove_done(name, txn_seq).await?;
             // Work assigned to the broker after it read the entry is still pending.
-            let mut left = txns.owed_entries(id)?.into_iter();
-            let same = |left: &PendingQueueFile| {
-                left.txn_seq == txn_seq
-                    && left.broker == name.to
-                    && left.file.producer_id == name.pid.0
+            let mut remaining = txns.pending_entries(id)?.into_iter();
+            let is_same_entry = |remaining: &PendingQueueFile| {
+                remaining.txn_seq == txn_seq
+                    && remaining.broker == name.to
+                    && remaining.file.producer_id == name.pid.0
             };
-            match left.rfind(same) {
-                Some(left) => pending = left,
+            match remaining.rfind(is_same_entry) {
+                Some(remaining) => pending = remaining,
                 None => return Ok(()),
             }
         }
@@ -127,8 +141,8 @@ impl MarkerQueues {
     ///
     /// # Errors
     /// If a queue can't be read, or a file not removed.
-    pub async fn sweep(&self, txns: &Txns) -> Result<(), QueueFileError> {
-        for listed in self.all().await? {
+    pub async fn remove_obsolete(&self, txns: &Txns) -> Result<(), QueueFileError> {
+        for listed in self.list_all().await? {
             let to = listed.name.to;
             let Some(file) = &listed.file else { continue };
             if txns.is_obsolete(listed.name, file).await {
@@ -138,5 +152,10 @@ impl MarkerQueues {
             }
         }
         Ok(())
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn sweep(&self, txns: &Txns) -> Result<(), QueueFileError> {
+        self.remove_obsolete(txns).await
     }
 }

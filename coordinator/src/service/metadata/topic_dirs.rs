@@ -18,7 +18,7 @@ pub(in crate::service) struct TopicDirs {
     plain: BTreeSet<String>,
     suffixed: SuffixedDirs,
     /// Every name in the volume's root directory, in lower case.
-    taken: BTreeSet<String>,
+    used_names: BTreeSet<String>,
 }
 
 /// The directories whose name has a `+N` suffix, by topic name. Clones share the map.
@@ -44,7 +44,7 @@ pub(in crate::service) fn topic_of(dir: &str) -> Option<&str> {
 impl TopicDirs {
     /// Records an entry of the root directory. `topic` is `None` unless it is a topic's directory.
     pub(in crate::service) fn record(&mut self, name: &str, topic: Option<&str>) {
-        self.taken.insert(name.to_ascii_lowercase());
+        self.used_names.insert(name.to_ascii_lowercase());
         match topic {
             Some(topic) if topic == name => drop(self.plain.insert(topic.to_owned())),
             Some(topic) => {
@@ -61,12 +61,14 @@ impl TopicDirs {
         }
         let is_free = |dir: &str| {
             let lower = dir.to_ascii_lowercase();
-            !(self.taken.contains(&lower) || layout::is_reserved(&lower) || layout::is_foreign(dir))
+            !(self.used_names.contains(&lower)
+                || layout::is_reserved(&lower)
+                || layout::is_foreign(dir))
         };
         let mut dir = topic.to_owned();
         if !is_free(&dir) {
             let mut suffixed = (1..=u32::MAX).map(|number| format!("{topic}+{number}"));
-            let free = suffixed.find(|dir| !self.taken.contains(&dir.to_ascii_lowercase()));
+            let free = suffixed.find(|dir| !self.used_names.contains(&dir.to_ascii_lowercase()));
             dir = free.unwrap_or(dir);
         }
         self.record(&dir, Some(topic));

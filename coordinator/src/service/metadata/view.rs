@@ -80,13 +80,23 @@ impl TopicIndex {
 
     /// Whether a topic with this name exists but has corrupt files. Requests for it get a retriable
     /// error.
-    pub fn is_damaged(&self, name: &str) -> bool {
+    pub fn is_corrupt(&self, name: &str) -> bool {
         self.corrupt.contains(name)
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn is_damaged(&self, name: &str) -> bool {
+        self.is_corrupt(name)
+    }
+
     /// The names of topics with corrupt files.
-    pub fn damaged(&self) -> impl Iterator<Item = &str> {
+    pub fn corrupt_names(&self) -> impl Iterator<Item = &str> {
         self.corrupt.iter().map(String::as_str)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn damaged(&self) -> impl Iterator<Item = &str> {
+        self.corrupt_names()
     }
 
     /// Whether a tombstone proves that this topic was deleted. An ID that is neither in the index
@@ -236,7 +246,7 @@ impl Assignment {
     }
 
     /// Whether it lists this process as a live broker.
-    pub(in crate::service) fn admits(&self, process: CurrentOwner) -> bool {
+    pub(in crate::service) fn lists_as_live(&self, process: CurrentOwner) -> bool {
         self.brokers.iter().any(|entry| {
             entry.id == process.broker
                 && entry.instance() == Some(process.instance)
@@ -295,11 +305,11 @@ pub struct ClusterView {
 
 impl ClusterView {
     /// A placeholder until the first assignment is known. No handle ever exposes it.
-    pub(in crate::service) fn unassigned(own: BrokerId) -> Self {
+    pub(in crate::service) fn unassigned(this_broker: BrokerId) -> Self {
         let assignment = Assignment {
             controller_epoch: 0,
             version: 0,
-            controller: own,
+            controller: this_broker,
             brokers: Vec::new(),
             txn_slots: Vec::new(),
             group_slots: Vec::new(),

@@ -27,7 +27,7 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 enum Step<R> {
     Respond(R),
     /// Allocate a producer ID, then decide again.
-    NeedsId,
+    NeedsProducerId,
     /// An earlier change to this ID is not durable yet.
     Busy,
     /// Decide again when the slot changes; fail with the error after this many milliseconds.
@@ -51,13 +51,13 @@ impl Txns {
         id: &str,
         decide: impl Fn(Option<&TxnEntry>, &Ctx) -> Decision<R>,
     ) -> Result<R, TxnError> {
-        self.run(id, |_| true, decide).await
+        self.run_request(id, |_| true, decide).await
     }
 
     /// Runs `decide` on the ID's entry until it yields a response. `needs_owner_check` returns
     /// whether a response that involves no write needs an ownership check. A rejection always needs
     /// one.
-    pub(super) async fn run<R: Clone>(
+    pub(super) async fn run_request<R: Clone>(
         &self,
         id: &str,
         needs_owner_check: impl Fn(&R) -> bool,
@@ -69,11 +69,11 @@ impl Txns {
         }
         let slot = self.slot(id)?;
         let id: Arc<str> = id.into();
-        let (mut busy, mut deadline) = (Deadline::default(), Deadline::default());
-        let mut spare = None;
+        let (mut busy_deadline, mut deadline) = (Deadline::default(), Deadline::default());
+        let mut new_pid = None;
         loop {
             let mut changes = slot.lock().changes.subscribe();
-            let step = match self.step(slot, &id, spare, &needs_owner_check, &decide) {
+            let step = match self.step(slot, &id, new_pid, &needs_owner_check, &decide) {
                 Ok(step) => step,
                 Err(error) => {
                     self.check_ownership(slot).await?;
@@ -87,9 +87,12 @@ impl Txns {
                     }
                     return Ok(reply);
                 }
-                Step::NeedsId => spare = Some(self.next_id().await?),
+                Step::NeedsProducerId => new_pid = Some(self.next_id().await?),
                 Step::Busy => {
-                    if !self.wait(&mut busy, &mut changes, END_WAIT_MS).await {
+                    if !self
+                        .wait(&mut busy_deadline, &mut changes, END_WAIT_MS)
+                        .await
+                    {
                         return Err(TxnError::ConcurrentTransactions);
                     }
                 }
@@ -102,7 +105,7 @@ impl Txns {
                     let finish = !matches!(then, AfterPersist::Answer(_));
                     self.spawn_effects(slot, &id, durable, *change, finish)
                         .await?;
-                    spare = None;
+                    new_pid = None;
                     match then {
                         AfterPersist::Answer(reply) => return Ok(reply),
                         AfterPersist::Finish(reply, timeout_error) => {
@@ -125,14 +128,14 @@ impl Txns {
     /// memory. A replaced owner misses later changes, and could report an open transaction as
     /// ended.
     pub(super) async fn check_ownership(&self, slot: &SlotCell) -> Result<(), TxnError> {
-        let (waiter, owned) = oneshot::channel();
+        let (waiter, result) = oneshot::channel();
         {
             let mut state = slot.lock();
-            state.check()?;
+            state.check_ready()?;
             state.request_owner_check(waiter);
             self.queue_slot(slot, &mut state);
         }
-        owned.await.unwrap_or(Err(TxnError::NotCoordinator))
+        result.await.unwrap_or(Err(TxnError::NotCoordinator))
     }
 
     /// Evaluates `decide` once under the slot lock. If the ID has a pending change, the request
@@ -142,13 +145,13 @@ impl Txns {
         &self,
         slot: &SlotCell,
         id: &Arc<str>,
-        spare: Option<ProducerId>,
+        new_pid: Option<ProducerId>,
         needs_owner_check: impl Fn(&R) -> bool,
         decide: impl Fn(Option<&TxnEntry>, &Ctx) -> Decision<R>,
     ) -> Result<Step<R>, TxnError> {
         let mut state = slot.lock();
-        state.check()?;
-        let ctx = self.ctx(&state, spare);
+        state.check_ready()?;
+        let ctx = self.ctx(&state, new_pid);
         if state.is_pending(id) {
             return Ok(match decide(state.entry(id), &ctx) {
                 Decision::Answer(reply) if !needs_owner_check(&reply) => Step::Respond(reply),
@@ -158,7 +161,7 @@ impl Txns {
         match decide(state.entry(id), &ctx) {
             Decision::Answer(reply) => Ok(Step::Respond(reply)),
             Decision::Refuse(error) => Err(error),
-            Decision::NeedsId => Ok(Step::NeedsId),
+            Decision::NeedsId => Ok(Step::NeedsProducerId),
             Decision::Wait(ms, timeout_error) => Ok(Step::Wait(ms, timeout_error)),
             Decision::Persist(change, then) => {
                 if state.entry(id).is_none() && state.len() >= SLOT_IDS_MAX {
@@ -172,13 +175,13 @@ impl Txns {
         }
     }
 
-    pub(super) fn ctx(&self, slot: &Slot, spare: Option<ProducerId>) -> Ctx {
+    pub(super) fn ctx(&self, slot: &Slot, new_pid: Option<ProducerId>) -> Ctx {
         Ctx {
             now_ms: self.shared.env.clock.wall_ms(),
             slot_epoch: i32::try_from(slot.epoch.assignment).unwrap_or(i32::MAX),
             version: self.shared.version.load(Ordering::Relaxed),
             max_timeout_ms: self.shared.config.max_timeout_ms,
-            spare,
+            spare: new_pid,
         }
     }
 
@@ -239,7 +242,7 @@ impl Txns {
             let number = slot.lock().number;
             self.shared.ports.history.record(number, id, transition);
         }
-        self.publish(change.fences).await
+        self.publish_fences(change.fences).await
     }
 
     /// Completes a newly prepared transaction. Transient failures are retried with a short backoff,
@@ -284,7 +287,7 @@ impl Txns {
         }
     }
 
-    async fn publish(&self, fences: Vec<txn::Fence>) -> Result<(), TxnError> {
+    async fn publish_fences(&self, fences: Vec<txn::Fence>) -> Result<(), TxnError> {
         if fences.is_empty() {
             return Ok(());
         }
@@ -304,7 +307,7 @@ impl Txns {
                 let state = slot.lock();
                 let entry = state.entry(id);
                 let prepared = entry.is_some_and(|entry| entry.state.prepared().is_some());
-                match state.check() {
+                match state.check_ready() {
                     Ok(()) if !prepared => return true,
                     Err(TxnError::NotCoordinator) => return false,
                     _ => {}
@@ -327,13 +330,16 @@ impl Txns {
         let clock = &self.shared.env.clock;
         let now = clock.monotonic();
         let end = *deadline.0.get_or_insert(now + Duration::from_millis(ms));
-        let Some(left) = end.checked_sub(now).filter(|left| !left.is_zero()) else {
+        let Some(remaining) = end
+            .checked_sub(now)
+            .filter(|remaining| !remaining.is_zero())
+        else {
             return false;
         };
         tokio::select! {
             biased;
             changed = changes.changed() => changed.is_ok(),
-            () = clock.sleep(left) => false,
+            () = clock.sleep(remaining) => false,
         }
     }
 }

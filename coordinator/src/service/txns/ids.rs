@@ -26,7 +26,7 @@ struct IdState {
 /// One ID's value in the map. The entry is boxed to save memory with many idle IDs, because B-tree
 /// nodes may be only about half full.
 #[derive(Debug)]
-struct Cell {
+struct IdRecord {
     state: Box<IdState>,
     /// Length of the ID's field in the file; 0 if it has not been written yet.
     len: u32,
@@ -36,7 +36,7 @@ struct Cell {
 
 /// The serialized field of an entry that is in effect but not saved yet.
 #[derive(Debug)]
-struct Unwritten {
+struct UnsavedField {
     field: Vec<u8>,
     /// Whether the in-flight write includes this field.
     in_flight: bool,
@@ -44,7 +44,7 @@ struct Unwritten {
 
 /// The in-flight write.
 #[derive(Debug)]
-struct Writing {
+struct InFlightWrite {
     text: SlotText,
     /// The new lengths of the fields that this write changes.
     lens: Vec<(Arc<str>, usize)>,
@@ -53,113 +53,113 @@ struct Writing {
 /// The transactional IDs of one slot.
 #[derive(Debug, Default)]
 pub(super) struct Ids {
-    cells: BTreeMap<Arc<str>, Cell>,
-    unwritten: BTreeMap<Arc<str>, Unwritten>,
+    by_id: BTreeMap<Arc<str>, IdRecord>,
+    unsaved_fields: BTreeMap<Arc<str>, UnsavedField>,
     /// The file as last read or written. Its fields are in the same order as `by_id`.
     text: SlotText,
-    writing: Option<Writing>,
+    in_flight_write: Option<InFlightWrite>,
 }
 
 impl Ids {
     /// Builds the entries and the cached bytes from a loaded file.
-    pub(super) fn of(file: TxnSlotFile, now_ms: i64) -> Result<Self, FormatError> {
-        let mut cells = Vec::with_capacity(file.ids.len());
-        let none = SlotText::default();
-        let mut edit = none.edit(0);
+    pub(super) fn from_file(file: TxnSlotFile, now_ms: i64) -> Result<Self, FormatError> {
+        let mut records = Vec::with_capacity(file.ids.len());
+        let empty = SlotText::default();
+        let mut edit = empty.edit(0);
         for (id, entry) in file.ids {
             let field = entry.field(&id)?;
             edit.add(&field);
             let (entry, extra) = entry.into_entry(now_ms);
-            cells.push((Arc::from(id), Cell::new(entry, extra, field.len())));
+            records.push((Arc::from(id), IdRecord::new(entry, extra, field.len())));
         }
         Ok(Self {
-            cells: cells.into_iter().collect(),
+            by_id: records.into_iter().collect(),
             text: edit.finish(),
             ..Self::default()
         })
     }
 
     pub(super) fn len(&self) -> usize {
-        self.cells.len()
+        self.by_id.len()
     }
 
     /// The size that the file would have with the current entries.
     pub(super) fn bytes(&self) -> usize {
-        let len = |id: &Arc<str>| self.cells.get(id).map_or(0, Cell::len);
-        let before: usize = self.unwritten.keys().map(len).sum();
-        let after: usize = self.unwritten.values().map(|it| it.field.len()).sum();
+        let len = |id: &Arc<str>| self.by_id.get(id).map_or(0, IdRecord::len);
+        let before: usize = self.unsaved_fields.keys().map(len).sum();
+        let after: usize = self.unsaved_fields.values().map(|it| it.field.len()).sum();
         (self.text.bytes().len() + after).saturating_sub(before)
     }
 
     pub(super) fn entry(&self, id: &str) -> Option<&TxnEntry> {
-        self.cells.get(id).map(|cell| &cell.state.entry)
+        self.by_id.get(id).map(|record| &record.state.entry)
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = (&Arc<str>, &TxnEntry)> {
-        let cells = self.cells.iter();
-        cells.map(|(id, cell)| (id, &cell.state.entry))
+        let records = self.by_id.iter();
+        records.map(|(id, record)| (id, &record.state.entry))
     }
 
     /// IDs with an open or prepared transaction, or with markers that other brokers have not
     /// confirmed (`owed`).
     pub(super) fn active(&self) -> impl Iterator<Item = (&Arc<str>, &TxnEntry)> {
-        let cells = self.cells.iter().filter(|(_, cell)| cell.is_active);
-        cells.map(|(id, cell)| (id, &cell.state.entry))
+        let records = self.by_id.iter().filter(|(_, record)| record.is_active);
+        records.map(|(id, record)| (id, &record.state.entry))
     }
 
     /// Sets the ID's `finishing` flag and returns its old value, or `None` if the ID is unknown.
-    pub(super) fn set_finishing(&mut self, id: &str, set_finishing: bool) -> Option<bool> {
-        let cell = self.cells.get_mut(id)?;
-        Some(std::mem::replace(&mut cell.state.finishing, set_finishing))
+    pub(super) fn set_finishing(&mut self, id: &str, finishing: bool) -> Option<bool> {
+        let record = self.by_id.get_mut(id)?;
+        Some(std::mem::replace(&mut record.state.finishing, finishing))
     }
 
     /// Notes a commit that found no transaction. Returns whether it is the current epoch's first.
     pub(super) fn first_early_commit(&mut self, id: &str, session: Session) -> bool {
-        self.cells.get_mut(id).is_some_and(|cell| {
-            let state = &mut cell.state;
+        self.by_id.get_mut(id).is_some_and(|record| {
+            let state = &mut record.state;
             let is_current = (state.entry.pid, state.entry.epoch) == (session.pid, session.epoch);
             is_current && state.early_commit.replace(session.epoch) != Some(session.epoch)
         })
     }
 
     /// Serializes `entry` as the ID's field in the file, keeping any unrecognized fields.
-    pub(super) fn field(&self, id: &str, entry: &TxnEntry) -> Result<Vec<u8>, FormatError> {
-        let state = self.cells.get(id).map(|cell| &cell.state);
-        let none = Extra::new();
+    pub(super) fn encode_field(&self, id: &str, entry: &TxnEntry) -> Result<Vec<u8>, FormatError> {
+        let state = self.by_id.get(id).map(|record| &record.state);
+        let empty = Extra::new();
         let extra = state.and_then(|state| state.extra.as_deref());
-        TxnEntryFile::of(entry, extra.unwrap_or(&none)).field(id)
+        TxnEntryFile::of(entry, extra.unwrap_or(&empty)).field(id)
     }
 
     /// Serialized length of the ID's current entry.
     pub(super) fn field_len(&self, id: &str) -> usize {
-        match self.unwritten.get(id) {
-            Some(unwritten) => unwritten.field.len(),
-            None => self.cells.get(id).map_or(0, Cell::len),
+        match self.unsaved_fields.get(id) {
+            Some(unsaved) => unsaved.field.len(),
+            None => self.by_id.get(id).map_or(0, IdRecord::len),
         }
     }
 
     /// Updates an existing ID in memory, leaving `field` for the next write to save.
-    pub(super) fn put_unwritten(&mut self, id: &str, entry: TxnEntry, field: Vec<u8>) {
+    pub(super) fn put_unsaved(&mut self, id: &str, entry: TxnEntry, field: Vec<u8>) {
         // Unlike `get_mut`, a range also yields the key, whose `Arc` is reused below.
-        let it = (Bound::Included(id), Bound::Included(id));
-        if let Some((id, cell)) = self.cells.range_mut::<str, _>(it).next() {
-            cell.set(entry);
+        let key_range = (Bound::Included(id), Bound::Included(id));
+        if let Some((id, record)) = self.by_id.range_mut::<str, _>(key_range).next() {
+            record.set(entry);
             let in_flight = false;
-            let unwritten = Unwritten { field, in_flight };
-            self.unwritten.insert(id.clone(), unwritten);
+            let unsaved = UnsavedField { field, in_flight };
+            self.unsaved_fields.insert(id.clone(), unsaved);
         }
     }
 
     /// Starts a write and returns the new file: the current entries with `changed` applied. Those
     /// changes take effect in `on_written`. An empty field removes its ID.
-    pub(super) fn write<'a>(
+    pub(super) fn begin_write<'a>(
         &mut self,
         changed: impl Iterator<Item = (&'a Arc<str>, &'a [u8])>,
     ) -> SlotText {
         let mut fields: BTreeMap<&Arc<str>, &[u8]> = BTreeMap::new();
-        for (id, unwritten) in &mut self.unwritten {
-            unwritten.in_flight = true;
-            fields.insert(id, &unwritten.field);
+        for (id, unsaved) in &mut self.unsaved_fields {
+            unsaved.in_flight = true;
+            fields.insert(id, &unsaved.field);
         }
         for (id, field) in changed {
             fields.insert(id, field);
@@ -170,56 +170,56 @@ impl Ids {
         let mut from = Bound::Unbounded;
         for (id, field) in fields {
             let to = Bound::Excluded(&**id);
-            let kept = self.cells.range::<str, _>((from, to));
-            edit.keep(kept.map(|(_, cell)| cell.len()).sum());
-            edit.skip(self.cells.get(id).map_or(0, Cell::len));
+            let unchanged = self.by_id.range::<str, _>((from, to));
+            edit.keep(unchanged.map(|(_, record)| record.len()).sum());
+            edit.skip(self.by_id.get(id).map_or(0, IdRecord::len));
             edit.add(field);
             lens.push((id.clone(), field.len()));
             from = to;
         }
         let text = edit.finish();
-        let writing = text.clone();
-        self.writing = Some(Writing { text, lens });
-        writing
+        let new_text = text.clone();
+        self.in_flight_write = Some(InFlightWrite { text, lens });
+        new_text
     }
 
     pub(super) fn is_writing(&self) -> bool {
-        self.writing.is_some()
+        self.in_flight_write.is_some()
     }
 
     /// Applies the changes of a successful write. `None` removes the ID.
-    pub(super) fn written(
+    pub(super) fn on_written(
         &mut self,
         changed: impl IntoIterator<Item = (Arc<str>, Option<TxnEntry>)>,
     ) {
-        self.unwritten.retain(|_, unwritten| !unwritten.in_flight);
+        self.unsaved_fields.retain(|_, unsaved| !unsaved.in_flight);
         for (id, next) in changed {
             // An in-memory update made during the write was based on the entry being replaced.
-            self.unwritten.remove(&id);
+            self.unsaved_fields.remove(&id);
             let Some(entry) = next else {
-                self.cells.remove(&id);
+                self.by_id.remove(&id);
                 continue;
             };
-            match self.cells.get_mut(&id) {
-                Some(cell) => cell.set(entry),
-                None => drop(self.cells.insert(id, Cell::new(entry, Extra::new(), 0))),
+            match self.by_id.get_mut(&id) {
+                Some(record) => record.set(entry),
+                None => drop(self.by_id.insert(id, IdRecord::new(entry, Extra::new(), 0))),
             }
         }
-        if let Some(writing) = self.writing.take() {
-            self.text = writing.text;
-            for (id, len) in writing.lens {
-                if let Some(cell) = self.cells.get_mut(&id) {
-                    cell.set_len(len);
+        if let Some(write) = self.in_flight_write.take() {
+            self.text = write.text;
+            for (id, len) in write.lens {
+                if let Some(record) = self.by_id.get_mut(&id) {
+                    record.set_len(len);
                 }
             }
         }
     }
 
     /// Abandons the in-flight write. Unsaved entries are included in the next one.
-    pub(super) fn not_written(&mut self) {
-        self.writing = None;
-        for unwritten in self.unwritten.values_mut() {
-            unwritten.in_flight = false;
+    pub(super) fn on_write_failed(&mut self) {
+        self.in_flight_write = None;
+        for unsaved in self.unsaved_fields.values_mut() {
+            unsaved.in_flight = false;
         }
     }
 }
@@ -228,7 +228,7 @@ fn is_active(entry: &TxnEntry) -> bool {
     entry.state == TxnState::Ongoing || entry.state.prepared().is_some() || !entry.owed.is_empty()
 }
 
-impl Cell {
+impl IdRecord {
     fn new(entry: TxnEntry, extra: Extra, len: usize) -> Self {
         let extra = (!extra.is_empty()).then(|| Box::new(extra));
         let finishing = false;
@@ -238,13 +238,13 @@ impl Cell {
             finishing,
             early_commit: None,
         };
-        let mut cell = Self {
+        let mut record = Self {
             is_active: is_active(&state.entry),
             state: Box::new(state),
             len: 0,
         };
-        cell.set_len(len);
-        cell
+        record.set_len(len);
+        record
     }
 
     fn len(&self) -> usize {

@@ -71,7 +71,7 @@ fn file(entries: &Entries) -> Bytes {
 fn idle_id_state_stays_small() {
     // The allocator's next size class is 25% larger.
     assert!(size_of::<IdState>() <= 256);
-    assert!(size_of::<Cell>() <= 16);
+    assert!(size_of::<IdRecord>() <= 16);
 }
 
 proptest! {
@@ -86,7 +86,7 @@ proptest! {
         let mut current: Entries = entries
             .map(|(id, entry)| (id.into(), entry.into_entry(7)))
             .collect();
-        let mut ids = Ids::of(first, 7).unwrap();
+        let mut ids = Ids::from_file(first, 7).unwrap();
         let mut writing: Option<BTreeMap<Arc<str>, Option<TxnEntry>>> = None;
         for step in steps {
             match step {
@@ -94,8 +94,8 @@ proptest! {
                     let (id, next) = (NAMES[id], entry(version));
                     if let Some((known, _)) = current.get_mut(id) {
                         known.clone_from(&next);
-                        let field = ids.field(id, &next).unwrap();
-                        ids.put_unwritten(id, next, field);
+                        let field = ids.encode_field(id, &next).unwrap();
+                        ids.put_unsaved(id, next, field);
                     }
                 }
                 Step::Write(changes) if writing.is_none() => {
@@ -107,10 +107,10 @@ proptest! {
                     let mut fields = BTreeMap::new();
                     for (id, next) in &changes {
                         change(&mut expected, id, next.clone());
-                        let field = next.as_ref().map(|next| ids.field(id, next).unwrap());
+                        let field = next.as_ref().map(|next| ids.encode_field(id, next).unwrap());
                         fields.insert(id, field.unwrap_or_default());
                     }
-                    let text = ids.write(fields.iter().map(|(id, field)| (*id, &**field)));
+                    let text = ids.begin_write(fields.iter().map(|(id, field)| (*id, &**field)));
                     prop_assert_eq!(text.bytes(), &file(&expected));
                     writing = Some(changes);
                 }
@@ -121,9 +121,9 @@ proptest! {
                             for (id, next) in &changes {
                                 change(&mut current, id, next.clone());
                             }
-                            ids.written(changes);
+                            ids.on_written(changes);
                         }
-                        _ => ids.not_written(),
+                        _ => ids.on_write_failed(),
                     }
                 }
                 Step::Write(_) => {}
@@ -134,7 +134,7 @@ proptest! {
             prop_assert_eq!(known, expected.collect::<Vec<_>>());
             prop_assert_eq!(ids.bytes(), file(&current).len());
             for (id, (entry, _)) in &current {
-                prop_assert_eq!(ids.field_len(id), ids.field(id, entry).unwrap().len());
+                prop_assert_eq!(ids.field_len(id), ids.encode_field(id, entry).unwrap().len());
             }
         }
     }

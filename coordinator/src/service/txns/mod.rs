@@ -34,16 +34,16 @@ use tokio::sync::Notify;
 pub use self::files::{SlotFileError, SlotFiles};
 pub use self::passes::PendingQueueFile;
 pub use self::ports::{
-    Done, FenceSink, GroupDecisions, HistorySink, MarkerQueue, MarkerSink, OwnerLookup, PortError,
-    ProducerIdSource, TxnPorts,
+    FenceSink, GroupDecisions, HistorySink, MarkerQueue, MarkerSink, OwnerLookup, PortError,
+    PortFuture, ProducerIdSource, TxnPorts,
 };
 use self::slot::Slot;
 pub use self::visit::{PendingMarkerReport, SlotGap, SlotState};
 pub use self::writers::TxnCounters;
 use self::writers::{WRITERS, WriteQueue, Writer};
 use crate::machine::txn::{
-    self, AddClass, Added, Client, Destination, EndReply, EndTxn, InitProducerId, InitReply,
-    RequestedPartition, Session, TxnEntry, TxnError, Verified,
+    self, AddKind, AddResult, Client, Destination, EndReply, EndTxn, InitProducerId, InitReply,
+    RequestedPartition, Session, TxnEntry, TxnError, VerifyResult,
 };
 use crate::slot_hash::fnv1a32;
 
@@ -51,6 +51,7 @@ use crate::slot_hash::fnv1a32;
 #[doc(hidden)]
 pub use self::{
     OwnerLookup as Homes, PendingMarkerReport as Undecided, PendingQueueFile as OwedFile,
+    PortFuture as Done,
 };
 
 /// Maximum IDs per slot. Further new IDs get `COORDINATOR_NOT_AVAILABLE (15)`.
@@ -93,13 +94,13 @@ struct Shared {
     version: AtomicI8,
     ports: TxnPorts,
     /// Number of transaction slots in the cluster.
-    count: u32,
+    slot_count: u32,
     /// Every slot, whether this broker owns it or not.
     slots: BTreeMap<u32, SlotCell>,
     queue: Arc<WriteQueue>,
     counters: Arc<TxnCounters>,
     /// Notified after a slot is reloaded, which may lose completions that were only in memory.
-    reread: Arc<Notify>,
+    slot_reloaded: Arc<Notify>,
 }
 
 impl Drop for Shared {
@@ -116,21 +117,21 @@ impl Txns {
         config: TxnConfig,
         files: &Arc<dyn SlotFiles>,
         ports: TxnPorts,
-        count: u32,
+        slot_count: u32,
         owned: Vec<(u32, OwnerEpoch)>,
     ) -> Self {
         let queue = Arc::new(WriteQueue::new());
         let counters = Arc::new(TxnCounters::default());
-        let reread = Arc::new(Notify::new());
+        let slot_reloaded = Arc::new(Notify::new());
         let slot = |number| (number, Arc::new(Mutex::new(Slot::new(number))));
-        let slots = (0..count).map(slot).collect();
+        let slots = (0..slot_count).map(slot).collect();
         let writer = Writer {
             env: env.clone(),
             files: files.clone(),
             queue: queue.clone(),
             counters: counters.clone(),
-            reread: reread.clone(),
-            slots: count,
+            slot_reloaded: slot_reloaded.clone(),
+            slot_count,
         };
         for _ in 0..WRITERS {
             let task = Box::pin(writer.clone().run());
@@ -142,11 +143,11 @@ impl Txns {
             config,
             version,
             ports,
-            count,
+            slot_count,
             slots,
             queue,
             counters,
-            reread,
+            slot_reloaded,
         };
         let txns = Self {
             shared: Arc::new(shared),
@@ -161,7 +162,7 @@ impl Txns {
         for (number, slot) in &self.shared.slots {
             let mut state = slot.lock();
             state.assign(owned.get(number).copied());
-            if state.wants_work() {
+            if state.has_urgent_work() {
                 self.queue_slot(slot, &mut state);
             }
         }
@@ -175,9 +176,14 @@ impl Txns {
     /// Completes once a slot has been reloaded after a write with an unknown outcome. Transactions
     /// that were complete only in memory must then be completed again. Supports one waiter; a
     /// reload between two calls is not missed.
+    pub fn wait_for_reload(&self) -> BoxFuture<'static, ()> {
+        let slot_reloaded = Arc::clone(&self.shared.slot_reloaded);
+        Box::pin(async move { slot_reloaded.notified().await })
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn reread(&self) -> BoxFuture<'static, ()> {
-        let reread = Arc::clone(&self.shared.reread);
-        Box::pin(async move { reread.notified().await })
+        self.wait_for_reload()
     }
 
     /// Updates the finalized `transaction.version`.
@@ -188,13 +194,14 @@ impl Txns {
     /// Number of slots that are still being claimed or loaded.
     pub fn slots_loading(&self) -> usize {
         let slots = self.shared.slots.values();
-        let loading = |slot: &&SlotCell| slot.lock().check() == Err(TxnError::CoordinatorLoading);
+        let loading =
+            |slot: &&SlotCell| slot.lock().check_ready() == Err(TxnError::CoordinatorLoading);
         slots.filter(loading).count()
     }
 
     /// The slot that a transactional ID hashes to.
     fn slot(&self, id: &str) -> Result<&SlotCell, TxnError> {
-        let number = fnv1a32(id.as_bytes()).checked_rem(self.shared.count);
+        let number = fnv1a32(id.as_bytes()).checked_rem(self.shared.slot_count);
         let slot = number.and_then(|number| self.shared.slots.get(&number));
         slot.ok_or(TxnError::NotCoordinator)
     }
@@ -207,7 +214,7 @@ impl Txns {
         let slot = self.slot(id)?.lock();
         // Tests can plant a bug that skips this check.
         if !planted(Fault::UnreadShown) {
-            slot.check()?;
+            slot.check_ready()?;
         }
         Ok(slot.entry(id).cloned())
     }
@@ -224,14 +231,14 @@ impl Txns {
         if id.is_empty() {
             return Err(TxnError::InvalidRequest);
         }
-        self.can_fence(id).await?;
+        self.check_can_fence(id).await?;
         self.decide(id, |entry, ctx| txn::init_producer_id(entry, request, ctx))
             .await
     }
 
     /// Checks that the ID's current producer could be fenced now. Otherwise the client would retry
     /// after each failure to publish the fence, and each retry would bump the epoch.
-    async fn can_fence(&self, id: &str) -> Result<(), TxnError> {
+    async fn check_can_fence(&self, id: &str) -> Result<(), TxnError> {
         if self.slot(id)?.lock().entry(id).is_none() {
             return Ok(());
         }
@@ -255,15 +262,15 @@ impl Txns {
         id: &str,
         session: Session,
         requested: &[RequestedPartition],
-        class: AddClass,
+        class: AddKind,
         client: Option<&Client>,
-    ) -> Result<Added, TxnError> {
+    ) -> Result<AddResult, TxnError> {
         self.decide(id, |entry, ctx| {
             // A topic may have been deleted and recreated while this request waited. Its stale ID
             // must not displace the new topic's partitions from the transaction.
             let requested: Vec<RequestedPartition> = requested
                 .iter()
-                .map(|one| self.clear_deleted_topic_id(one))
+                .map(|partition| self.clear_deleted_topic_id(partition))
                 .collect();
             txn::add_partitions(entry, session, &requested, class, client, ctx)
         })
@@ -271,13 +278,18 @@ impl Txns {
     }
 
     /// Copies a requested partition, clearing its topic ID if that topic has been deleted.
-    fn clear_deleted_topic_id(&self, one: &RequestedPartition) -> RequestedPartition {
+    fn clear_deleted_topic_id(&self, partition: &RequestedPartition) -> RequestedPartition {
         // `homes` looks up partition leaders.
-        let destination =
-            (self.shared.ports.homes).partition(&one.topic, one.topic_id, one.partition);
+        let destination = (self.shared.ports.homes).partition(
+            &partition.topic,
+            partition.topic_id,
+            partition.partition,
+        );
         RequestedPartition {
-            topic_id: one.topic_id.filter(|_| destination != Destination::Deleted),
-            ..one.clone()
+            topic_id: partition
+                .topic_id
+                .filter(|_| destination != Destination::Deleted),
+            ..partition.clone()
         }
     }
 
@@ -290,9 +302,9 @@ impl Txns {
         id: &str,
         session: Session,
         group: &Arc<str>,
-        class: AddClass,
+        class: AddKind,
         client: Option<&Client>,
-    ) -> Result<Added, TxnError> {
+    ) -> Result<AddResult, TxnError> {
         self.decide(id, |entry, ctx| {
             txn::add_groups(entry, session, group, class, client, ctx)
         })
@@ -308,12 +320,12 @@ impl Txns {
         id: &str,
         session: Session,
         requested: &[RequestedPartition],
-    ) -> Result<Verified, TxnError> {
+    ) -> Result<VerifyResult, TxnError> {
         // This runs for a transaction's first batch on each partition, so success skips the
         // ownership check. If a replaced owner approves a transaction that has ended, the partition
         // already has its marker and rejects the batch.
-        let has_missing = |verified: &Verified| !verified.missing.is_empty();
-        self.run(id, has_missing, |entry, _| {
+        let has_missing = |verified: &VerifyResult| !verified.missing.is_empty();
+        self.run_request(id, has_missing, |entry, _| {
             txn::verify_partitions(entry, session, requested)
         })
         .await
@@ -329,7 +341,7 @@ impl Txns {
         session: Session,
         group: &str,
     ) -> Result<Option<u64>, TxnError> {
-        self.run(id, Option::is_none, |entry, _| {
+        self.run_request(id, Option::is_none, |entry, _| {
             txn::verify_group(entry, session, group)
         })
         .await

@@ -17,7 +17,7 @@ use super::queue_name::QueueName;
 use super::slot::Slot;
 use super::{SlotCell, Txns};
 use crate::machine::txn::{
-    self, AfterPersist, Change, Decision, Dispatch, EntryName, PendingWork, Plan, TxnEntry,
+    self, AfterPersist, Change, Decision, Dispatch, PendingWork, Plan, QueueEntryName, TxnEntry,
     TxnError,
 };
 use crate::volume::format::MarkerQueueFile;
@@ -36,12 +36,12 @@ pub struct PendingQueueFile {
 }
 
 /// Marks an ID's transaction as being completed. Clears the mark on drop, even if cancelled.
-struct Finishing<'a> {
+struct FinishGuard<'a> {
     slot: &'a SlotCell,
     id: &'a str,
 }
 
-impl<'a> Finishing<'a> {
+impl<'a> FinishGuard<'a> {
     fn begin(slot: &'a SlotCell, id: &'a str) -> Option<Self> {
         let begun = slot.lock().begin_finish(id);
         // Built lazily: dropping an unused guard would clear another task's mark.
@@ -49,7 +49,7 @@ impl<'a> Finishing<'a> {
     }
 }
 
-impl Drop for Finishing<'_> {
+impl Drop for FinishGuard<'_> {
     fn drop(&mut self) {
         self.slot.lock().end_finish(self.id);
     }
@@ -58,19 +58,19 @@ impl Drop for Finishing<'_> {
 /// [`Txns::is_obsolete`] without the ownership check.
 fn seems_obsolete(state: &Slot, name: QueueName, file: &MarkerQueueFile) -> bool {
     let id = &file.transactional_id;
-    if state.check().is_err() || state.is_pending(id) {
+    if state.check_ready().is_err() || state.is_pending(id) {
         return false;
     }
     let Some(entry) = state.entry(id) else {
         return true;
     };
-    let is = |pid, record_epoch, txn_seq| {
+    let is_same_txn = |pid, record_epoch, txn_seq| {
         (pid, record_epoch, Some(txn_seq)) == (name.pid, name.record_epoch, file.txn_seq)
     };
     let is_prepared = txn::dispatch_of(entry)
-        .is_some_and(|decided| is(decided.pid, decided.record_epoch, decided.txn_seq));
+        .is_some_and(|decided| is_same_txn(decided.pid, decided.record_epoch, decided.txn_seq));
     let is_unconfirmed = entry.owed.iter().any(|pending| {
-        is(pending.producer_id, pending.record_epoch, pending.txn_seq)
+        is_same_txn(pending.producer_id, pending.record_epoch, pending.txn_seq)
             && pending.entries.contains_key(&name.to)
     });
     !is_prepared && !is_unconfirmed
@@ -89,36 +89,56 @@ fn describe_unrouted(work: &PendingWork) -> String {
 
 impl Txns {
     /// IDs whose open transaction has timed out at `now_ms` (milliseconds since the Unix epoch).
+    pub fn timed_out_ids(&self, now_ms: i64) -> Vec<Arc<str>> {
+        self.select(|entry| txn::is_timed_out(entry, now_ms))
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn overdue(&self, now_ms: i64) -> Vec<Arc<str>> {
-        self.select(|entry| txn::is_overdue(entry, now_ms))
+        self.timed_out_ids(now_ms)
     }
 
     /// IDs whose transaction is in `PrepareCommit` or `PrepareAbort`.
-    pub fn unfinished(&self) -> Vec<Arc<str>> {
+    pub fn prepared_ids(&self) -> Vec<Arc<str>> {
         self.select(|entry| entry.state.prepared().is_some())
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn unfinished(&self) -> Vec<Arc<str>> {
+        self.prepared_ids()
+    }
+
     /// IDs with markers or offset decisions that other brokers have not confirmed yet.
-    pub fn owed(&self) -> Vec<Arc<str>> {
+    pub fn ids_with_pending_markers(&self) -> Vec<Arc<str>> {
         self.select(TxnEntry::has_pending_work)
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn owed(&self) -> Vec<Arc<str>> {
+        self.ids_with_pending_markers()
+    }
+
     /// IDs that have been unused for `transactional.id.expiration.ms`.
-    pub fn expired(&self, now_ms: i64) -> Vec<Arc<str>> {
+    pub fn expired_ids(&self, now_ms: i64) -> Vec<Arc<str>> {
         let expiration_ms = self.shared.config.expiration_ms;
         self.select(|entry| txn::is_expired(entry, now_ms, expiration_ms))
     }
 
-    fn select(&self, wanted: impl Fn(&TxnEntry) -> bool) -> Vec<Arc<str>> {
-        let mut found = Vec::new();
+    #[doc(hidden)] // Released name.
+    pub fn expired(&self, now_ms: i64) -> Vec<Arc<str>> {
+        self.expired_ids(now_ms)
+    }
+
+    fn select(&self, predicate: impl Fn(&TxnEntry) -> bool) -> Vec<Arc<str>> {
+        let mut ids = Vec::new();
         for slot in self.shared.slots.values() {
             let slot = slot.lock();
-            if slot.check().is_ok() {
-                let entries = slot.entries().filter(|(_, entry)| wanted(entry));
-                found.extend(entries.map(|(id, _)| id.clone()));
+            if slot.check_ready().is_ok() {
+                let entries = slot.entries().filter(|(_, entry)| predicate(entry));
+                ids.extend(entries.map(|(id, _)| id.clone()));
             }
         }
-        found
+        ids
     }
 
     /// Aborts the ID's transaction if it is still open and has timed out. Returns whether it did.
@@ -128,13 +148,18 @@ impl Txns {
     ///
     /// # Errors
     /// As [`Txns::end_txn`], and while fences cannot be published.
-    pub async fn reap(&self, id: &str) -> Result<bool, TxnError> {
-        self.can_fence(id).await?;
+    pub async fn abort_if_timed_out(&self, id: &str) -> Result<bool, TxnError> {
+        self.check_can_fence(id).await?;
         self.decide(id, |entry, ctx| match entry {
             Some(entry) => txn::time_out(entry, ctx),
             None => Decision::Answer(false),
         })
         .await
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn reap(&self, id: &str) -> Result<bool, TxnError> {
+        self.abort_if_timed_out(id).await
     }
 
     /// Tries once to complete the ID's prepared transaction. Returns whether none remains.
@@ -147,7 +172,7 @@ impl Txns {
             tracing::warn!(%error, %id, "failed to complete a prepared transaction; will retry");
         }
         let state = slot.lock();
-        state.check()?;
+        state.check_ready()?;
         let entry = state.entry(id);
         Ok(entry.is_none_or(|entry| entry.state.prepared().is_none()))
     }
@@ -173,7 +198,7 @@ impl Txns {
     pub async fn confirm(
         &self,
         id: &str,
-        done: &EntryName,
+        done: &QueueEntryName,
         txn_seq: u64,
         work: &PendingWork,
     ) -> Result<bool, TxnError> {
@@ -198,22 +223,27 @@ impl Txns {
     ///
     /// # Errors
     /// If the slot is loading, corrupt or owned by another broker.
-    pub fn owed_entries(&self, id: &str) -> Result<Vec<PendingQueueFile>, TxnError> {
+    pub fn pending_entries(&self, id: &str) -> Result<Vec<PendingQueueFile>, TxnError> {
         let state = self.slot(id)?.lock();
-        state.check()?;
+        state.check_ready()?;
         let ctx = self.ctx(&state, None);
         let mut entries = Vec::new();
         for pending in state.entry(id).iter().flat_map(|entry| &entry.owed) {
-            for (broker, one) in &pending.entries {
+            for (broker, work) in &pending.entries {
                 entries.push(PendingQueueFile {
                     broker: *broker,
                     record_epoch: pending.record_epoch,
                     txn_seq: pending.txn_seq,
-                    file: MarkerQueueFile::of(id, pending, one, ctx.slot_epoch, ctx.now_ms),
+                    file: MarkerQueueFile::of(id, pending, work, ctx.slot_epoch, ctx.now_ms),
                 });
             }
         }
         Ok(entries)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn owed_entries(&self, id: &str) -> Result<Vec<PendingQueueFile>, TxnError> {
+        self.pending_entries(id)
     }
 
     /// Reassigns the ID's pending markers and offset decisions to the current leaders and group
@@ -222,11 +252,11 @@ impl Txns {
     ///
     /// # Errors
     /// If the slot is unavailable or cannot be written.
-    pub async fn reroute(&self, id: &str, own: BrokerId) -> Result<bool, TxnError> {
+    pub async fn reroute(&self, id: &str, this_broker: BrokerId) -> Result<bool, TxnError> {
         let owners = &self.shared.ports.homes;
         self.amend(id, |entry| {
             let partition = |topic: &str, id, partition| owners.partition(topic, id, partition);
-            let moved = txn::reroute(entry, own, partition, |group| owners.group(group));
+            let moved = txn::reroute(entry, this_broker, partition, |group| owners.group(group));
             moved.map(|(change, _)| change)
         })
         .await
@@ -272,7 +302,7 @@ impl Txns {
     }
 
     /// Like [`Self::flush`], but waits up to `timeout` for the writes.
-    pub async fn flushed(&self, timeout: Duration) {
+    pub async fn flush_and_wait(&self, timeout: Duration) {
         let deadline = self.shared.env.clock.sleep(timeout);
         let written = async {
             for slot in self.shared.slots.values() {
@@ -293,10 +323,15 @@ impl Txns {
         }
     }
 
+    #[doc(hidden)] // Released name.
+    pub async fn flushed(&self, timeout: Duration) {
+        self.flush_and_wait(timeout).await;
+    }
+
     /// Schedules a write and subscribes to the slot's changes. `None` if nothing is unsaved.
     fn start_flush(&self, slot: &SlotCell) -> Option<watch::Receiver<u64>> {
         let mut state = slot.lock();
-        if !state.is_unwritten() {
+        if !state.has_unsaved_changes() {
             return None;
         }
         self.queue_slot(slot, &mut state);
@@ -311,12 +346,12 @@ impl Txns {
         id: &str,
         republish_fence: bool,
     ) -> Result<(), PortError> {
-        let Some(_finishing) = Finishing::begin(slot, id) else {
+        let Some(_finishing) = FinishGuard::begin(slot, id) else {
             return Ok(());
         };
         let outcome = self.dispatch_and_complete(slot, id, republish_fence).await;
-        let failed = outcome.as_ref().err().map(ToString::to_string);
-        slot.lock().record_attempt(id, failed);
+        let failure = outcome.as_ref().err().map(ToString::to_string);
+        slot.lock().record_attempt(id, failure);
         outcome
     }
 
@@ -326,9 +361,9 @@ impl Txns {
         id: &str,
         republish_fence: bool,
     ) -> Result<(), PortError> {
-        let (dispatch, epoch) = {
+        let (dispatch, coordinator_epoch) = {
             let state = slot.lock();
-            let entry = state.entry(id).filter(|_| state.check().is_ok());
+            let entry = state.entry(id).filter(|_| state.check_ready().is_ok());
             let Some(dispatch) = entry.and_then(txn::dispatch_of) else {
                 return Ok(());
             };
@@ -347,11 +382,13 @@ impl Txns {
             |group| ports.homes.group(group),
         );
         // A failure at one broker does not hold up the others.
-        let mut outcome = self.write_local(&dispatch, &plan.local, epoch).await;
+        let mut outcome = self
+            .write_local(&dispatch, &plan.local, coordinator_epoch)
+            .await;
         let now_ms = self.shared.env.clock.wall_ms();
         for (broker, entry) in &plan.remote {
-            let queued = dispatch.owed(plan.remote.clone());
-            let entry = MarkerQueueFile::of(id, &queued, entry, epoch, now_ms);
+            let queued = dispatch.pending_decision(plan.remote.clone());
+            let entry = MarkerQueueFile::of(id, &queued, entry, coordinator_epoch, now_ms);
             let put = ports.queue.enqueue(*broker, dispatch.record_epoch, entry);
             outcome = outcome.and(put.await);
         }
@@ -366,7 +403,7 @@ impl Txns {
         &self,
         dispatch: &Dispatch,
         local: &PendingWork,
-        epoch: i32,
+        coordinator_epoch: i32,
     ) -> Result<(), PortError> {
         let ports = &self.shared.ports;
         if !local.partitions.is_empty() {
@@ -376,7 +413,10 @@ impl Txns {
                 groups: local.groups.clone(),
                 ..dispatch.clone()
             };
-            ports.markers.write(local_dispatch, epoch).await?;
+            ports
+                .markers
+                .write(local_dispatch, coordinator_epoch)
+                .await?;
         }
         if !local.groups.is_empty() {
             // After the markers, so that offsets never become visible before the local records.
@@ -395,13 +435,13 @@ impl Txns {
     ) -> Result<(), PortError> {
         let mut state = slot.lock();
         let ctx = self.ctx(&state, None);
-        let entry = state.entry(id).filter(|_| state.check().is_ok());
-        let same = entry.filter(|entry| txn::dispatch_of(entry).as_ref() == Some(dispatch));
-        let Some(change) = same.and_then(|entry| txn::complete(entry, plan, &ctx)) else {
+        let entry = state.entry(id).filter(|_| state.check_ready().is_ok());
+        let current = entry.filter(|entry| txn::dispatch_of(entry).as_ref() == Some(dispatch));
+        let Some(change) = current.and_then(|entry| txn::complete(entry, plan, &ctx)) else {
             // Another task completed the transaction, or the slot is no longer ready.
             return Ok(());
         };
-        let start_ms = same.and_then(|entry| entry.start_ms);
+        let start_ms = current.and_then(|entry| entry.start_ms);
         if let Some(next) = change.next {
             let put = state.put_derived(id, next);
             put.map_err(|error| PortError(error.to_string()))?;

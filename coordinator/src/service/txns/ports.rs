@@ -22,7 +22,7 @@ use crate::volume::format::MarkerQueueFile;
 pub struct PortError(pub String);
 
 /// The future that a fallible port operation returns.
-pub type Done<'a> = BoxFuture<'a, Result<(), PortError>>;
+pub type PortFuture<'a> = BoxFuture<'a, Result<(), PortError>>;
 
 /// Allocates producer IDs that have never been used.
 pub trait ProducerIdSource: Send + Sync + Debug + 'static {
@@ -46,21 +46,21 @@ pub trait OwnerLookup: Send + Sync + Debug + 'static {
 pub trait MarkerSink: Send + Sync + Debug + 'static {
     /// Completes when the marker is durable on all of `dispatch.partitions`. Skips a partition that
     /// already has this producer's marker for the same or a later transaction.
-    fn write(&self, dispatch: Dispatch, coordinator_epoch: i32) -> Done<'_>;
+    fn write(&self, dispatch: Dispatch, coordinator_epoch: i32) -> PortFuture<'_>;
 }
 
 /// Commits or drops the staged offsets of groups that this broker coordinates.
 pub trait GroupDecisions: Send + Sync + Debug + 'static {
     /// Completes when the decision is durable in all of `groups`.
-    fn decide(&self, groups: Groups, end: TxnEnd) -> Done<'_>;
+    fn decide(&self, groups: Groups, end: TxnEnd) -> PortFuture<'_>;
 }
 
 /// Publishes fences, which make every broker reject a fenced producer's data batches.
 pub trait FenceSink: Send + Sync + Debug + 'static {
     /// Checks that fences can be published. Tries a write only if the last one failed.
-    fn ready(&self) -> Done<'_>;
+    fn ready(&self) -> PortFuture<'_>;
     /// Completes when the fences are durable and in effect on this broker.
-    fn publish(&self, fences: Vec<Fence>) -> Done<'_>;
+    fn publish(&self, fences: Vec<Fence>) -> PortFuture<'_>;
 }
 
 /// Queues markers and offset decisions for other brokers.
@@ -72,7 +72,7 @@ pub trait MarkerQueue: Send + Sync + Debug + 'static {
         to: BrokerId,
         record_epoch: ProducerEpoch,
         entry: MarkerQueueFile,
-    ) -> Done<'_>;
+    ) -> PortFuture<'_>;
 }
 
 /// Records transaction history for operators. Must not block.
@@ -113,15 +113,15 @@ impl ProducerIdSource for ProducerIds {
 }
 
 impl GroupDecisions for Offsets {
-    fn decide(&self, groups: Groups, end: TxnEnd) -> Done<'_> {
+    fn decide(&self, groups: Groups, end: TxnEnd) -> PortFuture<'_> {
         Box::pin(async move {
             // Submit all decisions before awaiting any, so that their writes can overlap. One
             // group's failure does not stop the others.
             let mut outcome = Ok(());
-            let mut waiting = Vec::new();
+            let mut writes = Vec::new();
             for group in &groups {
                 match Self::decide(self, group, end) {
-                    Ok(Some(pending)) => waiting.push((group, pending)),
+                    Ok(Some(pending)) => writes.push((group, pending)),
                     Ok(None) => {
                         let earlier = format!("group {group:?} has an earlier pending transaction");
                         outcome = outcome.and(Err(PortError(earlier)));
@@ -129,7 +129,7 @@ impl GroupDecisions for Offsets {
                     Err(error) => outcome = outcome.and(Err(offset_decision_error(group, error))),
                 }
             }
-            for (group, pending) in waiting {
+            for (group, pending) in writes {
                 let durable = pending.durable().await;
                 outcome = outcome.and(durable.map_err(|error| offset_decision_error(group, error)));
             }

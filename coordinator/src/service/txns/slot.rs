@@ -40,7 +40,7 @@ pub(super) type Waiter = oneshot::Sender<Result<(), TxnError>>;
 
 /// A change to an ID that is not durable yet.
 #[derive(Debug)]
-struct Pending {
+struct PendingChange {
     /// The new entry; `None` removes the ID.
     next: Option<TxnEntry>,
     /// The new entry, serialized as a JSON field of the slot file.
@@ -58,19 +58,19 @@ pub(super) struct Slot {
     pub(super) epoch: OwnerEpoch,
     pub(super) phase: Phase,
     /// The owner epoch with which the slot is assigned to this broker, if it is.
-    assigned: Option<OwnerEpoch>,
+    assigned_epoch: Option<OwnerEpoch>,
     /// The slot is newly assigned, and must be claimed once any in-flight operation ends.
     newly_assigned: bool,
     /// Consecutive attempts that found the file corrupt.
     pub(super) corrupt_attempts: u32,
     /// The current entries, without the pending changes.
     ids: Ids,
-    pending: BTreeMap<Arc<str>, Pending>,
+    pending: BTreeMap<Arc<str>, PendingChange>,
     /// There may be unsaved changes that are derivable from the file, such as the completion of a
     /// prepared transaction. The next write or flush saves them.
     dirty: bool,
     /// For each ID, why the last attempt to complete its transaction failed.
-    stuck: BTreeMap<Arc<str>, Arc<str>>,
+    finish_errors: BTreeMap<Arc<str>, Arc<str>>,
     /// Requests waiting for an ownership check that has not started yet.
     queued_checks: Vec<Waiter>,
     /// Requests whose ownership check is the in-flight operation.
@@ -83,11 +83,11 @@ pub(super) struct Slot {
 
 /// The next file operation for a writer to perform.
 #[derive(Debug)]
-pub(super) enum Work {
+pub(super) enum FileOperation {
     Claim(OwnerEpoch),
     Load,
     Write(SlotText),
-    Check,
+    CheckOwner,
 }
 
 impl Slot {
@@ -97,13 +97,13 @@ impl Slot {
             number,
             epoch: OwnerEpoch::default(),
             phase: Phase::Lost,
-            assigned: None,
+            assigned_epoch: None,
             newly_assigned: false,
             corrupt_attempts: 0,
             ids: Ids::default(),
             pending: BTreeMap::new(),
             dirty: false,
-            stuck: BTreeMap::new(),
+            finish_errors: BTreeMap::new(),
             queued_checks: Vec::new(),
             running_checks: Vec::new(),
             queued: false,
@@ -114,14 +114,14 @@ impl Slot {
     /// Applies the assignment. Any change of epoch discards the in-memory state, because another
     /// broker may have owned the slot in between.
     pub(super) fn assign(&mut self, epoch: Option<OwnerEpoch>) {
-        if std::mem::replace(&mut self.assigned, epoch) != epoch {
+        if std::mem::replace(&mut self.assigned_epoch, epoch) != epoch {
             self.mark_lost();
             self.newly_assigned = epoch.is_some();
         }
     }
 
     /// Returns the error for requests if the slot cannot serve them now.
-    pub(super) fn check(&self) -> Result<(), TxnError> {
+    pub(super) fn check_ready(&self) -> Result<(), TxnError> {
         match self.phase {
             Phase::Ready => Ok(()),
             Phase::Claim | Phase::Reload | Phase::Rewrite => Err(TxnError::CoordinatorLoading),
@@ -162,19 +162,19 @@ impl Slot {
         waiter: Option<Waiter>,
     ) -> Result<(), TxnError> {
         let field = match next {
-            Some(next) => self.field(id, next)?,
+            Some(next) => self.encode_field(id, next)?,
             None => Vec::new(),
         };
         // The size limit never blocks ending a transaction, which adds few bytes.
-        let begins =
+        let is_limited =
             next.is_some_and(|next| matches!(next.state, TxnState::Empty | TxnState::Ongoing));
         // Use half the readable size as the limit, because other pending changes are not counted.
         let bytes = u64::try_from(self.ids.bytes() + field.len()).unwrap_or(u64::MAX);
         let full = bytes > TxnSlotFile::LEN_MAX / 2;
-        if begins && full && field.len() > self.ids.field_len(id) {
+        if is_limited && full && field.len() > self.ids.field_len(id) {
             return Err(TxnError::CoordinatorNotAvailable);
         }
-        let pending = Pending {
+        let pending = PendingChange {
             next: next.cloned(),
             field,
             waiter,
@@ -190,15 +190,15 @@ impl Slot {
         if self.entry(id).is_none() {
             return Err(TxnError::InvalidProducerIdMapping);
         }
-        let field = self.field(id, &next)?;
-        self.ids.put_unwritten(id, next, field);
+        let field = self.encode_field(id, &next)?;
+        self.ids.put_unsaved(id, next, field);
         self.dirty = true;
         self.notify();
         Ok(())
     }
 
-    fn field(&self, id: &str, next: &TxnEntry) -> Result<Vec<u8>, TxnError> {
-        self.ids.field(id, next).map_err(|error| {
+    fn encode_field(&self, id: &str, next: &TxnEntry) -> Result<Vec<u8>, TxnError> {
+        self.ids.encode_field(id, next).map_err(|error| {
             tracing::error!(%error, "rejected a transition to an inconsistent transaction state");
             TxnError::CoordinatorNotAvailable
         })
@@ -206,7 +206,7 @@ impl Slot {
 
     /// Whether this broker may still have to complete a prepared transaction of this ID.
     pub(super) fn is_unfinished(&self, id: &str) -> bool {
-        match self.check() {
+        match self.check_ready() {
             Ok(()) => self
                 .entry(id)
                 .is_some_and(|it| it.state.prepared().is_some()),
@@ -231,41 +231,42 @@ impl Slot {
     }
 
     /// Records why an attempt to complete the ID's transaction failed, or clears that on success.
-    pub(super) fn record_attempt(&mut self, id: &str, failed: Option<String>) {
-        match failed.filter(|_| self.ids.entry(id).is_some()) {
-            Some(why) => drop(self.stuck.insert(Arc::from(id), why.into())),
-            None => drop(self.stuck.remove(id)),
+    pub(super) fn record_attempt(&mut self, id: &str, failure: Option<String>) {
+        match failure.filter(|_| self.ids.entry(id).is_some()) {
+            Some(reason) => drop(self.finish_errors.insert(Arc::from(id), reason.into())),
+            None => drop(self.finish_errors.remove(id)),
         }
     }
 
     /// Why the last attempt to complete the ID's transaction failed.
-    pub(super) fn why_stuck(&self, id: &str) -> Option<&Arc<str>> {
-        self.stuck.get(id)
+    pub(super) fn finish_error(&self, id: &str) -> Option<&Arc<str>> {
+        self.finish_errors.get(id)
     }
 
     /// Starts the next file operation, if any. This includes saving derivable changes.
-    pub(super) fn work(&mut self) -> Option<Work> {
+    pub(super) fn next_operation(&mut self) -> Option<FileOperation> {
         match self.phase {
-            Phase::Claim | Phase::Corrupt => Some(Work::Claim(self.epoch)),
-            Phase::Reload => Some(Work::Load),
-            Phase::Rewrite => Some(Work::Write(self.begin_write())),
+            Phase::Claim | Phase::Corrupt => Some(FileOperation::Claim(self.epoch)),
+            Phase::Reload => Some(FileOperation::Load),
+            Phase::Rewrite => Some(FileOperation::Write(self.begin_write())),
             Phase::Ready => {
                 self.running_checks.append(&mut self.queued_checks);
                 if self.pending.is_empty() && !self.running_checks.is_empty() {
-                    return Some(Work::Check);
+                    return Some(FileOperation::CheckOwner);
                 }
-                (self.dirty || !self.pending.is_empty()).then(|| Work::Write(self.begin_write()))
+                (self.dirty || !self.pending.is_empty())
+                    .then(|| FileOperation::Write(self.begin_write()))
             }
             Phase::Lost => {
-                self.epoch = self.assigned.filter(|_| self.newly_assigned)?;
+                self.epoch = self.assigned_epoch.filter(|_| self.newly_assigned)?;
                 (self.phase, self.newly_assigned) = (Phase::Claim, false);
-                Some(Work::Claim(self.epoch))
+                Some(FileOperation::Claim(self.epoch))
             }
         }
     }
 
     /// Whether the slot has work that cannot wait for the next write or flush.
-    pub(super) fn wants_work(&self) -> bool {
+    pub(super) fn has_urgent_work(&self) -> bool {
         match self.phase {
             Phase::Claim | Phase::Reload | Phase::Rewrite => true,
             Phase::Ready => !self.pending.is_empty() || !self.queued_checks.is_empty(),
@@ -298,7 +299,7 @@ impl Slot {
     }
 
     /// Whether the slot has unsaved derivable changes or a write in flight.
-    pub(super) fn is_unwritten(&self) -> bool {
+    pub(super) fn has_unsaved_changes(&self) -> bool {
         self.phase == Phase::Ready && (self.dirty || self.ids.is_writing())
     }
 
@@ -313,26 +314,27 @@ impl Slot {
             pending.in_flight = true;
             (id, &*pending.field)
         });
-        self.ids.write(changed)
+        self.ids.begin_write(changed)
     }
 
     /// Replaces the in-memory state with the file's. An ID of another slot means corruption.
-    pub(super) fn loaded(
+    pub(super) fn on_loaded(
         &mut self,
         file: TxnSlotFile,
-        slots: u32,
+        slot_count: u32,
         now_ms: i64,
     ) -> Result<(), SlotFileError> {
-        let here = |id: &str| fnv1a32(id.as_bytes()).checked_rem(slots) == Some(self.number);
-        if let Some(id) = file.ids.keys().find(|id| !here(id)) {
+        let in_this_slot =
+            |id: &str| fnv1a32(id.as_bytes()).checked_rem(slot_count) == Some(self.number);
+        if let Some(id) = file.ids.keys().find(|id| !in_this_slot(id)) {
             return Err(SlotFileError::Damaged(format!(
                 "transactional id {id:?} belongs to another slot"
             )));
         }
-        let ids = Ids::of(file, now_ms);
+        let ids = Ids::from_file(file, now_ms);
         self.ids = ids.map_err(|error| SlotFileError::Damaged(error.0))?;
         self.pending.clear();
-        self.stuck.clear();
+        self.finish_errors.clear();
         self.corrupt_attempts = 0;
         self.dirty = false;
         // A claim syncs the file. After a write with an unknown outcome it must be rewritten.
@@ -345,11 +347,11 @@ impl Slot {
     }
 
     /// Handles a successful write: its changes take effect, and their requests continue.
-    pub(super) fn written(&mut self) {
+    pub(super) fn on_written(&mut self) {
         self.phase = Phase::Ready;
         self.owner_confirmed();
         let changed = self.take_pending(true).into_iter();
-        self.ids.written(changed.map(|(id, pending)| {
+        self.ids.on_written(changed.map(|(id, pending)| {
             respond(pending.waiter, Ok(()));
             (id, pending.next)
         }));
@@ -357,21 +359,22 @@ impl Slot {
     }
 
     /// Removes and returns the pending changes, or only those of the in-flight write.
-    fn take_pending(&mut self, only_in_flight: bool) -> BTreeMap<Arc<str>, Pending> {
+    fn take_pending(&mut self, only_in_flight: bool) -> BTreeMap<Arc<str>, PendingChange> {
         let all = std::mem::take(&mut self.pending).into_iter();
-        let (out, left) = all.partition(|(_, pending)| pending.in_flight || !only_in_flight);
-        self.pending = left;
-        out
+        let (removed, remaining) =
+            all.partition(|(_, pending)| pending.in_flight || !only_in_flight);
+        self.pending = remaining;
+        removed
     }
 
     /// Handles a write that definitely failed, by dropping the pending changes it included.
-    pub(super) fn not_written(&mut self) {
+    pub(super) fn on_write_failed(&mut self) {
         self.dirty = true;
         self.drop_pending(TxnError::CoordinatorNotAvailable, true);
     }
 
     /// Handles a write with an unknown outcome: memory may differ from the file, so reload it.
-    pub(super) fn maybe_written(&mut self) {
+    pub(super) fn on_write_uncertain(&mut self) {
         self.phase = Phase::Reload;
         self.drop_pending(TxnError::CoordinatorNotAvailable, false);
     }
@@ -386,11 +389,11 @@ impl Slot {
         self.phase = Phase::Lost;
         self.drop_pending(TxnError::NotCoordinator, false);
         self.ids = Ids::default();
-        self.stuck.clear();
+        self.finish_errors.clear();
     }
 
     fn drop_pending(&mut self, error: TxnError, only_in_flight: bool) {
-        self.ids.not_written();
+        self.ids.on_write_failed();
         if !only_in_flight {
             self.running_checks.append(&mut self.queued_checks);
         }

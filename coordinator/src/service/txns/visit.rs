@@ -60,14 +60,14 @@ impl Txns {
     /// The number of the slot that a transactional ID hashes to.
     pub fn slot_of(&self, id: &str) -> u32 {
         fnv1a32(id.as_bytes())
-            .checked_rem(self.shared.count)
+            .checked_rem(self.shared.slot_count)
             .unwrap_or_default()
     }
 
     /// Calls `visitor` for every ID that this broker coordinates, and returns the skipped slots.
     /// `visitor` runs under the slot lock, so it must be quick.
     pub fn visit(&self, visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
-        let numbers = 0..self.shared.count;
+        let numbers = 0..self.shared.slot_count;
         numbers
             .filter_map(|number| self.visit_slot(number, visitor))
             .collect()
@@ -77,7 +77,7 @@ impl Txns {
     /// decision that other brokers have not confirmed.
     pub fn visit_active(&self, visitor: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
         let mut each = |slot: &Slot| slot.active().for_each(|(id, entry)| visitor(id, entry));
-        let numbers = 0..self.shared.count;
+        let numbers = 0..self.shared.slot_count;
         numbers
             .filter_map(|number| self.read_slot(number, &mut each))
             .collect()
@@ -109,20 +109,25 @@ impl Txns {
             }
             Phase::Claim | Phase::Reload | Phase::Rewrite => Some(gap(SlotState::Loading)),
             Phase::Corrupt => Some(gap(SlotState::Damaged)),
-            Phase::Lost if slot.wants_work() => Some(gap(SlotState::Loading)),
+            Phase::Lost if slot.has_urgent_work() => Some(gap(SlotState::Loading)),
             Phase::Lost => Some(gap(SlotState::Elsewhere)),
         }
     }
 
     /// Why the last attempt to complete the ID's transaction failed; `None` if no failure is known.
+    pub fn finish_error(&self, id: &str) -> Option<Arc<str>> {
+        self.slot(id).ok()?.lock().finish_error(id).cloned()
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn why_stuck(&self, id: &str) -> Option<Arc<str>> {
-        self.slot(id).ok()?.lock().why_stuck(id).cloned()
+        self.finish_error(id)
     }
 
     /// Whether this broker coordinates the ID, going by memory without an ownership check.
     pub fn coordinates(&self, id: &str) -> bool {
         let slot = self.slot(id);
-        slot.is_ok_and(|slot| slot.lock().check() != Err(TxnError::NotCoordinator))
+        slot.is_ok_and(|slot| slot.lock().check_ready() != Err(TxnError::NotCoordinator))
     }
 
     /// Collects the results of `select` for the IDs that this broker coordinates, in slot order,
@@ -135,11 +140,11 @@ impl Txns {
     pub async fn list<R>(
         &self,
         require_all: bool,
-        mut take: impl FnMut(&Arc<str>, &TxnEntry) -> Option<R>,
+        mut select: impl FnMut(&Arc<str>, &TxnEntry) -> Option<R>,
     ) -> Result<Vec<R>, TxnError> {
         let mut listed = Vec::new();
-        for number in 0..self.shared.count {
-            let gap = self.visit_slot(number, &mut |id, entry| listed.extend(take(id, entry)));
+        for number in 0..self.shared.slot_count {
+            let gap = self.visit_slot(number, &mut |id, entry| listed.extend(select(id, entry)));
             if let Some(error) = gap.and_then(|gap| gap_error(gap, require_all)) {
                 return Err(error);
             }
@@ -154,31 +159,39 @@ impl Txns {
     /// # Errors
     /// As [`Txns::list`] with `require_all` set, since a corrupt slot may hold any decision. Also
     /// if a slot's owner cannot be read.
-    pub async fn undecided(
+    pub async fn pending_markers(
         &self,
         wanted: &BTreeSet<ProducerId>,
     ) -> Result<PendingMarkerReport, TxnError> {
-        let mut found = PendingMarkerReport::default();
+        let mut report = PendingMarkerReport::default();
         for (&number, slot) in &self.shared.slots {
             // A replaced owner knows nothing of later decisions. Its slot becomes a gap here.
             if let Err(error @ TxnError::CoordinatorNotAvailable) = self.check_ownership(slot).await
             {
                 return Err(error);
             }
-            let ids = &mut found.ids;
+            let ids = &mut report.ids;
             let gap = self.visit_slot(number, &mut |id, entry| {
                 if txn::producers(entry).any(|pid| wanted.contains(&pid)) {
                     ids.push(id.clone());
                 }
             });
             match gap {
-                None => drop(found.slots.insert(number)),
+                None => drop(report.slots.insert(number)),
                 Some(gap) => gap_error(gap, true).map_or(Ok(()), Err)?,
             }
             tokio::task::yield_now().await;
         }
-        found.partitions = self.undecided_of(&found.ids, wanted)?;
-        Ok(found)
+        report.partitions = self.pending_markers_of(&report.ids, wanted)?;
+        Ok(report)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn undecided(
+        &self,
+        wanted: &BTreeSet<ProducerId>,
+    ) -> Result<PendingMarkerReport, TxnError> {
+        self.pending_markers(wanted).await
     }
 
     /// For each `wanted` producer, the partitions whose markers are still pending. `ids` are the
@@ -186,31 +199,40 @@ impl Txns {
     ///
     /// # Errors
     /// If the slot of one of `ids` is no longer available.
-    pub fn undecided_of(
+    pub fn pending_markers_of(
         &self,
         ids: &[Arc<str>],
         wanted: &BTreeSet<ProducerId>,
     ) -> Result<BTreeMap<ProducerId, TopicPartitions>, TxnError> {
-        let mut found: BTreeMap<ProducerId, TopicPartitions> = BTreeMap::new();
+        let mut partitions: BTreeMap<ProducerId, TopicPartitions> = BTreeMap::new();
         for id in ids {
             let slot = self.slot(id)?.lock();
-            slot.check()?;
+            slot.check_ready()?;
             let Some(entry) = slot.entry(id) else {
                 continue;
             };
             for pid in txn::producers(entry).filter(|pid| wanted.contains(pid)) {
                 txn::merge(
-                    found.entry(pid).or_default(),
+                    partitions.entry(pid).or_default(),
                     txn::awaiting_marker(entry, pid),
                 );
             }
         }
-        Ok(found)
+        Ok(partitions)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn undecided_of(
+        &self,
+        ids: &[Arc<str>],
+        wanted: &BTreeSet<ProducerId>,
+    ) -> Result<BTreeMap<ProducerId, TopicPartitions>, TxnError> {
+        self.pending_markers_of(ids, wanted)
     }
 
     /// Number of transaction slots in the cluster.
     pub fn slot_count(&self) -> u32 {
-        self.shared.count
+        self.shared.slot_count
     }
 
     /// Aborts an open transaction for an administrator, as a timeout would. If given, `expected`
@@ -230,7 +252,7 @@ impl Txns {
         expected: Option<Session>,
         txn_seq: Option<u64>,
     ) -> Result<(), TxnError> {
-        self.can_fence(id).await?;
+        self.check_can_fence(id).await?;
         self.decide(id, |entry, ctx| txn::abort(entry, expected, txn_seq, ctx))
             .await
     }

@@ -12,7 +12,7 @@ use store_adapter::runtime::Env;
 use tokio::sync::{Notify, Semaphore};
 
 use super::files::{SlotFileError, SlotFiles};
-use super::slot::{Phase, Slot, Work};
+use super::slot::{FileOperation, Phase, Slot};
 use crate::volume::format::TxnSlotFile;
 
 /// Number of I/O tasks, and so of slots that can be read or written concurrently.
@@ -74,9 +74,9 @@ pub(super) struct Writer {
     pub(super) queue: Arc<WriteQueue>,
     pub(super) counters: Arc<TxnCounters>,
     /// Notified when a reloaded slot has been rewritten and serves requests again.
-    pub(super) reread: Arc<Notify>,
+    pub(super) slot_reloaded: Arc<Notify>,
     /// Number of transaction slots in the cluster.
-    pub(super) slots: u32,
+    pub(super) slot_count: u32,
 }
 
 impl Writer {
@@ -91,25 +91,25 @@ impl Writer {
     async fn serve(&self, slot: Arc<Mutex<Slot>>) {
         let (number, work) = {
             let mut state = slot.lock();
-            (state.number, state.work())
+            (state.number, state.next_operation())
         };
         let succeeded = match work {
             None => true,
-            Some(Work::Claim(epoch)) => {
+            Some(FileOperation::Claim(epoch)) => {
                 let claimed = self.files.claim(number, epoch).await;
-                self.loaded(&slot, claimed)
+                self.on_loaded(&slot, claimed)
             }
-            Some(Work::Load) => {
-                let loaded = self.files.load(number).await;
-                self.loaded(&slot, loaded)
+            Some(FileOperation::Load) => {
+                let outcome = self.files.load(number).await;
+                self.on_loaded(&slot, outcome)
             }
-            Some(Work::Write(text)) => {
+            Some(FileOperation::Write(text)) => {
                 let outcome = self.files.replace(number, text).await;
-                self.written(&slot, outcome)
+                self.on_written(&slot, outcome)
             }
-            Some(Work::Check) => {
+            Some(FileOperation::CheckOwner) => {
                 let outcome = self.files.check(number).await;
-                checked(&slot, outcome);
+                on_owner_checked(&slot, outcome);
                 true
             }
         };
@@ -119,7 +119,7 @@ impl Writer {
         }
         let more = {
             let mut state = slot.lock();
-            state.queued = state.wants_work();
+            state.queued = state.has_urgent_work();
             state.queued
         };
         if more {
@@ -141,22 +141,26 @@ impl Writer {
     }
 
     /// Applies the result of a claim or read. Returns `false` if it must be retried.
-    fn loaded(&self, slot: &Mutex<Slot>, loaded: Result<TxnSlotFile, SlotFileError>) -> bool {
+    fn on_loaded(&self, slot: &Mutex<Slot>, on_loaded: Result<TxnSlotFile, SlotFileError>) -> bool {
         let mut state = slot.lock();
         if state.phase == Phase::Lost {
             return true;
         }
         let now_ms = self.env.clock.wall_ms();
-        let loaded = loaded.and_then(|file| state.loaded(file, self.slots, now_ms));
-        match loaded {
+        let outcome = on_loaded.and_then(|file| state.on_loaded(file, self.slot_count, now_ms));
+        match outcome {
             Ok(()) => return true,
             Err(SlotFileError::Stale) => {
                 state.mark_lost();
                 return true;
             }
-            Err(SlotFileError::Damaged(why)) => {
+            Err(SlotFileError::Damaged(reason)) => {
                 if state.phase != Phase::Corrupt {
-                    tracing::warn!(slot = state.number, why, "transaction slot is corrupt");
+                    tracing::warn!(
+                        slot = state.number,
+                        why = reason,
+                        "transaction slot is corrupt"
+                    );
                 }
                 state.mark_corrupt();
             }
@@ -172,7 +176,7 @@ impl Writer {
     }
 
     /// Applies the result of a write. Returns `false` if the slot must be retried after a backoff.
-    fn written(&self, slot: &Mutex<Slot>, outcome: Result<(), SlotFileError>) -> bool {
+    fn on_written(&self, slot: &Mutex<Slot>, outcome: Result<(), SlotFileError>) -> bool {
         let count = match outcome {
             Ok(()) => &self.counters.writes,
             Err(_) => &self.counters.failed_writes,
@@ -182,10 +186,10 @@ impl Writer {
         match outcome {
             _ if state.phase == Phase::Lost => return true,
             Ok(()) => {
-                let reread = state.phase == Phase::Rewrite;
-                state.written();
-                if reread {
-                    self.reread.notify_one();
+                let was_reloaded = state.phase == Phase::Rewrite;
+                state.on_written();
+                if was_reloaded {
+                    self.slot_reloaded.notify_one();
                 }
                 return true;
             }
@@ -197,8 +201,12 @@ impl Writer {
                 state.mark_lost();
                 return true;
             }
-            Err(SlotFileError::Damaged(why)) => {
-                tracing::warn!(slot = state.number, why, "transaction slot is corrupt");
+            Err(SlotFileError::Damaged(reason)) => {
+                tracing::warn!(
+                    slot = state.number,
+                    why = reason,
+                    "transaction slot is corrupt"
+                );
                 state.mark_corrupt();
             }
             Err(SlotFileError::MaybeApplied(error)) => {
@@ -207,18 +215,18 @@ impl Writer {
                     error,
                     "failed to write a transaction slot; the outcome is unknown"
                 );
-                state.maybe_written();
+                state.on_write_uncertain();
             }
             Err(error @ SlotFileError::NotApplied(_)) => {
                 tracing::warn!(slot = state.number, %error, "failed to write a transaction slot");
-                state.not_written();
+                state.on_write_failed();
             }
         }
         false
     }
 }
 
-fn checked(slot: &Mutex<Slot>, outcome: Result<(), SlotFileError>) {
+fn on_owner_checked(slot: &Mutex<Slot>, outcome: Result<(), SlotFileError>) {
     let mut state = slot.lock();
     match outcome {
         _ if state.phase == Phase::Lost => {}

@@ -47,13 +47,13 @@ impl Format for ClusterFile {
     fn check(&self) -> Result<(), FormatError> {
         let id_ok = !self.cluster_id.is_empty() && self.cluster_id.len() <= 64;
         if !id_ok || self.txn_slots == 0 || self.group_slots == 0 {
-            let why = "clusterId must be 1 to 64 bytes long, and txnSlots and groupSlots must be \
-                positive";
-            return Err(FormatError(why.into()));
+            let reason = "clusterId must be 1 to 64 bytes long, and txnSlots and groupSlots must \
+                be positive";
+            return Err(FormatError(reason.into()));
         }
         if self.features_epoch < 0 || self.features.values().any(|level| *level < 0) {
-            let why = "featuresEpoch or a feature level is negative";
-            return Err(FormatError(why.into()));
+            let reason = "featuresEpoch or a feature level is negative";
+            return Err(FormatError(reason.into()));
         }
         Ok(())
     }

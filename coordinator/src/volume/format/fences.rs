@@ -32,8 +32,8 @@ pub struct FencesFile {
 impl FencesFile {
     /// Fences the producer's epochs below `epoch`. Returns whether the fence was added or raised.
     pub fn raise(&mut self, pid: i64, epoch: i16, now_ms: i64) -> bool {
-        let known = self.fences.get(&pid).copied();
-        if known.is_some_and(|known| known >= epoch) {
+        let current = self.fences.get(&pid).copied();
+        if current.is_some_and(|current| current >= epoch) {
             self.touch(pid, now_ms);
             return false;
         }
@@ -84,13 +84,13 @@ impl FencesFile {
 
     /// Drops fences last used before `before_ms`, and returns whether there were any.
     pub fn expire(&mut self, before_ms: i64) -> bool {
-        let had = self.fences.len();
+        let old_len = self.fences.len();
         let seen = &self.seen_ms;
         self.fences
             .retain(|pid, _| seen.get(pid).is_none_or(|seen| *seen >= before_ms));
-        let left = &self.fences;
-        self.seen_ms.retain(|pid, _| left.contains_key(pid));
-        self.fences.len() < had
+        let remaining = &self.fences;
+        self.seen_ms.retain(|pid, _| remaining.contains_key(pid));
+        self.fences.len() < old_len
     }
 }
 
@@ -119,8 +119,8 @@ impl TryFrom<Extra> for FencesFile {
                 let seen: Map<String, Value> =
                     serde_json::from_value(value).map_err(|error| format!("{SEEN}: {error}"))?;
                 for (key, at) in seen {
-                    let known = producer_id(&key).zip(at.as_i64());
-                    let (pid, at) = known.ok_or_else(|| {
+                    let parsed = producer_id(&key).zip(at.as_i64());
+                    let (pid, at) = parsed.ok_or_else(|| {
                         format!("{SEEN}: invalid producer id {key} or timestamp {at}")
                     })?;
                     file.seen_ms.insert(pid, at);
@@ -141,7 +141,7 @@ enum Field<'a> {
 }
 
 /// Entries with the producer ID as a string key, sorted as text like the maps of all state files.
-fn keys<V: Copy>(map: &BTreeMap<i64, V>) -> Vec<(String, V)> {
+fn sorted_entries<V: Copy>(map: &BTreeMap<i64, V>) -> Vec<(String, V)> {
     let keys = map.iter().map(|(pid, value)| (pid.to_string(), *value));
     let mut keys: Vec<_> = keys.collect();
     keys.sort_by(|(a, _), (b, _)| a.cmp(b));
@@ -151,7 +151,7 @@ fn keys<V: Copy>(map: &BTreeMap<i64, V>) -> Vec<(String, V)> {
 // Every InitProducerId that fences a producer rewrites the whole file, so avoid cloning it first.
 impl Serialize for FencesFile {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
-        let fences = keys(&self.fences).into_iter();
+        let fences = sorted_entries(&self.fences).into_iter();
         let fences = fences.map(|(pid, epoch)| (Cow::Owned(pid), Field::Epoch(epoch)));
         let extra = self.extra.iter();
         let extra = extra.map(|(key, value)| (Cow::Borrowed(&**key), Field::Unknown(value)));
@@ -168,7 +168,7 @@ impl Serialize for Field<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Epoch(epoch) => epoch.serialize(out),
-            Self::Seen(seen) => out.collect_map(keys(seen)),
+            Self::Seen(seen) => out.collect_map(sorted_entries(seen)),
             Self::Unknown(value) => value.serialize(out),
         }
     }

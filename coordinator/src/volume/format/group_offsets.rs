@@ -12,7 +12,8 @@ use uuid::Uuid;
 
 use super::{Extra, Format, FormatError, generation, roster};
 use crate::machine::group::offsets::{
-    Applied, BYTES_MAX, Committed, OffsetTable, StagedOffset, StagedTxn, TableParts, TxnNumber,
+    BYTES_MAX, CommittedOffset, LastDecision, OffsetTable, StagedOffset, StagedTxn, TableParts,
+    TxnNumber,
 };
 
 /// A map by `topic/partition`. A topic's name may hold no `/`; keys are split from the right.
@@ -123,20 +124,20 @@ impl Format for GroupOffsetsFile {
 
     fn check(&self) -> Result<(), FormatError> {
         self.inconsistency()
-            .map_or(Ok(()), |why| Err(FormatError(why)))
+            .map_or(Ok(()), |reason| Err(FormatError(reason)))
     }
 }
 
 impl GroupOffsetsFile {
     fn inconsistency(&self) -> Option<String> {
         let Some(offsets) = &self.offsets else {
-            let bare = Self {
+            let tombstone = Self {
                 group: self.group.clone(),
                 deleted: true,
                 extra: self.extra.clone(),
                 ..Self::default()
             };
-            return (*self != bare)
+            return (*self != tombstone)
                 .then(|| "offsets is missing, but the file is not a group tombstone".to_owned());
         };
         if self.deleted {
@@ -185,8 +186,8 @@ impl GroupOffsetsFile {
                 epoch: ProducerEpoch(txn.producer_epoch),
                 txn_seq: txn.txn_seq,
             };
-            let applied = self.applied(&id.to_string(), 0);
-            if applied.is_some_and(|applied| applied.covers(number)) {
+            let decision = self.last_decision(&id.to_string(), 0);
+            if decision.is_some_and(|decision| decision.covers(number)) {
                 return Some(format!(
                     "producer {id} has staged offsets for a transaction that has already ended"
                 ));
@@ -209,8 +210,8 @@ impl GroupOffsetsFile {
         None
     }
 
-    fn applied(&self, id: &str, touched_ms: i64) -> Option<Applied> {
-        Some(Applied {
+    fn last_decision(&self, id: &str, touched_ms: i64) -> Option<LastDecision> {
+        Some(LastDecision {
             epoch: self.applied_epoch.get(id).copied().map(ProducerEpoch),
             txn_seq: *self.applied_txn.get(id)?,
             touched_ms,
@@ -250,7 +251,7 @@ impl GroupOffsetsFile {
             .filter(|_| !planted(Fault::StagedInMemory))
             .map(|(id, txn)| staged_entry(*id, txn))
             .collect();
-        for (id, last) in table.applied() {
+        for (id, last) in table.last_decisions() {
             let id = id.0.to_string();
             if let Some(epoch) = last.epoch {
                 file.applied_epoch.insert(id.clone(), epoch.0);
@@ -275,8 +276,8 @@ impl GroupOffsetsFile {
     /// gets `now_ms` (ms since the Unix epoch), so it never expires early.
     pub fn into_table(self, now_ms: i64) -> (OffsetTable, PreservedFields) {
         let ids = self.applied_txn.keys();
-        let applied: Vec<(String, Applied)> = ids
-            .filter_map(|id| Some((id.clone(), self.applied(id, now_ms)?)))
+        let decisions: Vec<(String, LastDecision)> = ids
+            .filter_map(|id| Some((id.clone(), self.last_decision(id, now_ms)?)))
             .collect();
         let mut parts = TableParts {
             deleted: self.deleted,
@@ -285,13 +286,13 @@ impl GroupOffsetsFile {
             empty_since_ms: self.empty_since_ms,
             ..TableParts::default()
         };
-        let mut names = Names::default();
+        let mut names = NameInterner::default();
         let mut metadata = self.metadata;
         for (key, offset) in self.offsets.into_iter().flatten() {
             let Some((topic, partition)) = split(&key) else {
                 continue;
             };
-            let committed = Committed {
+            let committed = CommittedOffset {
                 offset,
                 leader_epoch: self.leader_epoch.get(&key).copied(),
                 metadata: metadata.remove(&key).unwrap_or_default().into(),
@@ -306,10 +307,10 @@ impl GroupOffsetsFile {
             let id = ProducerId(entry.producer_id);
             parts.staged.insert(id, staged_txn(entry, &mut names));
         }
-        for (id, applied) in applied {
+        for (id, decision) in decisions {
             parts
                 .applied
-                .extend(producer_id(&id).map(|id| (id, applied)));
+                .extend(producer_id(&id).map(|id| (id, decision)));
         }
         let ids = self.topic_ids.into_iter();
         parts.topic_ids = ids.map(|(topic, id)| (names.get(&topic), id)).collect();
@@ -336,9 +337,9 @@ impl GroupOffsetsFile {
 
 /// Interns topic names, so that each is allocated once.
 #[derive(Debug, Default)]
-struct Names(BTreeSet<Arc<str>>);
+struct NameInterner(BTreeSet<Arc<str>>);
 
-impl Names {
+impl NameInterner {
     fn get(&mut self, name: &str) -> Arc<str> {
         if let Some(known) = self.0.get(name) {
             return known.clone();
@@ -368,7 +369,7 @@ fn staged_entry(id: ProducerId, txn: &StagedTxn) -> StagedEntry {
     }
 }
 
-fn staged_txn(entry: StagedEntry, names: &mut Names) -> StagedTxn {
+fn staged_txn(entry: StagedEntry, names: &mut NameInterner) -> StagedTxn {
     let mut offsets: BTreeMap<Arc<str>, BTreeMap<i32, StagedOffset>> = BTreeMap::new();
     for (key, staged) in entry.offsets {
         let Some((topic, partition)) = split(&key) else {

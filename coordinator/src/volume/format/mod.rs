@@ -46,7 +46,7 @@ pub(crate) use sharing::{Catalog, CatalogTopic, MemberInfo, SHARED_VERSION, Secr
 pub use slot_text::{SlotEdit, SlotText};
 pub use snapshot::{
     AbortedEntry, LastBatch, MarkerEntry, OpenEntry, ProducerEntry, ProducerSnapshot, RecentBatch,
-    Restored, SNAPSHOT_VERSION, SnapshotWriter, TxnIndexSnapshot, restore,
+    RestoredState, SNAPSHOT_VERSION, SnapshotWriter, TxnIndexSnapshot, restore,
 };
 pub use time::rfc3339;
 pub use tombstone::TopicTombstone;
@@ -61,7 +61,7 @@ pub use txn_slot::{
 #[doc(hidden)]
 pub use self::{
     PendingBrokerEntry as OwedBrokerEntry, PendingDecisionEntry as OwedFile,
-    PreservedFields as Kept, SnapshotWriter as Writer,
+    PreservedFields as Kept, RestoredState as Restored, SnapshotWriter as Writer,
 };
 
 /// Fields that this version does not know, kept on rewrite.

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::machine::group::classic::Protocol;
 use crate::machine::group::consumer::{
-    Assignor, ClassicMember, Held, Member, Names, Roster, Subscription, by_topic,
+    Assignor, ClassicMember, Member, PartitionEpochs, Roster, Subscription, TopicNames, by_topic,
 };
 
 /// The name of the field.
@@ -27,20 +27,20 @@ struct RosterEntry {
     /// The id and partition count of each topic.
     topics: Arc<BTreeMap<Arc<str>, (Uuid, u32)>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    regexes: BTreeMap<Arc<str>, Arc<Names>>,
+    regexes: BTreeMap<Arc<str>, Arc<TopicNames>>,
     subscriptions: Vec<SubscriptionEntry>,
     members: Vec<MemberEntry>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct SubscriptionEntry {
-    topics: Names,
+    topics: TopicNames,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     regex: Option<Arc<str>>,
 }
 
 /// By topic id, pairs of a partition and the epoch at which the member received it.
-type HeldEntry = BTreeMap<Uuid, Vec<(i32, i32)>>;
+type PartitionEpochsEntry = BTreeMap<Uuid, Vec<(i32, i32)>>;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -60,9 +60,9 @@ struct MemberEntry {
     epoch: i32,
     previous_epoch: i32,
     target: BTreeMap<Uuid, Vec<i32>>,
-    assigned: HeldEntry,
+    assigned: PartitionEpochsEntry,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    revoking: HeldEntry,
+    revoking: PartitionEpochsEntry,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     classic: Option<ClassicEntry>,
 }
@@ -116,7 +116,8 @@ pub(super) fn from_value(value: &Value) -> Option<Roster> {
         )
         .collect();
     let members = entry.members.into_iter();
-    let members = members.map(|it| Some((it.member_id.clone(), it.member(&subscriptions)?.into())));
+    let members =
+        members.map(|it| Some((it.member_id.clone(), it.into_member(&subscriptions)?.into())));
     Some(Roster {
         epoch: entry.epoch,
         assignment_epoch: entry.assignment_epoch,
@@ -129,8 +130,8 @@ pub(super) fn from_value(value: &Value) -> Option<Roster> {
 
 impl MemberEntry {
     fn of(member: &Member, subscription: usize) -> Self {
-        let held = |held: &Held| {
-            let mut entry = HeldEntry::new();
+        let held = |held: &PartitionEpochs| {
+            let mut entry = PartitionEpochsEntry::new();
             for ((topic, number), epoch) in held {
                 entry.entry(*topic).or_default().push((*number, *epoch));
             }
@@ -158,8 +159,8 @@ impl MemberEntry {
         }
     }
 
-    fn member(self, subscriptions: &[Arc<Subscription>]) -> Option<Member> {
-        let held = |entry| {
+    fn into_member(self, subscriptions: &[Arc<Subscription>]) -> Option<Member> {
+        let from_entry = |entry| {
             flat(entry)
                 .map(|(topic, (n, epoch))| ((topic, n), epoch))
                 .collect()
@@ -169,9 +170,9 @@ impl MemberEntry {
             Some(Protocol { name, metadata })
         };
         let classic = match self.classic {
-            Some(it) => Some(ClassicMember {
-                session_timeout_ms: it.session_timeout_ms,
-                protocols: it
+            Some(classic) => Some(ClassicMember {
+                session_timeout_ms: classic.session_timeout_ms,
+                protocols: classic
                     .protocols
                     .into_iter()
                     .map(protocol)
@@ -191,8 +192,8 @@ impl MemberEntry {
             previous_epoch: self.previous_epoch,
             rebalance_timeout_ms: self.rebalance_timeout_ms,
             assignor: self.assignor.and_then(|it| Assignor::named(&it)),
-            assigned: held(self.assigned),
-            revoking: held(self.revoking),
+            assigned: from_entry(self.assigned),
+            revoking: from_entry(self.revoking),
             classic,
         })
     }
@@ -231,7 +232,10 @@ mod tests {
         });
         let roster = from_value(&stored).unwrap();
         assert_eq!(
-            (roster.state(), roster.members["a"].holds().count()),
+            (
+                roster.state(),
+                roster.members["a"].owned_partitions().count()
+            ),
             ("Assigning", 3)
         );
         assert_eq!(to_value(&roster), stored);

@@ -13,14 +13,14 @@ use store_adapter::volume::sum::{CHECKSUM_LEN, append_checksum};
 pub struct SlotText {
     bytes: Bytes,
     /// Total length of the fields, in bytes.
-    fields: usize,
+    fields_len: usize,
 }
 
 /// Builds the next version of the file, field by field in ID order.
 #[derive(Debug)]
 pub struct SlotEdit<'a> {
     /// The previous version's fields that have not been kept or skipped yet.
-    before: &'a [u8],
+    old_fields: &'a [u8],
     text: Vec<u8>,
 }
 
@@ -32,11 +32,11 @@ impl SlotText {
 
     /// Starts the next version. `added` is the total length of the fields that will be added.
     pub fn edit(&self, added: usize) -> SlotEdit<'_> {
-        let before = &self.bytes[..self.fields];
+        let old_fields = &self.bytes[..self.fields_len];
         // Both braces, and the checksum.
-        let capacity = before.len() + added + 2 + CHECKSUM_LEN;
+        let capacity = old_fields.len() + added + 2 + CHECKSUM_LEN;
         SlotEdit {
-            before,
+            old_fields,
             text: Vec::with_capacity(capacity),
         }
     }
@@ -45,14 +45,14 @@ impl SlotText {
 impl SlotEdit<'_> {
     /// Copies the next `len` bytes of fields from the previous version.
     pub fn keep(&mut self, len: usize) {
-        let (kept, left) = self.before.split_at(len);
-        self.before = left;
+        let (kept, left) = self.old_fields.split_at(len);
+        self.old_fields = left;
         self.add(kept);
     }
 
     /// Omits the next `len` bytes of the previous version's fields.
     pub fn skip(&mut self, len: usize) {
-        self.before = &self.before[len..];
+        self.old_fields = &self.old_fields[len..];
     }
 
     /// Adds a field that [`TxnEntryFile::field`](super::TxnEntryFile::field) made.
@@ -67,9 +67,9 @@ impl SlotEdit<'_> {
 
     /// Copies the remaining fields of the previous version, and completes the file.
     pub fn finish(mut self) -> SlotText {
-        self.keep(self.before.len());
+        self.keep(self.old_fields.len());
         let mut text = self.text;
-        let fields = text.len();
+        let fields_len = text.len();
         match text.first_mut() {
             Some(comma) => *comma = b'{',
             None => text.push(b'{'),
@@ -79,7 +79,7 @@ impl SlotEdit<'_> {
         SlotText {
             // Release the capacity that skipped fields left unused.
             bytes: text.into_boxed_slice().into(),
-            fields,
+            fields_len,
         }
     }
 }

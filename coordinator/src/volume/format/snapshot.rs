@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::{Format, FormatError};
 use crate::machine::producer as machine;
 use crate::machine::producer::{
-    AbortedTxn, BatchMetadata, BatchProof, Image, LastMarker, WINDOW_LEN, Window,
+    AbortedTxn, BatchFingerprint, BatchMetadata, Image, LastMarker, WINDOW_LEN, Window,
 };
 
 /// The only version of both snapshots.
@@ -167,7 +167,8 @@ impl Format for ProducerSnapshot {
         let mut seen = BTreeSet::new();
         for entry in &self.entries {
             let id = entry.producer_id;
-            check_entry(entry, end).map_err(|why| FormatError(format!("producer {id}: {why}")))?;
+            check_entry(entry, end)
+                .map_err(|reason| FormatError(format!("producer {id}: {reason}")))?;
             if !seen.insert(id) {
                 return Err(FormatError(format!("producer {id} is listed twice")));
             }
@@ -197,16 +198,16 @@ impl Format for TxnIndexSnapshot {
                 )));
             }
         }
-        let mut before = -1;
+        let mut previous_offset = -1;
         for txn in &self.aborted {
-            let ordered = before < txn.last_offset && txn.last_offset < end;
+            let ordered = previous_offset < txn.last_offset && txn.last_offset < end;
             let within = (0..txn.last_offset).contains(&txn.first_offset);
             if txn.producer_id < 0 || !ordered || !within {
                 return Err(FormatError(format!(
                     "aborted transaction {txn:?} has an invalid producer id or offset range"
                 )));
             }
-            before = txn.last_offset;
+            previous_offset = txn.last_offset;
         }
         Ok(())
     }
@@ -254,16 +255,16 @@ fn check_entry(entry: &ProducerEntry, end: i64) -> Result<(), String> {
             "the open transaction starts at offset {first}, outside the log, which ends at {end}"
         ));
     }
-    let mut before = -1;
+    let mut previous_offset = -1;
     for batch in &entry.recent {
         let last_offset = last_offset(batch);
-        let ordered = before < batch.base_offset && batch.base_offset <= last_offset;
+        let ordered = previous_offset < batch.base_offset && batch.base_offset <= last_offset;
         if batch.first_seq < 0 || batch.last_seq < 0 || !ordered || last_offset >= end {
             return Err(format!(
                 "batch {batch:?} has invalid sequence numbers or offsets"
             ));
         }
-        before = last_offset;
+        previous_offset = last_offset;
     }
     Ok(())
 }
@@ -299,7 +300,7 @@ impl ProducerSnapshot {
             entries: image.entries.iter().map(write_entry).collect(),
             log_end_offset: Some(image.log_end_offset),
             leader_epoch: Some(writer.leader_epoch.0),
-            last_batch: image.last_batch.map(write_proof),
+            last_batch: image.last_batch.map(write_fingerprint),
             topic_id: Some(writer.topic_id),
         }
     }
@@ -331,16 +332,16 @@ impl TxnIndexSnapshot {
             aborted: aborted.collect(),
             log_end_offset: Some(image.log_end_offset),
             leader_epoch: Some(writer.leader_epoch.0),
-            last_batch: image.last_batch.map(write_proof),
+            last_batch: image.last_batch.map(write_fingerprint),
             topic_id: Some(writer.topic_id),
         }
     }
 }
 
-fn write_proof(proof: BatchProof) -> LastBatch {
+fn write_fingerprint(fingerprint: BatchFingerprint) -> LastBatch {
     LastBatch {
-        base_offset: proof.base_offset,
-        crc: proof.crc,
+        base_offset: fingerprint.base_offset,
+        crc: fingerprint.crc,
     }
 }
 
@@ -371,13 +372,13 @@ fn write_entry((id, entry): (&ProducerId, &machine::ProducerEntry)) -> ProducerE
 
 /// The state restored from a partition's two snapshots.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoredState {
     /// State up to `image.log_end_offset`, where replay resumes.
     pub image: Image,
     /// Batches that must be in the log, with this offset and CRC, before the image is used
     /// (`INV-P4`). A batch below the log start offset cannot be checked, but a snapshot was written
     /// before it was deleted.
-    pub proofs: Vec<BatchProof>,
+    pub proofs: Vec<BatchFingerprint>,
 }
 
 /// Combines a partition's two snapshots. Inconsistent content is an error, treated as corruption.
@@ -388,14 +389,14 @@ pub fn restore(
     producers: &ProducerSnapshot,
     index: &TxnIndexSnapshot,
     topic_id: Uuid,
-) -> Result<Option<Restored>, FormatError> {
+) -> Result<Option<RestoredState>, FormatError> {
     producers.check()?;
     index.check()?;
     let (Some(end), Some(index_end)) = (producers.log_end_offset, index.log_end_offset) else {
         return Ok(None);
     };
-    let ours = Some(topic_id);
-    if producers.topic_id != ours || index.topic_id != ours || index_end < end {
+    let expected_id = Some(topic_id);
+    if producers.topic_id != expected_id || index.topic_id != expected_id || index_end < end {
         return Ok(None);
     }
     if index_end == end {
@@ -415,17 +416,20 @@ pub fn restore(
         entries: producers.entries.iter().map(read_entry).collect(),
         aborted: aborted.map(read_aborted).collect(),
         log_end_offset: end,
-        last_batch: producers.last_batch.map(read_proof),
+        last_batch: producers.last_batch.map(read_fingerprint),
     };
-    let mut proofs: Vec<BatchProof> = image.last_batch.into_iter().collect();
+    let mut fingerprints: Vec<BatchFingerprint> = image.last_batch.into_iter().collect();
     if index.last_batch != producers.last_batch {
-        proofs.extend(index.last_batch.map(read_proof));
+        fingerprints.extend(index.last_batch.map(read_fingerprint));
     }
-    Ok(Some(Restored { image, proofs }))
+    Ok(Some(RestoredState {
+        image,
+        proofs: fingerprints,
+    }))
 }
 
-fn read_proof(last: LastBatch) -> BatchProof {
-    BatchProof {
+fn read_fingerprint(last: LastBatch) -> BatchFingerprint {
+    BatchFingerprint {
         base_offset: last.base_offset,
         crc: last.crc,
     }

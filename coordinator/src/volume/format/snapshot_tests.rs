@@ -21,7 +21,7 @@ const INDEX: &str = concat!(
     r#""topic_id":"12345678-9abc-4def-8123-456789abcdef"}"#
 );
 const TOPIC: Uuid = Uuid::from_u128(0x1234_5678_9abc_4def_8123_4567_89ab_cdef);
-const PROOF: BatchProof = BatchProof {
+const PROOF: BatchFingerprint = BatchFingerprint {
     base_offset: 90,
     crc: 0x1234_5678,
 };

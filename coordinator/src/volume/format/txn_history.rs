@@ -79,7 +79,7 @@ impl HistoryLine {
     /// Parses a file. Returns its valid lines and the number of unreadable ones.
     pub fn read(bytes: &[u8]) -> (Vec<Self>, usize) {
         let mut lines = Vec::new();
-        let mut gaps = 0;
+        let mut unreadable = 0;
         for line in bytes
             .split(|byte| *byte == b'\n')
             .filter(|line| !line.is_empty())
@@ -87,10 +87,10 @@ impl HistoryLine {
             let fits = line.len() <= HISTORY_LINE_MAX;
             match serde_json::from_slice(line) {
                 Ok(line) if fits => lines.push(line),
-                _ => gaps += 1,
+                _ => unreadable += 1,
             }
         }
-        (lines, gaps)
+        (lines, unreadable)
     }
 }
 

@@ -187,8 +187,8 @@ impl Format for TxnSlotFile {
 
     fn check(&self) -> Result<(), FormatError> {
         for (id, entry) in &self.ids {
-            if let Some(why) = entry.inconsistency() {
-                return Err(FormatError(format!("transactional id {id:?}: {why}")));
+            if let Some(reason) = entry.inconsistency() {
+                return Err(FormatError(format!("transactional id {id:?}: {reason}")));
             }
         }
         Ok(())
@@ -201,8 +201,8 @@ impl TxnEntryFile {
     /// # Errors
     /// If the entry is inconsistent, so that a reader would treat the file as corrupt.
     pub fn field(&self, id: &str) -> Result<Vec<u8>, FormatError> {
-        if let Some(why) = self.inconsistency() {
-            return Err(FormatError(why));
+        if let Some(reason) = self.inconsistency() {
+            return Err(FormatError(reason));
         }
         let mut field = Vec::with_capacity(FIELD_BYTES);
         field.push(b',');
@@ -243,9 +243,9 @@ impl TxnEntryFile {
                 self.pid
             ));
         }
-        let begun = prepared || self.state == TxnState::Ongoing;
+        let is_active = prepared || self.state == TxnState::Ongoing;
         // This violates `INV-T2`, which the simulation may do on purpose by planting a bug.
-        if begun && !self.owed.is_empty() && !planted(Fault::GateLeftOut) {
+        if is_active && !self.owed.is_empty() && !planted(Fault::GateLeftOut) {
             return Some(format!(
                 "the state is {}, but an earlier transaction still has pending markers",
                 self.state.name()
@@ -411,15 +411,14 @@ pub(super) fn partitions_to_file(partitions: &TopicPartitions) -> Vec<TopicParti
 pub(super) fn partitions_from_file(list: Vec<TopicPartitionsEntry>) -> TopicPartitions {
     let mut sets = TopicPartitions::new();
     for entry in list {
-        let known: &mut BTreeSet<i32> = sets.entry(Arc::from(entry.topic)).or_default();
-        known.extend(entry.partitions);
+        let indexes: &mut BTreeSet<i32> = sets.entry(Arc::from(entry.topic)).or_default();
+        indexes.extend(entry.partitions);
     }
     sets
 }
 
-pub(super) fn topic_ids_to_file(known: &TopicIds) -> BTreeMap<String, Uuid> {
-    known
-        .iter()
+pub(super) fn topic_ids_to_file(ids: &TopicIds) -> BTreeMap<String, Uuid> {
+    ids.iter()
         .map(|(topic, id)| (topic.to_string(), *id))
         .collect()
 }

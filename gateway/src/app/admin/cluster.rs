@@ -9,7 +9,7 @@ use coordinator::service::cluster::ClusterNode;
 use store_adapter::ids::BrokerId;
 
 use crate::broker::Broker;
-use crate::broker::link::Link;
+use crate::broker::link::PeerLink;
 use crate::broker::link::message::{Request, Response};
 
 #[derive(Debug)]
@@ -34,8 +34,8 @@ impl ClusterViews for Cluster {
 
     fn unreachable(&self) -> BTreeMap<i32, String> {
         let failed = self.broker.cluster_link().into_iter();
-        let failed = failed.flat_map(Link::unreachable);
-        failed.map(|(broker, why)| (broker.0, why)).collect()
+        let failed = failed.flat_map(PeerLink::unreachable);
+        failed.map(|(broker, reason)| (broker.0, reason)).collect()
     }
 
     /// Sends an admin query to another broker, which holds state that this one lacks.

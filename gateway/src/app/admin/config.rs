@@ -20,8 +20,8 @@ pub(super) fn entries(settings: &Settings, dynamic: &BTreeMap<String, String>) -
             },
             |value| (value.clone(), "dynamic broker config".to_owned()),
         );
-        let known = kafka::find(key.name);
-        let is_secret = known.is_some_and(|it| it.config_type == ConfigType::Password);
+        let kafka_key = kafka::find(key.name);
+        let is_secret = kafka_key.is_some_and(|it| it.config_type == ConfigType::Password);
         let mut entry = ConfigEntry::default();
         key.name.clone_into(&mut entry.key);
         entry.value = (!is_secret).then_some(value);
@@ -33,12 +33,12 @@ pub(super) fn entries(settings: &Settings, dynamic: &BTreeMap<String, String>) -
     let mut entries: Vec<_> = used.collect();
     for unused in settings.unused() {
         let is_listed = entries.iter().any(|entry| entry.key == unused.name);
-        if let (UnusedReason::Ignored(why), false) = (unused.why, is_listed) {
+        if let (UnusedReason::Ignored(reason), false) = (unused.why, is_listed) {
             let mut entry = ConfigEntry::default();
             entry.key.clone_from(&unused.name);
             entry.origin = unused.origin.to_string();
             entry.ignored = true;
-            entry.description = format!("Ignored because {why}.");
+            entry.description = format!("Ignored because {reason}.");
             entries.push(entry);
         }
     }

@@ -16,19 +16,19 @@ use kafka_protocol::protocol::StrBytes;
 use store_adapter::ids::ProducerId;
 
 use super::{config, records};
-use crate::app::boot::Running;
+use crate::app::boot::RunningBroker;
 use crate::broker::txns::activity::Activity;
-use crate::broker::{Broker, HostedTopic, NoTopic};
+use crate::broker::{Broker, HostedTopic, TopicLookupError};
 use crate::partition::Partition;
 
 #[derive(Debug)]
-pub(super) struct Data {
+pub(super) struct BrokerData {
     broker: Arc<Broker>,
     activity: Arc<Activity>,
 }
 
-impl Data {
-    pub(super) fn of(running: &Running) -> Self {
+impl BrokerData {
+    pub(super) fn of(running: &RunningBroker) -> Self {
         Self {
             broker: Arc::clone(&running.broker),
             activity: Arc::clone(&running.history.activity),
@@ -42,13 +42,13 @@ fn hosted_topic(broker: &Broker, topic: &str) -> Result<Arc<HostedTopic>, NoPart
     }
     let hosted = broker.find_topic(&StrBytes::from_string(topic.to_owned()));
     hosted.map_err(|reason| match reason {
-        NoTopic::Unknown => NoPartition::UnknownTopic,
-        NoTopic::Damaged => NoPartition::Damaged,
+        TopicLookupError::Unknown => NoPartition::UnknownTopic,
+        TopicLookupError::Damaged => NoPartition::Damaged,
     })
 }
 
 /// A partition that this broker leads.
-pub(super) fn led_partition(
+pub(super) fn leader_partition(
     broker: &Broker,
     topic: &str,
     partition: i32,
@@ -58,7 +58,7 @@ pub(super) fn led_partition(
     partition.map_err(|error| NoPartition::Unavailable(error.to_string()))
 }
 
-fn topic_of(hosted: &HostedTopic) -> Topic {
+fn topic_view(hosted: &HostedTopic) -> Topic {
     let mut topic = Topic::default();
     topic.name = hosted.name.to_string();
     topic.id = hosted.id.to_string();
@@ -68,14 +68,14 @@ fn topic_of(hosted: &HostedTopic) -> Topic {
     topic
 }
 
-impl DataViews for Data {
+impl DataViews for BrokerData {
     fn topic_names(&self) -> Vec<String> {
         let topics = self.broker.topics();
         topics.iter().map(|it| it.name.to_string()).collect()
     }
 
     fn topic(&self, name: &str) -> Result<Topic, NoPartition> {
-        hosted_topic(&self.broker, name).map(|it| topic_of(&it))
+        hosted_topic(&self.broker, name).map(|it| topic_view(&it))
     }
 
     /// The offsets of the topic's partitions that this broker leads.
@@ -85,7 +85,7 @@ impl DataViews for Data {
         };
         let numbers = (0..).map_while(|number| Some((number, topic.partition(number)?)));
         let led = numbers.filter_map(|(number, partition)| {
-            let (visible, since) = partition.ok()?.held_since();
+            let (visible, since) = partition.ok()?.oldest_open_txn_start();
             let mut led = LedPartition::default();
             led.partition = number;
             led.log_start_offset = visible.log_start;
@@ -102,35 +102,46 @@ impl DataViews for Data {
     }
 
     /// When a producer's transaction number `txn_seq` first and last wrote to a partition.
-    fn trace(&self, at: (&str, i32), pid: i64, txn_seq: u64, is_active: bool) -> Option<Trace> {
-        let partition = led_partition(&self.broker, at.0, at.1).ok()?;
+    fn trace(
+        &self,
+        topic_partition: (&str, i32),
+        pid: i64,
+        txn_seq: u64,
+        is_active: bool,
+    ) -> Option<Trace> {
+        let partition =
+            leader_partition(&self.broker, topic_partition.0, topic_partition.1).ok()?;
         partition.trace(ProducerId(pid), txn_seq, is_active)
     }
 
     fn records(
         &self,
-        at: (&str, i32),
+        topic_partition: (&str, i32),
         offsets: std::ops::Range<i64>,
         limit: usize,
     ) -> BoxFuture<'_, Result<(Vec<Record>, i64), Problem>> {
-        let partition = led_partition(&self.broker, at.0, at.1);
+        let partition = leader_partition(&self.broker, topic_partition.0, topic_partition.1);
         Box::pin(async move { records::read(&*partition?, offsets, limit).await })
     }
 
     fn abort_hanging(
         &self,
-        at: (&str, i32),
+        topic_partition: (&str, i32),
         pid: i64,
-        seen: ProducerEntry,
+        expected: ProducerEntry,
     ) -> BoxFuture<'_, Result<(), Problem>> {
-        let partition = led_partition(&self.broker, at.0, at.1);
+        let partition = leader_partition(&self.broker, topic_partition.0, topic_partition.1);
         Box::pin(async move {
-            let ticket = partition?.abort_unchanged(ProducerId(pid), &seen);
+            let ticket = partition?.abort_if_unchanged(ProducerId(pid), &expected);
             let ticket = ticket.ok_or_else(|| {
-                Problem::changed("the producer has written in the meantime; nothing was aborted")
+                Problem::precondition_failed(
+                    "the producer has written in the meantime; nothing was aborted",
+                )
             })?;
             let written = ticket.outcome().await.map(drop);
-            written.map_err(|error| Problem::later(format!("failed to write the marker: {error}")))
+            written.map_err(|error| {
+                Problem::retry_later(format!("failed to write the marker: {error}"))
+            })
         })
     }
 
@@ -164,8 +175,8 @@ impl DataViews for Data {
     /// The time since each kind of poll of other brokers' files last succeeded.
     fn poll_ages(&self) -> Vec<(&'static str, Duration)> {
         let now = self.broker.env().clock.monotonic();
-        let polled = self.broker.wakes().polled.lock();
+        let last_polls = self.broker.wakeups().last_polls.lock();
         let age = |(kind, at): (&&'static str, &Duration)| (*kind, now.saturating_sub(*at));
-        polled.iter().map(age).collect()
+        last_polls.iter().map(age).collect()
     }
 }

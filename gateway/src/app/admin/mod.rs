@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use admin_api::{Check, Parts, Token, Views};
+use admin_api::{Check, Dependencies, Token, Views};
 use coordinator::service::cluster::{ClusterNode, NodeStatus};
 use store_adapter::journal::JournalCounters;
 use store_adapter::runtime::{BoxFuture, Env};
@@ -24,7 +24,7 @@ use store_adapter::volume::SpaceWatch;
 use tokio_util::sync::CancellationToken;
 
 use super::gateway::StartError;
-use crate::broker::link::Link;
+use crate::broker::link::PeerLink;
 use crate::broker::{Broker, StorageHealth};
 use crate::config::Config;
 use crate::config::admin::needs_token;
@@ -41,29 +41,29 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The components that the health checks inspect.
 #[derive(Debug)]
-pub(crate) struct HealthParts {
+pub(crate) struct HealthDeps {
     pub(crate) env: Env,
     pub(crate) node: ClusterNode,
     pub(crate) broker: Arc<Broker>,
     pub(crate) journal: Arc<JournalCounters>,
     pub(crate) space: SpaceWatch,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) requests: ByteBudget,
+    pub(crate) request_budget: ByteBudget,
 }
 
 /// The state of the health checks.
 #[derive(Debug)]
 pub(crate) struct Health {
-    parts: HealthParts,
+    deps: HealthDeps,
     /// Milliseconds of the monotonic clock at which a worker last ran.
     heartbeat_ms: AtomicU64,
     draining: AtomicBool,
 }
 
 impl Health {
-    pub(crate) fn new(parts: HealthParts) -> Arc<Self> {
+    pub(crate) fn new(deps: HealthDeps) -> Arc<Self> {
         let health = Arc::new(Self {
-            parts,
+            deps,
             heartbeat_ms: AtomicU64::new(0),
             draining: AtomicBool::new(false),
         });
@@ -77,7 +77,7 @@ impl Health {
     }
 
     fn now_ms(&self) -> u64 {
-        u64::try_from(self.parts.env.clock.monotonic().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.deps.env.clock.monotonic().as_millis()).unwrap_or(u64::MAX)
     }
 
     fn record_heartbeat(&self) {
@@ -87,7 +87,7 @@ impl Health {
     /// Runs a heartbeat task on the workers until `stop`.
     pub(crate) fn start_heartbeat(self: &Arc<Self>, stop: CancellationToken) {
         let beats = Box::pin(Arc::clone(self).heartbeat_until(stop));
-        drop(self.parts.env.runtime.spawn("beat", beats));
+        drop(self.deps.env.runtime.spawn("beat", beats));
     }
 
     async fn heartbeat_until(self: Arc<Self>, stop: CancellationToken) {
@@ -96,30 +96,30 @@ impl Health {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = self.parts.env.clock.sleep(HEARTBEAT_INTERVAL) => {}
+                () = self.deps.env.clock.sleep(HEARTBEAT_INTERVAL) => {}
             }
         }
     }
 
-    fn workers(&self) -> Result<(), String> {
-        let silent = self
+    fn check_workers(&self) -> Result<(), String> {
+        let silent_ms = self
             .now_ms()
             .saturating_sub(self.heartbeat_ms.load(Ordering::Relaxed));
-        if u128::from(silent) > HEARTBEAT_TIMEOUT.as_millis() {
-            return Err(format!("no worker thread has responded for {silent} ms"));
+        if u128::from(silent_ms) > HEARTBEAT_TIMEOUT.as_millis() {
+            return Err(format!("no worker thread has responded for {silent_ms} ms"));
         }
         Ok(())
     }
 
-    fn accepting(&self) -> Result<(), String> {
+    fn check_accepting(&self) -> Result<(), String> {
         if self.draining.load(Ordering::Relaxed) {
             return Err("the broker is shutting down".to_owned());
         }
         Ok(())
     }
 
-    fn owner(&self) -> Result<(), String> {
-        match *self.parts.node.status().borrow() {
+    fn check_ownership(&self) -> Result<(), String> {
+        match *self.deps.node.status().borrow() {
             NodeStatus::Running => Ok(()),
             NodeStatus::Fenced => Err("another process took over this broker ID".to_owned()),
             NodeStatus::Stopped => Err("the broker has stopped and released ownership".to_owned()),
@@ -129,53 +129,54 @@ impl Health {
 
 /// Checks partitions and the store's shards, each of which holds many partitions. The broker is
 /// degraded if any is offline, and not ready if all shards are.
-fn storage_checks(condition: &StorageHealth) -> [Check; 2] {
-    let shards = match condition.closed.first() {
-        Some(first) if condition.closed.len() == condition.shards => {
+fn storage_checks(health: &StorageHealth) -> [Check; 2] {
+    let shards = match health.closed.first() {
+        Some(first) if health.closed.len() == health.shards => {
             Check::new("shards", Err(format!("all shards are offline; {first}")))
         }
-        first => Check::degraded("shards", first.map(|_| condition.closed.join("; "))),
+        first => Check::degraded("shards", first.map(|_| health.closed.join("; "))),
     };
     let StorageHealth {
         partitions,
         offline,
         example,
-        cut,
-        cut_example,
+        cut: truncated,
+        cut_example: truncated_example,
         ..
-    } = condition;
+    } = health;
     let example = example.as_ref();
     let offline_reason = example.map(|example| {
         format!("{offline} of {partitions} partitions are offline; for example, {example}")
     });
-    let lost = cut_example.as_ref().map(|example| {
+    let lost = truncated_example.as_ref().map(|example| {
         format!(
-            "{cut} of {partitions} partitions lost acknowledged records at the end of the log; \
-             for example, {example}"
+            "{truncated} of {partitions} partitions lost acknowledged records at the end of the \
+             log; for example, {example}"
         )
     });
-    let why: Vec<String> = offline_reason.into_iter().chain(lost).collect();
-    let why = (!why.is_empty()).then(|| why.join("; "));
-    [shards, Check::degraded("partitions", why)]
+    let reason: Vec<String> = offline_reason.into_iter().chain(lost).collect();
+    let reason = (!reason.is_empty()).then(|| reason.join("; "));
+    [shards, Check::degraded("partitions", reason)]
 }
 
 /// Not ready if this broker has lost contact with the cluster, because it then serves nothing. Only
 /// degraded if it cannot reach another broker, which causes retriable errors.
-fn cluster(link: &Link) -> Check {
+fn check_cluster(link: &PeerLink) -> Check {
     if !link.node().is_current() {
-        let why = "failed to write a heartbeat or read the assignment within the session timeout";
-        return Check::new("cluster", Err(why.to_owned()));
+        let reason =
+            "failed to write a heartbeat or read the assignment within the session timeout";
+        return Check::new("cluster", Err(reason.to_owned()));
     }
     let failed = link.unreachable().into_iter();
     let failed: Vec<_> = failed
-        .map(|(broker, why)| format!("cannot reach broker {}: {why}", broker.0))
+        .map(|(broker, reason)| format!("cannot reach broker {}: {reason}", broker.0))
         .collect();
     Check::degraded("cluster", (!failed.is_empty()).then(|| failed.join("; ")))
 }
 
 /// Describes the coordinator state that is still loading, if any. A slot is one hash bucket of
 /// transactional IDs or group IDs.
-fn loading(txns: usize, groups: usize) -> Option<String> {
+fn loading_message(txns: usize, groups: usize) -> Option<String> {
     (txns + groups > 0)
         .then(|| format!("still loading {txns} transaction slots and {groups} group slots"))
 }
@@ -188,30 +189,30 @@ fn write_failure_message() -> String {
 impl Health {
     /// The paths of corrupt files.
     fn corrupt_files(&self) -> BTreeSet<String> {
-        let volume = self.parts.node.corrupt_files().into_iter();
+        let volume = self.deps.node.corrupt_files().into_iter();
         let paths = volume.map(|corruption| corruption.path);
-        let paths = paths.chain(self.parts.journal.damaged_files());
+        let paths = paths.chain(self.deps.journal.corrupt_files());
         paths.collect()
     }
 }
 
 impl Views for Health {
     fn live(&self) -> Result<(), String> {
-        self.workers()
+        self.check_workers()
     }
 
     fn checks(&self) -> Vec<Check> {
-        let full = self.parts.space.is_full();
+        let full = self.deps.space.is_full();
         let full = full.then(|| "the disk is full; writes fail until space is freed".to_owned());
-        let write_error = self.parts.node.write_failure();
+        let write_error = self.deps.node.write_failure();
         let corrupt = self.corrupt_files();
         let count = corrupt.len();
         let corrupt = corrupt.first();
         let corrupt = corrupt.map(|first| format!("{count} corrupt, including {first}"));
-        let condition = self.parts.broker.condition();
-        let [shards, partitions] = storage_checks(&condition);
-        let (txns, groups) = (self.parts.broker.txns(), self.parts.broker.offsets());
-        let coordinators = loading(txns.slots_loading(), groups.slots_loading())
+        let health = self.deps.broker.storage_health();
+        let [shards, partitions] = storage_checks(&health);
+        let (txns, groups) = (self.deps.broker.txns(), self.deps.broker.offsets());
+        let coordinators = loading_message(txns.slots_loading(), groups.slots_loading())
             .or_else(|| {
                 groups
                     .is_loading()
@@ -219,51 +220,51 @@ impl Views for Health {
             })
             .or_else(|| write_error.is_some().then(write_failure_message));
         let disk =
-            full.or_else(|| write_error.map(|why| format!("disk writes are failing: {why}")));
+            full.or_else(|| write_error.map(|reason| format!("disk writes are failing: {reason}")));
         let mut checks = vec![
-            Check::new("workers", self.workers()),
-            Check::new("listeners", self.accepting()),
-            Check::new("owner", self.owner()),
+            Check::new("workers", self.check_workers()),
+            Check::new("listeners", self.check_accepting()),
+            Check::new("owner", self.check_ownership()),
             shards,
             partitions,
-            Check::degraded("configs", condition.refused),
+            Check::degraded("configs", health.refused),
             Check::degraded("coordinators", coordinators),
             Check::degraded("files", corrupt),
             Check::degraded("disk", disk),
         ];
-        checks.extend(self.parts.broker.cluster_link().map(cluster));
-        let problem = self.parts.broker.security().and_then(|it| it.problem());
-        checks.extend(problem.map(|why| Check::degraded("security", Some(why))));
+        checks.extend(self.deps.broker.cluster_link().map(check_cluster));
+        let problem = self.deps.broker.security().and_then(|it| it.reload_error());
+        checks.extend(problem.map(|reason| Check::degraded("security", Some(reason))));
         checks
     }
 
     fn metrics(&self) -> Result<String, String> {
         let gauge = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        let metrics = &self.parts.metrics;
-        let taken = self.parts.requests.taken();
-        metrics.inflight_bytes.set(gauge(taken));
-        let taken = self.parts.broker.response_budget().taken();
-        metrics.answer_bytes.set(gauge(taken));
-        let condition = self.parts.broker.condition();
+        let metrics = &self.deps.metrics;
+        let used_bytes = self.deps.request_budget.reserved_bytes();
+        metrics.inflight_bytes.set(gauge(used_bytes));
+        let used_bytes = self.deps.broker.response_budget().reserved_bytes();
+        metrics.answer_bytes.set(gauge(used_bytes));
+        let health = self.deps.broker.storage_health();
         let gauges = &metrics.condition;
-        gauges.partitions.set(gauge(condition.partitions));
-        gauges.partitions_offline.set(gauge(condition.offline));
-        gauges.shards_offline.set(gauge(condition.closed.len()));
+        gauges.partitions.set(gauge(health.partitions));
+        gauges.partitions_offline.set(gauge(health.offline));
+        gauges.shards_offline.set(gauge(health.closed.len()));
         gauges.damaged_files.set(gauge(self.corrupt_files().len()));
-        gauges.disk_full.set(i64::from(self.parts.space.is_full()));
+        gauges.disk_full.set(i64::from(self.deps.space.is_full()));
         metrics.encode().map_err(|error| error.to_string())
     }
 }
 
 /// Binds the admin address. Port 0 takes a free one.
 pub(crate) fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr), StartError> {
-    let failed = |source| StartError::Bind {
+    let bind_error = |source| StartError::Bind {
         key: "admin.listen",
         address: address.to_string(),
         source,
     };
-    let listener = TcpListener::bind(address).map_err(failed)?;
-    let bound = listener.local_addr().map_err(failed)?;
+    let listener = TcpListener::bind(address).map_err(bind_error)?;
+    let bound = listener.local_addr().map_err(bind_error)?;
     Ok((listener, bound))
 }
 
@@ -271,7 +272,7 @@ pub(crate) fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Sta
 pub(crate) fn serve(
     env: &Env,
     listener: TcpListener,
-    (parts, config, security): (Parts, &Config, &Security),
+    (parts, config, security): (Dependencies, &Config, &Security),
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let mut options = options(&security.config);
@@ -284,13 +285,13 @@ pub(crate) fn serve(
 pub(crate) fn serve_starting(
     env: &Env,
     listener: TcpListener,
-    why: String,
+    reason: String,
     (token, security): (Option<Token>, &SecurityConfig),
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let clock = Arc::clone(&env.clock);
     let sleep: admin_api::Sleep = Arc::new(move |time| clock.sleep(time));
-    let views = Arc::new(NotStarted(why));
+    let views = Arc::new(NotStarted(reason));
     let stop = stop.cancelled_owned();
     on_thread(
         env,

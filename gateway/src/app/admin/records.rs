@@ -80,8 +80,8 @@ impl Page {
             }
             self.add(batch, *status).map_err(|error| {
                 let (first, next) = (batch.base_offset, batch.last_offset + 1);
-                let why = format!("failed to decode offset {first}: {error}; try offset {next}");
-                Problem::unavailable("Damaged", why)
+                let reason = format!("failed to decode offset {first}: {error}; try offset {next}");
+                Problem::unavailable("Damaged", reason)
             })?;
         }
         Ok(self)
@@ -103,11 +103,13 @@ pub(super) async fn read(
     while !page.is_done() {
         let read = partition.read_with_status(page.remaining.start, page.remaining.end, READ_BYTES);
         let batches = read.await.map_err(|error| match error {
-            ReadError::OffsetOutOfRange => Problem::later("the records were deleted meanwhile"),
-            error => Problem::later(format!("failed to read the partition: {error}")),
+            ReadError::OffsetOutOfRange => {
+                Problem::retry_later("the records were deleted meanwhile")
+            }
+            error => Problem::retry_later(format!("failed to read the partition: {error}")),
         })?;
         let added = partition.run_blocking(move || page.add_all(&batches)).await;
-        page = added.ok_or_else(|| Problem::later("failed to start a thread"))??;
+        page = added.ok_or_else(|| Problem::retry_later("failed to start a thread"))??;
     }
     Ok((page.records, page.remaining.start))
 }

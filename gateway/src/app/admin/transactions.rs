@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use admin_api::views::{
     Bounds, BoxFuture, ClusterViews, DataViews, HistoryView, HoldView, IdPattern, Job, KafkaCode,
-    NoPartition, PartitionView, Pass, ProducerVisitor,
+    NoPartition, PartitionView, PassResult, ProducerVisitor,
 };
 use admin_api::{Faults, TxnViews};
 use coordinator::machine::group::GroupError;
@@ -27,8 +27,8 @@ use store_adapter::volume::Volume;
 use tokio::sync::{mpsc, oneshot};
 
 use super::cluster::Cluster;
-use super::data::{Data, led_partition};
-use crate::app::boot::Running;
+use super::data::{BrokerData, leader_partition};
+use crate::app::boot::RunningBroker;
 use crate::app::sockets::host_and_port;
 use crate::broker::Broker;
 use crate::broker::txns::history::History;
@@ -39,7 +39,7 @@ use crate::layers::faults::Injector;
 use crate::metrics::error_name;
 
 /// Maximum transactional IDs that one `reap` or `reconcile` call processes.
-const PASS_MAX: usize = 10_000;
+const IDS_PER_RUN_MAX: usize = 10_000;
 /// Transactional IDs processed concurrently.
 const CONCURRENCY_MAX: usize = 64;
 /// Maximum jobs queued for the I/O task, and for the worker.
@@ -55,13 +55,17 @@ pub(crate) struct Transactions {
     faults: Option<Arc<Injector>>,
     files: IoTask,
     cluster: Option<Cluster>,
-    data: Data,
+    data: BrokerData,
     /// Sends slow queries to the worker thread.
     jobs: mpsc::Sender<Job>,
 }
 
 impl Transactions {
-    pub(crate) fn new(env: &Env, running: &Running, faults: Option<Arc<Injector>>) -> Arc<Self> {
+    pub(crate) fn new(
+        env: &Env,
+        running: &RunningBroker,
+        faults: Option<Arc<Injector>>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             env: env.clone(),
             broker: Arc::clone(&running.broker),
@@ -70,7 +74,7 @@ impl Transactions {
             faults,
             files: IoTask::start(env, running.node.volume()),
             cluster: Cluster::of(&running.broker),
-            data: Data::of(running),
+            data: BrokerData::of(running),
             jobs: start_worker(env),
         })
     }
@@ -112,8 +116,8 @@ impl TxnViews for Transactions {
     }
 
     fn id_pattern(&self, pattern: &str) -> Result<IdPattern, String> {
-        let wrong = |_| "must be a valid regular expression that is not too complex".to_owned();
-        let compiled = list_transactions::pattern(pattern).map_err(wrong)?;
+        let invalid = |_| "must be a valid regular expression that is not too complex".to_owned();
+        let compiled = list_transactions::pattern(pattern).map_err(invalid)?;
         Ok(Box::new(move |id| {
             let compiled = compiled.as_ref();
             compiled.is_none_or(|compiled| compiled.is_match(id))
@@ -139,7 +143,7 @@ impl TxnViews for Transactions {
     }
 
     fn why_stuck(&self, id: &str) -> Option<Arc<str>> {
-        self.broker.txns().why_stuck(id)
+        self.broker.txns().finish_error(id)
     }
 
     fn history<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<HistoryView, String>> {
@@ -161,7 +165,7 @@ impl TxnViews for Transactions {
         partition: i32,
         visitor: ProducerVisitor<'_>,
     ) -> Result<PartitionView, NoPartition> {
-        let partition = led_partition(&self.broker, topic, partition)?;
+        let partition = leader_partition(&self.broker, topic, partition)?;
         let (visible, ()) = partition.with_producers(visitor);
         Ok(PartitionView {
             topic_id: partition.id().topic.to_string(),
@@ -174,7 +178,7 @@ impl TxnViews for Transactions {
     }
 
     fn bounds(&self, topic: &str, partition: i32) -> Option<Bounds> {
-        let visible = led_partition(&self.broker, topic, partition)
+        let visible = leader_partition(&self.broker, topic, partition)
             .ok()?
             .visible();
         Some(Bounds {
@@ -245,18 +249,18 @@ impl TxnViews for Transactions {
     }
 
     /// Aborts the transactions that have timed out.
-    fn reap(&self) -> BoxFuture<'_, Pass> {
+    fn reap(&self) -> BoxFuture<'_, PassResult> {
         let txns = self.broker.txns();
-        let due = txns.overdue(self.env.clock.wall_ms());
+        let due = txns.timed_out_ids(self.env.clock.wall_ms());
         let reap = move |id: Arc<str>| async move {
-            let reaped = txns.reap(&id).await;
+            let reaped = txns.abort_if_timed_out(&id).await;
             reaped.map_err(|error| error.to_string())
         };
-        Box::pin(run_pass(due, reap))
+        Box::pin(run_for_ids(due, reap))
     }
 
-    fn reconcile(&self) -> BoxFuture<'_, Pass> {
-        Box::pin(finish(self.broker.txns().clone()))
+    fn reconcile(&self) -> BoxFuture<'_, PassResult> {
+        Box::pin(complete_prepared(self.broker.txns().clone()))
     }
 
     /// Injects a fault that delays the markers of one transactional ID, or of all.
@@ -272,7 +276,7 @@ impl TxnViews for Transactions {
         if found {
             let txns = self.broker.txns().clone();
             self.spawn(Box::pin(async move {
-                finish(txns).await;
+                complete_prepared(txns).await;
             }));
         }
         found
@@ -305,59 +309,59 @@ fn hold_view(hold: Hold) -> HoldView {
 }
 
 /// Completes prepared transactions, and flushes the completed states to their slot files.
-async fn finish(txns: Txns) -> Pass {
-    let due = txns.unfinished();
-    let one = txns.clone();
+async fn complete_prepared(txns: Txns) -> PassResult {
+    let due = txns.prepared_ids();
+    let shared = txns.clone();
     let reconcile = move |id: Arc<str>| {
-        let txns = one.clone();
+        let txns = shared.clone();
         async move {
             match txns.reconcile(&id).await {
                 Ok(true) => Ok(true),
-                Ok(false) => Err(match txns.why_stuck(&id) {
-                    Some(why) => why.to_string(),
+                Ok(false) => Err(match txns.finish_error(&id) {
+                    Some(reason) => reason.to_string(),
                     None => "the commit or abort is still in progress".to_owned(),
                 }),
                 Err(error) => Err(error.to_string()),
             }
         }
     };
-    let pass = run_pass(due, reconcile).await;
+    let report = run_for_ids(due, reconcile).await;
     txns.flush();
-    pass
+    report
 }
 
 /// Runs `action` for up to [`IDS_PER_RUN_MAX`] due IDs, and reports which succeeded or failed.
 /// `action` returns whether it had anything to do.
-async fn run_pass<F: Future<Output = Result<bool, String>> + Send>(
+async fn run_for_ids<F: Future<Output = Result<bool, String>> + Send>(
     due: Vec<Arc<str>>,
-    one: impl Fn(Arc<str>) -> F + Send,
-) -> Pass {
-    let remaining = due.len().saturating_sub(PASS_MAX);
-    let due = due.into_iter().take(PASS_MAX);
+    action: impl Fn(Arc<str>) -> F + Send,
+) -> PassResult {
+    let remaining = due.len().saturating_sub(IDS_PER_RUN_MAX);
+    let due = due.into_iter().take(IDS_PER_RUN_MAX);
     let jobs = due.map(|id| {
-        let job = one(Arc::clone(&id));
+        let job = action(Arc::clone(&id));
         async move { (id.to_string(), job.await) }
     });
     let jobs: Vec<_> = jobs.collect();
     let mut outcomes = stream::iter(jobs).buffer_unordered(CONCURRENCY_MAX);
-    let mut pass = Pass {
+    let mut report = PassResult {
         remaining,
-        ..Pass::default()
+        ..PassResult::default()
     };
     while let Some((id, outcome)) = outcomes.next().await {
         match outcome {
-            Ok(true) => pass.done.push(id),
+            Ok(true) => report.done.push(id),
             // Another task or a client ended it first.
             Ok(false) => {}
-            Err(error) => pass.failed.push((id, error)),
+            Err(error) => report.failed.push((id, error)),
         }
     }
-    pass.done.sort_unstable();
-    pass.failed.sort_unstable();
-    pass
+    report.done.sort_unstable();
+    report.failed.sort_unstable();
+    report
 }
 
-type Read = Box<dyn FnOnce(SharedFiles) -> BoxFuture<'static, ()> + Send>;
+type ReadJob = Box<dyn FnOnce(SharedFiles) -> BoxFuture<'static, ()> + Send>;
 
 /// Starts a dedicated thread that runs jobs one at a time, until the sender is dropped.
 fn start_worker(env: &Env) -> mpsc::Sender<Job> {
@@ -376,11 +380,11 @@ fn start_worker(env: &Env) -> mpsc::Sender<Job> {
 
 /// Reads files on the volume, one job at a time. Dropping it ends the task.
 #[derive(Debug)]
-struct IoTask(mpsc::Sender<Read>);
+struct IoTask(mpsc::Sender<ReadJob>);
 
 impl IoTask {
     fn start(env: &Env, volume: Arc<dyn Volume>) -> Self {
-        let (jobs, mut queue) = mpsc::channel::<Read>(JOBS_MAX);
+        let (jobs, mut queue) = mpsc::channel::<ReadJob>(JOBS_MAX);
         let task = async move {
             while let Some(job) = queue.recv().await {
                 job(SharedFiles(Arc::clone(&volume))).await;
@@ -395,7 +399,7 @@ impl IoTask {
         read: impl FnOnce(SharedFiles) -> F + Send + 'static,
     ) -> Result<T, String> {
         let (done, wait) = oneshot::channel();
-        let job: Read = Box::new(move |files| {
+        let job: ReadJob = Box::new(move |files| {
             Box::pin(async move {
                 if done.send(read(files).await).is_err() {
                     tracing::debug!("admin request was canceled during a file read");

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use gateway::config::{
-    Config, ConfigError, FileFormat, Origin, Setting, Settings, Unused, read_environment, read_file,
+    Config, ConfigError, FileFormat, Origin, Setting, Settings, UnusedKey, read_environment,
+    read_file,
 };
 
 use crate::commands::acl::Acl;
@@ -179,8 +180,8 @@ pub(super) fn environment_settings() -> Settings {
 }
 
 /// The directory that a flag names, or else the one that a broker would take from the environment.
-pub(super) fn data_dir_or_default(given: Option<PathBuf>) -> PathBuf {
-    given.unwrap_or_else(|| environment_settings().get("log.dirs").value.into())
+pub(super) fn data_dir_or_default(flag: Option<PathBuf>) -> PathBuf {
+    flag.unwrap_or_else(|| environment_settings().get("log.dirs").value.into())
 }
 
 /// The error for a first argument that looks like a command but is unknown. It would otherwise be
@@ -209,10 +210,10 @@ pub(super) fn conflicting_targets() -> Option<String> {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let words: Vec<String> = words.take_while(|word| word != "--").collect();
     TARGET_FLAGS.iter().find_map(|names| {
-        let mut values = words.iter().enumerate().filter_map(|(at, word)| {
+        let mut values = words.iter().enumerate().filter_map(|(index, word)| {
             // The forms are `FLAG VALUE`, `--flag=VALUE`, and `-bVALUE` or `-b=VALUE`.
             match names.iter().find_map(|name| word.strip_prefix(name))? {
-                "" => words.get(at + 1).map(String::as_str),
+                "" => words.get(index + 1).map(String::as_str),
                 rest if word.starts_with("--") => rest.strip_prefix('='),
                 rest => Some(rest.trim_start_matches('=')),
             }
@@ -242,12 +243,12 @@ impl Sources {
             settings.set(key, value, Origin::DEFAULT_FLAG);
         }
         if let Some(file) = &self.config {
-            let form = if self.properties {
+            let format = if self.properties {
                 FileFormat::Properties
             } else {
                 FileFormat::of(file)
             };
-            read_file(&mut settings, file, form)?;
+            read_file(&mut settings, file, format)?;
         }
         if let Some((name, filter)) = environment.iter().find(|(name, _)| name == "RUST_LOG") {
             let origin = Origin::Environment(name.clone());
@@ -284,12 +285,12 @@ impl Sources {
         }
         // Resolves config provider placeholders and derived keys.
         settings.complete(&environment);
-        let is_mangled = |setting: &Setting| {
+        let has_invalid_utf8 = |setting: &Setting| {
             matches!(setting.origin, Origin::Environment(_)) && setting.value.contains('\u{fffd}')
         };
         if let Some((key, _)) = settings
             .all_given()
-            .find(|(_, setting)| is_mangled(setting))
+            .find(|(_, setting)| has_invalid_utf8(setting))
         {
             return Err(settings.invalid_value(key, "valid UTF-8"));
         }
@@ -304,7 +305,7 @@ impl Sources {
         let config = Config::new(settings)?;
         if self.strict_config && !settings.unused().is_empty() {
             let unused = settings.unused().iter();
-            let all: Vec<String> = unused.map(Unused::to_string).collect();
+            let all: Vec<String> = unused.map(UnusedKey::to_string).collect();
             return Err(ConfigError::Strict(all.join("; ")));
         }
         Ok(config)

@@ -8,7 +8,7 @@ use clap::{Arg, Command, CommandFactory};
 
 use crate::arguments::Arguments;
 
-const HEAD: &str = "# Command line
+const HEADER: &str = "# Command line
 
 `fencepost` runs the broker (`serve`, the default command) and includes tools to operate it.
 `fencepost COMMAND --help` prints the same descriptions as this page.
@@ -76,7 +76,7 @@ read was acknowledged. With `--txn`, either all records are committed or none ar
 | SIGUSR1 | Logs the number of connections, topics and partitions |
 ";
 
-const FOOT: &str = "
+const FOOTER: &str = "
 ---
 
 This page is generated from the argument definitions in `gateway/src/bin/fencepost/`. To update it,
@@ -86,18 +86,18 @@ run `UPDATE_GOLDEN=1 scripts/test.sh only unit docs::`.
 fn page() -> String {
     let mut root = <Arguments as CommandFactory>::command();
     root.build();
-    let mut page = HEAD.to_owned();
+    let mut page = HEADER.to_owned();
     for command in root.get_subcommands() {
-        write(
+        write_section(
             command,
             &format!("fencepost {}", command.get_name()),
             &mut page,
         );
     }
-    page + FOOT
+    page + FOOTER
 }
 
-fn write(command: &Command, name: &str, page: &mut String) {
+fn write_section(command: &Command, name: &str, page: &mut String) {
     if command.get_name() == "help" {
         return;
     }
@@ -106,7 +106,7 @@ fn write(command: &Command, name: &str, page: &mut String) {
     let subcommands: Vec<&Command> = command.get_subcommands().collect();
     if !subcommands.is_empty() {
         for sub in subcommands {
-            write(sub, &format!("{name} {}", sub.get_name()), page);
+            write_section(sub, &format!("{name} {}", sub.get_name()), page);
         }
         return;
     }
@@ -118,14 +118,23 @@ fn write(command: &Command, name: &str, page: &mut String) {
             .map(ToString::to_string)
             .unwrap_or_default();
         let help = help.replace('|', "\\|");
-        writeln!(page, "| {} | {help}{} |", usage(argument), values(argument)).unwrap();
+        writeln!(
+            page,
+            "| {} | {help}{} |",
+            usage(argument),
+            value_hints(argument)
+        )
+        .unwrap();
     }
 }
 
 fn usage(argument: &Arg) -> String {
     let names = argument.get_value_names().unwrap_or_default();
-    let takes = argument.get_action().takes_values();
-    let value = names.first().filter(|_| takes).map(ToString::to_string);
+    let takes_values = argument.get_action().takes_values();
+    let value = names
+        .first()
+        .filter(|_| takes_values)
+        .map(ToString::to_string);
     let short = argument.get_short().map(|short| format!("-{short}"));
     let long = argument.get_long().map(|long| format!("--{long}"));
     let flags: Vec<String> = short.into_iter().chain(long).collect();
@@ -136,7 +145,7 @@ fn usage(argument: &Arg) -> String {
     }
 }
 
-fn values(argument: &Arg) -> String {
+fn value_hints(argument: &Arg) -> String {
     if !argument.get_action().takes_values() {
         return String::new();
     }
@@ -169,8 +178,12 @@ fn command_line_page_is_current() {
         std::io::Write::write_all(&mut file, page.as_bytes()).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    let repair = "UPDATE_GOLDEN=1 scripts/test.sh only unit docs::";
-    assert!(written == page, "{} is stale; run {repair}", path.display());
+    let update_command = "UPDATE_GOLDEN=1 scripts/test.sh only unit docs::";
+    assert!(
+        written == page,
+        "{} is stale; run {update_command}",
+        path.display()
+    );
 }
 
 #[test]

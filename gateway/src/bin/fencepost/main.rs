@@ -23,8 +23,8 @@ use output::Failure;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Some(why) = arguments::unknown_command().or_else(arguments::conflicting_targets) {
-        return output::finish(Err(Failure::Usage(why)));
+    if let Some(reason) = arguments::unknown_command().or_else(arguments::conflicting_targets) {
+        return output::finish(Err(Failure::Usage(reason)));
     }
     // Invalid arguments end the process here, with code 2.
     match Arguments::parse().command() {

@@ -113,7 +113,7 @@ struct Entry {
     /// Position in the read order.
     position: u64,
     /// The high watermark and log start offset last sent.
-    sent: Option<(i64, i64)>,
+    last_sent: Option<(i64, i64)>,
 }
 
 #[derive(Debug)]
@@ -121,7 +121,7 @@ struct Session {
     epoch: i32,
     by_id: bool,
     created_ms: u64,
-    used_ms: u64,
+    last_used_ms: u64,
     next_position: u64,
     entries: BTreeMap<FetchKey, Entry>,
     order: BTreeMap<u64, FetchKey>,
@@ -205,7 +205,7 @@ impl FetchSessions {
         } else {
             session.epoch + 1
         };
-        session.used_ms = now_ms;
+        session.last_used_ms = now_ms;
         let before = session.bytes;
         let forgotten: BTreeSet<FetchKey> = request.forgotten.into_iter().collect();
         for key in &forgotten {
@@ -213,8 +213,8 @@ impl FetchSessions {
         }
         let mut fits = true;
         // As in Kafka, a partition that is both requested and forgotten is forgotten.
-        let wanted = request.wishes.into_iter();
-        for (key, params) in wanted.filter(|(key, _)| !forgotten.contains(key)) {
+        let requested = request.wishes.into_iter();
+        for (key, params) in requested.filter(|(key, _)| !forgotten.contains(key)) {
             fits = session.put(key, params);
             if !fits {
                 break;
@@ -244,17 +244,22 @@ impl FetchSessions {
     }
 
     /// Records a partition's response. Returns whether an incremental response must include it.
-    pub fn answer(&mut self, session_id: i32, key: &FetchKey, summary: ResponseSummary) -> bool {
+    pub fn record_response(
+        &mut self,
+        session_id: i32,
+        key: &FetchKey,
+        summary: ResponseSummary,
+    ) -> bool {
         let Some(session) = self.sessions.get_mut(&session_id) else {
             return true;
         };
         let Some(entry) = session.entries.get_mut(key) else {
             return true;
         };
-        let now = (summary.high_watermark, summary.log_start);
-        let changed = entry.sent != Some(now);
+        let offsets = (summary.high_watermark, summary.log_start);
+        let changed = entry.last_sent != Some(offsets);
         // After an error, the next response includes the partition even if it is unchanged.
-        entry.sent = (!summary.has_error).then_some(now);
+        entry.last_sent = (!summary.has_error).then_some(offsets);
         if summary.has_records {
             // Move it to the end of the read order, so that it cannot starve the other partitions.
             session.order.remove(&entry.position);
@@ -263,6 +268,11 @@ impl FetchSessions {
             session.next_position += 1;
         }
         changed || summary.has_records || summary.has_error
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn answer(&mut self, session_id: i32, key: &FetchKey, summary: ResponseSummary) -> bool {
+        self.record_response(session_id, key, summary)
     }
 
     /// Creates a session and returns its ID, or 0 if it is empty or does not fit in the cache.
@@ -284,7 +294,7 @@ impl FetchSessions {
             epoch: 1,
             by_id: request.by_id,
             created_ms: now_ms,
-            used_ms: now_ms,
+            last_used_ms: now_ms,
             next_position: 0,
             entries: BTreeMap::new(),
             order: BTreeMap::new(),
@@ -317,9 +327,9 @@ impl FetchSessions {
 
     /// The least recently used session, if it has been idle long enough to evict.
     fn evictable_lru(&self, now_ms: u64) -> Option<i32> {
-        let idle = |session: &Session| now_ms.saturating_sub(session.used_ms) >= EVICTION_MS;
+        let idle = |session: &Session| now_ms.saturating_sub(session.last_used_ms) >= EVICTION_MS;
         let idle = self.sessions.iter().filter(|(_, session)| idle(session));
-        idle.min_by_key(|(id, session)| (session.used_ms, **id))
+        idle.min_by_key(|(id, session)| (session.last_used_ms, **id))
             .map(|(id, _)| *id)
     }
 
@@ -387,7 +397,7 @@ impl Session {
             Entry {
                 params,
                 position,
-                sent: None,
+                last_sent: None,
             },
         );
         true

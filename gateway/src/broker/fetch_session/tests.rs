@@ -97,21 +97,21 @@ fn unchanged_partitions_are_omitted_and_served_ones_move_last() {
     cache.plan(request(0, 0, &[0, 1, 2]), 0, 7).unwrap();
     for partition in 0..3 {
         assert!(
-            cache.answer(7, &key(partition), idle(5)),
+            cache.record_response(7, &key(partition), idle(5)),
             "the first response names all"
         );
     }
     cache.plan(request(7, 1, &[]), 0, 0).unwrap();
-    assert!(!cache.answer(7, &key(0), idle(5)));
+    assert!(!cache.record_response(7, &key(0), idle(5)));
     assert!(
-        cache.answer(7, &key(1), idle(6)),
+        cache.record_response(7, &key(1), idle(6)),
         "a moved high watermark is news"
     );
     let records = ResponseSummary {
         has_records: true,
         ..idle(6)
     };
-    assert!(cache.answer(7, &key(0), records));
+    assert!(cache.record_response(7, &key(0), records));
     let order: Vec<i32> = cache
         .plan(request(7, 2, &[]), 0, 0)
         .unwrap()
@@ -124,9 +124,9 @@ fn unchanged_partitions_are_omitted_and_served_ones_move_last() {
         has_error: true,
         ..idle(6)
     };
-    assert!(cache.answer(7, &key(2), failed));
+    assert!(cache.record_response(7, &key(2), failed));
     assert!(
-        cache.answer(7, &key(2), idle(6)),
+        cache.record_response(7, &key(2), idle(6)),
         "the first response after an error names it"
     );
 }

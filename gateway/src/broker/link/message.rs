@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use coordinator::machine::txn::{Added, Client, RequestedPartition, Session, TxnError, Verified};
+use coordinator::machine::txn::{
+    AddResult, Client, RequestedPartition, Session, TxnError, VerifyResult,
+};
 use coordinator::service::txns::PendingMarkerReport;
 use serde::{Deserialize, Serialize};
 use store_adapter::ids::ProducerId;
@@ -26,7 +28,7 @@ pub(crate) enum Request {
     Hint(Hint),
     /// Makes the receiver load and apply the controller's latest assignment before it responds.
     CatchUp,
-    Forward(Forwarded),
+    Forward(ForwardedRequest),
     /// A query of the admin API, which defines its form.
     Admin(String),
     Ping,
@@ -59,7 +61,7 @@ pub(crate) enum Hint {
 /// A Kafka request for the controller, with the identity of its client.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Forwarded {
+pub(crate) struct ForwardedRequest {
     pub(crate) key: i16,
     pub(crate) version: i16,
     pub(crate) client_id: Option<String>,
@@ -84,8 +86,8 @@ pub(crate) struct Producer {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Response {
-    Verified(Verified),
-    Added(Added),
+    Verified(VerifyResult),
+    Added(AddResult),
     /// For `VerifyGroup`: the open transaction's sequence number, if the group is in it.
     InTxn(Option<u64>),
     Undecided(PendingMarkerReport),

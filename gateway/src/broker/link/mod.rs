@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator::machine::txn::{Added, Client, RequestedPartition, Session, TxnError, Verified};
+use coordinator::machine::txn::{
+    AddResult, Client, RequestedPartition, Session, TxnError, VerifyResult,
+};
 use coordinator::service::cluster::{ClusterNode, Member};
 use coordinator::service::txns::PendingMarkerReport;
 use futures_util::future::join_all;
@@ -48,7 +50,7 @@ pub trait PeerTransport: Send + Sync + Debug + 'static {
 
 /// The client for requests to other brokers. Clones share their state.
 #[derive(Debug, Clone)]
-pub(crate) struct Link {
+pub(crate) struct PeerLink {
     env: Env,
     node: ClusterNode,
     transport: Arc<dyn PeerTransport>,
@@ -56,7 +58,7 @@ pub(crate) struct Link {
     unreachable: Arc<Mutex<BTreeMap<BrokerId, String>>>,
 }
 
-impl Link {
+impl PeerLink {
     pub(crate) fn new(env: &Env, node: &ClusterNode, transport: Arc<dyn PeerTransport>) -> Self {
         Self {
             env: env.clone(),
@@ -71,7 +73,7 @@ impl Link {
     }
 
     /// The other live brokers.
-    pub(crate) fn others(&self) -> Vec<BrokerId> {
+    pub(crate) fn live_peers(&self) -> Vec<BrokerId> {
         let roster = self.node.roster();
         let roster = roster.borrow();
         let live = roster.members.iter().filter(|member| member.is_live());
@@ -96,12 +98,12 @@ impl Link {
             .cloned();
         let member = member.ok_or_else(|| PeerError::NotSent("it is not running".to_owned()))?;
         let request = serde_json::to_vec(request).map_err(|e| PeerError::NotSent(e.to_string()))?;
-        let is_same = |now: &Member| is_target(now) && now.instance == member.instance;
-        let unknown = |why: &str| PeerError::Unknown(why.to_owned());
+        let is_same = |current: &Member| is_target(current) && current.instance == member.instance;
+        let unknown = |reason: &str| PeerError::Unknown(reason.to_owned());
         let response = tokio::select! {
             biased;
             response = self.transport.call(&self.node, &member, request.into()) => response?,
-            _ = roster.wait_for(|now| !now.members.iter().any(is_same)) => {
+            _ = roster.wait_for(|current| !current.members.iter().any(is_same)) => {
                 return Err(unknown("it stopped before it responded"));
             }
             () = self.env.clock.sleep(timeout) => return Err(unknown("the request timed out")),
@@ -115,7 +117,7 @@ impl Link {
         request: &Request,
     ) -> Vec<(BrokerId, Result<Response, PeerError>)> {
         let call = async |to| (to, self.call(to, request, PEER_TIMEOUT).await);
-        join_all(self.others().into_iter().map(call)).await
+        join_all(self.live_peers().into_iter().map(call)).await
     }
 
     /// Notifies a broker, in the background, that shared files changed. A lost hint only delays it
@@ -127,7 +129,7 @@ impl Link {
     }
 
     pub(crate) fn hint_all(&self, hint: Hint) {
-        for to in self.others() {
+        for to in self.live_peers() {
             self.hint(to, hint);
         }
     }
@@ -154,7 +156,7 @@ impl Link {
         &self,
         (id, session, client): (&str, Session, Option<&Client>),
         request: impl FnOnce(Txn) -> Request,
-        expected: fn(Response) -> Option<T>,
+        extract: fn(Response) -> Option<T>,
     ) -> BoxFuture<'static, Result<T, TxnError>> {
         let owner = self.node.view().assignment.txn_slot(id);
         let owner = owner.map(|(_, owner)| owner.broker);
@@ -170,27 +172,27 @@ impl Link {
             match link.call(to, &request, PEER_TIMEOUT).await {
                 Ok(Response::Failed(error)) => Err(error),
                 response => {
-                    (response.ok().and_then(expected)).ok_or(TxnError::CoordinatorNotAvailable)
+                    (response.ok().and_then(extract)).ok_or(TxnError::CoordinatorNotAvailable)
                 }
             }
         })
     }
 }
 
-fn added(response: Response) -> Option<Added> {
+fn into_added(response: Response) -> Option<AddResult> {
     match response {
         Response::Added(added) => Some(added),
         _ => None,
     }
 }
 
-impl Peers for Link {
+impl Peers for PeerLink {
     fn verify_partitions(
         &self,
         id: &str,
         session: Session,
         partitions: &[RequestedPartition],
-    ) -> BoxFuture<'static, Result<Verified, TxnError>> {
+    ) -> BoxFuture<'static, Result<VerifyResult, TxnError>> {
         let request = |txn| Request::VerifyPartitions(txn, partitions.to_vec());
         self.call_coordinator((id, session, None), request, |response| match response {
             Response::Verified(verified) => Some(verified),
@@ -204,9 +206,9 @@ impl Peers for Link {
         session: Session,
         partitions: &[RequestedPartition],
         client: Option<&Client>,
-    ) -> BoxFuture<'static, Result<Added, TxnError>> {
+    ) -> BoxFuture<'static, Result<AddResult, TxnError>> {
         let request = |txn| Request::AddPartitions(txn, partitions.to_vec());
-        self.call_coordinator((id, session, client), request, added)
+        self.call_coordinator((id, session, client), request, into_added)
     }
 
     fn verify_group(
@@ -228,9 +230,9 @@ impl Peers for Link {
         session: Session,
         group: &Arc<str>,
         client: Option<&Client>,
-    ) -> BoxFuture<'static, Result<Added, TxnError>> {
+    ) -> BoxFuture<'static, Result<AddResult, TxnError>> {
         let request = |txn| Request::AddGroup(txn, group.clone());
-        self.call_coordinator((id, session, client), request, added)
+        self.call_coordinator((id, session, client), request, into_added)
     }
 
     /// Collects the decided transactions whose markers may be unwritten. A broker that does not
@@ -243,8 +245,8 @@ impl Peers for Link {
         Box::pin(async move {
             let mut all = PendingMarkerReport::default();
             for (_, response) in link.call_all(&request).await {
-                if let Ok(Response::Undecided(found)) = response {
-                    all = all.and(found);
+                if let Ok(Response::Undecided(report)) = response {
+                    all = all.and(report);
                 }
             }
             Ok(all)

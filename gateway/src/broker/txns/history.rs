@@ -29,7 +29,7 @@ pub use crate::metrics::HistoryCounters;
 /// Maximum queued transitions; further ones are dropped.
 const QUEUE_MAX: usize = 4096;
 /// Maximum partitions and groups in all queued transitions; further transitions are dropped.
-const QUEUE_NAMES_MAX: usize = 1 << 18;
+const QUEUE_PARTICIPANTS_MAX: usize = 1 << 18;
 /// The time between batches of writes under load. A thread wake-up and a write for each transition
 /// would cost a fifteenth of the broker's CPU time.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,7 +44,7 @@ const SLOT_FILES_MAX: usize = 64;
 /// Largest file that is read. One batch with many partitions can far exceed the roll size.
 const READ_BYTES_MAX: u64 = 64 << 20;
 /// How long entries are dropped after a failed write.
-const PAUSE: Duration = Duration::from_secs(5);
+const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The retained history of one transactional ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -79,31 +79,35 @@ pub struct History {
     commands: mpsc::Sender<Command>,
     /// Enforces [`QUEUE_PARTICIPANTS_MAX`].
     budget: Arc<Semaphore>,
-    owned: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
+    slot_epochs: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
     counters: Arc<HistoryCounters>,
     pub(crate) activity: Arc<Activity>,
 }
 
 impl History {
     /// Starts the history writer for the slots that this broker owns.
-    pub fn start(env: &Env, volume: Arc<dyn Volume>, owned: Vec<(u32, OwnerEpoch)>) -> Arc<Self> {
+    pub fn start(
+        env: &Env,
+        volume: Arc<dyn Volume>,
+        slot_epochs: Vec<(u32, OwnerEpoch)>,
+    ) -> Arc<Self> {
         let (commands, queue) = mpsc::channel(QUEUE_MAX);
         let counters = Arc::new(HistoryCounters::default());
-        let owned = Arc::new(Mutex::new(BTreeMap::from_iter(owned)));
+        let slot_epochs = Arc::new(Mutex::new(BTreeMap::from_iter(slot_epochs)));
         let worker = Worker {
             env: env.clone(),
             volume,
-            owned: Arc::clone(&owned),
-            open: BTreeMap::new(),
-            paused: None,
+            slot_epochs: Arc::clone(&slot_epochs),
+            active_files: BTreeMap::new(),
+            paused_until: None,
             counters: Arc::clone(&counters),
         };
         let task = Box::pin(worker.run(queue));
         drop(env.runtime.spawn_io("txn-history", task));
         Arc::new(Self {
             commands,
-            budget: Arc::new(Semaphore::new(QUEUE_NAMES_MAX)),
-            owned,
+            budget: Arc::new(Semaphore::new(QUEUE_PARTICIPANTS_MAX)),
+            slot_epochs,
             counters,
             activity: Arc::new(Activity::new(env.clock.wall_ms())),
         })
@@ -111,8 +115,8 @@ impl History {
 
     /// Sets the epochs under which these slots are written. A lost slot keeps its epoch, for the
     /// transitions that are still queued.
-    pub(crate) fn assign(&self, owned: &[(u32, OwnerEpoch)]) {
-        self.owned.lock().extend(owned.iter().copied());
+    pub(crate) fn assign(&self, slot_epochs: &[(u32, OwnerEpoch)]) {
+        self.slot_epochs.lock().extend(slot_epochs.iter().copied());
     }
 
     /// Counts of the entries lost since startup.
@@ -151,11 +155,12 @@ impl HistorySink for History {
         let event = Arc::new(Event {
             id: transactional_id.into(),
             transition: transition.clone(),
-            names: names(transition),
+            participants: count_participants(transition),
         });
         self.activity.record(Arc::clone(&event));
-        let names = u32::try_from(event.names.min(QUEUE_NAMES_MAX)).unwrap_or(u32::MAX);
-        let sent = match Arc::clone(&self.budget).try_acquire_many_owned(names) {
+        let participants =
+            u32::try_from(event.participants.min(QUEUE_PARTICIPANTS_MAX)).unwrap_or(u32::MAX);
+        let sent = match Arc::clone(&self.budget).try_acquire_many_owned(participants) {
             Ok(permit) => {
                 let record = Record {
                     slot,
@@ -172,12 +177,12 @@ impl HistorySink for History {
     }
 
     fn completed(&self, commit: bool, duration_ms: i64) {
-        self.activity.completed(commit, duration_ms);
+        self.activity.record_completion(commit, duration_ms);
     }
 }
 
 /// Counts the partitions and groups of a transition.
-fn names(transition: &Transition) -> usize {
+fn count_participants(transition: &Transition) -> usize {
     let partitions = transition.partitions.values().map(BTreeSet::len);
     partitions.sum::<usize>() + transition.groups.len()
 }
@@ -196,11 +201,11 @@ struct ActiveFile {
 struct Worker {
     env: Env,
     volume: Arc<dyn Volume>,
-    owned: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
+    slot_epochs: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
     /// The active file of each slot.
-    open: BTreeMap<u32, ActiveFile>,
+    active_files: BTreeMap<u32, ActiveFile>,
     /// When writes resume after a failure, by the monotonic clock.
-    paused: Option<Duration>,
+    paused_until: Option<Duration>,
     counters: Arc<HistoryCounters>,
 }
 
@@ -245,14 +250,14 @@ impl Worker {
         queue: &mut mpsc::Receiver<Command>,
     ) -> Option<Command> {
         let mut lines: BTreeMap<u32, Vec<Bytes>> = BTreeMap::new();
-        let mut taken = Some(first);
+        let mut current = Some(first);
         let mut next = None;
         let mut permits = Vec::new();
         while let Some(Record {
             slot,
             event,
             permit,
-        }) = taken.take()
+        }) = current.take()
         {
             let id = &event.id;
             match HistoryLine::of(id, &event.transition).encode() {
@@ -265,18 +270,18 @@ impl Worker {
             permits.push(permit);
             if permits.len() < QUEUE_MAX {
                 match queue.try_recv() {
-                    Ok(Command::Record(record)) => taken = Some(record),
+                    Ok(Command::Record(record)) => current = Some(record),
                     Ok(other) => next = Some(other),
                     Err(_) => {}
                 }
             }
         }
         for (slot, lines) in lines {
-            let lost = u64::try_from(lines.len()).unwrap_or(u64::MAX);
+            let count = u64::try_from(lines.len()).unwrap_or(u64::MAX);
             if self.is_paused() {
-                self.counters.failed.fetch_add(lost, Ordering::Relaxed);
+                self.counters.failed.fetch_add(count, Ordering::Relaxed);
             } else if let Err(error) = self.append(slot, &lines).await {
-                self.counters.failed.fetch_add(lost, Ordering::Relaxed);
+                self.counters.failed.fetch_add(count, Ordering::Relaxed);
                 self.pause(slot, &error);
             }
         }
@@ -285,45 +290,49 @@ impl Worker {
 
     fn is_paused(&self) -> bool {
         let now = self.env.clock.monotonic();
-        self.paused.is_some_and(|until| now < until)
+        self.paused_until.is_some_and(|until| now < until)
     }
 
     fn pause(&mut self, slot: u32, error: &VolumeError) {
-        self.paused = Some(self.env.clock.monotonic() + PAUSE);
+        self.paused_until = Some(self.env.clock.monotonic() + FAILURE_PAUSE);
         if let VolumeError::NoSpace { .. } = error {
             // `SpaceWatch` logs a full disk once. The next write overwrites any partial data.
             tracing::debug!(slot, %error, "failed to write transaction history; dropping entries");
             return;
         }
         tracing::warn!(slot, %error, "failed to write transaction history; dropping entries");
-        if let Some(open) = self.open.get_mut(&slot) {
+        if let Some(active) = self.active_files.get_mut(&slot) {
             // Make the next write roll the file.
-            open.len = FILE_BYTES_MAX;
+            active.len = FILE_BYTES_MAX;
         }
     }
 
     async fn append(&mut self, slot: u32, lines: &[Bytes]) -> Result<(), VolumeError> {
-        let epoch = self.owned.lock().get(&slot).copied();
-        let full = |open: &ActiveFile| open.len >= FILE_BYTES_MAX || Some(open.epoch) != epoch;
-        if self.open.get(&slot).is_none_or(full) {
+        let epoch = self.slot_epochs.lock().get(&slot).copied();
+        let must_roll =
+            |active: &ActiveFile| active.len >= FILE_BYTES_MAX || Some(active.epoch) != epoch;
+        if self.active_files.get(&slot).is_none_or(must_roll) {
             self.roll(slot).await?;
         }
-        let Some(open) = self.open.get_mut(&slot) else {
+        let Some(active) = self.active_files.get_mut(&slot) else {
             return Ok(());
         };
-        open.file.write_at(open.len, lines).await?;
+        active.file.write_at(active.len, lines).await?;
         let bytes: usize = lines.iter().map(Bytes::len).sum();
-        open.len += u64::try_from(bytes).unwrap_or(u64::MAX);
+        active.len += u64::try_from(bytes).unwrap_or(u64::MAX);
         Ok(())
     }
 
     /// Starts a slot's next file, and removes the oldest ones.
     async fn roll(&mut self, slot: u32) -> Result<(), VolumeError> {
-        let Some(epoch) = self.owned.lock().get(&slot).copied() else {
+        let Some(epoch) = self.slot_epochs.lock().get(&slot).copied() else {
             return Ok(());
         };
         self.volume.create_dir_all(&history_dir(slot)).await?;
-        let mut seq = self.open.get(&slot).map_or(0, |open| open.seq + 1);
+        let mut seq = self
+            .active_files
+            .get(&slot)
+            .map_or(0, |active| active.seq + 1);
         let file = loop {
             let path = StateFile::TxnHistory(slot, epoch, seq).path();
             match self.volume.create_new(&path).await {
@@ -333,7 +342,7 @@ impl Worker {
                 Err(error) => return Err(error),
             }
         };
-        self.open.insert(
+        self.active_files.insert(
             slot,
             ActiveFile {
                 file,
@@ -383,24 +392,24 @@ impl Worker {
     }
 
     async fn read(&self, slot: u32, id: &str) -> Result<HistoryRead, VolumeError> {
-        let mut found = HistoryRead::default();
+        let mut history = HistoryRead::default();
         for path in self.files(slot).await? {
             match self.volume.read(&path, READ_BYTES_MAX).await {
                 Ok(bytes) => {
                     let (lines, unreadable) = HistoryLine::read(&bytes);
-                    let wanted = lines.into_iter().filter(|line| line.transactional_id == id);
-                    found.lines.extend(wanted);
-                    found.unreadable += unreadable;
+                    let matching = lines.into_iter().filter(|line| line.transactional_id == id);
+                    history.lines.extend(matching);
+                    history.unreadable += unreadable;
                 }
                 // The slot's owner removed it after the listing.
                 Err(error) if error.is_not_found() => {}
                 Err(error) => {
                     tracing::debug!(%error, "failed to read a transaction history file");
-                    found.unreadable += 1;
+                    history.unreadable += 1;
                 }
             }
         }
-        Ok(found)
+        Ok(history)
     }
 }
 

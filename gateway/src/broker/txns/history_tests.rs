@@ -178,7 +178,7 @@ async fn large_transactions_fill_the_queue_sooner() {
     let slow = volume.mount(Arc::new(Stuck(Arc::clone(&go))), None);
     let history = start(&slow, 1);
     let mut large = transition(1, "a");
-    let half = i32::try_from(QUEUE_NAMES_MAX / 2).unwrap();
+    let half = i32::try_from(QUEUE_PARTICIPANTS_MAX / 2).unwrap();
     large.partitions = TopicPartitions::from([("a".into(), (0..half).collect())]);
     let record = async {
         for _ in 0..3 {

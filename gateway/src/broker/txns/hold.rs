@@ -11,7 +11,7 @@ use std::time::Duration;
 use coordinator::machine::group::offsets::TxnEnd;
 use coordinator::machine::txn::{Dispatch, Groups, Transition};
 use coordinator::service::txns::{
-    Done, GroupDecisions, HistorySink, MarkerQueue, MarkerSink, PortError, TxnPorts,
+    GroupDecisions, HistorySink, MarkerQueue, MarkerSink, PortError, PortFuture, TxnPorts,
 };
 use coordinator::volume::format::MarkerQueueFile;
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 const HOLDS_MAX: usize = 1000;
 /// How long a held write waits before it fails, so that the task that completes prepared
 /// transactions can move on to others.
-const WAIT: Duration = Duration::from_secs(1);
+const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An active fault that holds markers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Rule {
 #[derive(Debug, Default)]
 struct Rules {
     by_number: BTreeMap<u64, Rule>,
-    last: u64,
+    last_number: u64,
 }
 
 /// The holds of a broker.
@@ -63,7 +63,7 @@ struct Rules {
 pub struct Holds {
     env: Env,
     rules: Mutex<Rules>,
-    released: watch::Sender<u64>,
+    releases: watch::Sender<u64>,
 }
 
 impl Holds {
@@ -72,7 +72,7 @@ impl Holds {
         Arc::new(Self {
             env: env.clone(),
             rules: Mutex::default(),
-            released: watch::channel(0).0,
+            releases: watch::channel(0).0,
         })
     }
 
@@ -83,9 +83,9 @@ impl Holds {
         if rules.by_number.len() >= HOLDS_MAX {
             return None;
         }
-        rules.last += 1;
+        rules.last_number += 1;
         let hold = Hold {
-            number: rules.last,
+            number: rules.last_number,
             transactional_id: transactional_id.map(Into::into),
             since_ms: self.env.clock.wall_ms(),
             orders: 0,
@@ -101,14 +101,14 @@ impl Holds {
     /// Allocates an ID for another kind of fault, from the same sequence.
     pub(crate) fn next_number(&self) -> u64 {
         let mut rules = self.rules.lock();
-        rules.last += 1;
-        rules.last
+        rules.last_number += 1;
+        rules.last_number
     }
 
     /// Releases a hold. Returns whether it existed.
     pub fn release(&self, number: u64) -> bool {
         let found = self.rules.lock().by_number.remove(&number).is_some();
-        self.released.send_modify(|count| *count += 1);
+        self.releases.send_modify(|count| *count += 1);
         found
     }
 
@@ -120,14 +120,19 @@ impl Holds {
     }
 
     /// Wraps `ports` so that holds apply to them.
-    pub fn around(self: &Arc<Self>, ports: TxnPorts) -> TxnPorts {
+    pub fn wrap(self: &Arc<Self>, ports: TxnPorts) -> TxnPorts {
         TxnPorts {
-            markers: Arc::new(Held(Arc::clone(self), ports.markers)),
-            groups: Arc::new(Held(Arc::clone(self), ports.groups)),
-            queue: Arc::new(Held(Arc::clone(self), ports.queue)),
-            history: Arc::new(Held(Arc::clone(self), ports.history)),
+            markers: Arc::new(WithHolds(Arc::clone(self), ports.markers)),
+            groups: Arc::new(WithHolds(Arc::clone(self), ports.groups)),
+            queue: Arc::new(WithHolds(Arc::clone(self), ports.queue)),
+            history: Arc::new(WithHolds(Arc::clone(self), ports.history)),
             ..ports
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn around(self: &Arc<Self>, ports: TxnPorts) -> TxnPorts {
+        self.wrap(ports)
     }
 
     /// Extends the holds on a transactional ID to its producer ID `pid`.
@@ -156,8 +161,8 @@ impl Holds {
         if self.matching_hold(pid, true).is_none() {
             return Ok(());
         }
-        let mut released = self.released.subscribe();
-        let timeout = self.env.clock.sleep(WAIT);
+        let mut released = self.releases.subscribe();
+        let timeout = self.env.clock.sleep(HOLD_TIMEOUT);
         let free = async {
             while self.matching_hold(pid, false).is_some() {
                 // Cannot fail: `self` owns the sender.
@@ -174,10 +179,10 @@ impl Holds {
 
 /// The holds, and the coordinator interface that they delay.
 #[derive(Debug)]
-struct Held<P: ?Sized>(Arc<Holds>, Arc<P>);
+struct WithHolds<P: ?Sized>(Arc<Holds>, Arc<P>);
 
-impl MarkerSink for Held<dyn MarkerSink> {
-    fn write(&self, dispatch: Dispatch, coordinator_epoch: i32) -> Done<'_> {
+impl MarkerSink for WithHolds<dyn MarkerSink> {
+    fn write(&self, dispatch: Dispatch, coordinator_epoch: i32) -> PortFuture<'_> {
         Box::pin(async move {
             self.0.wait_for_release(dispatch.pid).await?;
             self.1.write(dispatch, coordinator_epoch).await
@@ -185,8 +190,8 @@ impl MarkerSink for Held<dyn MarkerSink> {
     }
 }
 
-impl GroupDecisions for Held<dyn GroupDecisions> {
-    fn decide(&self, groups: Groups, end: TxnEnd) -> Done<'_> {
+impl GroupDecisions for WithHolds<dyn GroupDecisions> {
+    fn decide(&self, groups: Groups, end: TxnEnd) -> PortFuture<'_> {
         Box::pin(async move {
             self.0.wait_for_release(end.producer_id).await?;
             self.1.decide(groups, end).await
@@ -194,13 +199,13 @@ impl GroupDecisions for Held<dyn GroupDecisions> {
     }
 }
 
-impl MarkerQueue for Held<dyn MarkerQueue> {
+impl MarkerQueue for WithHolds<dyn MarkerQueue> {
     fn enqueue(
         &self,
         to: BrokerId,
         record_epoch: ProducerEpoch,
         entry: MarkerQueueFile,
-    ) -> Done<'_> {
+    ) -> PortFuture<'_> {
         Box::pin(async move {
             self.0
                 .wait_for_release(ProducerId(entry.producer_id))
@@ -210,7 +215,7 @@ impl MarkerQueue for Held<dyn MarkerQueue> {
     }
 }
 
-impl HistorySink for Held<dyn HistorySink> {
+impl HistorySink for WithHolds<dyn HistorySink> {
     fn record(&self, slot: u32, transactional_id: &str, transition: &Transition) {
         // This runs before the transition's effects, so the hold applies to them.
         self.0.track_producer(transactional_id, transition.pid);

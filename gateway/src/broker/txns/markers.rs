@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use coordinator::machine::txn::{Dispatch, TopicIds, TopicPartitions};
-use coordinator::service::txns::{Done, MarkerSink, PortError};
+use coordinator::service::txns::{MarkerSink, PortError, PortFuture};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
@@ -47,19 +47,19 @@ impl LocalMarkers {
         marker: Marker,
     ) -> Result<(), PortError> {
         let broker = self.broker()?;
-        let (mut led, mut outcome) = (Vec::new(), Ok(()));
+        let (mut targets, mut outcome) = (Vec::new(), Ok(()));
         for (topic, partitions) in partitions {
             let id = ids.get(topic).copied();
             for index in partitions {
                 // A missing partition must not block the markers of the others.
-                match find(&broker, topic, id, *index) {
-                    Ok(partition) => led.push(partition),
+                match find_partition(&broker, topic, id, *index) {
+                    Ok(partition) => targets.push(partition),
                     Err(error) => outcome = Err(error),
                 }
             }
         }
         // Queue all markers before awaiting any, so that they share group commits.
-        let queued = led.into_iter().map(|partition| {
+        let queued = targets.into_iter().map(|partition| {
             let ticket = partition.append_marker(marker);
             (partition, ticket)
         });
@@ -87,7 +87,7 @@ impl LocalMarkers {
 }
 
 impl MarkerSink for LocalMarkers {
-    fn write(&self, dispatch: Dispatch, coordinator_epoch: i32) -> Done<'_> {
+    fn write(&self, dispatch: Dispatch, coordinator_epoch: i32) -> PortFuture<'_> {
         let marker = Marker {
             producer_id: dispatch.pid,
             producer_epoch: dispatch.marker_epoch,
@@ -103,7 +103,7 @@ impl MarkerSink for LocalMarkers {
 }
 
 /// Finds a partition, by topic ID if known, so that a recreated topic does not match.
-fn find(
+fn find_partition(
     broker: &Broker,
     topic: &str,
     id: Option<Uuid>,

@@ -21,31 +21,33 @@ use coordinator::service::txns::{HistorySink, TxnPorts};
 pub use self::markers::LocalMarkers;
 pub use self::owner_lookup::NodeOwnerLookup;
 pub(crate) use self::passes::spawn;
-pub use self::passes::start_passes;
-pub use self::queue::QueuePasses;
+pub use self::passes::start_txn_tasks;
+pub use self::queue::MarkerQueuePoller;
 pub(crate) use self::verify::{
-    Candidate, Precheck, Verification, VerifyError, VerifyRequest, precheck,
+    Precheck, TxnBatch, Verification, VerifyError, VerifyRequest, precheck,
 };
 
 // Released names.
 #[doc(hidden)]
-pub use self::NodeOwnerLookup as NodeHomes;
+pub use self::{
+    MarkerQueuePoller as QueuePasses, NodeOwnerLookup as NodeHomes, start_txn_tasks as start_passes,
+};
 
 /// Builds the interfaces through which the transaction coordinator acts on this broker.
 pub fn ports(
     ids: Arc<ProducerIds>,
     fences: Fences,
-    passes: &QueuePasses,
+    poller: &MarkerQueuePoller,
     history: Arc<dyn HistorySink>,
 ) -> TxnPorts {
     TxnPorts {
         ids,
         // Finds the broker that owns a partition or group.
-        homes: passes.homes.clone(),
-        markers: passes.markers.clone(),
-        groups: Arc::new(passes.offsets.clone()),
+        homes: poller.homes.clone(),
+        markers: poller.markers.clone(),
+        groups: Arc::new(poller.offsets.clone()),
         fences: Arc::new(fences),
-        queue: Arc::new(passes.queues.clone()),
+        queue: Arc::new(poller.queues.clone()),
         history,
     }
 }

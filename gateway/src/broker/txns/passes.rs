@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use store_adapter::runtime::BoxFuture;
 use tokio::sync::Notify;
 
-use super::QueuePasses;
+use super::MarkerQueuePoller;
 use crate::broker::Broker;
 use crate::broker::link::message::Hint;
 
@@ -32,7 +32,7 @@ const BACKOFF_BASE: Duration = Duration::from_millis(25);
 const LOADING_BACKOFF_MAX: Duration = Duration::from_millis(400);
 
 /// Interval between pings to other brokers.
-const PING: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 // The kinds of poll whose last success the admin API reports.
 const FENCES: &str = "fences";
@@ -40,40 +40,46 @@ const MARKERS: &str = "markers";
 const CONFIRMATIONS: &str = "confirmations";
 
 /// IDs that a task is processing, including those still running from an earlier run.
-type Busy = Arc<Mutex<BTreeSet<Arc<str>>>>;
+type InFlightIds = Arc<Mutex<BTreeSet<Arc<str>>>>;
 
 /// Starts the tasks, which end at shutdown. They run independently, so none blocks another.
-pub fn start_passes(broker: &Arc<Broker>, queues: QueuePasses) {
-    let (config, wakes) = (broker.config(), broker.wakes());
+pub fn start_txn_tasks(broker: &Arc<Broker>, queues: MarkerQueuePoller) {
+    let (config, wakeups) = (broker.config(), broker.wakeups());
     for kind in [FENCES, MARKERS, CONFIRMATIONS] {
-        note_poll(broker, kind);
+        record_poll(broker, kind);
     }
-    let by_clock = |interval| (interval, Arc::default());
-    let busy = Busy::default();
-    every(
+    let timer_only = |interval| (interval, Arc::default());
+    let in_flight = InFlightIds::default();
+    spawn_periodic(
         broker,
         "txn-reaper",
-        by_clock(config.txn_reap_interval),
-        move |broker| reap(broker, busy.clone()),
+        timer_only(config.txn_reap_interval),
+        move |broker| abort_timed_out(broker, in_flight.clone()),
     );
-    let busy = Busy::default();
-    every(
+    let in_flight = InFlightIds::default();
+    spawn_periodic(
         broker,
         "txn-expiry",
-        by_clock(config.txn_expire_interval),
-        move |broker| expire(broker, busy.clone()),
+        timer_only(config.txn_expire_interval),
+        move |broker| expire(broker, in_flight.clone()),
     );
-    every(broker, "ping", by_clock(PING), ping);
+    spawn_periodic(broker, "ping", timer_only(PING_INTERVAL), ping);
     let poll = |wake: &Arc<Notify>| (config.txn_poll_interval, wake.clone());
-    every(broker, "txn-fences", poll(&wakes.fences), poll_fences);
-    let (polled, busy) = (queues.clone(), Busy::default());
-    every(broker, "txn-settle", poll(&wakes.settle), move |broker| {
-        poll_confirmations(broker, polled.clone(), busy.clone())
-    });
-    let polled = queues.clone();
-    every(broker, "txn-receive", poll(&wakes.receive), move |broker| {
-        receive(broker, polled.clone())
-    });
+    spawn_periodic(broker, "txn-fences", poll(&wakeups.fences), poll_fences);
+    let (poller, in_flight) = (queues.clone(), InFlightIds::default());
+    spawn_periodic(
+        broker,
+        "txn-settle",
+        poll(&wakeups.confirmations),
+        move |broker| poll_confirmations(broker, poller.clone(), in_flight.clone()),
+    );
+    let poller = queues.clone();
+    spawn_periodic(
+        broker,
+        "txn-receive",
+        poll(&wakeups.markers),
+        move |broker| poll_markers(broker, poller.clone()),
+    );
     let interval = config.txn_reconcile_interval;
     let work = reconcile_loop(Arc::downgrade(broker), interval, queues);
     drop(spawn(broker, "txn-reconcile", work));
@@ -81,24 +87,24 @@ pub fn start_passes(broker: &Arc<Broker>, queues: QueuePasses) {
 
 /// Completes prepared transactions: immediately at startup, since no client may retry them, and
 /// then with backoff while any remain.
-async fn reconcile_loop(broker: Weak<Broker>, interval: Duration, queues: QueuePasses) {
+async fn reconcile_loop(broker: Weak<Broker>, interval: Duration, queues: MarkerQueuePoller) {
     let (mut loading, mut backoff) = (true, BACKOFF_BASE);
-    let (mut next_sweep, busy) = (None, Busy::default());
+    let (mut next_sweep, in_flight) = (None, InFlightIds::default());
     while let Some(broker) = broker.upgrade() {
         let clock = broker.env().clock.clone();
         // Check before reconciling, so that a slot that loads meanwhile gets another run.
         loading = loading && is_loading(&broker);
-        reconcile(&broker, &busy).await;
+        reconcile(&broker, &in_flight).await;
         let now = clock.monotonic();
         // A sweep removes obsolete marker queue files. Delay the first, so that acknowledgments
         // from before startup are processed first.
         if !loading && now >= *next_sweep.get_or_insert(now + interval) {
             next_sweep = Some(now + interval);
-            if let Err(error) = queues.queues.sweep(broker.txns()).await {
+            if let Err(error) = queues.queues.remove_obsolete(broker.txns()).await {
                 tracing::warn!(%error, "failed to clean up marker queues");
             }
         }
-        let has_unfinished = !broker.txns().unfinished().is_empty();
+        let has_unfinished = !broker.txns().prepared_ids().is_empty();
         backoff = match (loading, has_unfinished) {
             (true, _) => (backoff * 2).min(LOADING_BACKOFF_MAX).min(interval),
             (false, true) => (backoff * 2).min(interval),
@@ -109,11 +115,14 @@ async fn reconcile_loop(broker: Weak<Broker>, interval: Duration, queues: QueueP
         } else {
             interval
         };
-        let (reread, wake) = (broker.txns().reread(), broker.wakes().reconcile.clone());
+        let (slot_reloaded, wake) = (
+            broker.txns().wait_for_reload(),
+            broker.wakeups().reconcile.clone(),
+        );
         drop(broker);
         tokio::select! {
             biased;
-            () = reread => {}
+            () = slot_reloaded => {}
             // This broker may have gained a slot.
             () = wake.notified() => loading = true,
             () = clock.sleep(wait) => {}
@@ -144,11 +153,11 @@ pub(crate) fn spawn(
 }
 
 /// Calls `run` after each `interval`, or sooner when `wake` is signaled.
-fn every<F>(
+fn spawn_periodic<F>(
     broker: &Arc<Broker>,
     name: &str,
     (interval, wake): (Duration, Arc<Notify>),
-    pass: impl Fn(Arc<Broker>) -> F + Send + 'static,
+    run: impl Fn(Arc<Broker>) -> F + Send + 'static,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -164,15 +173,15 @@ fn every<F>(
             let Some(broker) = weak.upgrade() else {
                 return;
             };
-            pass(broker).await;
+            run(broker).await;
         }
     });
     drop(task);
 }
 
-fn note_poll(broker: &Broker, kind: &'static str) {
+fn record_poll(broker: &Broker, kind: &'static str) {
     let now = broker.env().clock.monotonic();
-    broker.wakes().polled.lock().insert(kind, now);
+    broker.wakeups().last_polls.lock().insert(kind, now);
 }
 
 async fn ping(broker: Arc<Broker>) {
@@ -182,10 +191,10 @@ async fn ping(broker: Arc<Broker>) {
 }
 
 /// Aborts transactions that have exceeded their timeout.
-async fn reap(broker: Arc<Broker>, busy: Busy) {
-    let overdue = broker.txns().overdue(broker.env().clock.wall_ms());
-    for_each_id(&broker, &busy, overdue, |txns, id| async move {
-        match txns.reap(&id).await {
+async fn abort_timed_out(broker: Arc<Broker>, in_flight: InFlightIds) {
+    let overdue = broker.txns().timed_out_ids(broker.env().clock.wall_ms());
+    for_each_id(&broker, &in_flight, overdue, |txns, id| async move {
+        match txns.abort_if_timed_out(&id).await {
             Ok(true) => tracing::info!(%id, "aborted a timed-out transaction"),
             // Its client ended it first.
             Ok(false) => {}
@@ -198,21 +207,26 @@ async fn reap(broker: Arc<Broker>, busy: Busy) {
 }
 
 /// Completes prepared transactions, and flushes the completed states to their slot files.
-async fn reconcile(broker: &Arc<Broker>, busy: &Busy) {
+async fn reconcile(broker: &Arc<Broker>, in_flight: &InFlightIds) {
     let txns = broker.txns();
-    for_each_id(broker, busy, txns.unfinished(), |txns, id| async move {
-        if let Err(error) = txns.reconcile(&id).await {
-            tracing::debug!(%id, %error, "failed to complete a prepared transaction; retrying");
-        }
-    })
+    for_each_id(
+        broker,
+        in_flight,
+        txns.prepared_ids(),
+        |txns, id| async move {
+            if let Err(error) = txns.reconcile(&id).await {
+                tracing::debug!(%id, %error, "failed to complete a prepared transaction; retrying");
+            }
+        },
+    )
     .await;
     txns.flush();
 }
 
 /// Removes expired transactional IDs.
-async fn expire(broker: Arc<Broker>, busy: Busy) {
-    let expired = broker.txns().expired(broker.env().clock.wall_ms());
-    for_each_id(&broker, &busy, expired, |txns, id| async move {
+async fn expire(broker: Arc<Broker>, in_flight: InFlightIds) {
+    let expired = broker.txns().expired_ids(broker.env().clock.wall_ms());
+    for_each_id(&broker, &in_flight, expired, |txns, id| async move {
         if let Err(error) = txns.expire(&id).await {
             tracing::debug!(%id, %error, "failed to remove an expired transactional id; retrying");
         }
@@ -222,36 +236,46 @@ async fn expire(broker: Arc<Broker>, busy: Busy) {
 
 /// Polls for producer epochs that other brokers have fenced.
 async fn poll_fences(broker: Arc<Broker>) {
-    let uses = Arc::new(broker.txns().clone());
-    match broker.fences().poll(uses).await {
-        Ok(()) => note_poll(&broker, FENCES),
+    let txns = Arc::new(broker.txns().clone());
+    match broker.fences().poll(txns).await {
+        Ok(()) => record_poll(&broker, FENCES),
         Err(error) => tracing::warn!(%error, "failed to refresh the list of fenced producers"),
     }
 }
 
 /// Polls for acknowledgments of the markers queued for other brokers, and requeues markers whose
 /// partition or group has moved.
-async fn poll_confirmations(broker: Arc<Broker>, queues: QueuePasses, busy: Busy) {
-    for_each_id(&broker, &busy, broker.txns().owed(), |txns, id| {
-        let (queues, owners) = (queues.queues.clone(), queues.homes.clone());
-        async move {
-            let own = owners.broker();
-            let settled = queues.settle(&txns, &id, own, |topic| owners.is_deleted(topic));
-            settled.await;
-        }
-    })
+async fn poll_confirmations(
+    broker: Arc<Broker>,
+    queues: MarkerQueuePoller,
+    in_flight: InFlightIds,
+) {
+    for_each_id(
+        &broker,
+        &in_flight,
+        broker.txns().ids_with_pending_markers(),
+        |txns, id| {
+            let (queues, owners) = (queues.queues.clone(), queues.homes.clone());
+            async move {
+                let local_id = owners.broker();
+                let check =
+                    queues.reconcile(&txns, &id, local_id, |topic| owners.is_deleted(topic));
+                check.await;
+            }
+        },
+    )
     .await;
-    note_poll(&broker, CONFIRMATIONS);
+    record_poll(&broker, CONFIRMATIONS);
 }
 
 /// Polls for markers that other brokers queued for this one. Each producer gets its own task, so a
 /// stalled partition does not block other producers.
-async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
+async fn poll_markers(broker: Arc<Broker>, queues: MarkerQueuePoller) {
     let (link, wake) = (
         broker.cluster_link().cloned(),
-        broker.wakes().receive.clone(),
+        broker.wakeups().markers.clone(),
     );
-    let done = move |id: &str| {
+    let on_acknowledged = move |id: &str| {
         let Some(link) = link else { return };
         if let Some((_, owner)) = link.node().view().assignment.txn_slot(id) {
             link.hint(owner.broker, Hint::Done);
@@ -259,9 +283,9 @@ async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
         // A poll may have skipped the producer's next entry meanwhile.
         wake.notify_one();
     };
-    match queues.receive_then(done).await {
+    match queues.receive_then(on_acknowledged).await {
         Ok(received) => {
-            note_poll(&broker, MARKERS);
+            record_poll(&broker, MARKERS);
             for work in received {
                 drop(spawn(&broker, "txn-received", work));
             }
@@ -274,7 +298,7 @@ async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
 /// later runs skip it until it finishes.
 async fn for_each_id<F>(
     broker: &Arc<Broker>,
-    busy: &Busy,
+    in_flight: &InFlightIds,
     ids: Vec<Arc<str>>,
     work: impl Fn(Txns, Arc<str>) -> F,
 ) where
@@ -287,19 +311,19 @@ async fn for_each_id<F>(
         while running.len() < CONCURRENCY
             && let Some(id) = ids.next()
         {
-            if !busy.lock().insert(id.clone()) {
+            if !in_flight.lock().insert(id.clone()) {
                 continue;
             }
-            let (work, busy) = (work(broker.txns().clone(), id.clone()), busy.clone());
+            let (work, in_flight) = (work(broker.txns().clone(), id.clone()), in_flight.clone());
             running.push(spawn(broker, "txn-pass", async move {
                 work.await;
-                busy.lock().remove(&id);
+                in_flight.lock().remove(&id);
             }));
         }
         tokio::select! {
             biased;
-            one = running.next() => {
-                if one.is_none() {
+            finished = running.next() => {
+                if finished.is_none() {
                     return;
                 }
             }

@@ -19,11 +19,11 @@ use super::{LocalMarkers, NodeOwnerLookup};
 use crate::partition::Marker;
 
 /// Maximum producers whose entries are applied concurrently.
-const RECEIVED_MAX: usize = 4096;
+const CONCURRENT_PRODUCERS_MAX: usize = 4096;
 
 /// The state shared by the tasks that poll marker queues.
 #[derive(Debug, Clone)]
-pub struct QueuePasses {
+pub struct MarkerQueuePoller {
     /// The queue files.
     pub queues: MarkerQueues,
     /// Finds the owners of partitions and groups.
@@ -38,7 +38,7 @@ pub struct QueuePasses {
 
 /// The partitions and groups of a queue entry that this broker owns.
 #[derive(Debug, Default)]
-struct Share {
+struct LocalTargets {
     partitions: TopicPartitions,
     ids: TopicIds,
     groups: Groups,
@@ -46,7 +46,7 @@ struct Share {
     has_remainder: bool,
 }
 
-impl QueuePasses {
+impl MarkerQueuePoller {
     /// Reads this broker's queue, and returns one future per producer that applies its entries in
     /// order. Producers still busy from an earlier poll are skipped.
     ///
@@ -63,35 +63,37 @@ impl QueuePasses {
     /// entry acknowledged.
     pub(super) async fn receive_then(
         &self,
-        done: impl FnOnce(&str) + Clone + Send + 'static,
+        on_acknowledged: impl FnOnce(&str) + Clone + Send + 'static,
     ) -> Result<Vec<BoxFuture<'static, ()>>, QueueFileError> {
-        let received = self.queues.received().await?;
-        let mut works: Vec<BoxFuture<'static, ()>> = Vec::new();
-        for entries in received.chunk_by(|one, next| one.pid == next.pid) {
-            let Some(pid) = entries.first().map(|one| one.pid) else {
+        let received = self.queues.received_entries().await?;
+        let mut tasks: Vec<BoxFuture<'static, ()>> = Vec::new();
+        for entries in received.chunk_by(|queued, next| queued.pid == next.pid) {
+            let Some(pid) = entries.first().map(|queued| queued.pid) else {
                 continue;
             };
             let mut busy = self.busy.lock();
-            if busy.len() < RECEIVED_MAX && busy.insert(pid) {
-                let work = self.clone().apply_all(pid, entries.to_vec(), done.clone());
-                works.push(Box::pin(work));
+            if busy.len() < CONCURRENT_PRODUCERS_MAX && busy.insert(pid) {
+                let work = self
+                    .clone()
+                    .apply_all(pid, entries.to_vec(), on_acknowledged.clone());
+                tasks.push(Box::pin(work));
             }
         }
-        Ok(works)
+        Ok(tasks)
     }
 
     async fn apply_all(
         self,
         pid: ProducerId,
         entries: Vec<ReceivedEntry>,
-        done: impl FnOnce(&str),
+        on_acknowledged: impl FnOnce(&str),
     ) {
-        let mut finished = None;
-        for one in entries {
-            let (pid, txn_seq) = (one.pid.0, one.file.txn_seq);
-            match self.apply(&one).await {
-                Ok(true) => match self.queues.done(&one).await {
-                    Ok(()) => finished = Some(one.file.transactional_id),
+        let mut acknowledged_id = None;
+        for queued in entries {
+            let (pid, txn_seq) = (queued.pid.0, queued.file.txn_seq);
+            match self.apply(&queued).await {
+                Ok(true) => match self.queues.acknowledge(&queued).await {
+                    Ok(()) => acknowledged_id = Some(queued.file.transactional_id),
                     Err(error) => {
                         tracing::warn!(
                             pid, txn_seq, %error,
@@ -111,68 +113,68 @@ impl QueuePasses {
             }
         }
         self.busy.lock().remove(&pid);
-        if let Some(id) = finished {
-            done(&id);
+        if let Some(id) = acknowledged_id {
+            on_acknowledged(&id);
         }
     }
 
     /// Applies an entry to its local targets. Returns whether it has no others.
-    async fn apply(&self, one: &ReceivedEntry) -> Result<bool, PortError> {
-        let share = self.share(one);
-        let file = &one.file;
+    async fn apply(&self, queued: &ReceivedEntry) -> Result<bool, PortError> {
+        let targets = self.local_targets(queued);
+        let file = &queued.file;
         let marker = Marker {
-            producer_id: one.pid,
+            producer_id: queued.pid,
             producer_epoch: ProducerEpoch(file.producer_epoch),
             commit: file.commit,
             coordinator_epoch: file.coordinator_epoch,
             txn_seq: file.txn_seq,
         };
         self.markers
-            .write_to(&share.partitions, &share.ids, marker)
+            .write_to(&targets.partitions, &targets.ids, marker)
             .await?;
         if let Some(txn_seq) = file.txn_seq
-            && !share.groups.is_empty()
+            && !targets.groups.is_empty()
         {
             // After the markers, so that offsets never become visible before the records.
             let end = TxnEnd {
-                producer_id: one.pid,
+                producer_id: queued.pid,
                 number: TxnNumber {
-                    epoch: one.record_epoch,
+                    epoch: queued.record_epoch,
                     txn_seq,
                 },
                 commit: file.commit,
             };
-            GroupDecisions::decide(&self.offsets, share.groups, end).await?;
+            GroupDecisions::decide(&self.offsets, targets.groups, end).await?;
         }
-        Ok(!share.has_remainder)
+        Ok(!targets.has_remainder)
     }
 
-    fn share(&self, one: &ReceivedEntry) -> Share {
-        let mut share = Share::default();
-        for entry in &one.file.partitions {
+    fn local_targets(&self, queued: &ReceivedEntry) -> LocalTargets {
+        let mut targets = LocalTargets::default();
+        for entry in &queued.file.partitions {
             let topic: Arc<str> = entry.topic.as_str().into();
-            let id = one.file.topic_ids.get(&entry.topic).copied();
+            let id = queued.file.topic_ids.get(&entry.topic).copied();
             for partition in &entry.partitions {
                 match self.homes.partition(&topic, id, *partition) {
                     Destination::Here => {
-                        let known = share.partitions.entry(topic.clone()).or_default();
-                        known.insert(*partition);
-                        share.ids.extend(id.map(|id| (topic.clone(), id)));
+                        let indexes = targets.partitions.entry(topic.clone()).or_default();
+                        indexes.insert(*partition);
+                        targets.ids.extend(id.map(|id| (topic.clone(), id)));
                     }
                     // A deleted topic needs no marker.
                     Destination::Deleted => {}
-                    Destination::Broker(_) | Destination::Unknown => share.has_remainder = true,
+                    Destination::Broker(_) | Destination::Unknown => targets.has_remainder = true,
                 }
             }
         }
-        for group in &one.file.groups {
+        for group in &queued.file.groups {
             match self.homes.group(group) {
-                Destination::Here => drop(share.groups.insert(group.as_str().into())),
+                Destination::Here => drop(targets.groups.insert(group.as_str().into())),
                 Destination::Broker(_) | Destination::Deleted | Destination::Unknown => {
-                    share.has_remainder = true;
+                    targets.has_remainder = true;
                 }
             }
         }
-        share
+        targets
     }
 }

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::machine::txn::{
-    Added, Client, GATE_WAIT_MS, RequestedPartition, Session, TopicPartitions, TxnError, Verified,
-    partitions_of,
+    AddResult, Client, PREVIOUS_TXN_WAIT_MS, RequestedPartition, Session, TopicPartitions,
+    TxnError, VerifyResult, partitions_of,
 };
 use store_adapter::batch::BatchHeader;
 use store_adapter::fault::{Fault, planted};
@@ -23,7 +23,7 @@ use crate::partition::{Guard, Partition, TxnStart};
 use crate::protocol::api::RequestContext;
 
 /// The first Produce version that adds partitions implicitly (transaction protocol version 2).
-const IMPLICIT_FROM: i16 = 12;
+const IMPLICIT_ADD_VERSION_MIN: i16 = 12;
 
 /// Why verification failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl VerifyError {
 }
 
 /// A transactional batch that was sent to a partition.
-pub(crate) struct Candidate {
+pub(crate) struct TxnBatch {
     pub(crate) topic: Arc<HostedTopic>,
     pub(crate) partition: Arc<Partition>,
     pub(crate) header: BatchHeader,
@@ -66,7 +66,7 @@ pub(crate) enum Verification {
     /// The batch continues an open transaction, or opens none.
     NotNeeded,
     /// Verification is disabled.
-    Off,
+    Disabled,
     /// The coordinator approved the batch, or it matches an aborted batch and the guard holds the
     /// result.
     Passed(Guard),
@@ -76,12 +76,12 @@ pub(crate) enum Verification {
 
 impl Verification {
     /// The batch's permission to open a transaction on append.
-    pub(crate) fn opening(&self) -> Result<TxnStart<'_>, VerifyError> {
+    pub(crate) fn txn_start(&self) -> Result<TxnStart<'_>, VerifyError> {
         match self {
             Self::NotNeeded => Ok(TxnStart::None),
-            Self::Off => Ok(TxnStart::Unverified),
+            Self::Disabled => Ok(TxnStart::Unverified),
             Self::Passed(guard) => Ok(TxnStart::Verified(guard)),
-            Self::Failed(why) => Err(*why),
+            Self::Failed(reason) => Err(*reason),
         }
     }
 }
@@ -96,39 +96,39 @@ pub(crate) enum Precheck {
 
 /// A pending verification request. Its guards are already registered.
 pub(crate) struct VerifyRequest {
-    candidates: Vec<Candidate>,
+    batches: Vec<TxnBatch>,
     guards: Vec<Option<Guard>>,
     requested: Vec<RequestedPartition>,
     session: Session,
-    implicit: bool,
+    implicit_add: bool,
 }
 
 /// Registers guards for one request's transactional batches, and determines which need the
 /// coordinator. All batches must have the same producer ID and epoch.
-pub(crate) fn precheck(broker: &Broker, version: i16, candidates: Vec<Candidate>) -> Precheck {
-    let implicit = version >= IMPLICIT_FROM;
-    let off = !implicit && !broker.config().txn_partition_verification;
+pub(crate) fn precheck(broker: &Broker, version: i16, batches: Vec<TxnBatch>) -> Precheck {
+    let implicit_add = version >= IMPLICIT_ADD_VERSION_MIN;
+    let disabled = !implicit_add && !broker.config().txn_partition_verification;
     // A deliberate bug that only the simulation enables, to prove that its checks catch it.
-    let off = off || planted(Fault::NotVerified);
-    let reuses = |one: &Candidate| one.partition.reuses_aborted(&one.header);
-    if off && !candidates.iter().any(reuses) {
-        return Precheck::Resolved(candidates.iter().map(|_| Verification::Off).collect());
+    let disabled = disabled || planted(Fault::NotVerified);
+    let reuses = |batch: &TxnBatch| batch.partition.reuses_aborted(&batch.header);
+    if disabled && !batches.iter().any(reuses) {
+        return Precheck::Resolved(batches.iter().map(|_| Verification::Disabled).collect());
     }
-    let guards: Vec<Option<Guard>> = candidates
+    let guards: Vec<Option<Guard>> = batches
         .iter()
-        .map(|one| one.partition.guard(&one.header, implicit))
+        .map(|batch| batch.partition.guard(&batch.header, implicit_add))
         .collect();
     let mut requested = Vec::new();
-    let must_query = |guard: &Guard| needs_coordinator(guard, implicit);
-    let guarded = candidates.iter().zip(&guards);
-    for (one, _) in guarded.filter(|(_, guard)| guard.as_ref().is_some_and(must_query)) {
+    let must_query = |guard: &Guard| needs_coordinator(guard, implicit_add);
+    let guarded = batches.iter().zip(&guards);
+    for (batch, _) in guarded.filter(|(_, guard)| guard.as_ref().is_some_and(must_query)) {
         requested.push(RequestedPartition {
-            topic: one.topic.name.as_str().into(),
-            topic_id: Some(one.topic.id),
-            partition: one.partition_index(),
+            topic: batch.topic.name.as_str().into(),
+            topic_id: Some(batch.topic.id),
+            partition: batch.partition_index(),
         });
     }
-    let Some(first) = candidates.first().filter(|_| !requested.is_empty()) else {
+    let Some(first) = batches.first().filter(|_| !requested.is_empty()) else {
         return Precheck::Resolved(guards.into_iter().map(resolve_locally).collect());
     };
     let session = Session {
@@ -136,18 +136,18 @@ pub(crate) fn precheck(broker: &Broker, version: i16, candidates: Vec<Candidate>
         epoch: first.header.producer_epoch,
     };
     Precheck::NeedsCoordinator(VerifyRequest {
-        candidates,
+        batches,
         guards,
         requested,
         session,
-        implicit,
+        implicit_add,
     })
 }
 
 /// From v12 on, verification adds the partition to the transaction. For a batch that matches an
 /// aborted one, that could begin a transaction for a delayed duplicate.
-fn needs_coordinator(guard: &Guard, implicit: bool) -> bool {
-    !(implicit && guard.matches_aborted())
+fn needs_coordinator(guard: &Guard, implicit_add: bool) -> bool {
+    !(implicit_add && guard.matches_aborted())
 }
 
 fn resolve_locally(guard: Option<Guard>) -> Verification {
@@ -164,35 +164,35 @@ impl VerifyRequest {
         transactional_id: &str,
     ) -> Vec<Verification> {
         let timeout = if broker.txns().coordinates(transactional_id) {
-            Duration::from_millis(GATE_WAIT_MS)
+            Duration::from_millis(PREVIOUS_TXN_WAIT_MS)
         } else {
             PEER_TIMEOUT
         };
         let verified = self.query_coordinator(broker, context, transactional_id);
         let verified = with_timeout(broker, timeout, verified).await;
-        let candidates = self.candidates.iter().zip(self.guards);
-        let outcomes = candidates.map(|(one, guard)| {
+        let batches = self.batches.iter().zip(self.guards);
+        let outcomes = batches.map(|(batch, guard)| {
             let mut guard = match guard {
-                Some(guard) if needs_coordinator(&guard, self.implicit) => guard,
+                Some(guard) if needs_coordinator(&guard, self.implicit_add) => guard,
                 other => return resolve_locally(other),
             };
-            let why = match &verified {
-                Ok(verified) if !one.is_in(&verified.missing) => {
-                    guard.approved_for(verified.txn_seq);
+            let reason = match &verified {
+                Ok(verified) if !batch.is_in(&verified.missing) => {
+                    guard.approve(verified.txn_seq);
                     return Verification::Passed(guard);
                 }
                 Ok(_) => VerifyError::NotInTxn,
-                Err(why) => *why,
+                Err(reason) => *reason,
             };
-            if why.is_retriable() {
+            if reason.is_retriable() {
                 // The producer's later in-flight batches must not overtake the retry.
-                one.partition.record_rejection(&one.header);
+                batch.partition.record_rejection(&batch.header);
             } else if guard.matches_aborted() {
                 // No later transaction includes the partition, so the batch is a duplicate.
                 guard.deny();
                 return Verification::Passed(guard);
             }
-            Verification::Failed(why)
+            Verification::Failed(reason)
         });
         outcomes.collect()
     }
@@ -203,9 +203,9 @@ impl VerifyRequest {
         broker: &Broker,
         context: &RequestContext,
         id: &str,
-    ) -> Result<Verified, TxnError> {
+    ) -> Result<VerifyResult, TxnError> {
         let (coordinators, session) = (broker.coordinators(), self.session);
-        if !self.implicit {
+        if !self.implicit_add {
             return coordinators
                 .verify_partitions(id, session, &self.requested)
                 .await;
@@ -213,22 +213,22 @@ impl VerifyRequest {
         let client = client(context);
         let added = coordinators.add_partitions(id, session, &self.requested, Some(&client));
         let (txn_seq, missing) = match added.await? {
-            Added::InTxn(txn_seq) => (txn_seq, TopicPartitions::new()),
+            AddResult::InTxn(txn_seq) => (txn_seq, TopicPartitions::new()),
             // If one partition is missing, none is added.
-            Added::Missing(_) => (0, partitions_of(self.requested.iter())),
+            AddResult::Missing(_) => (0, partitions_of(self.requested.iter())),
         };
-        Ok(Verified { txn_seq, missing })
+        Ok(VerifyResult { txn_seq, missing })
     }
 }
 
-impl Candidate {
+impl TxnBatch {
     fn partition_index(&self) -> i32 {
         i32::try_from(self.partition.id().partition).unwrap_or(i32::MAX)
     }
 
     fn is_in(&self, partitions: &TopicPartitions) -> bool {
-        let known = partitions.get(self.topic.name.as_str());
-        known.is_some_and(|numbers| numbers.contains(&self.partition_index()))
+        let indexes = partitions.get(self.topic.name.as_str());
+        indexes.is_some_and(|numbers| numbers.contains(&self.partition_index()))
     }
 }
 
@@ -237,8 +237,8 @@ impl Candidate {
 async fn with_timeout(
     broker: &Broker,
     timeout: Duration,
-    query: impl Future<Output = Result<Verified, TxnError>>,
-) -> Result<Verified, VerifyError> {
+    query: impl Future<Output = Result<VerifyResult, TxnError>>,
+) -> Result<VerifyResult, VerifyError> {
     let deadline = broker.env().clock.sleep(timeout);
     tokio::select! {
         biased;

@@ -56,7 +56,7 @@ fn mixed() -> Bytes {
 fn read_options(shows_all: bool) -> ReadOptions {
     ReadOptions {
         position: 1,
-        stop: i64::MAX,
+        end_offset: i64::MAX,
         last_stable_offset: 10,
         aborted: vec![(2, 4)],
         shows_all,
@@ -105,11 +105,11 @@ fn aborted_records_and_markers_are_hidden_by_default() {
 #[test]
 fn read_stops_and_resumes_inside_a_batch() {
     let mut options = read_options(false);
-    (options.position, options.stop) = (0, 2);
+    (options.position, options.end_offset) = (0, 2);
     let (shown, next) = read_all(mixed(), &options);
     assert_eq!((shown.len(), next), (2, Ok(2)));
     let mut count = 0;
-    options.stop = i64::MAX;
+    options.end_offset = i64::MAX;
     let next = read(mixed(), &options, |_| {
         count += 1;
         if count == 2 {

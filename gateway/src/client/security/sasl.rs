@@ -16,7 +16,7 @@ use crate::protocol::scram::{self, Scram};
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=1_000_000;
 
 /// Prefixes of the keys that are applied, and of those that belong to other mechanisms or brokers.
-const KNOWN: [&str; 12] = [
+const KNOWN_PREFIXES: [&str; 12] = [
     "sasl.jaas.config",
     "sasl.mechanism",
     "sasl.password",
@@ -48,14 +48,16 @@ impl std::fmt::Debug for Sasl {
 
 impl Sasl {
     pub(super) fn new(properties: &Properties) -> Result<Self, String> {
-        let named = properties
+        let mechanism = properties
             .get(&["sasl.mechanism", "sasl.mechanisms"])
             .unwrap_or_default();
-        let scram = Scram::from_name(named);
-        if scram.is_none() && !named.eq_ignore_ascii_case("PLAIN") {
+        let scram = Scram::from_name(mechanism);
+        if scram.is_none() && !mechanism.eq_ignore_ascii_case("PLAIN") {
             return Err("sasl.mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".into());
         }
-        properties.reject_unsupported("sasl.", |key| KNOWN.iter().any(|it| key.starts_with(it)))?;
+        properties.reject_unsupported("sasl.", |key| {
+            KNOWN_PREFIXES.iter().any(|it| key.starts_with(it))
+        })?;
         let (_, jaas) = jaas::parse(properties.get(&["sasl.jaas.config"]).unwrap_or_default());
         if (jaas.get("tokenauth")).is_some_and(|it| it.eq_ignore_ascii_case("true")) {
             return Err(
@@ -63,10 +65,11 @@ impl Sasl {
             );
         }
         let option = |name: &str| {
-            let own = properties
+            let property = properties
                 .get(&[&format!("sasl.{name}")])
                 .map(str::to_owned);
-            own.or_else(|| jaas.get(name).cloned())
+            property
+                .or_else(|| jaas.get(name).cloned())
                 .ok_or_else(|| format!("set sasl.{name}, or {name} in sasl.jaas.config"))
         };
         Ok(Self {
@@ -95,10 +98,13 @@ impl Sasl {
         };
         let nonce = scram::nonce();
         let name = self.username.replace('=', "=3D").replace(',', "=2C");
-        let first = format!("n={name},r={nonce}");
-        let challenge = self.exchange(connection, format!("n,,{first}")).await?;
-        let (last, expected) = prove(scram, &self.password, (&first, &nonce), &challenge)?;
-        let outcome = self.exchange(connection, last).await?;
+        let client_first = format!("n={name},r={nonce}");
+        let challenge = self
+            .exchange(connection, format!("n,,{client_first}"))
+            .await?;
+        let (client_final, expected) =
+            prove(scram, &self.password, (&client_first, &nonce), &challenge)?;
+        let outcome = self.exchange(connection, client_final).await?;
         ensure!(
             attribute(&outcome, "v=")? == expected,
             "the server's SCRAM signature is wrong, so it does not know the password"
@@ -120,7 +126,7 @@ impl Sasl {
 fn prove(
     scram: Scram,
     password: &str,
-    (first, nonce): (&str, &str),
+    (client_first, nonce): (&str, &str),
     challenge: &str,
 ) -> Result<(String, String)> {
     let combined_nonce = attribute(challenge, "r=")?;
@@ -139,13 +145,13 @@ fn prove(
     );
     let [key, server_key] = scram.keys(&scram.salted(password, &salt, iterations));
     // `biws` is the base64 of the header `n,,`, which means no channel binding.
-    let last = format!("c=biws,r={combined_nonce}");
-    let signed = format!("{first},{challenge},{last}");
-    let proof = scram.mask(&key, &scram.hash(&key), &signed);
-    let server = scram.sign(&server_key, &signed);
+    let client_final = format!("c=biws,r={combined_nonce}");
+    let auth_message = format!("{client_first},{challenge},{client_final}");
+    let proof = scram.mask(&key, &scram.hash(&key), &auth_message);
+    let server_signature = scram.sign(&server_key, &auth_message);
     Ok((
-        format!("{last},p={}", STANDARD.encode(proof)),
-        STANDARD.encode(server),
+        format!("{client_final},p={}", STANDARD.encode(proof)),
+        STANDARD.encode(server_signature),
     ))
 }
 
@@ -164,17 +170,17 @@ mod tests {
     #[test]
     fn scram_sha_256_matches_the_rfc() {
         let hash = Scram::Sha256;
-        let first = ("n=user,r=rOprNGfwEbeRWgbNEkqO", "rOprNGfwEbeRWgbNEkqO");
+        let client_first = ("n=user,r=rOprNGfwEbeRWgbNEkqO", "rOprNGfwEbeRWgbNEkqO");
         let nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let challenge = format!("r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096");
-        let (last, server) = prove(hash, "pencil", first, &challenge).unwrap();
-        assert!(last.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
+        let (client_final, server) = prove(hash, "pencil", client_first, &challenge).unwrap();
+        assert!(client_final.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
         assert_eq!(server, "6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
         for weak in [
             challenge.replace("4096", "1"),
             challenge.replace("r=rOpr", "r=xOpr"),
         ] {
-            assert!(prove(hash, "pencil", first, &weak).is_err());
+            assert!(prove(hash, "pencil", client_first, &weak).is_err());
         }
     }
 }

@@ -35,7 +35,7 @@ const TRUSTSTORE: [&[&str]; 2] = [
     &["ssl.ca.location", "ssl.ca.pem"],
 ];
 /// The other keys that are applied.
-const APPLIED: [&str; 8] = [
+const APPLIED_KEYS: [&str; 8] = [
     "ssl.cipher.suites",
     "ssl.enabled.protocols",
     "ssl.endpoint.identification.algorithm",
@@ -46,7 +46,7 @@ const APPLIED: [&str; 8] = [
     "ssl.truststore.type",
 ];
 /// Keys that only a broker uses, or that choose between equivalent parts of Java or OpenSSL.
-const IGNORED: [&str; 9] = [
+const IGNORED_KEYS: [&str; 9] = [
     "ssl.ca.certificate.stores",
     "ssl.client.auth",
     "ssl.keymanager.algorithm",
@@ -63,7 +63,7 @@ pub(in crate::client) struct Tls(Arc<ClientConfig>);
 
 impl Tls {
     pub(super) fn new(properties: &Properties) -> Result<Self, String> {
-        let known = [&KEYSTORE[..], &TRUSTSTORE, &[&APPLIED, &IGNORED]].concat();
+        let known = [&KEYSTORE[..], &TRUSTSTORE, &[&APPLIED_KEYS, &IGNORED_KEYS]].concat();
         let known = known.concat();
         properties.reject_unsupported("ssl.", |key| known.contains(&key))?;
         let config = config(properties).map_err(|error| format!("{error:#}"))?;
@@ -82,10 +82,10 @@ impl Tls {
         address: &str,
         stream: TcpStream,
     ) -> Result<TlsStream<TcpStream>, ClientError> {
-        let failed = |why: String| {
-            let advice = advice(&why);
+        let failed = |reason: String| {
+            let advice = advice(&reason);
             ClientError::Unreachable(format!(
-                "TLS handshake with {address} failed: {why}{advice}"
+                "TLS handshake with {address} failed: {reason}{advice}"
             ))
         };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
@@ -114,19 +114,19 @@ fn advice(error: &str) -> &'static str {
 }
 
 fn config(properties: &Properties) -> Result<ClientConfig> {
-    let is = |key: &str, values: &[&str]| {
+    let is_one_of = |key: &str, values: &[&str]| {
         let value = properties
             .0
             .get(key)
             .map(|value| value.trim().to_ascii_lowercase());
         value.is_some_and(|value| values.contains(&value.as_str()))
     };
-    let mut verifier = Verifier::new(trusted(properties)?);
-    verifier.checks_chain = !is("enable.ssl.certificate.verification", &["false"]);
-    verifier.checks_name = !is("ssl.endpoint.identification.algorithm", &["", "none"]);
+    let mut verifier = Verifier::new(trusted_certificates(properties)?);
+    verifier.checks_chain = !is_one_of("enable.ssl.certificate.verification", &["false"]);
+    verifier.checks_name = !is_one_of("ssl.endpoint.identification.algorithm", &["", "none"]);
     for key in ["ssl.keystore.type", "ssl.truststore.type"] {
         ensure!(
-            properties.get(&[key]).is_none() || is(key, &["jks", "pkcs12", "pem"]),
+            properties.get(&[key]).is_none() || is_one_of(key, &["jks", "pkcs12", "pem"]),
             "{key} must be JKS, PKCS12 or PEM"
         );
     }
@@ -147,16 +147,17 @@ fn config(properties: &Properties) -> Result<ClientConfig> {
         .with_custom_certificate_verifier(Arc::new(verifier));
     let password = properties.get(&["ssl.keystore.password"]);
     let key_password = properties.get(&["ssl.key.password"]).or(password);
-    let Some(own) = load(properties, KEYSTORE, (password, key_password.or(Some(""))))? else {
+    let Some(identity) = load(properties, KEYSTORE, (password, key_password.or(Some(""))))? else {
         return Ok(builder.with_no_client_auth());
     };
-    let own = own.into_identity();
-    let own = own.map_err(|why| anyhow!("the client's key store must have {why}"))?;
-    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
+    let identity = identity.into_identity();
+    let identity =
+        identity.map_err(|reason| anyhow!("the client's key store must have {reason}"))?;
+    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
 }
 
 /// The configured certificates, if any.
-fn trusted(properties: &Properties) -> Result<Option<Vec<CertificateDer<'static>>>> {
+fn trusted_certificates(properties: &Properties) -> Result<Option<Vec<CertificateDer<'static>>>> {
     let password = properties.get(&["ssl.truststore.password"]);
     let Some(store) = load(properties, TRUSTSTORE, (password, None))? else {
         return Ok(None);
@@ -184,15 +185,15 @@ fn load(
             "{file} and {text} are both set; remove one"
         );
     }
-    let mut all: Option<Store> = None;
+    let mut merged: Option<Store> = None;
     for key in java.iter().chain(librdkafka) {
         // `probe` is librdkafka's word for the system's certificates.
         let Some(value) = properties.get(&[key]).filter(|value| *value != "probe") else {
             continue;
         };
-        let added = all.get_or_insert_default().add(key, value, passwords);
+        let added = merged.get_or_insert_default().add(key, value, passwords);
         let path = key.ends_with(".location").then(|| format!("={value}"));
         added.with_context(|| format!("{key}{}", path.unwrap_or_default()))?;
     }
-    Ok(all)
+    Ok(merged)
 }

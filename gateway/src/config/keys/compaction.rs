@@ -2,7 +2,7 @@
 
 use super::{Key, Kind, MILLIS, used};
 
-const FROM_ZERO: Kind = Kind::Int {
+const NON_NEGATIVE: Kind = Kind::Int {
     min: 0,
     max: i64::MAX,
 };
@@ -52,7 +52,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     used(
         "log.cleaner.min.compaction.lag.ms",
-        FROM_ZERO,
+        NON_NEGATIVE,
         "0",
         "The minimum time that a record stays uncompacted.",
     ),
@@ -65,7 +65,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     used(
         "log.cleaner.delete.retention.ms",
-        FROM_ZERO,
+        NON_NEGATIVE,
         "86400000",
         "How long a tombstone is kept after compaction has removed the older records for its key.",
     ),

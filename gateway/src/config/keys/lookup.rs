@@ -13,13 +13,13 @@ pub fn ignored_because(name: &str) -> Option<&'static str> {
     match find(name) {
         Some(key) => match key.effect {
             Effect::Used => None,
-            Effect::Ignored(why) => Some(why),
+            Effect::Ignored(reason) => Some(reason),
         },
         None => FAMILIES
             .iter()
             .find(|(prefix, _)| name.starts_with(prefix))
             .filter(|_| !is_typo(name))
-            .map(|(_, why)| *why),
+            .map(|(_, reason)| *reason),
     }
 }
 

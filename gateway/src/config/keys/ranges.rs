@@ -104,7 +104,7 @@ fn minimum(name: &str) -> i64 {
 /// # Errors
 /// What the value must be.
 pub(crate) fn check(name: &str, config_type: ConfigType, value: &str) -> Result<(), String> {
-    let checked = check_from(minimum(name), name, config_type, value);
+    let checked = check_with_min(minimum(name), name, config_type, value);
     checked.map_err(|allowed| format!("must be {allowed}"))
 }
 
@@ -122,10 +122,15 @@ pub(in crate::config) fn check_ignored(name: &str, value: &str) -> Result<(), St
     } else {
         -maximum(key.config_type) - 1
     };
-    check_from(min, name, key.config_type, value)
+    check_with_min(min, name, key.config_type, value)
 }
 
-fn check_from(min: i64, name: &str, config_type: ConfigType, value: &str) -> Result<(), String> {
+fn check_with_min(
+    min: i64,
+    name: &str,
+    config_type: ConfigType,
+    value: &str,
+) -> Result<(), String> {
     let (valid, allowed) = match config_type {
         ConfigType::Short | ConfigType::Int | ConfigType::Long => {
             let max = maximum(config_type);
@@ -190,7 +195,7 @@ pub(in crate::config) fn nearest_supported(key: &Key, value: &str) -> Option<Str
         return None;
     };
     let number: i64 = value.parse().ok()?;
-    let in_kafka = kafka_min..=maximum(kafka::find(key.name)?.config_type);
+    let kafka_range = kafka_min..=maximum(kafka::find(key.name)?.config_type);
     let nearest = number.clamp(min, max);
-    (nearest != number && in_kafka.contains(&number)).then(|| nearest.to_string())
+    (nearest != number && kafka_range.contains(&number)).then(|| nearest.to_string())
 }

@@ -18,7 +18,7 @@ use rustls::sign::CertifiedKey;
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const FILE_LEN_MAX: u64 = 8 << 20;
 const DER_SEQUENCE: u8 = 0x30;
-const CONVERT: &str = "convert it with `openssl pkcs8 -topk8 -v2 aes256`";
+const CONVERT_HINT: &str = "convert it with `openssl pkcs8 -topk8 -v2 aes256`";
 
 /// The content of a store, in DER.
 #[derive(Default)]
@@ -42,16 +42,16 @@ impl Store {
     /// # Errors
     /// If that cannot be read. The error shows no secret.
     pub fn add(&mut self, key: &str, value: &str, passwords: Passwords<'_>) -> Result<()> {
-        let more = if key.ends_with(".location") {
+        let store = if key.ends_with(".location") {
             read(&read_file(value)?, passwords)?
         } else {
             read(value.as_bytes(), passwords)?
         };
-        self.certificates.extend(more.certificates);
-        self.key = self.key.take().or(more.key);
+        self.certificates.extend(store.certificates);
+        self.key = self.key.take().or(store.key);
         let pair = self.key.as_ref().zip(self.certificates.first());
-        let completed = pair.and_then(|(key, certificate)| with_public_key(key, certificate));
-        self.key = completed.or(self.key.take());
+        let full_key = pair.and_then(|(key, certificate)| with_public_key(key, certificate));
+        self.key = full_key.or(self.key.take());
         Ok(())
     }
 
@@ -62,15 +62,16 @@ impl Store {
     /// Text that completes "it must be a key store with".
     pub fn into_identity(self) -> Result<CertifiedKey, &'static str> {
         use x509_cert::der::{Decode as _, Encode as _};
-        let (Some(key), Some(own)) = (self.key, self.certificates.first()) else {
+        let (Some(key), Some(leaf)) = (self.key, self.certificates.first()) else {
             return Err("a private key and its certificate, because TLS is in use");
         };
         let keys = store_adapter::tls::provider().key_provider;
         let key = PrivateKeyDer::try_from(key).ok();
         let key = key.and_then(|key| keys.load_private_key(key).ok());
         let key = key.ok_or("an RSA key of 2048 to 4096 bits, or a P-256, P-384 or Ed25519 key")?;
-        let own = x509_cert::Certificate::from_der(own).map_err(|_| "a well-formed certificate")?;
-        let public = own.tbs_certificate().subject_public_key_info().to_der();
+        let leaf =
+            x509_cert::Certificate::from_der(leaf).map_err(|_| "a well-formed certificate")?;
+        let public = leaf.tbs_certificate().subject_public_key_info().to_der();
         if (key.public_key()).is_some_and(|it| Some(it.to_vec()) != public.ok()) {
             return Err("the key's own certificate first");
         }
@@ -135,7 +136,7 @@ fn pem(text: &str, password: Option<&str>) -> Result<Store> {
             .context("a PEM block has no end; in a properties file, end its lines with \\")?;
         ensure!(
             !body.contains("Proc-Type"),
-            "the key uses legacy encryption; {CONVERT}"
+            "the key uses legacy encryption; {CONVERT_HINT}"
         );
         let der = STANDARD.decode(body.split_whitespace().collect::<String>());
         let der = der.ok().context("malformed PEM")?;
@@ -143,7 +144,8 @@ fn pem(text: &str, password: Option<&str>) -> Result<Store> {
             ("CERTIFICATE", _) => store.certificates.push(der),
             ("ENCRYPTED PRIVATE KEY", Some(password)) => {
                 let key = EncryptedPrivateKeyInfoRef::try_from(&der[..]).ok();
-                let key = key.with_context(|| format!("unsupported key encryption; {CONVERT}"))?;
+                let key =
+                    key.with_context(|| format!("unsupported key encryption; {CONVERT_HINT}"))?;
                 let key = key
                     .decrypt(password)
                     .ok()
@@ -183,12 +185,12 @@ fn pkcs12(bytes: &[u8], (password, key_password): Passwords<'_>) -> Result<Store
 
 fn jks(bytes: &[u8], (password, key_password): Passwords<'_>) -> Result<Store> {
     let split = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>();
-    let (mut rest, sum) = split.context("the JKS store is truncated")?;
+    let (mut rest, checksum) = split.context("the JKS store is truncated")?;
     if let Some(password) = password {
         // The JKS format mixes this fixed phrase into its checksum.
         let expected = sha1(password, &[b"Mighty Aphrodite", rest].concat());
         ensure!(
-            expected == sum,
+            expected == checksum,
             "wrong password, or the JKS store is corrupt"
         );
     }
@@ -201,7 +203,7 @@ fn jks(bytes: &[u8], (password, key_password): Passwords<'_>) -> Result<Store> {
         // Tag 1 is a private key with its chain, and tag 2 a trusted certificate.
         match tag {
             1 => {
-                let key = sized(&mut rest)?;
+                let key = length_prefixed(&mut rest)?;
                 let chain = (0..rest.try_get_u32()?).map(|_| certificate(&mut rest));
                 let chain: Vec<_> = chain.collect::<Result<_>>()?;
                 if let (None, Some(password)) = (&store.key, key_password) {
@@ -232,14 +234,17 @@ fn jks_key(info: &[u8], password: &str) -> Result<Vec<u8>> {
         let (salt, rest) = protected.split_first_chunk::<SHA1_OUTPUT_LEN>()?;
         Some((salt, rest.split_last_chunk::<SHA1_OUTPUT_LEN>()?))
     });
-    let (salt, (encrypted, sum)) = parts.context("malformed key in the JKS store")?;
+    let (salt, (encrypted, checksum)) = parts.context("malformed key in the JKS store")?;
     let digests = std::iter::successors(Some(salt.to_vec()), |last| Some(sha1(password, last)));
     let key: Vec<u8> = encrypted
         .iter()
         .zip(digests.skip(1).flatten())
         .map(|(a, b)| a ^ b)
         .collect();
-    ensure!(sha1(password, &key) == sum, "ssl.key.password is wrong");
+    ensure!(
+        sha1(password, &key) == checksum,
+        "ssl.key.password is wrong"
+    );
     Ok(key)
 }
 
@@ -251,7 +256,7 @@ fn sha1(password: &str, data: &[u8]) -> Vec<u8> {
 
 fn certificate(rest: &mut &[u8]) -> Result<Vec<u8>> {
     skip_name(rest)?;
-    Ok(sized(rest)?.to_vec())
+    Ok(length_prefixed(rest)?.to_vec())
 }
 
 fn skip_name(rest: &mut &[u8]) -> Result<()> {
@@ -259,7 +264,7 @@ fn skip_name(rest: &mut &[u8]) -> Result<()> {
     take(rest, len.into()).map(drop)
 }
 
-fn sized<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8]> {
+fn length_prefixed<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8]> {
     let len = rest.try_get_u32()?;
     take(rest, len.try_into()?)
 }

@@ -18,7 +18,7 @@ use admin_api::Token;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 
 use self::principal::Rules;
-use self::raw_settings::Scope;
+use self::raw_settings::ListenerScope;
 pub(super) use self::raw_settings::{RawSettings, mask_secret};
 use self::tls::ClientAuth;
 pub(crate) use self::tls::Tls;
@@ -70,7 +70,7 @@ pub(crate) struct ListenerSecurity {
 pub(crate) struct Authorizer {
     pub(crate) super_users: BTreeSet<String>,
     /// Whether access to a resource without ACLs is allowed.
-    pub(crate) allows_unlisted: bool,
+    pub(crate) allow_if_no_acl: bool,
 }
 
 /// The checked values of the security keys, with their files loaded.
@@ -89,33 +89,40 @@ pub(crate) struct SecurityConfig {
 }
 
 impl SecurityConfig {
-    pub(crate) fn new(settings: &Settings, open: &[ListenerConfig]) -> Result<Self, ConfigError> {
-        let mut names: Vec<&str> = open.iter().map(|it| it.name.as_str()).collect();
+    pub(crate) fn new(
+        settings: &Settings,
+        configs: &[ListenerConfig],
+    ) -> Result<Self, ConfigError> {
+        let mut names: Vec<&str> = configs.iter().map(|it| it.name.as_str()).collect();
         names.push(ADMIN_PORT);
         // Orphan keys have a `listener.name.` prefix that matches no listener.
-        let (scopes, strays) = settings.security.scopes(&names);
+        let (scopes, orphan_keys) = settings.security.scopes(&names);
         let (authorizer, protocols) = (authorizer(settings)?, listeners::protocols(settings)?);
         let protocol = |name: &str| protocols.get(name).map_or("", String::as_str);
-        let mut all = Vec::new();
-        for (listener, scope) in open.iter().zip(&scopes) {
+        let mut ports = Vec::new();
+        for (listener, scope) in configs.iter().zip(&scopes) {
             let protocol = protocol(&listener.name);
             if protocol != "PLAINTEXT" || authorizer.is_some() {
                 scope.reject_unsupported(&["principal.builder."])?;
             }
-            all.push(ListenerSecurity::new(scope, &listener.name, protocol)?);
+            ports.push(ListenerSecurity::new(scope, &listener.name, protocol)?);
         }
-        let [peers, peer_protocol] = [
+        let [peer_listener, peer_protocol] = [
             "inter.broker.listener.name",
             "security.inter.broker.protocol",
         ]
         .map(|key| settings.get(key).value.to_ascii_uppercase());
-        let encrypted = names
+        let tls_scopes = names
             .iter()
             .zip(&scopes)
             .filter(|it| protocol(it.0).ends_with("SSL"));
         // Prefer the inter-broker listener's certificate, or else use the first TLS listener's.
-        let peer_scope = encrypted.min_by_key(|it| **it.0 != peers).map(|it| it.1);
-        let admin_scope = scopes.last().filter(|_| settings.is("admin.tls.enable"));
+        let peer_scope = tls_scopes
+            .min_by_key(|it| **it.0 != peer_listener)
+            .map(|it| it.1);
+        let admin_scope = scopes
+            .last()
+            .filter(|_| settings.is_true("admin.tls.enable"));
         let tls = |scope| Tls::new(scope, ClientAuth::None);
         let is_plain = |protocol: &str| protocol.ends_with("PLAINTEXT");
         let delay = settings.number("connection.failed.authentication.delay.ms")?;
@@ -123,22 +130,22 @@ impl SecurityConfig {
             let controllers = settings.get("controller.listener.names").value;
             let known = protocols.keys().map(String::as_str).chain([ADMIN_PORT]);
             let known: Vec<_> = known.chain(controllers.split(',').map(str::trim)).collect();
-            settings.security.reject_stray_client_auth(&known)?;
+            settings.security.reject_orphan_client_auth(&known)?;
         }
         scopes.last().map(reject_admin_client_auth).transpose()?;
-        let mut warnings = warnings(settings, &all, &strays);
-        warnings.extend(unused_keys(&scopes, &all, admin_scope.is_some()));
+        let mut warnings = warnings(settings, &ports, &orphan_keys);
+        warnings.extend(unused_keys(&scopes, &ports, admin_scope.is_some()));
         if Path::new(&settings.get(SCRAM_FILE).value).exists() {
             initial_users(settings)?;
         }
         Ok(Self {
             warnings,
-            listeners: all,
+            listeners: ports,
             authorizer,
             failure_delay: Duration::from_millis(delay),
             peer_tls: peer_scope.map(tls).transpose()?,
             encrypts_peers: peer_scope.is_some()
-                && !is_plain(protocol(&peers))
+                && !is_plain(protocol(&peer_listener))
                 && !is_plain(&peer_protocol),
             admin_tls: admin_scope.map(tls).transpose()?,
             read_tokens: read_tokens(settings)?,
@@ -152,49 +159,59 @@ impl SecurityConfig {
 }
 
 /// Warnings about keys that appear to restrict access but, as in Kafka, have no effect.
-fn warnings(settings: &Settings, listeners: &[ListenerSecurity], strays: &[&str]) -> Vec<String> {
-    let strays = strays
+fn warnings(
+    settings: &Settings,
+    listeners: &[ListenerSecurity],
+    orphan_keys: &[&str],
+) -> Vec<String> {
+    let orphan_keys = orphan_keys
         .iter()
         .filter(|name| RawSettings::has_listener_prefix(name));
-    let mut all: Vec<_> = strays
+    let mut ignored_keys: Vec<_> = orphan_keys
         .map(|name| (*name, "no open listener has that name"))
         .collect();
     let is_set = |key| !["", "none"].contains(&&*settings.get(key).value);
     if is_set("super.users") && !is_set("authorizer.class.name") {
-        all.push((
+        ignored_keys.push((
             "super.users",
             "there is no authorizer, so every client may do everything",
         ));
     }
     if is_set("ssl.client.auth") && listeners.iter().all(|it| it.rules.is_none()) {
-        all.push((
+        ignored_keys.push((
             "ssl.client.auth",
             "there is no SSL listener; SASL_SSL needs the listener.name. prefix",
         ));
     }
-    let line = |(key, why)| format!("{key} is ignored because {why}");
-    all.into_iter().map(line).collect()
+    let line = |(key, reason)| format!("{key} is ignored because {reason}");
+    ignored_keys.into_iter().map(line).collect()
 }
 
 /// Warnings about keys with the prefix of a port that does not use their protocol. The last scope
 /// is the admin port's.
-fn unused_keys(scopes: &[Scope], listeners: &[ListenerSecurity], admin_tls: bool) -> Vec<String> {
+fn unused_keys(
+    scopes: &[ListenerScope],
+    listeners: &[ListenerSecurity],
+    admin_tls: bool,
+) -> Vec<String> {
     let uses = listeners.iter();
     let uses = uses.map(|it| (it.tls.is_some(), it.sasl.is_some()));
-    let mut all = Vec::new();
+    let mut messages = Vec::new();
     for (scope, (tls, sasl)) in scopes.iter().zip(uses.chain([(admin_tls, false)])) {
         for (family, protocol, is_used) in [("ssl.", "TLS", tls), ("sasl.", "SASL", sasl)] {
             let line = |key| format!("{key} is ignored because that port does not use {protocol}");
-            all.extend(scope.own_keys(family).filter(|_| !is_used).map(line));
+            messages.extend(scope.override_keys(family).filter(|_| !is_used).map(line));
         }
     }
-    all
+    messages
 }
 
 /// Ignoring this key would leave the port open to clients without a certificate.
-fn reject_admin_client_auth(scope: &Scope) -> Result<(), ConfigError> {
+fn reject_admin_client_auth(scope: &ListenerScope) -> Result<(), ConfigError> {
     let key = "ssl.client.auth";
-    if scope.has_own(key) && (scope.get(key)?).is_some_and(|it| !it.eq_ignore_ascii_case("none")) {
+    if scope.has_override(key)
+        && (scope.get(key)?).is_some_and(|it| !it.eq_ignore_ascii_case("none"))
+    {
         let allowed = "none: the admin port checks no client certificates, so set admin.token.file";
         return Err(scope.invalid_value(key, allowed));
     }
@@ -206,7 +223,7 @@ const ADMIN_PORT: &str = "admin_port";
 const SCRAM_FILE: &str = "add.scram.file";
 
 impl ListenerSecurity {
-    fn new(scope: &Scope, name: &str, protocol: &str) -> Result<Self, ConfigError> {
+    fn new(scope: &ListenerScope, name: &str, protocol: &str) -> Result<Self, ConfigError> {
         let sasl = protocol
             .starts_with("SASL")
             .then(|| sasl(scope, name))
@@ -222,7 +239,7 @@ impl ListenerSecurity {
         // As in Kafka, a SASL listener requests certificates only if the key has its prefix.
         let configured = scope
             .get(key)?
-            .filter(|_| sasl.is_none() || scope.has_own(key));
+            .filter(|_| sasl.is_none() || scope.has_override(key));
         let client_auth = match configured.map(str::to_ascii_lowercase).as_deref() {
             None | Some("none") => ClientAuth::None,
             Some("requested") => ClientAuth::Requested,
@@ -248,12 +265,12 @@ impl ListenerSecurity {
     }
 }
 
-fn sasl(scope: &Scope, listener: &str) -> Result<Sasl, ConfigError> {
+fn sasl(scope: &ListenerScope, listener: &str) -> Result<Sasl, ConfigError> {
     let key = "sasl.enabled.mechanisms";
-    let invalid = |why: String| {
+    let invalid = |reason: String| {
         scope.invalid_value(
             key,
-            format!("a list of PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512; {why}"),
+            format!("a list of PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512; {reason}"),
         )
     };
     let (mut mechanisms, mut passwords) = (Vec::new(), BTreeMap::new());
@@ -291,7 +308,7 @@ fn sasl(scope: &Scope, listener: &str) -> Result<Sasl, ConfigError> {
 }
 
 fn login_options(
-    scope: &Scope,
+    scope: &ListenerScope,
     key: &str,
     module: &str,
 ) -> Result<BTreeMap<String, String>, ConfigError> {
@@ -308,7 +325,7 @@ fn login_options(
 }
 
 fn plain_users(
-    scope: &Scope,
+    scope: &ListenerScope,
     key: &str,
     listener: &str,
 ) -> Result<BTreeMap<String, String>, ConfigError> {
@@ -347,12 +364,12 @@ fn authorizer(settings: &Settings) -> Result<Option<Authorizer>, ConfigError> {
     }
     Ok(Some(Authorizer {
         super_users: users.map(str::to_owned).collect(),
-        allows_unlisted: settings.is("allow.everyone.if.no.acl.found"),
+        allow_if_no_acl: settings.is_true("allow.everyone.if.no.acl.found"),
     }))
 }
 
 /// The text of the file that a key names; empty if it names none.
-fn named_file(settings: &Settings, key: &str) -> Result<String, ConfigError> {
+fn read_configured_file(settings: &Settings, key: &str) -> Result<String, ConfigError> {
     match &*settings.get(key).value {
         "" => Ok(String::new()),
         path => read_text(Path::new(path), 1)
@@ -362,10 +379,10 @@ fn named_file(settings: &Settings, key: &str) -> Result<String, ConfigError> {
 
 fn read_tokens(settings: &Settings) -> Result<Vec<Token>, ConfigError> {
     let key = "admin.read.token.file";
-    let text = named_file(settings, key)?;
+    let text = read_configured_file(settings, key)?;
     let tokens: Result<Vec<_>, _> = super::admin::parse_tokens(&text).collect();
-    let tokens =
-        tokens.map_err(|why| settings.invalid_value(key, format!("a file of tokens; {why}")))?;
+    let tokens = tokens
+        .map_err(|reason| settings.invalid_value(key, format!("a file of tokens; {reason}")))?;
     if !settings.get(key).value.is_empty() && settings.get("admin.token.file").value.is_empty() {
         return Err(settings.invalid_value(key, "set together with admin.token.file"));
     }
@@ -376,7 +393,7 @@ fn read_tokens(settings: &Settings) -> Result<Vec<Token>, ConfigError> {
 pub(crate) fn initial_users(
     settings: &Settings,
 ) -> Result<Vec<ScramCredentialUpsertion>, ConfigError> {
-    users::parse(&named_file(settings, SCRAM_FILE)?).map_err(|line| {
+    users::parse(&read_configured_file(settings, SCRAM_FILE)?).map_err(|line| {
         let form = "SCRAM-SHA-512=[name=NAME,password=PASSWORD]";
         settings.invalid_value(
             SCRAM_FILE,

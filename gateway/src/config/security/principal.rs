@@ -63,12 +63,12 @@ fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
 enum Rule {
     Default,
     /// A pattern, its replacement, and `L` or `U` to change the case.
-    Replace(Regex, Vec<Piece>, Option<char>),
+    Replace(Regex, Vec<Token>, Option<char>),
 }
 
 /// A part of a replacement.
 #[derive(Debug)]
-enum Piece {
+enum Token {
     Literal(char),
     Group(usize),
 }
@@ -107,8 +107,8 @@ impl Rules {
             let (replacement, rest) = until_slash(rest)?;
             let case = rest.chars().next().filter(|c| matches!(c, 'L' | 'U'));
             let pattern = Regex::new(&format!(r"\A(?:{pattern})\z")).ok()?;
-            let pieces = pieces(replacement, &pattern)?;
-            rules.push(Rule::Replace(pattern, pieces, case));
+            let tokens = parse_replacement(replacement, &pattern)?;
+            rules.push(Rule::Replace(pattern, tokens, case));
             text = rest.strip_prefix(['L', 'U']).unwrap_or(rest);
         }
     }
@@ -130,21 +130,21 @@ impl Rules {
 }
 
 /// Parses a replacement as Java does, with `$1` and `${name}`.
-fn pieces(replacement: &str, pattern: &Regex) -> Option<Vec<Piece>> {
+fn parse_replacement(replacement: &str, pattern: &Regex) -> Option<Vec<Token>> {
     let groups = pattern.group_info();
     let count = groups.group_len(PatternID::ZERO);
-    let (mut pieces, mut chars) = (Vec::new(), replacement.chars().peekable());
+    let (mut tokens, mut chars) = (Vec::new(), replacement.chars().peekable());
     let digit = |c: &char| Some(c.to_digit(10)? as usize);
     while let Some(c) = chars.next() {
-        pieces.push(match c {
-            '\\' => Piece::Literal(chars.next()?),
+        tokens.push(match c {
+            '\\' => Token::Literal(chars.next()?),
             '$' if chars.next_if_eq(&'{').is_some() => {
                 let name: String = std::iter::from_fn(|| chars.next_if(|c| *c != '}')).collect();
                 chars.next()?;
-                Piece::Group(groups.to_index(PatternID::ZERO, &name)?)
+                Token::Group(groups.to_index(PatternID::ZERO, &name)?)
             }
             // Kafka keeps a number that is too large as text, if the pattern has any group.
-            '$' if count > 1 && chars.peek().and_then(digit)? >= count => Piece::Literal(c),
+            '$' if count > 1 && chars.peek().and_then(digit)? >= count => Token::Literal(c),
             '$' => {
                 let mut group = digit(&chars.next()?).filter(|it| *it < count)?;
                 while let Some(longer) = chars.peek().and_then(digit).map(|it| group * 10 + it)
@@ -153,23 +153,23 @@ fn pieces(replacement: &str, pattern: &Regex) -> Option<Vec<Piece>> {
                     group = longer;
                     chars.next();
                 }
-                Piece::Group(group)
+                Token::Group(group)
             }
-            _ => Piece::Literal(c),
+            _ => Token::Literal(c),
         });
     }
-    Some(pieces)
+    Some(tokens)
 }
 
-fn replace(pattern: &Regex, replacement: &[Piece], subject: &str) -> Option<String> {
+fn replace(pattern: &Regex, replacement: &[Token], subject: &str) -> Option<String> {
     let mut groups = pattern.create_captures();
     pattern.captures(subject, &mut groups);
     groups.get_match()?;
     let mut name = String::new();
-    for piece in replacement {
-        match *piece {
-            Piece::Literal(c) => name.push(c),
-            Piece::Group(group) => name.extend(groups.get_group(group).map(|it| &subject[it])),
+    for token in replacement {
+        match *token {
+            Token::Literal(c) => name.push(c),
+            Token::Group(group) => name.extend(groups.get_group(group).map(|it| &subject[it])),
         }
     }
     Some(name)

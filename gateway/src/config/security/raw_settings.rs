@@ -44,23 +44,23 @@ const HARMLESS: &[&str] = &[
 
 /// Lowercases a key and turns `_` and `-` into dots, because the environment variables of some
 /// container images cannot distinguish them.
-fn dotted(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
 
 /// `name` without any listener prefix, if it is a supported TLS or SASL key.
-fn supported(name: &str) -> Option<&'static str> {
-    let is_ours =
+fn supported_key(name: &str) -> Option<&'static str> {
+    let is_tls_or_sasl =
         |key: &&str| key.starts_with("ssl.") || key.starts_with("sasl.") || *key == REAUTH;
     let used = keys::all().filter(|key| key.effect == Effect::Used);
     let is_prefixed = |key: &str| name.strip_suffix(key).is_some_and(|it| it.ends_with('.'));
-    let mut ours = used.map(|key| key.name).filter(is_ours);
-    ours.find(|key| name == *key || (name.starts_with(LISTENER) && is_prefixed(key)))
+    let mut candidates = used.map(|key| key.name).filter(is_tls_or_sasl);
+    candidates.find(|key| name == *key || (name.starts_with(LISTENER) && is_prefixed(key)))
 }
 
 /// The value as it may be shown.
 pub(in crate::config) fn mask_secret<'a>(name: &str, value: &'a str) -> &'a str {
-    let known = supported(name).map_or(kafka::find(name), kafka::find);
+    let known = supported_key(name).map_or(kafka::find(name), kafka::find);
     let is_secret = known.map_or(name.starts_with(LISTENER), |key| {
         key.config_type == ConfigType::Password
     });
@@ -77,13 +77,13 @@ struct Entry {
     name: String,
     setting: Setting,
     /// Why a placeholder in the value cannot be resolved.
-    unresolved: Option<String>,
+    resolve_error: Option<String>,
 }
 
 impl Entry {
     fn invalid_value(&self, allowed: String) -> ConfigError {
         // An unknown key may hold a secret.
-        let is_known = supported(&self.name).is_some() || kafka::find(&self.name).is_some();
+        let is_known = supported_key(&self.name).is_some() || kafka::find(&self.name).is_some();
         let value = if is_known {
             mask_secret(&self.name, &self.setting.value)
         } else {
@@ -123,7 +123,7 @@ impl RawSettings {
 
     /// Whether `name` is a supported key with a listener's prefix.
     pub(in crate::config) fn has_listener_prefix(name: &str) -> bool {
-        name.starts_with(LISTENER) && supported(name).is_some()
+        name.starts_with(LISTENER) && supported_key(name).is_some()
     }
 
     pub(in crate::config) fn set(&mut self, name: &str, value: &str, origin: Origin) {
@@ -131,9 +131,9 @@ impl RawSettings {
         let entry = Entry {
             name: name.to_owned(),
             setting: Setting { value, origin },
-            unresolved: None,
+            resolve_error: None,
         };
-        self.0.insert(dotted(name), entry);
+        self.0.insert(normalize(name), entry);
     }
 
     /// Resolves placeholders. A failure counts only if the key is used.
@@ -141,7 +141,7 @@ impl RawSettings {
         for entry in self.0.values_mut() {
             match resolve(&entry.setting.value) {
                 Ok(value) => value.trim().clone_into(&mut entry.setting.value),
-                Err(why) => entry.unresolved = Some(why),
+                Err(reason) => entry.resolve_error = Some(reason),
             }
         }
     }
@@ -163,17 +163,18 @@ impl RawSettings {
 
     /// Fails for an `ssl.client.auth` whose prefix names no listener: a typo would let clients in
     /// without a certificate.
-    pub(super) fn reject_stray_client_auth(&self, listeners: &[&str]) -> Result<(), ConfigError> {
-        let mut strays = self.scopes(listeners).1.into_iter();
-        let stray = strays.find(|name| name.ends_with("ssl.client.auth"));
-        let why = "for a listener in listener.security.protocol.map";
-        let entry = stray.and_then(|name| self.0.get(&dotted(name)));
-        entry.map_or(Ok(()), |entry| Err(entry.invalid_value(why.to_owned())))
+    pub(super) fn reject_orphan_client_auth(&self, listeners: &[&str]) -> Result<(), ConfigError> {
+        let mut orphan_keys = self.scopes(listeners).1.into_iter();
+        let orphan_key = orphan_keys.find(|name| name.ends_with("ssl.client.auth"));
+        let allowed = "for a listener in listener.security.protocol.map";
+        let entry = orphan_key.and_then(|name| self.0.get(&normalize(name)));
+        entry.map_or(Ok(()), |entry| Err(entry.invalid_value(allowed.to_owned())))
     }
 
     /// Divides the keys among listeners. Also returns the keys whose prefix names none of them.
-    pub(super) fn scopes(&self, listeners: &[&str]) -> (Vec<Scope>, Vec<&str>) {
-        let (mut scopes, mut strays) = (vec![Scope::default(); listeners.len()], Vec::new());
+    pub(super) fn scopes(&self, listeners: &[&str]) -> (Vec<ListenerScope>, Vec<&str>) {
+        let (mut scopes, mut orphan_keys) =
+            (vec![ListenerScope::default(); listeners.len()], Vec::new());
         for (name, entry) in &self.0 {
             let Some(rest) = name.strip_prefix(LISTENER) else {
                 for scope in &mut scopes {
@@ -186,12 +187,12 @@ impl RawSettings {
                 .zip(&mut scopes)
                 .filter_map(|(listener, scope)| {
                     Some((
-                        rest.strip_prefix(&dotted(listener))?.strip_prefix('.')?,
+                        rest.strip_prefix(&normalize(listener))?.strip_prefix('.')?,
                         scope,
                     ))
                 });
             // `sasl.ssl.x` may belong to a listener named SASL or to one named SASL_SSL.
-            let base = supported(name).unwrap_or_default();
+            let base = supported_key(name).unwrap_or_default();
             // The rest of a longer listener name must not be mistaken for a mechanism prefix.
             let fits = |prefix: &str| {
                 let is_mechanism =
@@ -200,35 +201,35 @@ impl RawSettings {
             };
             let keys = keys.filter(|(key, _)| key.strip_suffix(base).is_some_and(fits));
             match keys.min_by_key(|(key, _)| key.len()) {
-                Some((key, scope)) => drop(scope.own.0.insert(key.to_owned(), entry.clone())),
-                None => strays.push(entry.name.as_str()),
+                Some((key, scope)) => drop(scope.overrides.0.insert(key.to_owned(), entry.clone())),
+                None => orphan_keys.push(entry.name.as_str()),
             }
         }
-        (scopes, strays)
+        (scopes, orphan_keys)
     }
 }
 
 /// The keys of one listener.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Scope {
+pub(super) struct ListenerScope {
     /// The keys with this listener's prefix, stored without it. They override `global`.
-    own: RawSettings,
+    overrides: RawSettings,
     global: RawSettings,
 }
 
-impl Scope {
+impl ListenerScope {
     /// `MECHANISM.key` if this listener sets it, or else `key`.
     pub(super) fn mechanism_key(&self, mechanism: &str, key: &str) -> String {
-        let prefixed = format!("{}.{key}", dotted(mechanism));
-        if self.has_own(&prefixed) {
+        let prefixed = format!("{}.{key}", normalize(mechanism));
+        if self.has_override(&prefixed) {
             prefixed
         } else {
             key.to_owned()
         }
     }
 
-    pub(super) fn has_own(&self, key: &str) -> bool {
-        self.own.0.contains_key(key)
+    pub(super) fn has_override(&self, key: &str) -> bool {
+        self.overrides.0.contains_key(key)
     }
 
     /// Whether it has a value, even one that cannot be resolved.
@@ -237,16 +238,16 @@ impl Scope {
     }
 
     /// The supported keys of a family that have this listener's prefix and a value, as written.
-    pub(super) fn own_keys(&self, family: &str) -> impl Iterator<Item = &str> {
-        let own = self.own.0.values().filter(move |entry| {
-            let key = supported(&dotted(&entry.name)).unwrap_or_default();
+    pub(super) fn override_keys(&self, family: &str) -> impl Iterator<Item = &str> {
+        let entries = self.overrides.0.values().filter(move |entry| {
+            let key = supported_key(&normalize(&entry.name)).unwrap_or_default();
             key.starts_with(family) && !["", "none"].contains(&&*entry.setting.value)
         });
-        own.map(|entry| entry.name.as_str())
+        entries.map(|entry| entry.name.as_str())
     }
 
     fn entry(&self, key: &str) -> Option<&Entry> {
-        self.own.0.get(key).or_else(|| self.global.0.get(key))
+        self.overrides.0.get(key).or_else(|| self.global.0.get(key))
     }
 
     /// The value, unless it is empty.
@@ -254,8 +255,8 @@ impl Scope {
         let Some(entry) = self.entry(key) else {
             return Ok(None);
         };
-        match &entry.unresolved {
-            Some(why) => Err(entry.invalid_value(format!("a resolvable placeholder; {why}"))),
+        match &entry.resolve_error {
+            Some(reason) => Err(entry.invalid_value(format!("a resolvable placeholder; {reason}"))),
             None => Ok(Some(entry.setting.value.as_str()).filter(|it| !it.is_empty())),
         }
     }
@@ -287,7 +288,7 @@ impl Scope {
     /// default.
     pub(super) fn reject_unsupported(&self, families: &[&str]) -> Result<(), ConfigError> {
         let mechanisms = ["", "plain.", "scram.sha.256.", "scram.sha.512."];
-        for (name, entry) in self.own.0.iter().chain(&self.global.0) {
+        for (name, entry) in self.overrides.0.iter().chain(&self.global.0) {
             let mut keys = mechanisms.iter().filter_map(|it| name.strip_prefix(it));
             let Some(key) = keys.find(|key| families.iter().any(|it| key.starts_with(it))) else {
                 continue;
@@ -296,17 +297,17 @@ impl Scope {
                 .and_then(|it| it.default)
                 .unwrap_or_default();
             let is_harmless = HARMLESS.iter().any(|it| key.starts_with(it));
-            if supported(key).is_none()
+            if supported_key(key).is_none()
                 && !is_harmless
                 && !["", "none", default].contains(&&*entry.setting.value)
             {
-                let why = match key.rsplit('.').next() {
+                let allowed = match key.rsplit('.').next() {
                     Some("auth") => "set as ssl.client.auth",
                     Some("filename") => "given as a path, in the key that ends in .location",
                     Some("credentials") => "given in the key that ends in .password",
                     _ => "unset: Fencepost does not support it, and ignoring it would be unsafe",
                 };
-                return Err(entry.invalid_value(why.to_owned()));
+                return Err(entry.invalid_value(allowed.to_owned()));
             }
         }
         Ok(())

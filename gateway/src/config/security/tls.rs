@@ -15,7 +15,7 @@ use x509_cert::Certificate;
 use x509_cert::der::{DateTime, Decode as _};
 
 use super::keystore::{self, Passwords, Store};
-use super::raw_settings::{BITNAMI_CLIENT_AUTH, Scope};
+use super::raw_settings::{BITNAMI_CLIENT_AUTH, ListenerScope};
 use crate::config::ConfigError;
 
 const KEYSTORE: [&str; 3] = [
@@ -36,7 +36,7 @@ pub(super) enum ClientAuth {
 /// The contents of the key store and trust store files; `None` if not set or unreadable.
 type Files = [Option<Vec<u8>>; 2];
 
-struct Loaded {
+struct TlsState {
     config: Arc<ServerConfig>,
     expires: DateTime,
     /// The contents at the last load attempt, to detect changes.
@@ -47,9 +47,9 @@ struct Loaded {
 
 /// The server's side of TLS on one port.
 pub(crate) struct Tls {
-    scope: Scope,
+    scope: ListenerScope,
     client_auth: ClientAuth,
-    loaded: RwLock<Loaded>,
+    state: RwLock<TlsState>,
 }
 
 impl fmt::Debug for Tls {
@@ -63,51 +63,58 @@ fn has_passed(time: DateTime) -> bool {
 }
 
 impl Tls {
-    pub(super) fn new(scope: &Scope, client_auth: ClientAuth) -> Result<Arc<Self>, ConfigError> {
+    pub(super) fn new(
+        scope: &ListenerScope,
+        client_auth: ClientAuth,
+    ) -> Result<Arc<Self>, ConfigError> {
         scope.reject_unsupported(&["ssl.", "security.providers", BITNAMI_CLIENT_AUTH])?;
         Ok(Arc::new(Self {
-            loaded: RwLock::new(load(scope, client_auth, files(scope))?),
+            state: RwLock::new(load(scope, client_auth, read_files(scope))?),
             scope: scope.clone(),
             client_auth,
         }))
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        Arc::clone(&self.loaded.read().config).into()
+        Arc::clone(&self.state.read().config).into()
     }
 
     /// Loads the files again if they have changed, and keeps the old ones if that fails. Blocks.
     pub(crate) fn reload(&self) {
-        let files = files(&self.scope);
-        if self.loaded.read().files == files {
+        let files = read_files(&self.scope);
+        if self.state.read().files == files {
             return;
         }
         match load(&self.scope, self.client_auth, files.clone()) {
-            Ok(loaded) => {
-                tracing::info!(expires = %loaded.expires, "reloaded the TLS certificates");
-                *self.loaded.write() = loaded;
+            Ok(state) => {
+                tracing::info!(expires = %state.expires, "reloaded the TLS certificates");
+                *self.state.write() = state;
             }
             Err(error) => {
                 tracing::error!(%error, "failed to reload certificates; keeping the old ones");
-                let mut loaded = self.loaded.write();
-                (loaded.files, loaded.error) = (files, Some(error.to_string()));
+                let mut state = self.state.write();
+                (state.files, state.error) = (files, Some(error.to_string()));
             }
         }
     }
 
     /// Reports an expired certificate or a failed reload.
     pub(crate) fn problem(&self) -> Option<String> {
-        let Loaded { expires, error, .. } = &*self.loaded.read();
+        let TlsState { expires, error, .. } = &*self.state.read();
         let expired = has_passed(*expires).then(|| format!("a certificate expired at {expires}"));
         expired.or_else(|| error.clone())
     }
 }
 
-fn files(scope: &Scope) -> Files {
+fn read_files(scope: &ListenerScope) -> Files {
     [KEYSTORE[0], TRUSTSTORE[0]].map(|key| keystore::read_file(scope.get(key).ok()??).ok())
 }
 
-fn load(scope: &Scope, client_auth: ClientAuth, files: Files) -> Result<Loaded, ConfigError> {
+fn load(
+    scope: &ListenerScope,
+    client_auth: ClientAuth,
+    files: Files,
+) -> Result<TlsState, ConfigError> {
     // The lists of suites and versions only restrict, so a weak entry is skipped.
     let provider = provider_with_suites(&scope.list("ssl.cipher.suites")?);
     let versions = versions(&scope.list("ssl.enabled.protocols")?);
@@ -123,7 +130,7 @@ fn load(scope: &Scope, client_auth: ClientAuth, files: Files) -> Result<Loaded, 
     let config = builder
         .with_client_cert_verifier(verifier(scope, client_auth)?)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
-    Ok(Loaded {
+    Ok(TlsState {
         config: Arc::new(config),
         expires,
         files,
@@ -133,17 +140,17 @@ fn load(scope: &Scope, client_auth: ClientAuth, files: Files) -> Result<Loaded, 
 
 /// Fails if a store is given both as a file, by the first key, and as text. Otherwise a listener's
 /// own store would be merged with the global one.
-fn reject_two_sources(scope: &Scope, keys: &[&str]) -> Result<(), ConfigError> {
+fn reject_two_sources(scope: &ListenerScope, keys: &[&str]) -> Result<(), ConfigError> {
     let file = keys[0];
     for text in &keys[1..] {
         if scope.is_set(file) && scope.is_set(text) {
-            let (kept, other) = if scope.has_own(file) {
+            let (preferred, other) = if scope.has_override(file) {
                 (file, *text)
             } else {
                 (*text, file)
             };
             let allowed = format!(
-                "unset, because {kept} is set; to unset it for one listener, set \
+                "unset, because {preferred} is set; to unset it for one listener, set \
                  listener.name.NAME.{other} to an empty value"
             );
             return Err(scope.invalid_value(other, allowed));
@@ -154,7 +161,7 @@ fn reject_two_sources(scope: &Scope, keys: &[&str]) -> Result<(), ConfigError> {
 
 /// Loads the store that `keys` configure. Also returns the first of them that is set.
 fn store(
-    scope: &Scope,
+    scope: &ListenerScope,
     (keys, type_key): (&[&'static str], &str),
     passwords: Passwords<'_>,
 ) -> Result<(Store, &'static str), ConfigError> {
@@ -166,8 +173,8 @@ fn store(
     for key in keys {
         if let Some(value) = scope.get(key)? {
             let added = store.add(key, value, passwords);
-            added.map_err(|why| {
-                scope.invalid_value(key, format!("a store that can be opened: {why:#}"))
+            added.map_err(|reason| {
+                scope.invalid_value(key, format!("a store that can be opened: {reason:#}"))
             })?;
             first.get_or_insert(*key);
         }
@@ -175,7 +182,7 @@ fn store(
     Ok((store, first.unwrap_or(keys[0])))
 }
 
-fn identity(scope: &Scope) -> Result<(CertifiedKey, DateTime), ConfigError> {
+fn identity(scope: &ListenerScope) -> Result<(CertifiedKey, DateTime), ConfigError> {
     let password = scope.get("ssl.keystore.password")?;
     let key_password = scope.get("ssl.key.password")?.or(password).or(Some(""));
     let (store, name) = store(
@@ -184,12 +191,12 @@ fn identity(scope: &Scope) -> Result<(CertifiedKey, DateTime), ConfigError> {
         (password, key_password),
     )?;
     reject_two_sources(scope, &KEYSTORE)?;
-    let invalid = |why: &str| scope.invalid_value(name, format!("a key store with {why}"));
+    let invalid = |reason: &str| scope.invalid_value(name, format!("a key store with {reason}"));
     let identity = store.into_identity().map_err(invalid)?;
-    let own = identity.cert.first();
-    let own = own.and_then(|it| Certificate::from_der(it).ok());
-    let own = own.ok_or_else(|| invalid("a well-formed certificate"))?;
-    let expires = own.tbs_certificate().validity().not_after.to_date_time();
+    let leaf = identity.cert.first();
+    let leaf = leaf.and_then(|it| Certificate::from_der(it).ok());
+    let leaf = leaf.ok_or_else(|| invalid("a well-formed certificate"))?;
+    let expires = leaf.tbs_certificate().validity().not_after.to_date_time();
     if has_passed(expires) {
         return Err(invalid(&format!(
             "a valid certificate, but its certificate expired at {expires}"
@@ -199,7 +206,7 @@ fn identity(scope: &Scope) -> Result<(CertifiedKey, DateTime), ConfigError> {
 }
 
 fn verifier(
-    scope: &Scope,
+    scope: &ListenerScope,
     client_auth: ClientAuth,
 ) -> Result<Arc<dyn ClientCertVerifier>, ConfigError> {
     reject_two_sources(scope, &TRUSTSTORE)?;

@@ -186,38 +186,38 @@ keys! {
 
 /// Finds a topic config by name.
 pub fn find(name: &str) -> Option<&'static TopicKey> {
-    let mut all = TOPIC_KEYS.iter().chain(UNLISTED);
+    let mut all = TOPIC_KEYS.iter().chain(INTERNAL_KEYS);
     all.find(|key| key.name == name)
 }
 
 /// Configs that DescribeConfigs returns only for topics that set them. A *mirror* is a topic that
 /// is copied from another cluster.
-pub(crate) const UNLISTED: &[TopicKey] = &[
-    INTERNAL,
+pub(crate) const INTERNAL_KEYS: &[TopicKey] = &[
+    INTERNAL_SEGMENT_BYTES,
     TopicKey {
         name: SOURCE_CONFIG,
         config_type: ConfigType::String,
         doc: "The cluster id and topic id that this topic mirrors. Set when the topic is created.",
         usage: Use::Rules(|_, _| Ok(())),
-        ..INTERNAL
+        ..INTERNAL_SEGMENT_BYTES
     },
     TopicKey {
         name: COPIED_CONFIG,
         config_type: ConfigType::String,
         doc: "The sum of this mirror's end offsets when it was promoted.",
         usage: Use::Rules(|_, _| Ok(())),
-        ..INTERNAL
+        ..INTERNAL_SEGMENT_BYTES
     },
     TopicKey {
         name: PROMOTED_CONFIG,
         config_type: ConfigType::Boolean,
         doc: "Whether this mirror has become an ordinary, writable topic. It cannot be unset.",
         usage: Use::Rules(|_, value| (value == "true").then_some(()).ok_or("must be true".into())),
-        ..INTERNAL
+        ..INTERNAL_SEGMENT_BYTES
     },
 ];
 
-const INTERNAL: TopicKey = TopicKey {
+const INTERNAL_SEGMENT_BYTES: TopicKey = TopicKey {
     name: "internal.segment.bytes",
     config_type: ConfigType::Int,
     default: "",
@@ -232,7 +232,7 @@ pub fn find_dynamic(name: &str) -> Option<&'static TopicKey> {
 }
 
 /// Whether two strings are the same value of a type. A malformed number equals nothing.
-pub(super) fn same(config_type: ConfigType, one: &str, other: &str) -> bool {
+pub(super) fn is_same_value(config_type: ConfigType, one: &str, other: &str) -> bool {
     match config_type {
         ConfigType::Short | ConfigType::Int | ConfigType::Long => {
             matches!((one.parse::<i64>(), other.parse::<i64>()), (Ok(a), Ok(b)) if a == b)

@@ -17,6 +17,12 @@ pub use self::keys::TOPIC_KEYS;
 pub use self::setters::millionths;
 pub(super) use self::setters::policies;
 
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    ResolvedRules as Applied, resolve as applied, resolve_defaults as applied_to_broker,
+};
+
 /// An IncrementalAlterConfigs operation on one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigOp {
@@ -32,7 +38,7 @@ pub enum ConfigOp {
 
 /// The result of applying stored configs.
 #[derive(Debug)]
-pub struct Applied {
+pub struct ResolvedRules {
     /// The defaults, overridden by the valid configs.
     pub rules: TopicRules,
     /// Why each other config was rejected: its key or value is unknown (written by another version
@@ -48,15 +54,18 @@ pub fn rules(
     defaults: &TopicRules,
     configs: &BTreeMap<String, String>,
 ) -> Result<TopicRules, TopicError> {
-    let Applied { rules, refused } = applied(defaults, configs);
-    match refused.into_iter().next() {
+    let ResolvedRules {
+        rules,
+        refused: rejections,
+    } = resolve(defaults, configs);
+    match rejections.into_iter().next() {
         None => Ok(rules),
-        Some(why) => Err(TopicError::InvalidConfig(why)),
+        Some(reason) => Err(TopicError::InvalidConfig(reason)),
     }
 }
 
 /// Like [`rules`], for stored configs: invalid ones are skipped and reported.
-pub fn applied(defaults: &TopicRules, configs: &BTreeMap<String, String>) -> Applied {
+pub fn resolve(defaults: &TopicRules, configs: &BTreeMap<String, String>) -> ResolvedRules {
     let find = |name: &str, _: &str| {
         let key = keys::find(name).map(Some);
         key.ok_or_else(|| format!("Unknown topic config name: {name}"))
@@ -66,21 +75,22 @@ pub fn applied(defaults: &TopicRules, configs: &BTreeMap<String, String>) -> App
 }
 
 /// The topic defaults after applying dynamic broker configs over the startup values.
-pub fn applied_to_broker(
+pub fn resolve_defaults(
     startup_defaults: &TopicRules,
     configs: &BTreeMap<String, String>,
-) -> Applied {
+) -> ResolvedRules {
     let find = |name: &str, value: &str| {
         let Some(key) = keys::find_dynamic(name) else {
             return check_other_broker_config(name, value.trim()).map(|()| None);
         };
         if value.len() > DYNAMIC_LEN_MAX {
-            let why = format!("The value of {name} must be at most {DYNAMIC_LEN_MAX} bytes long");
-            return Err(why);
+            let reason =
+                format!("The value of {name} must be at most {DYNAMIC_LEN_MAX} bytes long");
+            return Err(reason);
         }
         // A retention time of 0 is valid for a topic, but not for a broker.
         let is_zero_retention =
-            name == "log.retention.ms" && keys::same(key.config_type, value, "0");
+            name == "log.retention.ms" && keys::is_same_value(key.config_type, value, "0");
         match config::check_value(name, value.trim()) {
             Ok(()) if is_zero_retention => {
                 Err(invalid(name, value, "must be -1 (no limit) or at least 1"))
@@ -100,7 +110,8 @@ pub fn applied_to_broker(
 /// accepted.
 fn check_other_broker_config(name: &str, value: &str) -> Result<(), String> {
     if let Some(config_type) = ranges::dynamic_type(name) {
-        return ranges::check(name, config_type, value).map_err(|why| invalid(name, value, &why));
+        return ranges::check(name, config_type, value)
+            .map_err(|reason| invalid(name, value, &reason));
     }
     let is_known = kafka::find(name).is_some() || config::keys::find(name).is_some();
     if is_known || name.starts_with("listener.name.") {
@@ -122,7 +133,8 @@ pub(crate) fn hide_unknown(configs: &mut BTreeMap<String, String>) {
 
 /// Whether an ignored topic config is set to a value other than its default.
 pub(crate) fn has_no_effect(key: &TopicKey, value: &str) -> bool {
-    matches!(key.usage, Use::Fixed(_)) && !keys::same(key.config_type, value.trim(), key.default)
+    matches!(key.usage, Use::Fixed(_))
+        && !keys::is_same_value(key.config_type, value.trim(), key.default)
 }
 
 /// How a topic stores batches; `None` keeps the producer's codec. `value_of` returns the value in
@@ -146,13 +158,13 @@ fn apply_all(
     configs: &BTreeMap<String, String>,
     find: impl Fn(&str, &str) -> Result<Option<&'static TopicKey>, String>,
     [min, max]: [&str; 2],
-) -> Applied {
+) -> ResolvedRules {
     let mut rules = defaults.clone();
     let configs = configs.iter();
-    let mut refused: Vec<String> = configs
+    let mut rejections: Vec<String> = configs
         .filter_map(|(name, value)| match find(name, value) {
             Ok(key) => apply(&mut rules, key?, (name, value)).err(),
-            Err(why) => Some(why),
+            Err(reason) => Some(reason),
         })
         .collect();
     let CompactionRules {
@@ -161,14 +173,17 @@ fn apply_all(
         ..
     } = rules.compaction;
     if min_lag_ms > max_lag_ms {
-        refused.push(format!(
+        rejections.push(format!(
             "conflict topic config setting {min} ({min_lag_ms}) > {max} ({max_lag_ms})"
         ));
         // Revert both, so that a conflict in the broker's defaults is not reported for every topic.
         rules.compaction.min_lag_ms = defaults.compaction.min_lag_ms;
         rules.compaction.max_lag_ms = defaults.compaction.max_lag_ms;
     }
-    Applied { rules, refused }
+    ResolvedRules {
+        rules,
+        refused: rejections,
+    }
 }
 
 fn apply(
@@ -176,15 +191,15 @@ fn apply(
     key: &TopicKey,
     (name, value): (&str, &str),
 ) -> Result<(), String> {
-    let used = match key.usage {
+    let result = match key.usage {
         Use::Rules(set) => set(rules, value.trim()),
         Use::Fixed(_) => ranges::check(key.name, key.config_type, value.trim()),
     };
-    used.map_err(|why| invalid(name, value, &why))
+    result.map_err(|reason| invalid(name, value, &reason))
 }
 
-fn invalid(name: &str, value: &str, why: &str) -> String {
-    format!("Invalid value {value} for configuration {name}: {why}")
+fn invalid(name: &str, value: &str, reason: &str) -> String {
+    format!("Invalid value {value} for configuration {name}: {reason}")
 }
 
 /// Checks that a change adds no invalid config. Configs that were already invalid may remain, so
@@ -192,10 +207,10 @@ fn invalid(name: &str, value: &str, why: &str) -> String {
 ///
 /// # Errors
 /// The first rejection in `after` that is not in `before`.
-pub fn check_change(before: &Applied, after: &Applied) -> Result<(), String> {
-    let mut refused = after.refused.iter();
-    let why = refused.find(|why| !before.refused.contains(why));
-    why.cloned().map_or(Ok(()), Err)
+pub fn check_change(before: &ResolvedRules, after: &ResolvedRules) -> Result<(), String> {
+    let mut rejections = after.refused.iter();
+    let reason = rejections.find(|reason| !before.refused.contains(reason));
+    reason.cloned().map_or(Ok(()), Err)
 }
 
 /// Applies `ops` to `current` and keeps the other configs. `find` looks up a key's definition.
@@ -248,16 +263,17 @@ pub(super) fn entries(text: &str) -> impl Iterator<Item = &str> {
 }
 
 impl List {
-    fn append(mut self, more: &str) -> String {
+    fn append(mut self, additions: &str) -> String {
         let mut present: BTreeSet<String> = self.0.iter().cloned().collect();
         let new = |entry: &String| present.insert(entry.clone());
-        self.0.extend(entries(more).map(str::to_owned).filter(new));
+        self.0
+            .extend(entries(additions).map(str::to_owned).filter(new));
         self.0.join(",")
     }
 
-    fn subtract(mut self, less: &str) -> String {
-        let less: BTreeSet<&str> = entries(less).collect();
-        self.0.retain(|entry| !less.contains(entry.as_str()));
+    fn subtract(mut self, removals: &str) -> String {
+        let removals: BTreeSet<&str> = entries(removals).collect();
+        self.0.retain(|entry| !removals.contains(entry.as_str()));
         self.0.join(",")
     }
 }

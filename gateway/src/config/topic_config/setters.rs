@@ -56,11 +56,11 @@ pub(super) fn cleanup_policy(rules: &mut TopicRules, value: &str) -> Result<(), 
 
 /// Whether a cleanup policy has `compact`, and whether it has `delete`; `None` if it is invalid.
 pub(in crate::config) fn policies(value: &str) -> Option<(bool, bool)> {
-    let mut named = value.split(',').map(str::trim);
-    let has = |policy| named.clone().any(|one| one == policy);
-    let found = (has("compact"), has("delete"));
+    let mut names = value.split(',').map(str::trim);
+    let has = |policy| names.clone().any(|one| one == policy);
+    let flags = (has("compact"), has("delete"));
     // With neither, only DeleteRecords deletes.
-    (value.is_empty() || named.all(|one| matches!(one, "compact" | "delete"))).then_some(found)
+    (value.is_empty() || names.all(|one| matches!(one, "compact" | "delete"))).then_some(flags)
 }
 
 /// Checks a value against the broker's key of the same name.

@@ -42,7 +42,7 @@ fn invalid_stored_configs_are_skipped_and_reported() {
         ("segment.bytes", "many"),
     ];
     let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let Applied { rules, refused } = applied(&TopicRules::default(), &configs.into());
+    let ResolvedRules { rules, refused } = resolve(&TopicRules::default(), &configs.into());
     assert_eq!(rules.retention.retention_ms, 5);
     assert_eq!(refused.len(), 2, "{refused:?}");
     assert_eq!(refused[0], "Unknown topic config name: a.newer.key");
@@ -178,7 +178,7 @@ fn configs(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
 fn dynamic_broker_configs_override_topic_defaults() {
     let startup_defaults = with("retention.bytes", "7").unwrap();
     let set = configs(&[("log.retention.ms", "5"), ("message.max.bytes", "9")]);
-    let Applied { rules, refused } = applied_to_broker(&startup_defaults, &set);
+    let ResolvedRules { rules, refused } = resolve_defaults(&startup_defaults, &set);
     assert_eq!(refused, [""; 0]);
     assert_eq!(rules.retention.retention_ms, 5);
     assert_eq!(rules.retention.retention_bytes, 7);
@@ -208,7 +208,7 @@ fn dynamic_broker_configs_reject_static_keys_and_invalid_values() {
         ("listener.name.a.ssl.key.password", "x", "Cannot update"),
         ("log.cleaner.max.compaction.lag.ms", "0", "Invalid value 0"),
     ] {
-        let applied = applied_to_broker(&TopicRules::default(), &configs(&[(name, value)]));
+        let applied = resolve_defaults(&TopicRules::default(), &configs(&[(name, value)]));
         assert_eq!(applied.rules, TopicRules::default(), "{name}");
         assert_eq!(applied.refused.len(), 1, "{name}");
         let message = &applied.refused[0];
@@ -219,11 +219,11 @@ fn dynamic_broker_configs_reject_static_keys_and_invalid_values() {
     }
     for key in TOPIC_KEYS {
         let Some(name) = key.broker else { continue };
-        let applied = applied_to_broker(&TopicRules::default(), &configs(&[(name, key.default)]));
+        let applied = resolve_defaults(&TopicRules::default(), &configs(&[(name, key.default)]));
         assert_eq!(applied.refused, [""; 0], "{name}");
         assert_eq!(applied.rules, TopicRules::default(), "{name}");
         let long = " ".repeat(101);
-        let applied = applied_to_broker(&TopicRules::default(), &configs(&[(name, &long)]));
+        let applied = resolve_defaults(&TopicRules::default(), &configs(&[(name, &long)]));
         let expected = format!("The value of {name} must be at most 100 bytes long");
         assert_eq!(applied.refused, [expected]);
     }
@@ -231,7 +231,7 @@ fn dynamic_broker_configs_reject_static_keys_and_invalid_values() {
 
 #[test]
 fn invalid_stored_configs_can_be_fixed_one_at_a_time() {
-    let of = |entries: &[(&str, &str)]| applied(&TopicRules::default(), &configs(entries));
+    let of = |entries: &[(&str, &str)]| resolve(&TopicRules::default(), &configs(entries));
     let lags = [
         ("max.compaction.lag.ms", "1"),
         ("min.compaction.lag.ms", "2"),

@@ -16,7 +16,7 @@ pub use txns::{
 pub use validation::{validate, validate_has_log_start};
 pub(crate) use verification::unverified;
 
-use crate::broker::{NoTopic, TopicError};
+use crate::broker::{TopicError, TopicLookupError};
 use crate::partition::{AppendError, ReadError, TrimError};
 
 // Released names.
@@ -137,17 +137,17 @@ pub fn topic(error: &TopicError) -> ResponseError {
 }
 
 /// The Metadata code for a failed topic lookup. A corrupt (`Damaged`) topic makes clients retry.
-pub fn no_topic_in_metadata(reason: NoTopic) -> ResponseError {
+pub fn no_topic_in_metadata(reason: TopicLookupError) -> ResponseError {
     match reason {
-        NoTopic::Unknown => ResponseError::UnknownTopicOrPartition,
-        NoTopic::Damaged => ResponseError::LeaderNotAvailable,
+        TopicLookupError::Unknown => ResponseError::UnknownTopicOrPartition,
+        TopicLookupError::Damaged => ResponseError::LeaderNotAvailable,
     }
 }
 
 /// The code for a failed topic lookup in data requests and DeleteTopics.
-pub fn no_topic(reason: NoTopic) -> ResponseError {
+pub fn no_topic(reason: TopicLookupError) -> ResponseError {
     match reason {
-        NoTopic::Unknown => ResponseError::UnknownTopicOrPartition,
-        NoTopic::Damaged => ResponseError::KafkaStorageError,
+        TopicLookupError::Unknown => ResponseError::UnknownTopicOrPartition,
+        TopicLookupError::Damaged => ResponseError::KafkaStorageError,
     }
 }

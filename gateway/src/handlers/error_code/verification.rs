@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 use crate::broker::txns::VerifyError;
 
 /// The code for a batch that the transaction coordinator did not verify.
-pub(crate) fn unverified(why: VerifyError, version: i16) -> ResponseError {
+pub(crate) fn unverified(reason: VerifyError, version: i16) -> ResponseError {
     // Only clients from v12 expect `CONCURRENT_TRANSACTIONS (51)` in a Produce response. All retry
     // `NOT_ENOUGH_REPLICAS (19)`, so it replaces the coordinator's retriable errors.
     let busy = if version >= 12 {
@@ -14,7 +14,7 @@ pub(crate) fn unverified(why: VerifyError, version: i16) -> ResponseError {
     } else {
         ResponseError::NotEnoughReplicas
     };
-    let error = match why {
+    let error = match reason {
         VerifyError::NotInTxn if version >= 11 => return ResponseError::TransactionAbortable,
         VerifyError::NotInTxn => return ResponseError::InvalidTxnState,
         VerifyError::TimedOut => return busy,
@@ -59,9 +59,9 @@ mod tests {
             (rejected(CoordinatorNotAvailable), [19, 19, 19]),
             (rejected(NotCoordinator), [19, 19, 19]),
         ];
-        for (why, codes) in rows {
-            let found = [10, 11, 12].map(|version| unverified(why, version).code());
-            assert_eq!(found, codes, "{why:?}");
+        for (reason, codes) in rows {
+            let found = [10, 11, 12].map(|version| unverified(reason, version).code());
+            assert_eq!(found, codes, "{reason:?}");
         }
     }
 }

@@ -12,8 +12,8 @@ use super::{Limits, Target, UNBUDGETED_PARTITIONS_MAX};
 use crate::broker::Broker;
 use crate::broker::fetch_session::FetchParams;
 use crate::handlers::error_code;
-use crate::partition::{EpochEnd, Isolation, Partition, Visible};
-use crate::protocol::admitted::Admitted;
+use crate::partition::{EpochEnd, Isolation, Partition, VisibleOffsets};
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::import::SOURCE_CONFIG;
 use crate::protocol::response_budget::{Reservation, ResponseBudget};
 use crate::protocol::wire::fetch::FetchPartitionReply;
@@ -42,7 +42,7 @@ pub(super) async fn poll(
     broker: &Broker,
     targets: &mut [Target],
     limits: Limits,
-    preemptible: Option<&Admitted>,
+    preemptible: Option<&RequestMemory>,
 ) -> ReadResult {
     let mut deadline = broker.env().clock.sleep(limits.max_wait);
     let mut is_last_read = limits.max_wait.is_zero();
@@ -73,7 +73,7 @@ pub(super) async fn poll(
             () = &mut deadline => is_last_read = true,
             () = preempted(preemptible) => is_last_read = true,
             () = wait_for_bytes(watches, missing, limits.isolation) => {}
-            () = broker.response_budget().released(&mut released), if needs_budget => {}
+            () = broker.response_budget().wait_for_release(&mut released), if needs_budget => {}
         }
     }
 }
@@ -81,9 +81,9 @@ pub(super) async fn poll(
 /// A subscription to a partition's offsets, with their values before the read.
 struct Watch {
     partition: Arc<Partition>,
-    from: i64,
-    before_read: Visible,
-    changes: watch::Receiver<Visible>,
+    fetch_offset: i64,
+    before_read: VisibleOffsets,
+    changes: watch::Receiver<VisibleOffsets>,
     /// Bytes that have become readable since the read.
     new_bytes: u64,
 }
@@ -100,7 +100,7 @@ impl Watch {
             let before_read = *changes.borrow();
             return Some(Self {
                 partition,
-                from: target.params.fetch_offset,
+                fetch_offset: target.params.fetch_offset,
                 before_read,
                 changes,
                 new_bytes: 0,
@@ -118,7 +118,7 @@ impl Watch {
     /// Returns the bytes added since the read; `None` if the fetch may now fail.
     fn count(&mut self, isolation: Isolation) -> Option<u64> {
         let now = *self.changes.borrow_and_update();
-        if now.log_start > self.from || self.partition.is_closed() {
+        if now.log_start > self.fetch_offset || self.partition.is_closed() {
             return None;
         }
         self.new_bytes = now.bytes_since(&self.before_read, isolation);
@@ -144,7 +144,7 @@ async fn wait_for_bytes(watches: Vec<Watch>, missing: usize, isolation: Isolatio
     }
 }
 
-async fn preempted(preemptible: Option<&Admitted>) {
+async fn preempted(preemptible: Option<&RequestMemory>) {
     match preemptible {
         Some(preemptible) => preemptible.wait_for_contention().await,
         None => std::future::pending().await,
@@ -169,7 +169,7 @@ async fn read_within_budget(
             let replies = read_all(targets, limits, true).await;
             let bytes = replies.iter().flat_map(|reply| &reply.records);
             let bytes: usize = bytes.map(Segment::len).sum();
-            if reservation.fit(bytes + overhead) {
+            if reservation.try_resize(bytes + overhead) {
                 return ReadResult {
                     replies,
                     bytes,
@@ -202,24 +202,30 @@ pub(super) fn overhead_bytes(partitions: usize) -> usize {
 /// Maximum record bytes within the request's limits; `None` if no partition has new records.
 fn max_record_bytes(targets: &[Target], limits: Limits) -> Option<usize> {
     let readable = targets.iter().filter(|target| {
-        let led = target.partition.as_ref().ok();
-        led.is_some_and(|led| target.params.fetch_offset < led.readable_end(limits.isolation))
+        let partition = target.partition.as_ref().ok();
+        partition.is_some_and(|partition| {
+            target.params.fetch_offset < partition.readable_end(limits.isolation)
+        })
     });
     let bytes = |target: &Target| usize::try_from(target.params.max_bytes).unwrap_or(0);
     let sums = readable.map(bytes).reduce(usize::saturating_add);
     sums.map(|sum| sum.min(limits.max_bytes).max(1))
 }
 
-async fn read_all(targets: &[Target], limits: Limits, records: bool) -> Vec<FetchPartitionReply> {
-    let mut left = limits.max_bytes;
+async fn read_all(
+    targets: &[Target],
+    limits: Limits,
+    with_records: bool,
+) -> Vec<FetchPartitionReply> {
+    let mut remaining = limits.max_bytes;
     let mut has_records = false;
     let mut replies = Vec::with_capacity(targets.len());
     for target in targets {
         let reply = match &target.partition {
             Ok(partition) => {
                 // `None` returns offsets and errors without reading records.
-                let left = records.then_some(left);
-                read_one(partition, target, limits, left, has_records).await
+                let remaining = with_records.then_some(remaining);
+                read_one(partition, target, limits, remaining, has_records).await
             }
             Err(code) => Err(*code),
         };
@@ -227,7 +233,7 @@ async fn read_all(targets: &[Target], limits: Limits, records: bool) -> Vec<Fetc
             reply.unwrap_or_else(|code| FetchPartitionReply::failed(target.key.partition, code));
         let bytes: usize = reply.records.iter().map(Segment::len).sum();
         has_records |= bytes > 0;
-        left = left.saturating_sub(bytes);
+        remaining = remaining.saturating_sub(bytes);
         replies.push(reply);
     }
     replies
@@ -237,7 +243,7 @@ async fn read_one(
     partition: &Partition,
     target: &Target,
     limits: Limits,
-    left: Option<usize>,
+    remaining: Option<usize>,
     has_records: bool,
 ) -> Result<FetchPartitionReply, ResponseError> {
     let params = &target.params;
@@ -250,12 +256,14 @@ async fn read_one(
         reply.diverging_epoch = Some((end.epoch, end.end_offset));
         return Ok(reply);
     }
-    let Some(left) = left else {
+    let Some(remaining) = remaining else {
         let visible = partition.visible_from(params.fetch_offset);
         let visible = visible.map_err(|error| error_code::read(&error))?;
         return Ok(reply(target.key.partition, visible, limits.isolation));
     };
-    let limit = usize::try_from(params.max_bytes).unwrap_or(0).min(left);
+    let limit = usize::try_from(params.max_bytes)
+        .unwrap_or(0)
+        .min(remaining);
     if has_records && limit == 0 {
         let visible = partition.visible();
         return Ok(reply(target.key.partition, visible, limits.isolation));
@@ -301,7 +309,7 @@ async fn diverging(
     Ok(has_diverged.then_some(end))
 }
 
-fn reply(partition: i32, visible: Visible, isolation: Isolation) -> FetchPartitionReply {
+fn reply(partition: i32, visible: VisibleOffsets, isolation: Isolation) -> FetchPartitionReply {
     FetchPartitionReply {
         partition,
         error_code: 0,

@@ -21,35 +21,39 @@ impl PendingAppend {
         let mut validated = Validations::new();
         // Bytes that may be decompressed on this async worker before a blocking thread takes over.
         let mut inline_budget = DECOMPRESSED_ON_WORKER_MAX;
-        let topics = self.request.topic_data.iter().zip(&self.hosted);
-        for (t, (topic, hosted)) in topics.enumerate() {
-            let Ok(hosted) = hosted else { continue };
-            let rules = &hosted.rules;
+        let topics = self.request.topic_data.iter().zip(&self.topics);
+        for (t, (topic, hosted_topic)) in topics.enumerate() {
+            let Ok(hosted_topic) = hosted_topic else {
+                continue;
+            };
+            let rules = &hosted_topic.rules;
             for (p, data) in topic.partition_data.iter().enumerate() {
                 let records = data.records.as_ref();
-                let single = validate::single_batch(records, self.context.version);
-                let (Ok(single), Some(partition)) = (single, hosted.any_partition(data.index))
+                let batch = validate::single_batch(records, self.context.version);
+                let (Ok(batch), Some(partition)) = (batch, hosted_topic.any_partition(data.index))
                 else {
                     continue;
                 };
-                let recompress = hosted.compression.filter(|to| to.codec != single.codec());
-                let decompress = single.is_compressed() && rules.must_decompress();
+                let recompress = hosted_topic
+                    .compression
+                    .filter(|to| to.codec != batch.codec());
+                let decompress = batch.is_compressed() && rules.must_decompress();
                 if !(decompress || recompress.is_some()) || self.duplicates.contains(&(t, p)) {
                     continue;
                 }
                 let now_ms = self.broker.env().clock.wall_ms();
                 let validation = if recompress.is_some() {
                     partition
-                        .validate_on_thread(&single, rules, recompress, now_ms)
+                        .validate_on_thread(&batch, rules, recompress, now_ms)
                         .await
                 } else {
                     partition
-                        .validate_batch(&single, rules, now_ms, &mut inline_budget)
+                        .validate_batch(&batch, rules, now_ms, &mut inline_budget)
                         .await
                 };
                 validated.insert((t, p), validation);
             }
         }
-        self.validated = validated;
+        self.validations = validated;
     }
 }

@@ -8,7 +8,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::{Rejection, Timestamp};
 use crate::handlers::error_code;
-use crate::partition::{AppendError, Appended, Partition};
+use crate::partition::{AppendError, AppendInfo, Partition};
 
 pub(super) fn failed(code: ResponseError, log_start: Option<i64>) -> PartitionProduceResponse {
     let mut response = PartitionProduceResponse::default();
@@ -22,15 +22,16 @@ pub(super) fn failed(code: ResponseError, log_start: Option<i64>) -> PartitionPr
 pub(super) fn rejected(rejection: Rejection) -> PartitionProduceResponse {
     match rejection {
         Rejection::Code(code @ ResponseError::PolicyViolation) => {
-            let why = "The topic is a read-only mirror until `fencepost mirror --promote` is run.";
-            failed(code, None).with_error_message(Some(StrBytes::from_static_str(why)))
+            let reason =
+                "The topic is a read-only mirror until `fencepost mirror --promote` is run.";
+            failed(code, None).with_error_message(Some(StrBytes::from_static_str(reason)))
         }
         Rejection::Code(code @ error_code::SEQUENCE_REUSED) => {
-            let why = "The sequence number belongs to an aborted batch. Abort and retry the \
+            let reason = "The sequence number belongs to an aborted batch. Abort and retry the \
                        transaction.";
             // Report log start offset 0. With -1 the Java client retries. With an offset past their
             // last one, Java and franz-go reset their sequence numbers without aborting.
-            failed(code, Some(0)).with_error_message(Some(StrBytes::from_static_str(why)))
+            failed(code, Some(0)).with_error_message(Some(StrBytes::from_static_str(reason)))
         }
         Rejection::Code(code) => failed(code, None),
         Rejection::Invalid(error, log_start) => {
@@ -51,7 +52,7 @@ pub(super) fn rejected(rejection: Rejection) -> PartitionProduceResponse {
 }
 
 pub(super) fn appended(
-    outcome: Result<Appended, AppendError>,
+    outcome: Result<AppendInfo, AppendError>,
     timestamp: Timestamp,
     partition: &Partition,
     version: i16,

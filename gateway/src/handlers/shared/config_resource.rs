@@ -125,7 +125,7 @@ pub(crate) async fn alter(
         .parse()
         .ok()
         .filter(|_| kind == BROKER && broker.cluster_link().is_some());
-    if id.is_some_and(|id| broker.routing().knows(BrokerId(id))) {
+    if id.is_some_and(|id| broker.routing().is_known_broker(BrokerId(id))) {
         return alter_broker(broker, id, change, validate_only).await;
     }
     match find(broker, kind, name)? {
@@ -263,12 +263,12 @@ pub(crate) fn check_entries<'a>(
             without_value.push(name.as_str());
         }
     }
-    let why = if has_duplicate {
+    let reason = if has_duplicate {
         "The resource contains duplicate config keys.".to_owned()
     } else if without_value.is_empty() {
         return Ok(());
     } else {
         format!("Null value not supported for: {}", without_value.join(", "))
     };
-    Err(Rejection::new(ResponseError::InvalidRequest, why))
+    Err(Rejection::new(ResponseError::InvalidRequest, reason))
 }

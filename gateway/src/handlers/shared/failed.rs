@@ -18,7 +18,7 @@ pub(crate) fn or_storage_error(
     outcome.unwrap_or_else(|error| failed(request, code, &error.to_string()))
 }
 
-pub(crate) fn failed(request: &ApiRequest, error: ResponseError, why: &str) -> ApiResponse {
+pub(crate) fn failed(request: &ApiRequest, error: ResponseError, reason: &str) -> ApiResponse {
     let code = error.code();
     /// A response with one failed result for each item; `fill` copies what identifies the item.
     macro_rules! failed {
@@ -28,7 +28,7 @@ pub(crate) fn failed(request: &ApiRequest, error: ResponseError, why: &str) -> A
                 for $item in $items {
                     let $result = body.$list.push_mut(Default::default());
                     $fill;
-                    ($result.error_code, $result.error_message) = (code, Some(text(why)));
+                    ($result.error_code, $result.error_message) = (code, Some(text(reason)));
                 }
             }
             response
@@ -36,50 +36,58 @@ pub(crate) fn failed(request: &ApiRequest, error: ResponseError, why: &str) -> A
     }
     match request {
         ApiRequest::CreateTopics(it) => {
-            failed!(CreateTopics.topics, &it.topics, |to, of| to.name =
-                of.name.clone())
+            failed!(CreateTopics.topics, &it.topics, |result, item| {
+                result.name = item.name.clone();
+            })
         }
         ApiRequest::CreatePartitions(it) => {
-            failed!(CreatePartitions.results, &it.topics, |to, of| to.name =
-                of.name.clone())
+            failed!(CreatePartitions.results, &it.topics, |result, item| {
+                result.name = item.name.clone();
+            })
         }
         ApiRequest::DeleteTopics(it) => {
             let by_name = it
                 .topic_names
                 .iter()
                 .map(|name| (Some(name.clone()), uuid::Uuid::nil()));
-            let all = by_name.chain(it.topics.iter().map(|of| (of.name.clone(), of.topic_id)));
-            failed!(DeleteTopics.responses, all, |to, of| (
-                to.name,
-                to.topic_id
-            ) = of)
+            let by_id = it.topics.iter().map(|it| (it.name.clone(), it.topic_id));
+            let all = by_name.chain(by_id);
+            failed!(DeleteTopics.responses, all, |result, item| {
+                (result.name, result.topic_id) = item;
+            })
         }
-        ApiRequest::AlterConfigs(it) => failed!(AlterConfigs.responses, &it.resources, |to, of| {
-            (to.resource_type, to.resource_name) = (of.resource_type, of.resource_name.clone());
-        }),
+        ApiRequest::AlterConfigs(it) => {
+            failed!(AlterConfigs.responses, &it.resources, |result, item| {
+                (result.resource_type, result.resource_name) =
+                    (item.resource_type, item.resource_name.clone());
+            })
+        }
         ApiRequest::IncrementalAlterConfigs(it) => {
             failed!(
                 IncrementalAlterConfigs.responses,
                 &it.resources,
-                |to, of| {
-                    (to.resource_type, to.resource_name) =
-                        (of.resource_type, of.resource_name.clone());
+                |result, item| {
+                    (result.resource_type, result.resource_name) =
+                        (item.resource_type, item.resource_name.clone());
                 }
             )
         }
-        ApiRequest::CreateAcls(it) => failed!(CreateAcls.results, &it.creations, |to, _| {}),
-        ApiRequest::DeleteAcls(it) => failed!(DeleteAcls.filter_results, &it.filters, |to, _| {}),
+        ApiRequest::CreateAcls(it) => failed!(CreateAcls.results, &it.creations, |result, _| {}),
+        ApiRequest::DeleteAcls(it) => {
+            failed!(DeleteAcls.filter_results, &it.filters, |result, _| {})
+        }
         ApiRequest::AlterUserScramCredentials(it) => {
             let deleted = it.deletions.iter().map(|it| &it.name);
             let users = deleted.chain(it.upsertions.iter().map(|it| &it.name));
             let users: BTreeSet<_> = users.cloned().collect();
-            failed!(AlterUserScramCredentials.results, users, |to, of| to.user =
-                of)
+            failed!(AlterUserScramCredentials.results, users, |result, item| {
+                result.user = item;
+            })
         }
         // UpdateFeatures is the only other controller API.
         _ => {
             let response = kp::UpdateFeaturesResponse::default().with_error_code(code);
-            ApiResponse::UpdateFeatures(Box::new(response.with_error_message(Some(text(why)))))
+            ApiResponse::UpdateFeatures(Box::new(response.with_error_message(Some(text(reason)))))
         }
     }
 }

@@ -16,19 +16,19 @@ pub(crate) async fn confirmed_partition(
     broker: &Broker,
     topic: &StrBytes,
     index: i32,
-    confirmed: &mut OwnershipChecks,
+    checks: &mut OwnershipChecks,
 ) -> Result<Arc<Partition>, ResponseError> {
     let find = || {
-        let hosted = broker.find_topic(topic).map_err(error_code::no_topic)?;
-        let found = hosted
+        let hosted_topic = broker.find_topic(topic).map_err(error_code::no_topic)?;
+        let found = hosted_topic
             .partition(index)
             .ok_or(ResponseError::UnknownTopicOrPartition)?;
         let partition = found.map_err(|error| error_code::unavailable_partition(&error))?;
-        Ok((hosted, partition))
+        Ok((hosted_topic, partition))
     };
-    let (hosted, _) = find()?;
-    let leads = broker.confirm_leader(&hosted, index, confirmed).await;
-    leads.map_err(|error| error_code::read(&error))?;
+    let (hosted_topic, _) = find()?;
+    let confirmation = broker.confirm_leader(&hosted_topic, index, checks).await;
+    confirmation.map_err(|error| error_code::read(&error))?;
     // Look it up again, because it may have been closed or reopened during the check.
     find().map(|(_, partition)| partition)
 }

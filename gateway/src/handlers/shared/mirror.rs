@@ -5,7 +5,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
 use super::config_resource::Rejection;
-use super::txn_request::is_from_cluster;
+use super::txn_request::is_cluster_admin;
 use crate::broker::Broker;
 use crate::config::mirror::{allowed_hosts, is_mirror_config};
 use crate::protocol::api::RequestContext;
@@ -16,15 +16,15 @@ pub(crate) fn authorize(broker: &Broker, context: &RequestContext) -> Result<(),
     let Some(peer) = context
         .connection
         .peer
-        .filter(|_| !is_from_cluster(broker, context))
+        .filter(|_| !is_cluster_admin(broker, context))
     else {
         return Ok(());
     };
     if broker.has_authorizer() {
-        let why = "managing mirror topics needs Alter or ClusterAction on the cluster";
+        let reason = "managing mirror topics needs Alter or ClusterAction on the cluster";
         return Err(Rejection::new(
             ResponseError::ClusterAuthorizationFailed,
-            why,
+            reason,
         ));
     }
     let peer = peer.ip().to_canonical();
@@ -32,11 +32,11 @@ pub(crate) fn authorize(broker: &Broker, context: &RequestContext) -> Result<(),
     if allowed.iter().any(|network| network.contains(&peer)) {
         return Ok(());
     }
-    let why =
+    let reason =
         format!("{peer} may not manage mirror topics; add it to {HOSTS_CONFIG} on every broker");
     Err(Rejection::new(
         ResponseError::ClusterAuthorizationFailed,
-        why,
+        reason,
     ))
 }
 

@@ -33,13 +33,14 @@ pub(crate) fn validate<'a, P: Iterator<Item = RequestedOffset<'a>>>(
     let metadata_max = broker.config().groups.offsets.metadata_max_bytes;
     let mut outcomes = Vec::new();
     for (topic, requested) in topics {
-        let hosted = broker.topic_by_name(topic);
+        let hosted_topic = broker.topic_by_name(topic);
         let name: Arc<str> = shared_text(topic);
         let mut partitions = Vec::new();
         for requested in requested {
-            let exists =
-                |hosted: &&Arc<HostedTopic>| hosted.partition(requested.partition).is_some();
-            let code = match hosted.as_ref().filter(exists) {
+            let exists = |hosted_topic: &&Arc<HostedTopic>| {
+                hosted_topic.partition(requested.partition).is_some()
+            };
+            let code = match hosted_topic.as_ref().filter(exists) {
                 None => Some(ResponseError::UnknownTopicOrPartition),
                 Some(_)
                     if requested
@@ -48,10 +49,10 @@ pub(crate) fn validate<'a, P: Iterator<Item = RequestedOffset<'a>>>(
                 {
                     Some(ResponseError::OffsetMetadataTooLarge)
                 }
-                Some(hosted) => {
+                Some(hosted_topic) => {
                     offsets.push(NewOffset {
                         topic: Arc::clone(&name),
-                        topic_id: hosted.id,
+                        topic_id: hosted_topic.id,
                         partition: requested.partition,
                         offset: requested.offset,
                         leader_epoch: Some(requested.leader_epoch).filter(|epoch| *epoch >= 0),
@@ -85,13 +86,13 @@ impl Outcomes {
     /// Error codes by topic and partition. `group_error` applies to every existing partition.
     pub(crate) fn codes(
         self,
-        failed: Option<ResponseError>,
+        group_error: Option<ResponseError>,
     ) -> impl Iterator<Item = (TopicName, impl Iterator<Item = (i32, i16)>)> {
         self.0.into_iter().map(move |(name, partitions)| {
             let codes = partitions.into_iter().map(move |(index, partition_error)| {
                 let code = match partition_error {
                     Some(ResponseError::UnknownTopicOrPartition) => partition_error,
-                    partition_error => failed.or(partition_error),
+                    partition_error => group_error.or(partition_error),
                 };
                 (index, code.map_or(0, |code| code.code()))
             });

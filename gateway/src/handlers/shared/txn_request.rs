@@ -54,7 +54,7 @@ pub(crate) fn session(pid: ProducerId, epoch: i16) -> Session {
 
 /// Whether the client may act as a broker or administrator. Without an authorizer, it must be on
 /// the broker's host. Simulated connections have no address and always pass.
-pub(crate) fn is_from_cluster(broker: &Broker, context: &RequestContext) -> bool {
+pub(crate) fn is_cluster_admin(broker: &Broker, context: &RequestContext) -> bool {
     if broker.has_authorizer() {
         return broker.access(context).authorize_admin();
     }

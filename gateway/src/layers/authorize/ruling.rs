@@ -41,11 +41,11 @@ pub(super) struct Check<'a> {
     pub(super) version: i16,
 }
 
-pub(super) type Allowed = Result<(), ResponseError>;
+pub(super) type AclResult = Result<(), ResponseError>;
 
 impl Check<'_> {
     /// Requires a permission. A denial returns the resource type's authorization error.
-    pub(super) fn need(&self, operation: Operation, resource: Resource, name: &str) -> Allowed {
+    pub(super) fn need(&self, operation: Operation, resource: Resource, name: &str) -> AclResult {
         let is_allowed = self.access.authorize(operation, resource, name);
         is_allowed.then_some(()).ok_or(match resource {
             Resource::Topic => ResponseError::TopicAuthorizationFailed,
@@ -55,12 +55,12 @@ impl Check<'_> {
         })
     }
 
-    pub(super) fn need_on_cluster(&self, operation: Operation) -> Allowed {
+    pub(super) fn need_on_cluster(&self, operation: Operation) -> AclResult {
         self.need(operation, Resource::Cluster, CLUSTER)
     }
 
     /// For a resource of the config APIs.
-    pub(super) fn need_on_configs(&self, operation: Operation, kind: i8, name: &str) -> Allowed {
+    pub(super) fn need_on_configs(&self, operation: Operation, kind: i8, name: &str) -> AclResult {
         match kind {
             TOPIC => self.need(operation, Resource::Topic, name),
             GROUP => self.need(operation, Resource::Group, name),
@@ -70,7 +70,10 @@ impl Check<'_> {
 
     /// A config that makes a topic a mirror of another cluster's, or promotes one, requires the
     /// same permission as importing records into it.
-    pub(super) fn need_to_set<'a>(&self, mut names: impl Iterator<Item = &'a StrBytes>) -> Allowed {
+    pub(super) fn need_to_set<'a>(
+        &self,
+        mut names: impl Iterator<Item = &'a StrBytes>,
+    ) -> AclResult {
         let is_allowed = !names.any(|name| is_mirror_config(name)) || self.access.authorize_admin();
         (is_allowed.then_some(())).ok_or(ResponseError::ClusterAuthorizationFailed)
     }
@@ -79,7 +82,7 @@ impl Check<'_> {
 /// Removes the denied items, and returns each with its error code.
 pub(super) fn take_denied<T>(
     items: &mut Vec<T>,
-    authorize: impl Fn(&T) -> Allowed,
+    authorize: impl Fn(&T) -> AclResult,
 ) -> Vec<(T, i16)> {
     let mut codes = Vec::new();
     let is_denied = |item: &mut T| authorize(item).map_err(|it| codes.push(it.code())).is_err();
@@ -116,9 +119,9 @@ macro_rules! respond {
 /// Authorizes each item of a request. Denied items are removed from it and get an error entry in
 /// the response. If all are denied, the handler is skipped.
 macro_rules! authorize_each {
-    ($items:expr, |$item:ident| $judge:expr, $api:ident . $list:ident,
+    ($items:expr, |$item:ident| $authorize:expr, $api:ident . $list:ident,
      |$result:ident, $code:ident| $fill:expr) => {{
-        let denied = crate::layers::authorize::ruling::take_denied(&mut $items, |$item| $judge);
+        let denied = crate::layers::authorize::ruling::take_denied(&mut $items, |$item| $authorize);
         if denied.is_empty() {
             Ruling::Pass
         } else {

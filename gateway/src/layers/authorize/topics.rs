@@ -9,7 +9,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{self as kp, TopicName};
 use uuid::Uuid;
 
-use super::ruling::{Allowed, Check, Ruling};
+use super::ruling::{AclResult, Check, Ruling};
 use crate::partition::validate::{Peek, peek};
 
 const DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
@@ -109,7 +109,7 @@ pub(super) fn create(c: &Check<'_>, request: &mut kp::CreateTopicsRequest) -> Ru
 }
 
 /// A client that may describe a topic may learn that it does not exist.
-fn may_delete(c: &Check<'_>, name: &TopicName) -> Allowed {
+fn may_delete(c: &Check<'_>, name: &TopicName) -> AclResult {
     let is_missing =
         c.access.allows(Describe, Topic, name) && c.broker.topic_by_name(name).is_none();
     if is_missing && !c.access.allows(Delete, Topic, name) {

@@ -19,7 +19,7 @@ use store_adapter::runtime::BoxFuture;
 use tower::{Layer, Service};
 
 use self::rule::{Effect, Rule};
-use self::subject::{CoordinatorKey, Subject};
+use self::subject::{CoordinatorKey, RequestAttributes};
 use super::rejection::reject;
 use super::request::{DecodedRequest, Ordered};
 use crate::broker::Broker;
@@ -36,7 +36,7 @@ pub(crate) struct Injector {
     holds: Arc<Holds>,
     rules: Mutex<Vec<Rule>>,
     /// When each simulated coordinator move ends, on the monotonic clock.
-    moving: Mutex<BTreeMap<CoordinatorKey, Duration>>,
+    move_deadlines: Mutex<BTreeMap<CoordinatorKey, Duration>>,
 }
 
 impl Faults for Injector {
@@ -70,19 +70,19 @@ impl Injector {
             broker: Arc::clone(broker),
             holds: Arc::clone(holds),
             rules: Mutex::default(),
-            moving: Mutex::default(),
+            move_deadlines: Mutex::default(),
         })
     }
 
     /// The effect of the oldest rule that fires. Later rules do not see the request.
-    fn fire(&self, subject: &Subject<'_>) -> Option<Effect> {
+    fn fire(&self, subject: &RequestAttributes<'_>) -> Option<Effect> {
         let now = self.broker.env().clock.monotonic();
-        let mut moving = self.moving.lock();
-        moving.retain(|_, end| *end > now);
-        let coordinated = subject.coordinator_key();
-        if coordinated
+        let mut move_deadlines = self.move_deadlines.lock();
+        move_deadlines.retain(|_, end| *end > now);
+        let coordinator_key = subject.coordinator_key();
+        if coordinator_key
             .as_ref()
-            .is_some_and(|key| moving.contains_key(key))
+            .is_some_and(|key| move_deadlines.contains_key(key))
         {
             return Some(Effect::Error(ResponseError::CoordinatorLoadInProgress));
         }
@@ -94,7 +94,7 @@ impl Injector {
             Effect::Timeout => txn
                 .as_ref()
                 .is_some_and(|txn| txn.state == TxnState::Ongoing),
-            Effect::Move(_) => coordinated.is_some(),
+            Effect::CoordinatorMove(_) => coordinator_key.is_some(),
             _ => true,
         };
         let mut rules = self.rules.lock();
@@ -110,12 +110,12 @@ impl Injector {
             client_software = subject.software(),
             transactional_id = subject.transactional_id,
             group = subject.group,
-            matched = rule.matched,
+            matched = rule.match_count,
             seed = rule.fault.rule.seed,
             "injected fault fired"
         );
-        if let (Effect::Move(time), Some(key)) = (rule.effect, coordinated) {
-            moving.insert(key, now + time);
+        if let (Effect::CoordinatorMove(time), Some(key)) = (rule.effect, coordinator_key) {
+            move_deadlines.insert(key, now + time);
         }
         Some(rule.effect)
     }
@@ -148,7 +148,7 @@ impl Injector {
             // The firing has been logged, so the connection is closed without another line.
             Effect::Disconnect => return Err(CloseReason::Over),
             Effect::Error(code) => return reject(&self.broker, &request, code),
-            Effect::Move(_) => {
+            Effect::CoordinatorMove(_) => {
                 return reject(&self.broker, &request, ResponseError::NotCoordinator);
             }
             Effect::Fence => self.fence(&id).await,
@@ -219,7 +219,7 @@ where
         // ApiVersions is exempt: without it, no client would reach the fault under test.
         if let Some(injector) = &self.injector
             && !matches!(request.request, ApiRequest::ApiVersions(_))
-            && let subject = Subject::of(&injector.broker, &request)
+            && let subject = RequestAttributes::of(&injector.broker, &request)
             && let Some(effect) = injector.fire(&subject)
         {
             let fired = (effect, subject.transactional_id.map(str::to_owned));

@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use twox_hash::XxHash64;
 
-use super::subject::{COORDINATED, Subject, TRANSACTIONAL};
+use super::subject::{COORDINATOR_APIS, RequestAttributes, TXN_APIS};
 use crate::protocol::api::api_table;
 use crate::protocol::error_name;
 use crate::protocol::facts::is_rejectable;
@@ -27,7 +27,7 @@ pub(super) enum Effect {
     /// Aborts the open transaction before the request runs, as its timeout would.
     Timeout,
     /// Returns `NOT_COORDINATOR (16)`, then `COORDINATOR_LOAD_IN_PROGRESS (14)` for this long.
-    Move(Duration),
+    CoordinatorMove(Duration),
 }
 
 impl Effect {
@@ -38,25 +38,27 @@ impl Effect {
                 .ok_or(invalid("ms", "must be from 1 to 60000"))
         };
         let effect = match rule.kind.as_str() {
-            "error" => Self::Error(rule.code.as_deref().and_then(error).ok_or_else(|| {
-                invalid("code", "must name a Kafka error, such as NOT_COORDINATOR")
-            })?),
+            "error" => {
+                Self::Error(rule.code.as_deref().and_then(parse_error).ok_or_else(|| {
+                    invalid("code", "must name a Kafka error, such as NOT_COORDINATOR")
+                })?)
+            }
             "disconnect" => Self::Disconnect,
             "lose-response" => Self::LoseResponse,
             "delay" => Self::Delay(time()?),
             "fence" => Self::Fence,
             "timeout" => Self::Timeout,
-            "coordinator-move" => Self::Move(time()?),
+            "coordinator-move" => Self::CoordinatorMove(time()?),
             _ => {
-                let why = "must be error, disconnect, lose-response, delay, fence, timeout, \
+                let reason = "must be error, disconnect, lose-response, delay, fence, timeout, \
                            coordinator-move or hold-markers";
-                return Err(invalid("kind", why));
+                return Err(invalid("kind", reason));
             }
         };
         if rule.code.is_some() && !matches!(effect, Self::Error(_)) {
             return Err(invalid("code", "applies only to the kind error"));
         }
-        if rule.ms.is_some() && !matches!(effect, Self::Delay(_) | Self::Move(_)) {
+        if rule.ms.is_some() && !matches!(effect, Self::Delay(_) | Self::CoordinatorMove(_)) {
             return Err(invalid("ms", "applies only to delay and coordinator-move"));
         }
         Ok(effect)
@@ -67,8 +69,8 @@ impl Effect {
         let is_in = |apis: &[ApiKey]| apis.iter().any(|api| *api as i16 == key);
         match self {
             Self::Error(_) => is_rejectable(key),
-            Self::Fence | Self::Timeout => is_in(TRANSACTIONAL),
-            Self::Move(_) => is_in(COORDINATED),
+            Self::Fence | Self::Timeout => is_in(TXN_APIS),
+            Self::CoordinatorMove(_) => is_in(COORDINATOR_APIS),
             Self::Disconnect | Self::LoseResponse | Self::Delay(_) => {
                 !is_in(&[ApiKey::ApiVersions])
             }
@@ -76,12 +78,12 @@ impl Effect {
     }
 }
 
-fn invalid(field: &'static str, why: &str) -> FaultError {
-    FaultError::Invalid(field, why.to_owned())
+fn invalid(field: &'static str, reason: &str) -> FaultError {
+    FaultError::Invalid(field, reason.to_owned())
 }
 
 /// Parses a Kafka error from its number or name.
-fn error(name: &str) -> Option<ResponseError> {
+fn parse_error(name: &str) -> Option<ResponseError> {
     let named = || (-1..1000).find(|code| error_name::name(*code).eq_ignore_ascii_case(name));
     let error = ResponseError::try_from_code(name.parse().ok().or_else(named)?);
     error.filter(|error| !matches!(error, ResponseError::Unknown(_)))
@@ -91,7 +93,7 @@ fn error(name: &str) -> Option<ResponseError> {
 pub(super) struct Rule {
     pub(super) fault: Fault,
     pub(super) effect: Effect,
-    pub(super) matched: u64,
+    pub(super) match_count: u64,
     /// The keys of the APIs that match.
     keys: Vec<i16>,
 }
@@ -131,19 +133,21 @@ impl Rule {
         Ok(Self {
             fault,
             effect,
-            matched: 0,
+            match_count: 0,
             keys,
         })
     }
 
-    pub(super) fn matches(&self, subject: &Subject<'_>) -> bool {
+    pub(super) fn matches(&self, subject: &RequestAttributes<'_>) -> bool {
         let rule = &self.fault.rule;
-        let is = |wanted: &Option<String>, found| wanted.is_none() || wanted.as_deref() == found;
+        let accepts =
+            |wanted: &Option<String>, found| wanted.is_none() || wanted.as_deref() == found;
         self.keys.contains(&subject.key)
-            && is(&rule.client_id, subject.client_id)
-            && (rule.except_client_id.is_none() || !is(&rule.except_client_id, subject.client_id))
-            && is(&rule.transactional_id, subject.transactional_id)
-            && is(&rule.group, subject.group)
+            && accepts(&rule.client_id, subject.client_id)
+            && (rule.except_client_id.is_none()
+                || !accepts(&rule.except_client_id, subject.client_id))
+            && accepts(&rule.transactional_id, subject.transactional_id)
+            && accepts(&rule.group, subject.group)
             && rule
                 .topic
                 .as_ref()
@@ -152,13 +156,13 @@ impl Rule {
 
     /// Counts a matching request, and returns whether the fault fires for it.
     pub(super) fn count_match(&mut self) -> bool {
-        self.matched += 1;
+        self.match_count += 1;
         let rule = &self.fault.rule;
         let once = rule.nth.is_some() && rule.every.is_none() && rule.probability.is_none();
         let times = rule.times.unwrap_or(if once { 1 } else { u64::MAX });
         let every = rule.every.unwrap_or(1);
-        let since_first = self.matched.checked_sub(rule.nth.unwrap_or(every));
-        let hash = XxHash64::oneshot(rule.seed.unwrap_or(0), &self.matched.to_be_bytes());
+        let since_first = self.match_count.checked_sub(rule.nth.unwrap_or(every));
+        let hash = XxHash64::oneshot(rule.seed.unwrap_or(0), &self.match_count.to_be_bytes());
         let draw = f64::from((hash >> 32) as u32) / (f64::from(u32::MAX) + 1.0);
         let fires = self.fault.fired < times
             && since_first.is_some_and(|count| count.is_multiple_of(every))

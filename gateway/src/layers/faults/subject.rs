@@ -9,7 +9,7 @@ use crate::layers::request::DecodedRequest;
 use crate::protocol::api::ApiRequest;
 
 /// The APIs by which a producer takes part in a transaction.
-pub(super) const TRANSACTIONAL: &[ApiKey] = &[
+pub(super) const TXN_APIS: &[ApiKey] = &[
     ApiKey::Produce,
     ApiKey::AddPartitionsToTxn,
     ApiKey::AddOffsetsToTxn,
@@ -18,7 +18,7 @@ pub(super) const TRANSACTIONAL: &[ApiKey] = &[
 ];
 
 /// The APIs to which a loading coordinator responds with `COORDINATOR_LOAD_IN_PROGRESS (14)`.
-pub(super) const COORDINATED: &[ApiKey] = &[
+pub(super) const COORDINATOR_APIS: &[ApiKey] = &[
     ApiKey::InitProducerId,
     ApiKey::AddPartitionsToTxn,
     ApiKey::AddOffsetsToTxn,
@@ -36,7 +36,7 @@ pub(super) enum CoordinatorKey {
     Group(String),
 }
 
-pub(super) struct Subject<'a> {
+pub(super) struct RequestAttributes<'a> {
     broker: &'a Broker,
     request: &'a ApiRequest,
     pub(super) key: i16,
@@ -46,7 +46,7 @@ pub(super) struct Subject<'a> {
     pub(super) group: Option<&'a str>,
 }
 
-impl<'a> Subject<'a> {
+impl<'a> RequestAttributes<'a> {
     pub(super) fn of(broker: &'a Broker, decoded: &'a DecodedRequest) -> Self {
         let request = &decoded.request;
         Self {
@@ -71,7 +71,9 @@ impl<'a> Subject<'a> {
     }
 
     pub(super) fn coordinator_key(&self) -> Option<CoordinatorKey> {
-        COORDINATED.iter().find(|api| **api as i16 == self.key)?;
+        COORDINATOR_APIS
+            .iter()
+            .find(|api| **api as i16 == self.key)?;
         match (self.request, self.group) {
             // AddOffsetsToTxn names a group, but goes to the transaction coordinator.
             (ApiRequest::AddOffsetsToTxn(_), _) | (_, None) => Some(CoordinatorKey::Transaction(

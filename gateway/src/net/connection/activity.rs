@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use crate::net::frame::ReadProgress;
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::request_budget::{POOL_COUNT, PoolSet};
 
 /// Bytes that a client must read per [`PROGRESS_TIME`] while other connections wait for memory.
-pub(super) const PROGRESS: usize = 64 * 1024;
+pub(super) const PROGRESS_BYTES: usize = 64 * 1024;
 const PROGRESS_TIME: Duration = Duration::from_secs(5);
 /// A client that reads slowly is evicted for its request memory only if it holds at least this many
 /// bytes in a contended pool.
@@ -67,8 +67,8 @@ pub(super) struct HeldBytes([usize; POOL_COUNT]);
 
 impl HeldBytes {
     /// Attributes a request's `bytes` to every pool in which it has a reservation.
-    pub(super) fn new(bytes: usize, admitted: &Admitted) -> Self {
-        let each = admitted.pools().each();
+    pub(super) fn new(bytes: usize, request_memory: &RequestMemory) -> Self {
+        let each = request_memory.pools().flags();
         Self(each.map(|holds| if holds { bytes } else { 0 }))
     }
 
@@ -110,13 +110,13 @@ impl Activity {
     pub fn sweep(
         &self,
         now: Duration,
-        idle: Duration,
-        stuck: Duration,
+        idle_timeout: Duration,
+        stall_timeout: Duration,
         contended: Contended,
     ) -> Option<Eviction> {
         let since = |at: &AtomicU64| ms(now).saturating_sub(at.load(Ordering::Relaxed));
         let blocked = self.blocked_since_ms.load(Ordering::Relaxed) != 0;
-        let held = contended.requests.each().into_iter().zip(&self.held_bytes);
+        let held = contended.requests.flags().into_iter().zip(&self.held_bytes);
         let mut held = held.filter(|(is_contended, _)| *is_contended);
         let holds_contended =
             held.any(|(_, bytes)| bytes.load(Ordering::Relaxed) >= HELD_BYTES_MIN);
@@ -126,13 +126,13 @@ impl Activity {
         let awaits_response = awaits_response && !self.read_ended.load(Ordering::Relaxed);
         let idle_ms =
             since(&self.last_ms).min(ms(now).saturating_sub(self.read_progress.last_received_ms()));
-        let eviction = if blocked && since(&self.blocked_since_ms) >= ms(stuck) {
+        let eviction = if blocked && since(&self.blocked_since_ms) >= ms(stall_timeout) {
             Eviction::Stuck
         } else if slow && since(&self.slow_since_ms) >= ms(PROGRESS_TIME) {
             Eviction::Hoarding
         } else if self.read_progress.is_slow(now, contended.requests) {
             Eviction::Dribbling
-        } else if !awaits_response && idle_ms >= ms(idle) {
+        } else if !awaits_response && idle_ms >= ms(idle_timeout) {
             Eviction::Idle
         } else {
             return None;

@@ -36,16 +36,16 @@ use tokio_util::sync::CancellationToken;
 pub use activity::{Activity, Contended, Eviction};
 pub use sender::Senders;
 
-use self::activity::{HeldBytes, PROGRESS};
-use self::outgoing::Outgoing;
+use self::activity::{HeldBytes, PROGRESS_BYTES};
+use self::outgoing::WriteBuffer;
 use self::reader::Reader;
 use crate::layers::observe::Timing;
-use crate::layers::rescue::second_stage;
+use crate::layers::rescue::await_response;
 pub use crate::metrics::LogLimit;
 use crate::metrics::Metrics;
-use crate::net::frame::{Encrypted, FrameReader};
-use crate::net::order::{Pipeline, Settled};
-use crate::protocol::admitted::Admitted;
+use crate::net::frame::{FrameReader, TlsSocket};
+use crate::net::order::{Pipeline, ReadyCounter};
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
 use crate::protocol::request_budget::{Admission, ByteBudget};
 use crate::protocol::response_budget::{ResponseBudget, ResponseReservation};
@@ -90,7 +90,7 @@ pub fn tasks(
 }
 
 /// A client's connection.
-pub(super) type Stream = Either<TcpStream, Encrypted>;
+pub(super) type Stream = Either<TcpStream, TlsSocket>;
 
 /// The same as [`tasks`], with or without TLS.
 pub(super) fn stream_tasks(
@@ -111,7 +111,7 @@ pub(super) fn stream_tasks(
         }
     };
     let (outcomes, queue) = mpsc::channel(PIPELINE_MAX);
-    let (pipeline, settled) = Pipeline::new();
+    let (pipeline, ready_counter) = Pipeline::new();
     let frames = FrameReader::new(
         read,
         shared.frame_max,
@@ -130,13 +130,13 @@ pub(super) fn stream_tasks(
         activity: Arc::clone(activity),
     };
     let writer = Writer {
-        half: write,
+        sink: write,
         context,
         queue,
-        settled,
+        ready_counter,
         shared: shared.clone(),
         activity: Arc::clone(activity),
-        batch: Batch::default(),
+        batch: WriteBatch::default(),
     };
     (Box::pin(reader.run()), Box::pin(writer.run()))
 }
@@ -172,19 +172,19 @@ fn is_disconnect(error: &io::Error) -> bool {
 }
 
 /// An ordered request, queued for the writer to send its response.
-struct Queued {
+struct QueuedRequest {
     ordered: Ordered,
     /// Request bytes attributed to this connection until the response is written.
-    holds: HeldBytes,
+    held_bytes: HeldBytes,
 }
 
 /// A request that the writer has dequeued, with its response and its memory reservation.
-struct Pending {
+struct PendingRequest {
     response: ResponseState,
     version: i16,
     correlation_id: i32,
-    admitted: Admitted,
-    holds: HeldBytes,
+    request_memory: RequestMemory,
+    held_bytes: HeldBytes,
     timing: Option<Timing>,
 }
 
@@ -193,9 +193,14 @@ enum ResponseState {
     Later(BoxFuture<'static, ApiResponse>),
 }
 
-impl Pending {
-    fn new(Queued { ordered, holds }: Queued) -> Self {
-        let answer = match ordered.answer {
+impl PendingRequest {
+    fn new(
+        QueuedRequest {
+            ordered,
+            held_bytes,
+        }: QueuedRequest,
+    ) -> Self {
+        let state = match ordered.answer {
             Staged::Now(response) => ResponseState::Ready(Ok(response)),
             Staged::Later(future) | Staged::Parked(future) => ResponseState::Later(future),
             Staged::Close(reason) => ResponseState::Ready(Err(reason)),
@@ -203,84 +208,84 @@ impl Pending {
             Staged::Silent | Staged::Unsaid(_) => ResponseState::Ready(Err(CloseReason::Internal)),
         };
         Self {
-            response: answer,
+            response: state,
             version: ordered.version,
             correlation_id: ordered.correlation_id,
-            admitted: ordered.admitted,
-            holds,
+            request_memory: ordered.admitted,
+            held_bytes,
             timing: ordered.timing,
         }
     }
 
     /// Waits until the response is ready. Cancel safe.
-    async fn settle(&mut self) {
+    async fn wait_ready(&mut self) {
         if let ResponseState::Later(future) = &mut self.response {
-            self.response = ResponseState::Ready(second_stage(future).await);
+            self.response = ResponseState::Ready(await_response(future).await);
         }
     }
 }
 
 /// Responses sent in one write, with the request and response memory that is released afterwards.
 #[derive(Default)]
-struct Batch {
-    out: Outgoing,
-    admitted: SmallVec<[Admitted; PIPELINE_MAX]>,
+struct WriteBatch {
+    out: WriteBuffer,
+    request_memory: SmallVec<[RequestMemory; PIPELINE_MAX]>,
     reservations: SmallVec<[ResponseReservation; PIPELINE_MAX]>,
     bytes: usize,
     responses: usize,
-    holds: HeldBytes,
+    held_bytes: HeldBytes,
 }
 
-impl Batch {
+impl WriteBatch {
     fn push(
         &mut self,
         reply: EncodedReply,
         reservation: ResponseReservation,
-        admitted: Admitted,
-        holds: HeldBytes,
+        request_memory: RequestMemory,
+        held_bytes: HeldBytes,
     ) {
         self.bytes += reply.len();
         self.responses += 1;
-        self.holds.add(holds);
+        self.held_bytes.add(held_bytes);
         self.out.extend(reply.segments);
-        self.admitted.push(admitted);
+        self.request_memory.push(request_memory);
         self.reservations.push(reservation);
     }
 
     fn clear(&mut self) {
         self.out.clear();
-        self.admitted.clear();
+        self.request_memory.clear();
         self.reservations.clear();
         self.bytes = 0;
         self.responses = 0;
-        self.holds = HeldBytes::default();
+        self.held_bytes = HeldBytes::default();
     }
 }
 
 enum Sink {
     Plain(Arc<OwnedWriteHalf>),
-    Encrypted(WriteHalf<Encrypted>),
+    Encrypted(WriteHalf<TlsSocket>),
 }
 
 struct Writer {
-    half: Sink,
+    sink: Sink,
     context: Arc<ConnectionContext>,
-    queue: mpsc::Receiver<Queued>,
-    settled: Settled,
+    queue: mpsc::Receiver<QueuedRequest>,
+    ready_counter: ReadyCounter,
     shared: Shared,
     activity: Arc<Activity>,
-    batch: Batch,
+    batch: WriteBatch,
 }
 
 impl Writer {
     async fn run(mut self) {
         let kill = self.activity.kill.clone();
-        let ended = tokio::select! {
+        let result = tokio::select! {
             biased;
             () = kill.cancelled() => Ok(()),
-            ended = self.send_responses() => ended,
+            result = self.send_responses() => result,
         };
-        match ended {
+        match result {
             Ok(()) => {}
             Err(error) if is_disconnect(&error) => {
                 tracing::debug!(conn = self.context.id, %error, "connection lost");
@@ -296,17 +301,17 @@ impl Writer {
 
     /// Sends responses until the reader has ended and the queue is empty, or the connection fails.
     async fn send_responses(&mut self) -> io::Result<()> {
-        let mut not_ready: Option<Pending> = None;
+        let mut not_ready: Option<PendingRequest> = None;
         loop {
             let mut first = match not_ready.take() {
                 Some(pending) => pending,
                 None => match self.queue.recv().await {
-                    Some(queued) => Pending::new(queued),
+                    Some(queued) => PendingRequest::new(queued),
                     None => return self.shutdown().await,
                 },
             };
-            first.settle().await;
-            self.settled.add();
+            first.wait_ready().await;
+            self.ready_counter.add();
             let mut keep_open = self.encode(first);
             while keep_open
                 && self.batch.bytes < WRITE_TARGET
@@ -315,12 +320,12 @@ impl Writer {
                 let Ok(queued) = self.queue.try_recv() else {
                     break;
                 };
-                let mut next = Pending::new(queued);
-                if next.settle().now_or_never().is_none() {
+                let mut next = PendingRequest::new(queued);
+                if next.wait_ready().now_or_never().is_none() {
                     not_ready = Some(next);
                     break;
                 }
-                self.settled.add();
+                self.ready_counter.add();
                 keep_open = self.encode(next);
             }
             self.write().await?;
@@ -331,18 +336,18 @@ impl Writer {
     }
 
     /// Encodes a response into the batch. Returns false if the connection must close.
-    fn encode(&mut self, settled: Pending) -> bool {
+    fn encode(&mut self, request: PendingRequest) -> bool {
         let now = self.shared.clock.monotonic();
-        if let Some(timing) = settled.timing {
+        if let Some(timing) = request.timing {
             timing.finish(now);
         }
-        let ResponseState::Ready(result) = settled.response else {
+        let ResponseState::Ready(result) = request.response else {
             return false;
         };
         let encoded = result.and_then(|mut response| {
             self.shared.metrics.count_errors(&response);
             let reservation = response.take_reservation();
-            let reply = codec::encode(&response, settled.version, settled.correlation_id);
+            let reply = codec::encode(&response, request.version, request.correlation_id);
             let reply = reply.map_err(|error| {
                 tracing::error!(%error, "failed to encode response");
                 CloseReason::Internal
@@ -351,8 +356,12 @@ impl Writer {
         });
         match encoded {
             Ok((reply, reservation)) => {
-                self.batch
-                    .push(reply, reservation, settled.admitted, settled.holds);
+                self.batch.push(
+                    reply,
+                    reservation,
+                    request.request_memory,
+                    request.held_bytes,
+                );
                 true
             }
             Err(reason) => {
@@ -370,7 +379,7 @@ impl Writer {
         while !self.batch.out.is_done() {
             let now = self.shared.clock.monotonic();
             self.activity.set_blocked_since(Some(now));
-            if progress >= PROGRESS {
+            if progress >= PROGRESS_BYTES {
                 progress = 0;
                 self.activity.set_slow_since(Some(now));
             }
@@ -385,7 +394,7 @@ impl Writer {
         self.activity
             .pending_responses
             .fetch_sub(self.batch.responses, Ordering::Relaxed);
-        self.activity.release(self.batch.holds);
+        self.activity.release(self.batch.held_bytes);
         self.batch.clear();
         Ok(())
     }
@@ -394,7 +403,7 @@ impl Writer {
     /// file data into memory.
     async fn write_some(&mut self) -> io::Result<usize> {
         let (out, senders) = (&mut self.batch.out, &self.shared.senders);
-        let half = match &mut self.half {
+        let half = match &mut self.sink {
             Sink::Plain(half) if out.is_in_file() => half,
             Sink::Plain(half) => return out.write((**half).as_ref()).await,
             Sink::Encrypted(half) if !out.is_in_file() => return out.write_tls(half).await,
@@ -413,7 +422,7 @@ impl Writer {
     }
 
     async fn shutdown(&mut self) -> io::Result<()> {
-        match &mut self.half {
+        match &mut self.sink {
             Sink::Plain(half) => match Arc::get_mut(half) {
                 Some(half) => half.shutdown().await,
                 // Dropping the write half also shuts it down.

@@ -17,7 +17,7 @@ const SLICES_MAX: usize = 64;
 
 /// The segments to send, in order, and the write position.
 #[derive(Debug, Default)]
-pub(super) struct Outgoing {
+pub(super) struct WriteBuffer {
     segments: Vec<Segment>,
     /// Index of the first segment that is not completely written.
     next: usize,
@@ -25,7 +25,7 @@ pub(super) struct Outgoing {
     pub(super) from_files: u64,
 }
 
-impl Outgoing {
+impl WriteBuffer {
     pub(super) fn extend(&mut self, segments: impl IntoIterator<Item = Segment>) {
         self.segments.extend(segments);
     }
@@ -100,12 +100,12 @@ impl Outgoing {
     /// Like [`Outgoing::write`], for a TLS stream. Flushes it after the last segment.
     pub(super) async fn write_tls(
         &mut self,
-        to: &mut (impl AsyncWrite + Unpin),
+        stream: &mut (impl AsyncWrite + Unpin),
     ) -> io::Result<usize> {
-        let written = to.write_vectored(&self.slices()).await?;
+        let written = stream.write_vectored(&self.slices()).await?;
         self.advance(written)?;
         if self.is_done() {
-            to.flush().await?;
+            stream.flush().await?;
         }
         Ok(written)
     }
@@ -116,9 +116,9 @@ impl Outgoing {
     }
 
     fn slices(&self) -> SmallVec<[IoSlice<'_>; SLICES_MAX]> {
-        let pieces = self.segments.iter().skip(self.next);
-        let pieces = pieces.map_while(Segment::bytes).take(SLICES_MAX);
-        pieces.map(|bytes| IoSlice::new(bytes)).collect()
+        let chunks = self.segments.iter().skip(self.next);
+        let chunks = chunks.map_while(Segment::bytes).take(SLICES_MAX);
+        chunks.map(|bytes| IoSlice::new(bytes)).collect()
     }
 
     /// Advances the write position by `written` bytes of in-memory segments.

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tower::{Service, ServiceExt};
 
 use super::activity::HeldBytes;
-use super::{Activity, Queued, Shared, is_disconnect, report_close};
+use super::{Activity, QueuedRequest, Shared, is_disconnect, report_close};
 use crate::net::frame::{Frame, FrameError, FrameReader};
 use crate::net::order::{self, Pipeline};
 use crate::protocol::api::{CloseReason, ConnectionContext, Staged};
@@ -22,16 +22,16 @@ use crate::stack::{RawRequest, Stack};
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Until {
     /// No exclusive request is in flight, so the next request may be read.
-    Free,
+    CanOverlap,
     /// All earlier requests have finished, so an exclusive request may start.
-    Settled,
+    Idle,
 }
 
 pub(super) struct Reader {
     pub(super) frames: FrameReader,
     pub(super) context: Arc<ConnectionContext>,
     pub(super) stack: Stack,
-    pub(super) outcomes: mpsc::Sender<Queued>,
+    pub(super) outcomes: mpsc::Sender<QueuedRequest>,
     pub(super) pipeline: Pipeline,
     /// In-flight Produce requests with acks=0. If one fails, the connection is closed. Bounded by
     /// the request memory budget.
@@ -64,11 +64,11 @@ impl Reader {
         if !self.wait_for_frame().await? {
             return Ok(None);
         }
-        if !self.pipeline.is_free() {
+        if !self.pipeline.can_overlap() {
             self.frames.pause();
-            let free = self.wait(Until::Free).await;
+            let may_continue = self.wait(Until::CanOverlap).await;
             self.frames.resume();
-            if !free {
+            if !may_continue {
                 return Ok(None);
             }
         }
@@ -84,7 +84,7 @@ impl Reader {
     /// Waits for the first bytes of the next frame. Returns false if the reader must stop.
     async fn wait_for_frame(&mut self) -> Result<bool, FrameError> {
         loop {
-            let is_next = self.pipeline.is_free();
+            let can_start = self.pipeline.can_overlap();
             tokio::select! {
                 biased;
                 () = self.activity.kill.cancelled() => return Ok(false),
@@ -92,7 +92,7 @@ impl Reader {
                 Some(close) = self.unacknowledged.next() => if !self.stays_open(close.as_ref()) {
                     return Ok(false);
                 },
-                has_bytes = self.frames.wait_for_frame(is_next) => return Ok(has_bytes?),
+                has_bytes = self.frames.wait_for_frame(can_start) => return Ok(has_bytes?),
             }
         }
     }
@@ -103,26 +103,26 @@ impl Reader {
             let pipeline = &mut self.pipeline;
             // Read once: the last response may become ready at any moment, and a second read could
             // choose to wait for acks=0 requests although there are none.
-            let is_settled = pipeline.is_settled();
+            let is_idle = pipeline.is_idle();
             let reached = match until {
-                Until::Free => pipeline.is_free(),
-                Until::Settled => self.unacknowledged.is_empty() && is_settled,
+                Until::CanOverlap => pipeline.can_overlap(),
+                Until::Idle => self.unacknowledged.is_empty() && is_idle,
             };
             if reached {
                 return true;
             }
             let progress = async {
                 match until {
-                    Until::Free => pipeline.free().await,
+                    Until::CanOverlap => pipeline.wait_can_overlap().await,
                     // Only acks=0 requests remain, and the `select!` below awaits those.
-                    Until::Settled if is_settled => std::future::pending().await,
-                    Until::Settled => pipeline.settled().await,
+                    Until::Idle if is_idle => std::future::pending().await,
+                    Until::Idle => pipeline.wait_idle().await,
                 }
             };
             tokio::select! {
                 biased;
                 () = self.activity.kill.cancelled() => return false,
-                () = self.shared.drain.cancelled(), if until == Until::Free => return false,
+                () = self.shared.drain.cancelled(), if until == Until::CanOverlap => return false,
                 Some(close) = self.unacknowledged.next() => if !self.stays_open(close.as_ref()) {
                     return false;
                 },
@@ -149,11 +149,11 @@ impl Reader {
         let bytes = frame.bytes.len();
         let overlaps = order::overlaps(frame.peek.key, frame.peek.version);
         if !overlaps {
-            let holds = HeldBytes::new(bytes, &frame.admitted);
-            self.activity.hold(holds);
-            let settled = self.wait(Until::Settled).await;
-            self.activity.release(holds);
-            if !settled {
+            let held_bytes = HeldBytes::new(bytes, &frame.admitted);
+            self.activity.hold(held_bytes);
+            let may_continue = self.wait(Until::Idle).await;
+            self.activity.release(held_bytes);
+            if !may_continue {
                 return false;
             }
         }
@@ -182,14 +182,20 @@ impl Reader {
                 false
             }
             Staged::Now(_) | Staged::Later(_) | Staged::Parked(_) => {
-                let holds = HeldBytes::new(bytes, &ordered.admitted);
-                let later = !matches!(ordered.answer, Staged::Now(_));
-                self.pipeline.add(overlaps, later);
+                let held_bytes = HeldBytes::new(bytes, &ordered.admitted);
+                let is_pending = !matches!(ordered.answer, Staged::Now(_));
+                self.pipeline.add(overlaps, is_pending);
                 self.activity
                     .pending_responses
                     .fetch_add(1, Ordering::Relaxed);
-                self.activity.hold(holds);
-                self.outcomes.send(Queued { ordered, holds }).await.is_ok()
+                self.activity.hold(held_bytes);
+                self.outcomes
+                    .send(QueuedRequest {
+                        ordered,
+                        held_bytes,
+                    })
+                    .await
+                    .is_ok()
             }
         }
     }

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::{mpsc, oneshot};
 
-use super::outgoing::Outgoing;
+use super::outgoing::WriteBuffer;
 
 const THREADS: usize = 2;
 /// Queue capacity of each thread. When the queue is full, writers wait.
@@ -44,8 +44,8 @@ struct Inner {
 #[derive(Debug)]
 struct Job {
     half: Option<Arc<OwnedWriteHalf>>,
-    out: Outgoing,
-    done: oneshot::Sender<(Outgoing, io::Result<usize>)>,
+    out: WriteBuffer,
+    done: oneshot::Sender<(WriteBuffer, io::Result<usize>)>,
 }
 
 impl Senders {
@@ -69,7 +69,7 @@ impl Senders {
     pub(super) async fn send(
         &self,
         half: Option<Arc<OwnedWriteHalf>>,
-        outgoing: &mut Outgoing,
+        outgoing: &mut WriteBuffer,
     ) -> io::Result<usize> {
         let ended = || io::Error::other("the thread that sends file data has stopped");
         let index = self.0.next_thread.fetch_add(1, Ordering::Relaxed);
@@ -106,26 +106,30 @@ async fn run(mut jobs: mpsc::Receiver<Job>) {
     }
 }
 
-fn send(socket: &TcpStream, out: &mut Outgoing, is_idle: impl Fn() -> bool) -> io::Result<usize> {
-    let blocks = |error: &io::Error| error.kind() == io::ErrorKind::WouldBlock;
+fn send(
+    socket: &TcpStream,
+    out: &mut WriteBuffer,
+    is_idle: impl Fn() -> bool,
+) -> io::Result<usize> {
+    let would_block = |error: &io::Error| error.kind() == io::ErrorKind::WouldBlock;
     let (mut sent, mut waited) = (0, false);
     while !out.is_done() && sent < JOB_BYTES_MAX {
-        let mut more = out.send_now(socket.as_fd());
-        if more.as_ref().is_err_and(blocks) {
+        let mut result = out.send_now(socket.as_fd());
+        if result.as_ref().is_err_and(would_block) {
             if !waited && is_idle() && becomes_writable(socket) {
                 waited = true;
                 continue;
             }
             // Retry through tokio, so that it clears the socket's readiness and wakes the writer
             // only when the socket is writable again.
-            more = socket.try_io(Interest::WRITABLE, || out.send_now(socket.as_fd()));
+            result = socket.try_io(Interest::WRITABLE, || out.send_now(socket.as_fd()));
         }
-        match more {
-            Ok(more) => {
-                sent += more;
+        match result {
+            Ok(bytes) => {
+                sent += bytes;
                 waited = false;
             }
-            Err(error) if blocks(&error) && sent > 0 => break,
+            Err(error) if would_block(&error) && sent > 0 => break,
             Err(error) => return Err(error),
         }
     }

@@ -16,8 +16,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
 
-use super::handshake::{HANDSHAKE_MAX, Identity, Stream};
-use super::{FRAME_MAX, SILENCE_MAX, read_body, read_head, within, write_frame};
+use super::handshake::{HANDSHAKE_TIMEOUT, Identity, Stream};
+use super::{FRAME_MAX, IDLE_TIMEOUT, read_body, read_head, with_timeout, write_frame};
 use crate::broker::{PeerError, PeerTransport};
 
 /// Maximum number of requests queued for one broker.
@@ -29,7 +29,7 @@ type Call = (Bytes, Reply);
 #[derive(Debug)]
 struct Connection {
     /// The other broker's address and process instance. If either changes, the client reconnects.
-    to: (String, u64),
+    endpoint: (String, u64),
     /// Dropping it closes the connection.
     calls: mpsc::Sender<Call>,
 }
@@ -56,10 +56,10 @@ impl PeerClient {
             return Err(io::Error::other("the request is too large"));
         }
         let no_port = || io::Error::other("it has not opened its peer port yet");
-        let to = (member.peer.clone().ok_or_else(no_port)?, member.instance);
+        let endpoint = (member.peer.clone().ok_or_else(no_port)?, member.instance);
         let mut connections = self.connections.lock();
         let open = connections.get(&member.id);
-        let open = open.filter(|open| open.to == to && !open.calls.is_closed());
+        let open = open.filter(|open| open.endpoint == endpoint && !open.calls.is_closed());
         let calls = if let Some(open) = open {
             open.calls.clone()
         } else {
@@ -67,12 +67,18 @@ impl PeerClient {
             let task = run(
                 self.env.clone(),
                 (Identity::of(from)?, self.is_encrypted),
-                (member.id, to.0.clone()),
+                (member.id, endpoint.0.clone()),
                 queue,
             );
             drop(self.env.runtime.spawn("peer-client", Box::pin(task)));
-            let kept = calls.clone();
-            connections.insert(member.id, Connection { to, calls: kept });
+            let sender = calls.clone();
+            connections.insert(
+                member.id,
+                Connection {
+                    endpoint,
+                    calls: sender,
+                },
+            );
             calls
         };
         (calls.try_send(call)).map_err(|_| io::Error::other("its connection is full or closed"))
@@ -98,7 +104,7 @@ impl PeerTransport for PeerClient {
 
 async fn run(
     env: Env,
-    (mut own, is_encrypted): (Identity, bool),
+    (mut identity, is_encrypted): (Identity, bool),
     (to, address): (BrokerId, String),
     mut calls: mpsc::Receiver<Call>,
 ) {
@@ -108,18 +114,18 @@ async fn run(
         let mut stream = if is_encrypted {
             let name = socket.peer_addr()?.ip().into();
             let stream = connector()?.connect(name, socket).await?;
-            own.bind(stream.get_ref().1)?;
+            identity.bind(stream.get_ref().1)?;
             Either::Right(stream)
         } else {
             Either::Left(socket)
         };
-        own.connect(&mut stream, to.0).await.map(|()| stream)
+        identity.connect(&mut stream, to.0).await.map(|()| stream)
     };
-    let ended = match within(&*env.clock, HANDSHAKE_MAX, connect).await {
+    let result = match with_timeout(&*env.clock, HANDSHAKE_TIMEOUT, connect).await {
         Ok(stream) => exchange(&*env.clock, stream, &mut calls).await,
         Err(error) => Err(error),
     };
-    let Err(error) = ended else { return };
+    let Err(error) = result else { return };
     let error = PeerError::NotSent(format!("the connection to {address} failed: {error}"));
     calls.close();
     while let Some((_, reply)) = calls.recv().await {
@@ -146,7 +152,7 @@ async fn exchange(
     calls: &mut mpsc::Receiver<Call>,
 ) -> io::Result<()> {
     let (reader, mut writer) = tokio::io::split(stream);
-    let waiting: Mutex<BTreeMap<u64, Reply>> = Mutex::default();
+    let in_flight: Mutex<BTreeMap<u64, Reply>> = Mutex::default();
     let write = async {
         for id in 1.. {
             let Some((request, reply)) = calls.recv().await else {
@@ -154,10 +160,10 @@ async fn exchange(
             };
             // Periodically forget the requests whose callers have stopped waiting.
             if id % QUEUE_MAX as u64 == 0 {
-                waiting.lock().retain(|_, reply| !reply.is_closed());
+                in_flight.lock().retain(|_, reply| !reply.is_closed());
             }
             if !reply.is_closed() {
-                waiting.lock().insert(id, reply);
+                in_flight.lock().insert(id, reply);
                 write_frame(&mut writer, id, &request).await?;
             }
         }
@@ -166,16 +172,17 @@ async fn exchange(
     let read = async {
         let mut reader = BufReader::new(reader);
         loop {
-            let (len, id) = within(clock, SILENCE_MAX, read_head(&mut reader, FRAME_MAX)).await?;
-            let body = within(clock, SILENCE_MAX, read_body(&mut reader, len)).await?;
-            if let Some(reply) = waiting.lock().remove(&id) {
+            let (len, id) =
+                with_timeout(clock, IDLE_TIMEOUT, read_head(&mut reader, FRAME_MAX)).await?;
+            let body = with_timeout(clock, IDLE_TIMEOUT, read_body(&mut reader, len)).await?;
+            if let Some(reply) = in_flight.lock().remove(&id) {
                 reply.send(Ok(body)).unwrap_or_default();
             }
         }
     };
     tokio::select! {
         biased;
-        ended = read => ended,
-        ended = write => ended,
+        result = read => result,
+        result = write => result,
     }
 }

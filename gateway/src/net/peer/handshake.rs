@@ -18,9 +18,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::{read_body, read_head, write_frame};
 
 /// How long connecting and authenticating may take.
-pub(super) const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The largest frame before authentication.
-const UNTRUSTED_MAX: usize = 1024;
+const HANDSHAKE_FRAME_MAX: usize = 1024;
 
 /// This broker's credentials for one connection.
 #[derive(Debug, Clone)]
@@ -70,10 +70,16 @@ impl Identity {
             challenge: challenge()?,
         })?;
         write_frame(stream, 0, &hello).await?;
-        let theirs = receive(stream).await?;
-        let proof = self.proof(b'c', &hello, &theirs)?.finalize().into_bytes();
+        let server_challenge = receive(stream).await?;
+        let proof = self
+            .proof(b'c', &hello, &server_challenge)?
+            .finalize()
+            .into_bytes();
         write_frame(stream, 0, &proof).await?;
-        verify(self.proof(b's', &hello, &theirs)?, &receive(stream).await?)
+        verify(
+            self.proof(b's', &hello, &server_challenge)?,
+            &receive(stream).await?,
+        )
     }
 
     /// Authenticates an incoming connection.
@@ -87,10 +93,16 @@ impl Identity {
                 "it is for another cluster, broker or protocol version",
             ));
         }
-        let own = challenge()?;
-        write_frame(stream, 0, &own).await?;
-        verify(self.proof(b'c', &hello, &own)?, &receive(stream).await?)?;
-        let proof = self.proof(b's', &hello, &own)?.finalize().into_bytes();
+        let server_challenge = challenge()?;
+        write_frame(stream, 0, &server_challenge).await?;
+        verify(
+            self.proof(b'c', &hello, &server_challenge)?,
+            &receive(stream).await?,
+        )?;
+        let proof = self
+            .proof(b's', &hello, &server_challenge)?
+            .finalize()
+            .into_bytes();
         write_frame(stream, 0, &proof).await
     }
 
@@ -116,7 +128,7 @@ fn challenge() -> io::Result<[u8; 16]> {
 }
 
 async fn receive(stream: &mut impl Stream) -> io::Result<Bytes> {
-    let (len, _) = read_head(stream, UNTRUSTED_MAX).await?;
+    let (len, _) = read_head(stream, HANDSHAKE_FRAME_MAX).await?;
     read_body(stream, len).await
 }
 

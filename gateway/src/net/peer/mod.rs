@@ -21,7 +21,7 @@ pub(crate) use self::server::serve;
 /// The largest body of a frame.
 const FRAME_MAX: usize = 32 << 20;
 /// Brokers ping each other, so a connection that is silent for this long is broken.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads the length and the request id of the next frame.
 async fn read_head(from: &mut (impl AsyncRead + Unpin), max: usize) -> io::Result<(usize, u64)> {
@@ -47,7 +47,7 @@ async fn write_frame(to: &mut (impl AsyncWrite + Unpin), id: u64, body: &[u8]) -
     to.flush().await
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     clock: &dyn Clock,
     limit: Duration,
     work: impl Future<Output = io::Result<T>>,

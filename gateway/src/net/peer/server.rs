@@ -15,8 +15,8 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-use super::handshake::{HANDSHAKE_MAX, Identity, Stream};
-use super::{FRAME_MAX, SILENCE_MAX, read_body, read_head, within, write_frame};
+use super::handshake::{HANDSHAKE_TIMEOUT, Identity, Stream};
+use super::{FRAME_MAX, IDLE_TIMEOUT, read_body, read_head, with_timeout, write_frame};
 use crate::broker::Broker;
 use crate::net::server::Listener;
 
@@ -81,13 +81,13 @@ pub(crate) async fn serve(
 impl Server {
     async fn authenticate(&self, socket: TcpStream) -> io::Result<impl Stream> {
         socket.set_nodelay(true)?;
-        let (mut own, mut first) = (Identity::of(&self.node)?, [0]);
-        socket.peek(&mut first).await?;
+        let (mut identity, mut first_byte) = (Identity::of(&self.node)?, [0]);
+        socket.peek(&mut first_byte).await?;
         let tls = (self.broker.security()).and_then(|it| it.config.peer_tls.as_ref());
-        let mut stream = match (first, tls) {
+        let mut stream = match (first_byte, tls) {
             ([TLS_HANDSHAKE], Some(tls)) => {
                 let stream = tls.acceptor().accept(socket).await?;
-                own.bind(stream.get_ref().1)?;
+                identity.bind(stream.get_ref().1)?;
                 Either::Right(stream)
             }
             ([TLS_HANDSHAKE], None) => {
@@ -97,7 +97,7 @@ impl Server {
             }
             _ => Either::Left(socket),
         };
-        own.accept(&mut stream).await.map(|()| stream)
+        identity.accept(&mut stream).await.map(|()| stream)
     }
 
     async fn connection(
@@ -106,9 +106,10 @@ impl Server {
         evicted: oneshot::Receiver<()>,
     ) -> io::Result<()> {
         let (clock, runtime) = (&*self.broker.env().clock, &self.broker.env().runtime);
+        let handshake = Box::pin(self.authenticate(socket));
         let stream = tokio::select! {
             biased;
-            stream = within(clock, HANDSHAKE_MAX, Box::pin(self.authenticate(socket))) => stream?,
+            stream = with_timeout(clock, HANDSHAKE_TIMEOUT, handshake) => stream?,
             _ = evicted => return Err(io::Error::other(format!(
                 "it was the oldest of {HANDSHAKES_MAX} connections that have not authenticated"
             ))),
@@ -120,31 +121,32 @@ impl Server {
             let mut reader = BufReader::new(reader);
             loop {
                 let (len, id) =
-                    within(clock, SILENCE_MAX, read_head(&mut reader, FRAME_MAX)).await?;
+                    with_timeout(clock, IDLE_TIMEOUT, read_head(&mut reader, FRAME_MAX)).await?;
                 let kib = u32::try_from(len / 1024 + 1).map_err(io::Error::other)?;
-                let share = self.budget.clone().acquire_many_owned(kib).await;
-                let request = within(clock, SILENCE_MAX, read_body(&mut reader, len)).await?;
+                let permit = self.budget.clone().acquire_many_owned(kib).await;
+                let request =
+                    with_timeout(clock, IDLE_TIMEOUT, read_body(&mut reader, len)).await?;
                 let (broker, respond) = (self.broker.clone(), respond.clone());
                 let task = async move {
                     let response = broker.serve_peer(&request).await;
                     // The connection may be closed.
-                    drop(respond.send((id, response, share)));
+                    drop(respond.send((id, response, permit)));
                 };
                 drop(runtime.spawn("peer-request", Box::pin(task)));
             }
         };
         let write = async {
-            while let Some((id, response, _share)) = responses.recv().await {
+            while let Some((id, response, _permit)) = responses.recv().await {
                 let response =
                     response.ok_or_else(|| io::Error::other("a request is malformed"))?;
-                within(clock, SILENCE_MAX, write_frame(&mut writer, id, &response)).await?;
+                with_timeout(clock, IDLE_TIMEOUT, write_frame(&mut writer, id, &response)).await?;
             }
             Ok(())
         };
         tokio::select! {
             biased;
-            ended = write => ended,
-            ended = read => ended,
+            result = write => result,
+            result = read => result,
         }
     }
 }

@@ -5,11 +5,11 @@
 //! and `settled` is the offset where they end.
 
 use coordinator::machine::producer::ProducerStates;
-use store_adapter::store::Piece;
+use store_adapter::store::BatchRange;
 
 use super::{CleanerState, CompactionPass, CompactionRules, Plan, Planner, PlannerInput};
 use crate::partition::retention::QUERY_BYTES_MAX;
-use crate::partition::{Partition, Status, TrimError, Visible};
+use crate::partition::{Partition, Status, TrimError, VisibleOffsets};
 
 impl Partition {
     /// Plans a pass over the clean section once all its delete horizons have passed, so that
@@ -17,11 +17,12 @@ impl Partition {
     pub(super) fn plan_expiry(&self) -> Option<Plan> {
         let (log_start, now_ms) = (self.visible().log_start, self.deps.env.clock.wall_ms());
         let open = self.state.lock().status == Status::Open;
-        let cleaned = self.cleaned.lock();
-        let due =
-            open && (1..=now_ms).contains(&cleaned.delete_horizon_ms) && cleaned.upto > log_start;
+        let cleaner = self.cleaner.lock();
+        let due = open
+            && (1..=now_ms).contains(&cleaner.delete_horizon_ms)
+            && cleaner.first_dirty_offset > log_start;
         due.then_some(Plan {
-            upto: cleaned.upto,
+            upto: cleaner.first_dirty_offset,
             seal: false,
         })
     }
@@ -33,10 +34,10 @@ impl Partition {
     ) -> Result<Option<Plan>, TrimError> {
         let now_ms = self.deps.env.clock.wall_ms();
         let (visible, last) = self.with_producers(ProducerStates::last_batch);
-        let (Some(settled), Some(last)) = (self.deps.store.settled(self.id), last) else {
+        let (Some(sealed_end), Some(last)) = (self.deps.store.settled(self.id), last) else {
             return Ok(None);
         };
-        let Visible {
+        let VisibleOffsets {
             log_start,
             high_watermark,
             last_stable,
@@ -44,11 +45,11 @@ impl Partition {
         } = visible;
         // The last batch is never compacted: the snapshot is validated against it (`INV-P4`).
         let upto = last_stable.min(high_watermark).min(last.base_offset);
-        let clean_upto = self.cleaned.lock().upto.max(log_start);
+        let clean_upto = self.cleaner.lock().first_dirty_offset.max(log_start);
         let cleanable_end = if pass.may_seal {
             upto
         } else {
-            upto.min(settled)
+            upto.min(sealed_end)
         };
         let closed = self.state.lock().status != Status::Open;
         if closed || clean_upto >= cleanable_end {
@@ -57,54 +58,54 @@ impl Partition {
         let Some(size) = self.deps.store.size(self.id) else {
             return Ok(None);
         };
-        let state = PlannerInput {
+        let input = PlannerInput {
             clean_upto,
-            settled,
+            settled: sealed_end,
             upto,
             now_ms,
             may_seal: pass.may_seal,
             segment_bytes: pass.retention.segment_bytes,
             segment_ms: pass.retention.segment_ms,
         };
-        let mut planner = self.planner(pass.rules, state).await?;
-        if !self.may_be_due(planner.clone(), state, log_start) {
+        let mut planner = self.planner(pass.rules, input).await?;
+        if !self.may_be_due(planner.clone(), input, log_start) {
             return Ok(None);
         }
         let (mut next, mut dirty_bytes) = (clean_upto, 0_u64);
         loop {
-            let pieces = self
+            let ranges = self
                 .deps
                 .store
                 .pieces(self.id, next, QUERY_BYTES_MAX)
                 .await?;
-            let Some(last) = pieces.last() else { break };
+            let Some(last) = ranges.last() else { break };
             next = last.last.saturating_add(1);
-            for piece in &pieces {
-                dirty_bytes = dirty_bytes.saturating_add(piece.bytes);
-                planner.push(piece);
+            for range in &ranges {
+                dirty_bytes = dirty_bytes.saturating_add(range.bytes);
+                planner.push(range);
             }
-            if planner.is_idle() {
+            if planner.has_nothing_to_clean() {
                 return Ok(None);
             }
         }
-        let before = self.bytes_before(log_start, size.from).await?;
+        let uncounted_bytes = self.bytes_before(log_start, size.from).await?;
         let clean_bytes = size
             .bytes
-            .saturating_add(before)
+            .saturating_add(uncounted_bytes)
             .saturating_sub(dirty_bytes);
         Ok(planner.finish(clean_bytes))
     }
 
     /// Pre-check without I/O. It overestimates the dirty bytes and underestimates the clean bytes,
     /// so `false` means that no pass is due.
-    fn may_be_due(&self, mut planner: Planner, state: PlannerInput, log_start: i64) -> bool {
+    fn may_be_due(&self, mut planner: Planner, input: PlannerInput, log_start: i64) -> bool {
         let Some(parts) = self.deps.store.parts(self.id, log_start) else {
             return true;
         };
         for part in &parts {
             planner.push_part(part);
         }
-        let clean = |part: &&Piece| part.base >= log_start && part.last < state.clean_upto;
+        let clean = |part: &&BatchRange| part.base >= log_start && part.last < input.clean_upto;
         let clean = parts.iter().filter(clean).map(|part| part.bytes).sum();
         planner.finish(clean).is_some()
     }
@@ -114,24 +115,24 @@ impl Partition {
     async fn planner(
         &self,
         rules: CompactionRules,
-        state: PlannerInput,
+        input: PlannerInput,
     ) -> Result<Planner, TrimError> {
-        let mut planner = Planner::new(rules, state);
+        let mut planner = Planner::new(rules, input);
         // Skip the lookup if `max.compaction.lag.ms` is too large for any record to exceed.
-        if rules.max_lag_ms < state.now_ms
+        if rules.max_lag_ms < input.now_ms
             && let Some(time) = self
-                .first_timestamp(state.clean_upto, |of| &mut of.first_dirty)
+                .first_timestamp(input.clean_upto, |cleaner| &mut cleaner.first_dirty)
                 .await?
         {
-            planner.begins(time);
+            planner.set_first_dirty_timestamp(time);
         }
-        let open = state.settled.max(state.clean_upto);
-        if open < state.upto
+        let active_start = input.settled.max(input.clean_upto);
+        if active_start < input.upto
             && let Some(time) = self
-                .first_timestamp(open, |of| &mut of.first_active)
+                .first_timestamp(active_start, |cleaner| &mut cleaner.first_active)
                 .await?
         {
-            planner.opens(time);
+            planner.set_first_active_timestamp(time);
         }
         Ok(planner)
     }
@@ -144,13 +145,13 @@ impl Partition {
         from: i64,
         cache: fn(&mut CleanerState) -> &mut Option<(i64, i64)>,
     ) -> Result<Option<i64>, TrimError> {
-        let known = cache(&mut self.cleaned.lock()).filter(|(of, _)| *of == from);
-        if let Some((_, time)) = known {
+        let cached = cache(&mut self.cleaner.lock()).filter(|(offset, _)| *offset == from);
+        if let Some((_, time)) = cached {
             return Ok(Some(time));
         }
-        let pieces = self.deps.store.pieces(self.id, from, 1).await?;
-        let time = pieces.first().map(|piece| piece.max_timestamp);
-        *cache(&mut self.cleaned.lock()) = time.map(|time| (from, time));
+        let ranges = self.deps.store.pieces(self.id, from, 1).await?;
+        let time = ranges.first().map(|range| range.max_timestamp);
+        *cache(&mut self.cleaner.lock()) = time.map(|time| (from, time));
         Ok(time)
     }
 }

@@ -21,7 +21,7 @@ use store_adapter::batch::BatchHeader;
 use store_adapter::control::EndTxnMarker;
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
-use store_adapter::rebuild::{RebuildError, Rebuilt, empty_batch, rebuild};
+use store_adapter::rebuild::{RebuildError, RebuildOutcome, empty_batch, rebuild};
 use store_adapter::records::Record;
 use store_adapter::store::{CompactionFilter, Retained, StoredBatch};
 
@@ -40,7 +40,7 @@ pub struct NewestOffsets {
 
 impl NewestOffsets {
     /// Records a key's offset. Must be called in offset order.
-    pub fn note(&mut self, key: &[u8], offset: i64) {
+    pub fn insert(&mut self, key: &[u8], offset: i64) {
         if let Some(newest) = self.offsets.get_mut(key) {
             *newest = offset;
             return;
@@ -49,12 +49,17 @@ impl NewestOffsets {
         self.offsets.insert(key.into(), offset);
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn note(&mut self, key: &[u8], offset: i64) {
+        self.insert(key, offset);
+    }
+
     /// Approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    fn of(&self, key: &[u8]) -> Option<i64> {
+    fn get(&self, key: &[u8]) -> Option<i64> {
         self.offsets.get(key).copied()
     }
 }
@@ -73,7 +78,7 @@ impl AbortedIndex {
     }
 
     /// Whether a batch belongs to an aborted transaction.
-    pub fn has(&self, header: &BatchHeader) -> bool {
+    pub fn contains(&self, header: &BatchHeader) -> bool {
         if !header.is_transactional() {
             return false;
         }
@@ -81,11 +86,16 @@ impl AbortedIndex {
         let mut ending = self.0.range((id, offset)..=(id, i64::MAX));
         ending.next().is_some_and(|(_, first)| *first <= offset)
     }
+
+    #[doc(hidden)] // Released name.
+    pub fn has(&self, header: &BatchHeader) -> bool {
+        self.contains(header)
+    }
 }
 
 /// Identifies a producer's last batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LastWritten {
+pub struct LastProducerBatch {
     /// Last offset of its last data batch in this epoch, or `None` if it has only markers.
     pub last_offset: Option<i64>,
     /// The producer epoch.
@@ -102,7 +112,7 @@ pub struct CleanerFilter {
     /// Offsets of markers whose transactions have no batch left.
     pub needless_markers: BTreeSet<i64>,
     /// The last batch of each producer that has not expired.
-    pub producers: BTreeMap<ProducerId, LastWritten>,
+    pub producers: BTreeMap<ProducerId, LastProducerBatch>,
     /// Current time, in ms since the Unix epoch.
     pub now_ms: i64,
     /// `delete.retention.ms`.
@@ -115,10 +125,10 @@ pub struct CleanerFilter {
 }
 
 /// Returns each producer's last batch, omitting those at or after `upto`.
-pub fn last_written(states: &ProducerStates, upto: i64) -> Vec<(ProducerId, LastWritten)> {
+pub fn last_batches(states: &ProducerStates, upto: i64) -> Vec<(ProducerId, LastProducerBatch)> {
     let last = states.producers().map(|(id, entry)| {
         let batches = entry.window.batches();
-        let last = LastWritten {
+        let last = LastProducerBatch {
             last_offset: batches.last().map(BatchMetadata::last_offset),
             epoch: entry.epoch,
         };
@@ -132,7 +142,7 @@ pub fn last_written(states: &ProducerStates, upto: i64) -> Vec<(ProducerId, Last
 impl CompactionFilter for CleanerFilter {
     /// Filters one batch.
     fn sift(&self, batch: &StoredBatch) -> Retained {
-        self.judge(&batch.bytes)
+        self.apply(&batch.bytes)
     }
 
     /// Filters a batch that follows data which the store skipped as corrupt. Keeps all tombstones,
@@ -144,13 +154,23 @@ impl CompactionFilter for CleanerFilter {
 
 impl CleanerFilter {
     /// Approximate memory use in bytes, excluding keys and markers.
-    pub fn known_bytes(&self) -> usize {
+    pub fn producer_state_bytes(&self) -> usize {
         (self.aborted.0.len() + self.producers.len()) * ENTRY_BYTES
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn known_bytes(&self) -> usize {
+        self.producer_state_bytes()
+    }
+
     /// Returns what remains of a batch. A batch that can't be parsed is kept unchanged.
-    pub fn judge(&self, batch: &Bytes) -> Retained {
+    pub fn apply(&self, batch: &Bytes) -> Retained {
         self.filter_batch(batch, self.tombstones_stay)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn judge(&self, batch: &Bytes) -> Retained {
+        self.apply(batch)
     }
 
     fn filter_batch(&self, batch: &Bytes, keep_tombstones: bool) -> Retained {
@@ -164,28 +184,28 @@ impl CleanerFilter {
             self.awaited_ms.fetch_max(horizon, Ordering::Relaxed);
         }
         if header.is_control() {
-            return self.marker(&header, batch);
+            return self.filter_marker(&header, batch);
         }
-        let rebuilt = if self.aborted.has(&header) {
-            Ok(Rebuilt::Nothing)
+        let rebuilt = if self.aborted.contains(&header) {
+            Ok(RebuildOutcome::Nothing)
         } else {
-            self.records(&header, batch, keep_tombstones)
+            self.filter_records(&header, batch, keep_tombstones)
         };
         match rebuilt {
-            Err(_) | Ok(Rebuilt::Same) => Retained::Whole,
-            Ok(Rebuilt::Batch(batch)) => Retained::Batch(batch),
-            Ok(Rebuilt::Nothing) if !self.is_last_of_producer(&header) => Retained::Nothing,
-            Ok(Rebuilt::Nothing) if header.records_count == 0 => Retained::Whole,
-            Ok(Rebuilt::Nothing) => Retained::Batch(empty_batch(&header)),
+            Err(_) | Ok(RebuildOutcome::Same) => Retained::Whole,
+            Ok(RebuildOutcome::Batch(batch)) => Retained::Batch(batch),
+            Ok(RebuildOutcome::Nothing) if !self.is_last_of_producer(&header) => Retained::Nothing,
+            Ok(RebuildOutcome::Nothing) if header.records_count == 0 => Retained::Whole,
+            Ok(RebuildOutcome::Nothing) => Retained::Batch(empty_batch(&header)),
         }
     }
 
-    fn records(
+    fn filter_records(
         &self,
         header: &BatchHeader,
         batch: &Bytes,
         keep_tombstones: bool,
-    ) -> Result<Rebuilt, RebuildError> {
+    ) -> Result<RebuildOutcome, RebuildError> {
         if keep_tombstones {
             // Set no delete horizon while an older record of the key may remain.
             return rebuild(batch, None, |record| self.is_newest(header, record));
@@ -200,7 +220,7 @@ impl CleanerFilter {
             return Ok(rebuilt);
         }
         // A tombstone survived its first compaction, so rebuild again to store a delete horizon.
-        rebuild(batch, Some(self.horizon()), |record| {
+        rebuild(batch, Some(self.new_delete_horizon()), |record| {
             self.keeps(header, record)
         })
     }
@@ -215,7 +235,7 @@ impl CleanerFilter {
         };
         let delta = i64::from(record.offset_delta);
         let offset = header.base_offset.saturating_add(delta);
-        let newest = self.newest.of(key);
+        let newest = self.newest.get(key);
         // A deliberate bug that only the simulation enables, to prove that its checks catch it.
         if planted(Fault::NewestNotKept) {
             return newest.is_some_and(|newest| offset < newest);
@@ -223,7 +243,7 @@ impl CleanerFilter {
         newest.is_none_or(|newest| offset >= newest)
     }
 
-    fn marker(&self, header: &BatchHeader, batch: &Bytes) -> Retained {
+    fn filter_marker(&self, header: &BatchHeader, batch: &Bytes) -> Retained {
         let needless = self.needless_markers.contains(&header.base_offset)
             && EndTxnMarker::read(batch).is_some()
             && !self.is_last_of_producer(header);
@@ -231,8 +251,8 @@ impl CleanerFilter {
             return Retained::Whole;
         }
         if header.delete_horizon().is_none() {
-            return match rebuild(batch, Some(self.horizon()), |_| true) {
-                Ok(Rebuilt::Batch(batch)) => Retained::Batch(batch),
+            return match rebuild(batch, Some(self.new_delete_horizon()), |_| true) {
+                Ok(RebuildOutcome::Batch(batch)) => Retained::Batch(batch),
                 Ok(_) | Err(_) => Retained::Whole,
             };
         }
@@ -251,7 +271,7 @@ impl CleanerFilter {
     }
 
     /// Computes a new delete horizon and records it in `awaited_ms`.
-    fn horizon(&self) -> i64 {
+    fn new_delete_horizon(&self) -> i64 {
         let horizon = self.now_ms.saturating_add(self.delete_retention_ms);
         self.awaited_ms.fetch_max(horizon, Ordering::Relaxed);
         horizon

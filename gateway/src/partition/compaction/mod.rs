@@ -14,7 +14,7 @@ mod samples;
 mod scan;
 mod scanner;
 
-pub use filter::{AbortedIndex, CleanerFilter, LastWritten, NewestOffsets, last_written};
+pub use filter::{AbortedIndex, CleanerFilter, LastProducerBatch, NewestOffsets, last_batches};
 pub use plan::{CompactionRules, Plan, Planner, PlannerInput, RATIO_ONE};
 pub use scan::Scan;
 
@@ -27,11 +27,11 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use futures_util::future::join_all;
 use store_adapter::ids::LogId;
-use store_adapter::store::{CompactionFilter, Retained, Rewrite, Rewritten, StoredBatch};
+use store_adapter::store::{CompactionFilter, Retained, Rewrite, RewriteReport, StoredBatch};
 
 use self::scanner::{Scanner, read_together};
 use super::{Partition, RetentionRules, TrimError};
-pub use crate::metrics::Compacted;
+pub use crate::metrics::CompactionOutcome;
 
 /// Maximum number of partitions submitted to the store together.
 const PARTITIONS_PER_REWRITE_MAX: usize = 1024;
@@ -42,7 +42,7 @@ const BACKOFF_MS: RangeInclusive<i64> = 1_000..=600_000;
 #[derive(Debug, Default)]
 pub(super) struct CleanerState {
     /// First dirty offset: below it, each key has only one record.
-    upto: i64,
+    first_dirty_offset: i64,
     /// Whether the clean section holds transactional batches or markers.
     transactional: bool,
     /// End offset of the last batch known to be unreadable or in a corrupt file.
@@ -113,7 +113,8 @@ impl CompactionFilter for CancelableFilter {
 
     /// Whether the rewrite should continue.
     fn stands(&self) -> bool {
-        (self.pass_lookup)(self.log).is_some_and(|now| now.rules.allow(&self.rules))
+        (self.pass_lookup)(self.log)
+            .is_some_and(|current| current.rules.allow_removals_of(&self.rules))
     }
 }
 
@@ -130,7 +131,7 @@ struct PreparedRewrite {
 }
 
 /// The result for one partition: `Ok(None)` if it was skipped.
-type Outcome = Result<Option<Compacted>, TrimError>;
+type Outcome = Result<Option<CompactionOutcome>, TrimError>;
 
 /// Compacts the `partitions` that are due and reports each outcome to `report`. Their logs share
 /// files, so they are submitted to the store together. They also share one memory budget for keys.
@@ -228,11 +229,11 @@ async fn rewrite_all(mut due: Vec<(Arc<Partition>, PreparedRewrite)>, report: &m
         is_valid
     });
     let rewriting = due.into_iter().map(|(partition, prepared)| async move {
-        let done = partition.rewrite_records(prepared).await;
-        (partition, done)
+        let outcome = partition.rewrite_records(prepared).await;
+        (partition, outcome)
     });
-    for (partition, done) in join_all(rewriting).await {
-        report(&partition, done.map(Some));
+    for (partition, outcome) in join_all(rewriting).await {
+        report(&partition, outcome.map(Some));
     }
 }
 
@@ -241,7 +242,10 @@ impl Partition {
     ///
     /// # Errors
     /// See [`TrimError`]. The next pass retries.
-    pub async fn compact(&self, pass: CompactionPass) -> Result<Option<Compacted>, TrimError> {
+    pub async fn compact(
+        &self,
+        pass: CompactionPass,
+    ) -> Result<Option<CompactionOutcome>, TrimError> {
         let Some(scanner) = self.plan_scan(pass).await? else {
             return Ok(None);
         };
@@ -251,14 +255,14 @@ impl Partition {
 
     /// Prepares the scan, if a pass is due.
     async fn plan_scan(&self, pass: CompactionPass) -> Result<Option<Scanner>, TrimError> {
-        if self.deps.env.clock.wall_ms() < self.cleaned.lock().not_before_ms {
+        if self.deps.env.clock.wall_ms() < self.cleaner.lock().not_before_ms {
             return Ok(None);
         }
         let plan = self.plan_compaction(&pass).await?;
         let Some(plan) = plan.or_else(|| self.plan_expiry()) else {
             if pass.may_seal {
                 // No work is left, so the partition no longer counts as stuck.
-                self.cleaned.lock().backoff_ms = 0;
+                self.cleaner.lock().backoff_ms = 0;
             }
             return Ok(None);
         };
@@ -270,22 +274,22 @@ impl Partition {
         let (pass, plan) = (scanner.pass, scanner.plan);
         let scanned = scanner.finish(self).await;
         if let Err(TrimError::Storage(_)) = scanned {
-            self.cleaned.lock().back_off(self.deps.env.clock.wall_ms());
+            self.cleaner.lock().back_off(self.deps.env.clock.wall_ms());
         }
-        let (survivors, scan, bytes) = scanned?;
-        self.forget_aborted(&survivors.needless_markers);
+        let (filter, scan, bytes) = scanned?;
+        self.forget_aborted(&filter.needless_markers);
         // `INV-P5`: after the rewrite, producer state can't be rebuilt from the log alone.
         self.write_snapshot()
             .await
             .map_err(TrimError::Unavailable)?;
-        let delete_horizon_ms = Arc::clone(&survivors.awaited_ms);
-        let known_upto = scan.end().max(self.cleaned.lock().upto);
+        let delete_horizon_ms = Arc::clone(&filter.awaited_ms);
+        let scanned_end = scan.end().max(self.cleaner.lock().first_dirty_offset);
         let rewrite = Rewrite {
             log: self.id,
             epoch: self.epoch(),
-            upto: known_upto.min(plan.upto),
+            upto: scanned_end.min(plan.upto),
             seal: plan.seal,
-            sieve: Arc::new(survivors),
+            sieve: Arc::new(filter),
             bytes_per_second: pass.bytes_per_second,
         };
         Ok(PreparedRewrite {
@@ -296,62 +300,67 @@ impl Partition {
         })
     }
 
-    async fn rewrite_records(&self, prepared: PreparedRewrite) -> Result<Compacted, TrimError> {
+    async fn rewrite_records(
+        &self,
+        prepared: PreparedRewrite,
+    ) -> Result<CompactionOutcome, TrimError> {
         let sealed = prepared.rewrite.seal;
         let rewritten = self.deps.store.rewrite(prepared.rewrite.clone()).await;
-        let back_off = |_: &_| self.cleaned.lock().back_off(self.deps.env.clock.wall_ms());
+        let back_off = |_: &_| self.cleaner.lock().back_off(self.deps.env.clock.wall_ms());
         let rewritten = rewritten.inspect_err(back_off)?;
         self.record_progress(&prepared, &rewritten);
-        Ok(Compacted { rewritten, sealed })
+        Ok(CompactionOutcome { rewritten, sealed })
     }
 
     /// Removes aborted transactions with no remaining batches from the producer state.
     fn forget_aborted(&self, needless_markers: &BTreeSet<i64>) {
         let mut state = self.state.lock();
         if state.producers.forget_aborted(needless_markers) > 0 {
-            state.aborted_forgotten += 1;
+            state.aborted_index_version += 1;
         }
     }
 
-    fn record_progress(&self, prepared: &PreparedRewrite, rewritten: &Rewritten) {
+    fn record_progress(&self, prepared: &PreparedRewrite, rewritten: &RewriteReport) {
         let (scan, is_valid) = (&prepared.scan, prepared.rewrite.sieve.stands());
         let log_start = self.visible().log_start;
-        self.oldest.clear();
-        let mut cleaned = self.cleaned.lock();
-        (cleaned.first_dirty, cleaned.first_active) = (None, None);
-        cleaned.transactional = scan.transactional;
-        if rewritten.unsifted_upto > cleaned.unreadable_upto {
-            let what = "compaction skipped records in a corrupt file; tombstones are retained";
-            tracing::warn!(topic = %self.topic(), log = %self.id, "{what}");
-            cleaned.unreadable_upto = rewritten.unsifted_upto;
+        self.first_timestamp_cache.clear();
+        let mut cleaner = self.cleaner.lock();
+        (cleaner.first_dirty, cleaner.first_active) = (None, None);
+        cleaner.transactional = scan.transactional;
+        if rewritten.unsifted_upto > cleaner.unreadable_upto {
+            let message = "compaction skipped records in a corrupt file; tombstones are retained";
+            tracing::warn!(topic = %self.topic(), log = %self.id, "{message}");
+            cleaner.unreadable_upto = rewritten.unsifted_upto;
         }
         if scan.opaque > 0 {
             // Some batches could not be parsed.
-            cleaned.unreadable_upto = cleaned.unreadable_upto.max(Some(scan.end()));
+            cleaner.unreadable_upto = cleaner.unreadable_upto.max(Some(scan.end()));
         }
         // Keep the previous delete horizon if the rewrite did not cover the whole clean section.
-        let unseen = if rewritten.upto < cleaned.upto {
-            cleaned.delete_horizon_ms
+        let previous_horizon = if rewritten.upto < cleaner.first_dirty_offset {
+            cleaner.delete_horizon_ms
         } else {
             0
         };
-        cleaned.delete_horizon_ms = prepared
+        cleaner.delete_horizon_ms = prepared
             .delete_horizon_ms
             .load(Ordering::Relaxed)
-            .max(unseen);
-        if rewritten.upto > cleaned.upto.max(log_start) || rewritten.upto >= prepared.rewrite.upto {
-            cleaned.backoff_ms = 0;
+            .max(previous_horizon);
+        if rewritten.upto > cleaner.first_dirty_offset.max(log_start)
+            || rewritten.upto >= prepared.rewrite.upto
+        {
+            cleaner.backoff_ms = 0;
         } else if is_valid {
             // The store could not rewrite one of the log's files, and has logged the reason.
-            cleaned.back_off(self.deps.env.clock.wall_ms());
+            cleaner.back_off(self.deps.env.clock.wall_ms());
         }
-        cleaned.upto = cleaned.upto.max(rewritten.upto);
+        cleaner.first_dirty_offset = cleaner.first_dirty_offset.max(rewritten.upto);
     }
 
     /// Whether the last pass made no progress, or part of the log is unreadable or corrupt.
     pub fn is_uncleanable(&self) -> bool {
         let log_start = self.visible().log_start;
-        let cleaned = self.cleaned.lock();
-        cleaned.backoff_ms > 0 || cleaned.unreadable_upto > Some(log_start)
+        let cleaner = self.cleaner.lock();
+        cleaner.backoff_ms > 0 || cleaner.unreadable_upto > Some(log_start)
     }
 }

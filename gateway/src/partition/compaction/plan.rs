@@ -2,7 +2,7 @@
 //! ([`BatchRange`]). As with Kafka's active segment, the store's active file can be compacted only
 //! after it is sealed (rolled).
 
-use store_adapter::store::Piece;
+use store_adapter::store::BatchRange;
 
 pub use crate::config::{CompactionRules, RATIO_ONE};
 
@@ -42,7 +42,7 @@ pub struct Planner {
     /// End offset of the last cleanable range.
     end: i64,
     /// Once set, further ranges are ignored.
-    ended: bool,
+    reached_uncleanable: bool,
     /// Cleanable bytes in sealed files; `active_bytes` counts those in the active file.
     sealed_bytes: u64,
     active_bytes: u64,
@@ -57,7 +57,7 @@ impl Planner {
             rules,
             input,
             end: input.clean_upto,
-            ended: false,
+            reached_uncleanable: false,
             sealed_bytes: 0,
             active_bytes: 0,
             first_timestamp: None,
@@ -66,30 +66,33 @@ impl Planner {
     }
 
     /// Adds the next range, starting from [`PlannerInput::clean_upto`].
-    pub fn push(&mut self, piece: &Piece) {
-        if self.ended || piece.last < self.input.clean_upto {
+    pub fn push(&mut self, range: &BatchRange) {
+        if self.reached_uncleanable || range.last < self.input.clean_upto {
             return;
         }
         let (rules, input) = (self.rules, self.input);
-        let young = input.now_ms.saturating_sub(piece.max_timestamp) < rules.min_lag_ms;
-        if piece.base >= input.upto || (rules.min_lag_ms > 0 && young) {
-            self.ended = true;
+        let too_recent = input.now_ms.saturating_sub(range.max_timestamp) < rules.min_lag_ms;
+        if range.base >= input.upto || (rules.min_lag_ms > 0 && too_recent) {
+            self.reached_uncleanable = true;
             return;
         }
-        self.first_timestamp.get_or_insert(piece.max_timestamp);
-        self.end = piece.last.saturating_add(1).min(input.upto);
-        if piece.last < input.settled {
-            self.sealed_bytes = self.sealed_bytes.saturating_add(piece.bytes);
+        self.first_timestamp.get_or_insert(range.max_timestamp);
+        self.end = range.last.saturating_add(1).min(input.upto);
+        if range.last < input.settled {
+            self.sealed_bytes = self.sealed_bytes.saturating_add(range.bytes);
         } else {
-            self.active_bytes = self.active_bytes.saturating_add(piece.bytes);
-            self.active_timestamp.get_or_insert(piece.max_timestamp);
+            self.active_bytes = self.active_bytes.saturating_add(range.bytes);
+            self.active_timestamp.get_or_insert(range.max_timestamp);
         }
     }
 
     /// Adds the next part: a run of ranges that the store lists without I/O. Counting it whole
     /// gives an upper bound on the cleanable bytes.
-    pub fn push_part(&mut self, part: &Piece) {
-        if self.ended || part.last < self.input.clean_upto || part.base >= self.input.upto {
+    pub fn push_part(&mut self, part: &BatchRange) {
+        if self.reached_uncleanable
+            || part.last < self.input.clean_upto
+            || part.base >= self.input.upto
+        {
             return;
         }
         if part.last < self.input.settled {
@@ -100,23 +103,40 @@ impl Planner {
         }
         // Stop at a part with a record newer than `min.compaction.lag.ms`, unless that record may
         // be in the clean section.
-        let young = self.input.now_ms.saturating_sub(part.max_timestamp) < self.rules.min_lag_ms;
-        self.ended = self.rules.min_lag_ms > 0 && young && part.base >= self.input.clean_upto;
+        let too_recent =
+            self.input.now_ms.saturating_sub(part.max_timestamp) < self.rules.min_lag_ms;
+        self.reached_uncleanable =
+            self.rules.min_lag_ms > 0 && too_recent && part.base >= self.input.clean_upto;
     }
 
     /// Sets the timestamp of the first dirty range.
-    pub fn begins(&mut self, first_time: i64) {
-        self.first_timestamp = Some(first_time);
+    pub fn set_first_dirty_timestamp(&mut self, timestamp: i64) {
+        self.first_timestamp = Some(timestamp);
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn begins(&mut self, timestamp: i64) {
+        self.set_first_dirty_timestamp(timestamp);
     }
 
     /// Sets the timestamp of the first range in the active file.
-    pub fn opens(&mut self, open_time: i64) {
-        self.active_timestamp = Some(open_time);
+    pub fn set_first_active_timestamp(&mut self, timestamp: i64) {
+        self.active_timestamp = Some(timestamp);
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn opens(&mut self, timestamp: i64) {
+        self.set_first_active_timestamp(timestamp);
     }
 
     /// Whether nothing is cleanable, regardless of further ranges.
+    pub fn has_nothing_to_clean(&self) -> bool {
+        self.reached_uncleanable && self.sealed_bytes == 0 && self.active_bytes == 0
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn is_idle(&self) -> bool {
-        self.ended && self.sealed_bytes == 0 && self.active_bytes == 0
+        self.has_nothing_to_clean()
     }
 
     /// Returns the plan if `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
@@ -125,13 +145,13 @@ impl Planner {
         let (rules, input) = (self.rules, self.input);
         let age = |time: Option<i64>| time.map_or(0, |time| input.now_ms.saturating_sub(time));
         let overdue = age(self.first_timestamp) > rules.max_lag_ms;
-        let open = self.active_bytes;
-        let large = u64::try_from(input.segment_bytes).is_ok_and(|max| open > max);
+        let active_bytes = self.active_bytes;
+        let large = u64::try_from(input.segment_bytes).is_ok_and(|max| active_bytes > max);
         let old = age(self.active_timestamp) > input.segment_ms;
-        let seal = input.may_seal && open > 0 && (overdue || large || old);
+        let seal = input.may_seal && active_bytes > 0 && (overdue || large || old);
         let dirty = self
             .sealed_bytes
-            .saturating_add(if seal { open } else { 0 });
+            .saturating_add(if seal { active_bytes } else { 0 });
         let all = u128::from(dirty.saturating_add(clean_bytes));
         let ratio_exceeded =
             u128::from(dirty) * u128::from(RATIO_ONE) > all * u128::from(rules.min_dirty_ratio);

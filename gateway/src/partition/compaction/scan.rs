@@ -38,7 +38,7 @@ pub struct Scan {
     /// Current time, in ms since the Unix epoch.
     now_ms: i64,
     /// Producers with a transactional batch since their last marker.
-    open: BTreeSet<ProducerId>,
+    open_txns: BTreeSet<ProducerId>,
     end: i64,
 }
 
@@ -54,7 +54,7 @@ impl Scan {
             dirty_from,
             budget,
             now_ms,
-            open: BTreeSet::new(),
+            open_txns: BTreeSet::new(),
             end: 0,
         }
     }
@@ -66,18 +66,23 @@ impl Scan {
 
     /// Scans the next batch. Returns `false` once the memory budget is exhausted; later batches
     /// must then be left uncompacted.
-    pub fn take(&mut self, batch: &StoredBatch) -> bool {
+    pub fn add_batch(&mut self, batch: &StoredBatch) -> bool {
         self.end = batch.last_offset.saturating_add(1);
         let Ok(header) = BatchHeader::read(&batch.bytes) else {
             self.opaque += 1;
             return true;
         };
         if header.is_control() {
-            self.marker(&header, batch);
+            self.add_marker(&header, batch);
         } else {
-            self.data(&header, batch);
+            self.add_data(&header, batch);
         }
         self.bytes() < self.budget
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn take(&mut self, batch: &StoredBatch) -> bool {
+        self.add_batch(batch)
     }
 
     /// Approximate memory use in bytes.
@@ -89,13 +94,13 @@ impl Scan {
         self.needless_markers.len() * MARKER_BYTES
     }
 
-    fn marker(&mut self, header: &BatchHeader, batch: &StoredBatch) {
+    fn add_marker(&mut self, header: &BatchHeader, batch: &StoredBatch) {
         self.transactional = true;
         if EndTxnMarker::read(&batch.bytes).is_none() {
             // Other control record types do not end a transaction.
             return;
         }
-        let has_batches = self.open.remove(&header.producer_id);
+        let has_batches = self.open_txns.remove(&header.producer_id);
         let horizon = header.delete_horizon();
         let horizon_pending = horizon.is_some_and(|horizon| self.now_ms < horizon);
         let fits = self.marker_bytes() + MARKER_BYTES <= self.budget / MARKER_BUDGET_DIVISOR;
@@ -104,19 +109,19 @@ impl Scan {
         }
     }
 
-    fn data(&mut self, header: &BatchHeader, batch: &StoredBatch) {
+    fn add_data(&mut self, header: &BatchHeader, batch: &StoredBatch) {
         if header.is_transactional() {
             self.transactional = true;
-            self.open.insert(header.producer_id);
+            self.open_txns.insert(header.producer_id);
         }
-        if batch.last_offset < self.dirty_from || self.aborted.has(header) {
+        if batch.last_offset < self.dirty_from || self.aborted.contains(header) {
             return;
         }
         let newest = &mut self.newest;
         let parsed = for_each_record(&batch.bytes, |record| {
             let delta = i64::from(record.offset_delta);
             if let Some(key) = record.key {
-                newest.note(key, header.base_offset.saturating_add(delta));
+                newest.insert(key, header.base_offset.saturating_add(delta));
             }
         });
         self.opaque += u64::from(parsed.is_err());
@@ -127,7 +132,7 @@ impl Scan {
 mod tests {
     use coordinator::machine::producer::AbortedTxn;
     use store_adapter::batch::Batch;
-    use store_adapter::rebuild::{Rebuilt, rebuild};
+    use store_adapter::rebuild::{RebuildOutcome, rebuild};
 
     use super::*;
     use crate::partition::compaction::samples::{in_txn, marker, plain, stored};
@@ -151,11 +156,11 @@ mod tests {
             marker(12, 8, false),
             in_txn(13, 9, "d=1 =2"),
         ] {
-            assert!(scan.take(&stored(&batch)));
+            assert!(scan.add_batch(&stored(&batch)));
         }
         let mut newest = NewestOffsets::default();
         for (key, offset) in [("a", 4), ("b", 5), ("a", 6), ("d", 13)] {
-            newest.note(key.as_bytes(), offset);
+            newest.insert(key.as_bytes(), offset);
         }
         assert_eq!(scan.newest, newest);
         assert_eq!((scan.end(), scan.opaque, scan.transactional), (15, 0, true));
@@ -173,7 +178,7 @@ mod tests {
             marker(12, 8, false),
             marker(13, 8, true),
         ] {
-            assert!(scan.take(&stored(&batch)));
+            assert!(scan.add_batch(&stored(&batch)));
         }
         assert_eq!(scan.needless_markers, BTreeSet::from([2, 6, 13]));
     }
@@ -182,23 +187,26 @@ mod tests {
     fn markers_leave_half_the_budget_for_dirty_keys() {
         let mut scan = Scan::new(AbortedIndex::default(), 100, 1_000, 0);
         for offset in 0..100 {
-            assert!(scan.take(&stored(&marker(offset, 7, true))), "{offset}");
+            assert!(
+                scan.add_batch(&stored(&marker(offset, 7, true))),
+                "{offset}"
+            );
         }
         // Only the first markers fit into half the budget.
         assert_eq!(scan.needless_markers, (0..15).collect());
-        assert!(scan.take(&stored(&plain(100, "a=1 b=1"))));
-        assert!(!scan.take(&stored(&plain(102, "c=1 d=1 e=1 f=1 g=1 h=1"))));
+        assert!(scan.add_batch(&stored(&plain(100, "a=1 b=1"))));
+        assert!(!scan.add_batch(&stored(&plain(102, "c=1 d=1 e=1 f=1 g=1 h=1"))));
     }
 
     #[test]
     fn marker_is_not_recorded_before_its_delete_horizon() {
         let with_horizon = match rebuild(&marker(2, 7, true), Some(500), |_| true) {
-            Ok(Rebuilt::Batch(batch)) => batch,
+            Ok(RebuildOutcome::Batch(batch)) => batch,
             other => panic!("{other:?}"),
         };
         for (now_ms, noted) in [(499, &[][..]), (500, &[2])] {
             let mut scan = Scan::new(AbortedIndex::default(), 0, 1 << 20, now_ms);
-            assert!(scan.take(&stored(&with_horizon)));
+            assert!(scan.add_batch(&stored(&with_horizon)));
             assert_eq!(scan.needless_markers, noted.iter().copied().collect());
         }
     }
@@ -214,7 +222,7 @@ mod tests {
         let other = Batch::assemble(header, &records).bytes().clone();
         let mut scan = Scan::new(aborted(), 0, 1 << 20, 0);
         for batch in [in_txn(4, 8, "a=1"), other, marker(6, 8, false)] {
-            assert!(scan.take(&stored(&batch)));
+            assert!(scan.add_batch(&stored(&batch)));
         }
         assert_eq!(scan.needless_markers, BTreeSet::new());
     }
@@ -222,13 +230,13 @@ mod tests {
     #[test]
     fn scan_stops_when_the_memory_budget_is_exhausted() {
         let mut scan = Scan::new(AbortedIndex::default(), 0, 300, 0);
-        assert!(scan.take(&stored(&plain(0, "a=1 b=1"))));
-        assert!(scan.take(&stored(&plain(2, "a=1 b=1 c=1"))));
-        assert!(!scan.take(&stored(&plain(5, "d=1 e=1"))));
+        assert!(scan.add_batch(&stored(&plain(0, "a=1 b=1"))));
+        assert!(scan.add_batch(&stored(&plain(2, "a=1 b=1 c=1"))));
+        assert!(!scan.add_batch(&stored(&plain(5, "d=1 e=1"))));
         assert_eq!(scan.end(), 7);
         // One batch is always scanned, however small the budget.
         let mut scan = Scan::new(AbortedIndex::default(), 0, 1, 0);
-        assert!(!scan.take(&stored(&plain(0, "a=1 b=1"))));
+        assert!(!scan.add_batch(&stored(&plain(0, "a=1 b=1"))));
         assert_eq!(scan.end(), 2);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use store_adapter::runtime::Pace;
 
-use super::{AbortedIndex, CleanerFilter, CompactionPass, Plan, Scan, last_written};
+use super::{AbortedIndex, CleanerFilter, CompactionPass, Plan, Scan, last_batches};
 use crate::partition::{Partition, Status, TrimError, lagging_read};
 
 /// Bytes per read.
@@ -22,7 +22,7 @@ pub(super) struct Scanner {
     /// The compaction filter, still without the scan's results.
     filter: CleanerFilter,
     /// The offset to read next.
-    next: i64,
+    next_offset: i64,
 }
 
 impl Scanner {
@@ -30,14 +30,14 @@ impl Scanner {
         // The partition lock blocks appends, so only copy under it and sort afterwards.
         let (visible, (aborted, producers)) = partition.with_producers(|producers| {
             let aborted = producers.all_aborted().to_vec();
-            (aborted, last_written(producers, plan.upto))
+            (aborted, last_batches(producers, plan.upto))
         });
         let (aborted, producers) = (AbortedIndex::new(&aborted), producers.into_iter().collect());
         let now_ms = partition.deps.env.clock.wall_ms();
-        let cleaned = partition.cleaned.lock();
-        let clean_upto = cleaned.upto.max(visible.log_start);
+        let cleaner = partition.cleaner.lock();
+        let clean_upto = cleaner.first_dirty_offset.max(visible.log_start);
         let mut scan = Scan::new(aborted.clone(), clean_upto, pass.budget, now_ms);
-        scan.transactional = cleaned.transactional;
+        scan.transactional = cleaner.transactional;
         Self {
             pass,
             plan,
@@ -46,11 +46,11 @@ impl Scanner {
                 aborted,
                 producers,
                 delete_retention_ms: pass.rules.delete_retention_ms,
-                tombstones_stay: cleaned.unreadable_upto > Some(visible.log_start),
+                tombstones_stay: cleaner.unreadable_upto > Some(visible.log_start),
                 ..CleanerFilter::default()
             },
             // The clean section is read only to find markers whose transactions have no batch left.
-            next: if cleaned.transactional {
+            next_offset: if cleaner.transactional {
                 visible.log_start
             } else {
                 clean_upto
@@ -60,7 +60,9 @@ impl Scanner {
 
     /// Approximate memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.scan.bytes().saturating_add(self.filter.known_bytes())
+        self.scan
+            .bytes()
+            .saturating_add(self.filter.producer_state_bytes())
     }
 
     /// Scans until the plan's end or the memory budget is reached. Returns the compaction filter,
@@ -70,19 +72,19 @@ impl Scanner {
         partition: &Partition,
     ) -> Result<(CleanerFilter, Scan, usize), TrimError> {
         let (deps, log, upto) = (&partition.deps, partition.id, self.plan.upto);
-        let mut pace = Pace::of_bytes(&deps.env.clock, self.pass.bytes_per_second);
+        let mut pace = Pace::rate_only(&deps.env.clock, self.pass.bytes_per_second);
         let mut within_budget = true;
-        while within_budget && self.next < upto {
+        while within_budget && self.next_offset < upto {
             if partition.state.lock().status != Status::Open {
                 return Err(TrimError::NotLeader);
             }
             let batches =
-                lagging_read::read(&*deps.store, log, self.next, READ_BYTES, upto).await?;
+                lagging_read::read(&*deps.store, log, self.next_offset, READ_BYTES, upto).await?;
             let Some(last) = batches.last() else { break };
-            self.next = last.last_offset.saturating_add(1);
-            within_budget = batches.iter().all(|batch| self.scan.take(batch));
+            self.next_offset = last.last_offset.saturating_add(1);
+            within_budget = batches.iter().all(|batch| self.scan.add_batch(batch));
             let read = batches.into_iter().map(|batch| batch.bytes.len() as u64);
-            pace.after(read.sum()).await;
+            pace.throttle(read.sum()).await;
         }
         let (bytes, mut scan) = (self.bytes(), self.scan);
         // `opaque` counts the batches that could not be parsed. They may hold older records of any
@@ -104,32 +106,38 @@ impl Scanner {
 
 /// Scans the start of these logs in one shared read, within a quarter of the memory budget. Log by
 /// log, files shared by fifty logs with small batches would be read fifty times.
-pub(super) async fn read_together(all: &mut [(Arc<Partition>, Scanner)]) {
-    let Some((first, scanner)) = all.first() else {
+pub(super) async fn read_together(scanners: &mut [(Arc<Partition>, Scanner)]) {
+    let Some((first, scanner)) = scanners.first() else {
         return;
     };
-    let from: Vec<_> = all.iter().map(|(one, it)| (one.id, it.next)).collect();
+    let from: Vec<_> = scanners
+        .iter()
+        .map(|(partition, it)| (partition.id, it.next_offset))
+        .collect();
     // Reads only the files that these logs largely fill.
     let Some(mut chunks) = first.deps.store.read_dense(&from) else {
         return;
     };
-    let mut pace = Pace::of_bytes(&first.deps.env.clock, scanner.pass.bytes_per_second);
+    let mut pace = Pace::rate_only(&first.deps.env.clock, scanner.pass.bytes_per_second);
     let mut budget_left = scanner.pass.budget / 4;
-    let mut unread: BTreeMap<_, _> = all.iter_mut().map(|(one, it)| (one.id, it)).collect();
-    unread.retain(|_, scanner| scanner.next < scanner.plan.upto);
+    let mut unread: BTreeMap<_, _> = scanners
+        .iter_mut()
+        .map(|(partition, scanner)| (partition.id, scanner))
+        .collect();
+    unread.retain(|_, scanner| scanner.next_offset < scanner.plan.upto);
     while !unread.is_empty()
         && let Some(chunk) = chunks.recv().await
     {
-        let mut read = 0;
+        let mut read_bytes = 0;
         for (log, batch) in chunk {
-            read += batch.bytes.len() as u64;
+            read_bytes += batch.bytes.len() as u64;
             let Some(scanner) = unread.get_mut(&log) else {
                 continue;
             };
             if batch.base_offset < scanner.plan.upto {
                 let before = scanner.scan.bytes();
-                scanner.scan.take(&batch);
-                scanner.next = scanner.scan.end();
+                scanner.scan.add_batch(&batch);
+                scanner.next_offset = scanner.scan.end();
                 budget_left = budget_left.saturating_sub(scanner.scan.bytes() - before);
             }
             if budget_left == 0 {
@@ -139,6 +147,6 @@ pub(super) async fn read_together(all: &mut [(Arc<Partition>, Scanner)]) {
                 unread.remove(&log);
             }
         }
-        pace.after(read).await;
+        pace.throttle(read_bytes).await;
     }
 }

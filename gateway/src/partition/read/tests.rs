@@ -9,7 +9,7 @@ use store_adapter::memory::MemoryStore;
 
 use super::super::testing::{ManualIoRuntime, NO_PRODUCER, header, lead_with_manual_io};
 use super::*;
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 
 fn batch(attributes: i16, timestamps: (i64, i64), body: &[u8]) -> Batch {
     let header = BatchHeader {
@@ -24,7 +24,7 @@ fn batch(attributes: i16, timestamps: (i64, i64), body: &[u8]) -> Batch {
 async fn log(batches: &[Batch]) -> (Arc<Partition>, Arc<ManualIoRuntime>) {
     let (partition, io_tasks) = lead_with_manual_io(Arc::new(MemoryStore::new())).await;
     for batch in batches {
-        let appended = partition.append(batch, Admitted::default());
+        let appended = partition.append(batch, RequestMemory::default());
         appended.outcome().await.unwrap();
     }
     (partition, io_tasks)
@@ -35,7 +35,7 @@ const RECORD: &[u8] = &[12, 0, 0, 0, 1, 0, 0];
 #[tokio::test]
 async fn concurrent_decompression_is_limited() {
     let (partition, io_tasks) = log(&[batch(1, (100, 200), b"opaque")]).await;
-    let lookups = (0..10).map(|_| partition.at_time(150, Isolation::ReadUncommitted));
+    let lookups = (0..10).map(|_| partition.offset_for_timestamp(150, Isolation::ReadUncommitted));
     let mut all = Box::pin(join_all(lookups));
     let mut decompressed = 0;
     let found = loop {
@@ -60,7 +60,10 @@ async fn overstated_max_timestamp_does_not_hide_later_batches() {
     let has_500 = batch(0, (500, 500), RECORD);
     let (partition, io_tasks) = log(&[claims_900, has_500, batch(0, (300, 300), RECORD)]).await;
     for (requested, offset, timestamp) in [(50, 0, 100), (400, 1, 500), (900, -1, -1)] {
-        let found = partition.at_time(requested, isolation).await.unwrap();
+        let found = partition
+            .offset_for_timestamp(requested, isolation)
+            .await
+            .unwrap();
         assert_eq!((found.offset, found.timestamp), (offset, timestamp));
     }
     let found = partition.max_timestamp(isolation).await.unwrap();

@@ -8,12 +8,12 @@ use store_adapter::store::LogStore;
 use super::*;
 use crate::partition::guard::TxnStart;
 use crate::partition::testing::{LOG, SHARD, SeededRng, lead};
-use crate::protocol::admitted::Admitted;
+use crate::protocol::admitted::RequestMemory;
 
-fn pieces(sizes_and_times: &[(u64, i64)]) -> Vec<Piece> {
+fn pieces(sizes_and_times: &[(u64, i64)]) -> Vec<BatchRange> {
     let numbered = (0..).zip(sizes_and_times);
     numbered
-        .map(|(n, (bytes, max_timestamp))| Piece {
+        .map(|(n, (bytes, max_timestamp))| BatchRange {
             base: n * 10,
             last: n * 10 + 9,
             bytes: *bytes,
@@ -22,7 +22,7 @@ fn pieces(sizes_and_times: &[(u64, i64)]) -> Vec<Piece> {
         .collect()
 }
 
-fn input(pieces: &[Piece], now_ms: i64) -> RetentionInput {
+fn input(pieces: &[BatchRange], now_ms: i64) -> RetentionInput {
     RetentionInput {
         start: 0,
         upto: pieces.last().map_or(0, |piece| piece.last + 1),
@@ -31,7 +31,7 @@ fn input(pieces: &[Piece], now_ms: i64) -> RetentionInput {
     }
 }
 
-fn new_start(rules: RetentionRules, input: RetentionInput, pieces: &[Piece]) -> i64 {
+fn new_start(rules: RetentionRules, input: RetentionInput, pieces: &[BatchRange]) -> i64 {
     let mut planner = RetentionPlanner::new(rules, input);
     if pieces.iter().all(|piece| planner.push(piece)) {
         planner.finish()
@@ -41,8 +41,8 @@ fn new_start(rules: RetentionRules, input: RetentionInput, pieces: &[Piece]) -> 
 }
 
 /// Reference model: splits the whole log into segments, then deletes the expired ones.
-fn naive(rules: RetentionRules, input: RetentionInput, pieces: &[Piece]) -> i64 {
-    let mut segments: Vec<Vec<Piece>> = Vec::new();
+fn naive(rules: RetentionRules, input: RetentionInput, pieces: &[BatchRange]) -> i64 {
+    let mut segments: Vec<Vec<BatchRange>> = Vec::new();
     for piece in pieces {
         let fits = segments.last().is_some_and(|segment| {
             let bytes: u64 = segment.iter().map(|p| p.bytes).sum();
@@ -135,8 +135,8 @@ fn segments_roll_on_segment_ms() {
 }
 
 /// Merges pieces into parts at random. Also returns the bytes added before the log start offset.
-fn parts(pieces: &[Piece], rng: &mut SeededRng) -> (Vec<Piece>, u64) {
-    let mut parts: Vec<Piece> = Vec::new();
+fn parts(pieces: &[BatchRange], rng: &mut SeededRng) -> (Vec<BatchRange>, u64) {
+    let mut parts: Vec<BatchRange> = Vec::new();
     for piece in pieces {
         match parts.last_mut() {
             Some(last) if rng.below(2) == 0 => {
@@ -185,7 +185,7 @@ fn retention_matches_the_naive_model() {
                 bytes: held.bytes + trimmed_bytes,
                 ..held
             };
-            let keeps = keeps_all(rules, input, first.max_timestamp, &parts);
+            let keeps = nothing_expired(rules, input, first.max_timestamp, &parts);
             assert!(!keeps || expected == 0, "seed {seed}");
             kept += i32::from(keeps);
             unexpired += i32::from(expected == 0);
@@ -234,7 +234,7 @@ async fn retention_advances_the_log_start_up_to_an_open_transaction() {
     assert_eq!(partition.apply_retention(rules, i64::MAX).await, Ok(None));
     for id in [-1, -1, -1, 7, -1] {
         let opening = TxnStart::Unverified;
-        let ticket = partition.append_opening(&batch(id), opening, Admitted::default());
+        let ticket = partition.append_in_txn(&batch(id), opening, RequestMemory::default());
         ticket.outcome().await.unwrap();
     }
     let never = partition.apply_retention(FOREVER, i64::MAX).await;

@@ -77,8 +77,8 @@ impl<'a> RecordCheck<'a> {
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         if self.rules.compact && record.key.is_none() {
             self.reject(index, RecordRejection::NullKey);
-        } else if let Some(why) = self.timestamp(record.timestamp) {
-            self.reject(index, why);
+        } else if let Some(reason) = self.timestamp(record.timestamp) {
+            self.reject(index, reason);
         }
         Ok(())
     }
@@ -101,8 +101,8 @@ impl<'a> RecordCheck<'a> {
             // The header does not show which record has the largest timestamp.
             Some(_) => self.timestamp_rejected = true,
             None => {
-                if let Some(why) = self.timestamp(header.base_timestamp) {
-                    self.reject(0, why);
+                if let Some(reason) = self.timestamp(header.base_timestamp) {
+                    self.reject(0, reason);
                 }
             }
         }
@@ -123,10 +123,10 @@ impl<'a> RecordCheck<'a> {
         out_of_range.then_some(RecordRejection::Timestamp(timestamp))
     }
 
-    fn reject(&mut self, index: i32, why: RecordRejection) {
-        self.timestamp_rejected |= why != RecordRejection::NullKey;
+    fn reject(&mut self, index: i32, reason: RecordRejection) {
+        self.timestamp_rejected |= reason != RecordRejection::NullKey;
         if self.rejected.len() < RECORD_ERRORS_MAX {
-            self.rejected.push(RejectedRecord { index, why });
+            self.rejected.push(RejectedRecord { index, why: reason });
         }
     }
 

@@ -66,7 +66,7 @@ impl Table {
         errors: codes!(topics.partitions.error_code),
         transactional_id: |_| None,
         group: |it| Some(&it.group_id),
-        any_topic: |it, is| it.topics.iter().any(|it| is(&it.name, None)),
+        any_topic: |it, filter| it.topics.iter().any(|it| filter(&it.name, None)),
         reject: reject_commit!(),
     };
 

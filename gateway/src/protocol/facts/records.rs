@@ -11,10 +11,10 @@ impl Table {
         errors: codes!(responses.partition_responses.error_code),
         transactional_id: |it| it.transactional_id.as_ref(),
         group: |_| None,
-        any_topic: |it, is| {
+        any_topic: |it, filter| {
             it.topic_data
                 .iter()
-                .any(|it| is(&it.name, Some(it.topic_id)))
+                .any(|it| filter(&it.name, Some(it.topic_id)))
         },
         reject: Some(|request, body, _, error| {
             for requested in &request.topic_data {
@@ -33,7 +33,11 @@ impl Table {
         errors: codes!(error_code, topics.partitions.error_code),
         transactional_id: |_| None,
         group: |_| None,
-        any_topic: |it, is| it.topics.iter().any(|it| is(&it.topic, Some(it.topic_id))),
+        any_topic: |it, filter| {
+            it.topics
+                .iter()
+                .any(|it| filter(&it.topic, Some(it.topic_id)))
+        },
         reject: Some(|request, body, _, error| {
             // An incremental fetch does not name all its partitions, so the client must start a new
             // session.
@@ -44,8 +48,8 @@ impl Table {
             for requested in &request.topics {
                 let topic = body.topics.push_mut(Default::default());
                 (topic.name, topic.topic_id) = (requested.topic.0.clone(), requested.topic_id);
-                for it in &requested.partitions {
-                    let result = FetchPartitionReply::failed(it.partition, error);
+                for partition in &requested.partitions {
+                    let result = FetchPartitionReply::failed(partition.partition, error);
                     topic.partitions.push(result);
                 }
             }
@@ -56,7 +60,7 @@ impl Table {
         errors: codes!(topics.partitions.error_code),
         transactional_id: |_| None,
         group: |_| None,
-        any_topic: |it, is| it.topics.iter().any(|it| is(&it.name, None)),
+        any_topic: |it, filter| it.topics.iter().any(|it| filter(&it.name, None)),
         reject: None,
     };
 
@@ -64,9 +68,11 @@ impl Table {
         errors: codes!(error_code, topics.error_code, topics.partitions.error_code),
         transactional_id: |_| None,
         group: |_| None,
-        any_topic: |it, is| {
+        any_topic: |it, filter| {
             let topics = it.topics.iter().flatten();
-            topics.flat_map(|it| &it.name).any(|name| is(name, None))
+            topics
+                .flat_map(|it| &it.name)
+                .any(|name| filter(name, None))
         },
         reject: None,
     };

@@ -28,7 +28,11 @@ impl Table {
         ),
         transactional_id: |it| Some(&it.v3_and_below_transactional_id),
         group: |_| None,
-        any_topic: |it, is| it.v3_and_below_topics.iter().any(|it| is(&it.name, None)),
+        any_topic: |it, filter| {
+            it.v3_and_below_topics
+                .iter()
+                .any(|it| filter(&it.name, None))
+        },
         reject: Some(|request, body, version, error| {
             if version >= ADD_PARTITIONS_BATCHED_FROM {
                 body.error_code = error.code();
@@ -58,7 +62,7 @@ impl Table {
         errors: codes!(topics.partitions.error_code),
         transactional_id: |it| Some(&it.transactional_id),
         group: |it| Some(&it.group_id),
-        any_topic: |it, is| it.topics.iter().any(|it| is(&it.name, None)),
+        any_topic: |it, filter| it.topics.iter().any(|it| filter(&it.name, None)),
         reject: reject_commit!(),
     };
 

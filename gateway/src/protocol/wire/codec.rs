@@ -123,11 +123,11 @@ macro_rules! define_codec {
         /// [`CloseReason::UnsupportedKey`] or [`CloseReason::UnsupportedVersion`] if the API table
         /// has no such key or version, [`CloseReason::Malformed`] if the body is invalid.
         pub fn decode(key: i16, version: i16, body: Bytes) -> Result<ApiRequest, CloseReason> {
-            let offered = match key {
+            let is_supported = match key {
                 $($key => ($versions).contains(&version),)*
                 _ => return Err(CloseReason::UnsupportedKey(key)),
             };
-            if !offered {
+            if !is_supported {
                 return Err(CloseReason::UnsupportedVersion { key, version });
             }
             let schema = schema::message(key).ok_or(CloseReason::UnsupportedKey(key))?;

@@ -27,9 +27,9 @@ pub(super) fn array_fields() -> Vec<ArrayField> {
     arrays
 }
 
-fn in_struct(key: i16, of: &Struct, arrays: &mut Vec<ArrayField>) {
-    let tagged = of.tags.iter().map(|(_, field)| field);
-    for field in of.fields.iter().chain(tagged) {
+fn in_struct(key: i16, schema: &Struct, arrays: &mut Vec<ArrayField>) {
+    let tagged = schema.tags.iter().map(|(_, field)| field);
+    for field in schema.fields.iter().chain(tagged) {
         in_kind(key, field.kind, arrays);
     }
 }
@@ -37,7 +37,7 @@ fn in_struct(key: i16, of: &Struct, arrays: &mut Vec<ArrayField>) {
 fn in_kind(key: i16, kind: Kind, arrays: &mut Vec<ArrayField>) {
     match kind {
         Kind::Fixed(_) | Kind::String | Kind::Bytes => {}
-        Kind::Struct(of) | Kind::MaybeStruct(of) => in_struct(key, of, arrays),
+        Kind::Struct(schema) | Kind::MaybeStruct(schema) => in_struct(key, schema, arrays),
         Kind::Array(element) => {
             arrays.push(ArrayField {
                 key,
@@ -86,9 +86,13 @@ struct Writer {
 
 impl Writer {
     /// Writes a struct without tagged fields.
-    fn fields(&mut self, of: &Struct) {
+    fn fields(&mut self, schema: &Struct) {
         let version = self.version;
-        for field in of.fields.iter().filter(|field| field.exists_in(version)) {
+        for field in schema
+            .fields
+            .iter()
+            .filter(|field| field.exists_in(version))
+        {
             self.value(field.kind);
         }
         if self.flexible {
@@ -102,10 +106,10 @@ impl Writer {
             Kind::String if self.flexible => self.body.push(1),
             Kind::String => self.body.put_u16(0),
             Kind::Bytes => self.count(0),
-            Kind::Struct(of) => self.fields(of),
-            Kind::MaybeStruct(of) => {
+            Kind::Struct(schema) => self.fields(schema),
+            Kind::MaybeStruct(schema) => {
                 self.body.push(1);
-                self.fields(of);
+                self.fields(schema);
             }
             Kind::Array(element) => self.array(*element),
         }

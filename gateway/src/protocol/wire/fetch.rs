@@ -124,8 +124,8 @@ fn copied_len_max(reply: &FetchReply) -> usize {
         len += FIXED_MAX + topic.name.len();
         for partition in &topic.partitions {
             let aborted = partition.aborted_transactions.as_ref().map_or(0, Vec::len);
-            let read = partition.records.iter().filter_map(Segment::bytes);
-            let small = read.map(Bytes::len).filter(|len| *len < REFERENCE_MIN);
+            let in_memory = partition.records.iter().filter_map(Segment::bytes);
+            let small = in_memory.map(Bytes::len).filter(|len| *len < REFERENCE_MIN);
             let copied: usize = small.sum();
             len += FIXED_MAX + aborted * ABORTED_MAX + copied;
         }
@@ -148,11 +148,11 @@ impl Encoder {
         self.buffer[..4].copy_from_slice(&len.to_be_bytes());
         let mut rest = self.buffer.freeze();
         let mut segments = SmallVec::with_capacity(2 * self.references.len() + 1);
-        let mut taken = 0;
-        for (cut, reference) in self.references {
-            if cut > taken {
-                segments.push(rest.split_to(cut - taken).into());
-                taken = cut;
+        let mut consumed = 0;
+        for (position, reference) in self.references {
+            if position > consumed {
+                segments.push(rest.split_to(position - consumed).into());
+                consumed = position;
             }
             segments.push(reference);
         }

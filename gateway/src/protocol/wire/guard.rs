@@ -64,7 +64,7 @@ pub enum GuardError {
 
 /// The result of validating a well-formed frame.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Accepted {
+pub(super) struct ValidFrame {
     /// Length of the fields. Trailing bytes are ignored.
     pub(super) consumed: usize,
     negative_lengths: SmallVec<[NegativeLength; 2]>,
@@ -73,11 +73,11 @@ pub(super) struct Accepted {
 /// The position of a length below -1. Kafka reads it as null, but the decoder rejects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct NegativeLength {
-    at: usize,
+    position: usize,
     width: usize,
 }
 
-impl Accepted {
+impl ValidFrame {
     /// `body` with every length below -1 written as -1. Copies only if there is one and the
     /// frame is shared.
     pub(super) fn normalize(&self, body: Bytes) -> Bytes {
@@ -88,7 +88,7 @@ impl Accepted {
             .try_into_mut()
             .unwrap_or_else(|shared| BytesMut::from(&shared[..]));
         for length in &self.negative_lengths {
-            if let Some(bytes) = body.get_mut(length.at..length.at + length.width) {
+            if let Some(bytes) = body.get_mut(length.position..length.position + length.width) {
                 bytes.fill(0xff);
             }
         }
@@ -101,10 +101,10 @@ pub(super) fn check_body(
     message: &Message,
     version: i16,
     body: &[u8],
-) -> Result<Accepted, GuardError> {
-    let mut walk = Walk {
+) -> Result<ValidFrame, GuardError> {
+    let mut validator = Validator {
         bytes: body,
-        at: 0,
+        position: 0,
         version,
         flexible: version >= message.flexible_from,
         element_limit: message.element_limit,
@@ -112,18 +112,18 @@ pub(super) fn check_body(
         unknown_tags: 0,
         negative_lengths: SmallVec::new(),
     };
-    walk.fields(&message.body)?;
-    Ok(Accepted {
-        consumed: walk.at,
-        negative_lengths: walk.negative_lengths,
+    validator.fields(&message.body)?;
+    Ok(ValidFrame {
+        consumed: validator.position,
+        negative_lengths: validator.negative_lengths,
     })
 }
 
 /// Validates tagged fields that are all unknown, as in a request header. Returns their length.
 pub(super) fn check_unknown_tags(bytes: &[u8]) -> Result<usize, GuardError> {
-    let mut walk = Walk {
+    let mut validator = Validator {
         bytes,
-        at: 0,
+        position: 0,
         version: 0,
         flexible: true,
         element_limit: 0,
@@ -131,13 +131,13 @@ pub(super) fn check_unknown_tags(bytes: &[u8]) -> Result<usize, GuardError> {
         unknown_tags: 0,
         negative_lengths: SmallVec::new(),
     };
-    walk.tags(&[])?;
-    Ok(walk.at)
+    validator.tags(&[])?;
+    Ok(validator.position)
 }
 
-struct Walk<'a> {
+struct Validator<'a> {
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
     version: i16,
     flexible: bool,
     element_limit: usize,
@@ -146,15 +146,18 @@ struct Walk<'a> {
     negative_lengths: SmallVec<[NegativeLength; 2]>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Validator<'a> {
     fn remaining(&self) -> usize {
-        self.bytes.len() - self.at
+        self.bytes.len() - self.position
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], GuardError> {
-        let rest = self.bytes.get(self.at..).ok_or(GuardError::Truncated)?;
+        let rest = self
+            .bytes
+            .get(self.position..)
+            .ok_or(GuardError::Truncated)?;
         let taken = rest.get(..len).ok_or(GuardError::Truncated)?;
-        self.at += len;
+        self.position += len;
         Ok(taken)
     }
 
@@ -177,14 +180,14 @@ impl<'a> Walk<'a> {
         Err(GuardError::Varint)
     }
 
-    fn fields(&mut self, of: &Struct) -> Result<(), GuardError> {
-        for field in of.fields {
+    fn fields(&mut self, schema: &Struct) -> Result<(), GuardError> {
+        for field in schema.fields {
             if field.exists_in(self.version) {
                 self.field(field)?;
             }
         }
         if self.flexible {
-            self.tags(of.tags)?;
+            self.tags(schema.tags)?;
         }
         Ok(())
     }
@@ -206,10 +209,10 @@ impl<'a> Walk<'a> {
                 Some(count) => self.elements(*element, count),
                 None => Ok(()),
             },
-            Kind::Struct(of) => self.fields(of),
-            Kind::MaybeStruct(of) => match i8::from_be_bytes(self.array()?) {
+            Kind::Struct(schema) => self.fields(schema),
+            Kind::MaybeStruct(schema) => match i8::from_be_bytes(self.array()?) {
                 ..=-1 => Ok(()),
-                1 => self.fields(of),
+                1 => self.fields(schema),
                 // Kafka would read a struct here and the decoder would not, so reject the frame.
                 marker => Err(GuardError::StructMarker(marker)),
             },
@@ -220,10 +223,10 @@ impl<'a> Walk<'a> {
         let length = if self.flexible {
             self.varint()?.checked_sub(1)
         } else {
-            let at = self.at;
+            let position = self.position;
             let length = i16::from_be_bytes(self.array()?);
             if length < -1 {
-                self.negative_length(at, 2, nullable)?;
+                self.negative_length(position, 2, nullable)?;
             }
             u32::try_from(length).ok()
         };
@@ -244,10 +247,10 @@ impl<'a> Walk<'a> {
         let length = if self.flexible {
             self.varint()?.checked_sub(1)
         } else {
-            let at = self.at;
+            let position = self.position;
             let length = i32::from_be_bytes(self.array()?);
             if length < -1 {
-                self.negative_length(at, 4, nullable)?;
+                self.negative_length(position, 4, nullable)?;
             }
             u32::try_from(length).ok()
         };
@@ -259,7 +262,7 @@ impl<'a> Walk<'a> {
 
     fn negative_length(
         &mut self,
-        at: usize,
+        position: usize,
         width: usize,
         nullable: bool,
     ) -> Result<(), GuardError> {
@@ -267,14 +270,15 @@ impl<'a> Walk<'a> {
         if self.negative_lengths.len() == NEGATIVE_LENGTHS_MAX {
             return Err(GuardError::NegativeLengths);
         }
-        self.negative_lengths.push(NegativeLength { at, width });
+        self.negative_lengths
+            .push(NegativeLength { position, width });
         Ok(())
     }
 
     fn elements(&mut self, element: Kind, count: u32) -> Result<(), GuardError> {
         let smallest = element.min_size(self.version, self.flexible);
-        let fits = self.remaining() / smallest.max(1);
-        if to_usize(count) > fits {
+        let max_count = self.remaining() / smallest.max(1);
+        if to_usize(count) > max_count {
             return Err(GuardError::Count(count));
         }
         self.elements += to_usize(count);
@@ -306,9 +310,9 @@ impl<'a> Walk<'a> {
             if !field.exists_in(self.version) {
                 return Err(GuardError::TagVersion(tag));
             }
-            let start = self.at;
+            let start = self.position;
             self.field(field)?;
-            if self.at - start != size {
+            if self.position - start != size {
                 return Err(GuardError::TagSize(tag));
             }
         }

@@ -99,8 +99,8 @@ fn client_id(rest: &mut Bytes) -> Result<Option<StrBytes>, GuardError> {
     )))
 }
 
-pub(super) fn malformed(why: GuardError) -> CloseReason {
-    CloseReason::Malformed(why.to_string())
+pub(super) fn malformed(reason: GuardError) -> CloseReason {
+    CloseReason::Malformed(reason.to_string())
 }
 
 #[cfg(test)]

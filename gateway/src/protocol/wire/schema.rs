@@ -47,8 +47,11 @@ impl Kind {
                     4
                 }
             }
-            Self::Struct(of) => {
-                let fields = of.fields.iter().filter(|field| field.exists_in(version));
+            Self::Struct(schema) => {
+                let fields = schema
+                    .fields
+                    .iter()
+                    .filter(|field| field.exists_in(version));
                 let sum: usize = fields
                     .map(|field| field.kind.min_size(version, flexible))
                     .sum();
@@ -123,9 +126,9 @@ pub(super) struct Message {
 }
 
 /// Default limit on the array elements in a frame.
-const ELEMENTS: usize = 65_536;
+const ELEMENT_LIMIT: usize = 65_536;
 /// The limit for requests that may name every partition of a large cluster, such as Fetch.
-const ELEMENTS_DATA: usize = 262_144;
+const LARGE_ELEMENT_LIMIT: usize = 262_144;
 
 const BOOLEAN: Kind = Kind::Fixed(1);
 const INT8: Kind = Kind::Fixed(1);
@@ -165,7 +168,7 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
 
 static PRODUCE: Message = Message {
     flexible_from: 9,
-    element_limit: ELEMENTS_DATA,
+    element_limit: LARGE_ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING).nullable_from(3), // transactional_id
@@ -194,7 +197,7 @@ const PRODUCE_PARTITION: Struct = Struct {
 
 static FETCH: Message = Message {
     flexible_from: 12,
-    element_limit: ELEMENTS_DATA,
+    element_limit: LARGE_ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             until(14, INT32), // replica_id
@@ -254,7 +257,7 @@ const REPLICA_STATE: Struct = Struct {
 
 static LIST_OFFSETS: Message = Message {
     flexible_from: 6,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(INT32),  // replica_id
@@ -283,7 +286,7 @@ const LIST_OFFSETS_PARTITION: Struct = Struct {
 
 static METADATA: Message = Message {
     flexible_from: 9,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(Kind::Array(&Kind::Struct(&METADATA_TOPIC))).nullable_from(1),
@@ -304,7 +307,7 @@ const METADATA_TOPIC: Struct = Struct {
 
 static FIND_COORDINATOR: Message = Message {
     flexible_from: 3,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             until(3, STRING), // key
@@ -317,7 +320,7 @@ static FIND_COORDINATOR: Message = Message {
 
 static API_VERSIONS: Message = Message {
     flexible_from: 3,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             since(3, STRING), // client_software_name
@@ -329,7 +332,7 @@ static API_VERSIONS: Message = Message {
 
 static CREATE_TOPICS: Message = Message {
     flexible_from: 5,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(Kind::Array(&Kind::Struct(&CREATE_TOPIC))),
@@ -366,7 +369,7 @@ const TOPIC_CONFIG: Struct = Struct {
 
 static DELETE_TOPICS: Message = Message {
     flexible_from: 4,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             since(6, Kind::Array(&Kind::Struct(&DELETE_TOPIC))),

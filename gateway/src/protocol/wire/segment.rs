@@ -43,8 +43,8 @@ impl From<Bytes> for Segment {
 }
 
 impl From<FetchedBatch> for Segment {
-    fn from(passed: FetchedBatch) -> Self {
-        match passed {
+    fn from(fetched: FetchedBatch) -> Self {
+        match fetched {
             FetchedBatch::Read(batch) => Self::Bytes(batch.bytes),
             FetchedBatch::File { range, .. } => Self::File(range),
         }

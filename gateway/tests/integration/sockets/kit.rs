@@ -143,12 +143,12 @@ impl Kit {
 
     async fn until_budget(&self, reached: &dyn Fn(usize) -> bool) {
         let reached = async {
-            while !reached(self.budget.taken()) {
+            while !reached(self.budget.reserved_bytes()) {
                 tokio::task::yield_now().await;
             }
         };
         let result = tokio::time::timeout(TIMEOUT, reached).await;
-        assert!(result.is_ok(), "{} bytes", self.budget.taken());
+        assert!(result.is_ok(), "{} bytes", self.budget.reserved_bytes());
     }
 
     pub(crate) fn connections(&self) -> usize {

@@ -18,9 +18,9 @@ pub(crate) fn volume_error(error: &VolumeError) -> StoreError {
 pub(crate) fn owned_error(error: &OwnedError) -> StoreError {
     match error {
         OwnedError::Stale => StoreError::Fenced,
-        OwnedError::Damaged { path, why } => StoreError::Corrupt {
+        OwnedError::Damaged { path, why: reason } => StoreError::Corrupt {
             path: path.clone(),
-            why: why.clone(),
+            why: reason.clone(),
         },
         OwnedError::NotApplied(cause) | OwnedError::MaybeApplied(cause) => volume_error(cause),
     }

@@ -53,7 +53,7 @@ pub struct Finding {
 
 /// The finding for a log that cannot be read.
 pub(crate) fn finding(name: &str, id: LogId, error: &StoreError) -> Finding {
-    let what = match error {
+    let description = match error {
         StoreError::Corrupt { path, why } => {
             return Finding {
                 path: path.clone(),
@@ -64,6 +64,6 @@ pub(crate) fn finding(name: &str, id: LogId, error: &StoreError) -> Finding {
     };
     Finding {
         path: "__store".to_owned(),
-        what: format!("{name}-{} ({}): {what}", id.partition, id.topic),
+        what: format!("{name}-{} ({}): {description}", id.partition, id.topic),
     }
 }

@@ -26,7 +26,7 @@ pub(crate) type Reply<T> = oneshot::Sender<Result<T, StoreError>>;
 #[derive(Debug)]
 pub(crate) enum Command {
     /// Apply appends and trims (advances of a log start offset) atomically.
-    Group(Vec<Op>, Reply<()>),
+    AtomicWrite(Vec<Op>, Reply<()>),
     /// Create a log, with its topic's name.
     Create(LogId, String, Reply<()>),
     /// Delete the logs of a topic.
@@ -40,7 +40,7 @@ pub(crate) enum Command {
     Roll(Reply<()>),
     /// Take a reference on a closed file, so that it is not deleted while others are merged into
     /// it.
-    Retain(FileId, Reply<()>),
+    RetainFile(FileId, Reply<()>),
     /// Release that reference and apply the merge's result.
     ApplyMerge(MergeResult, Reply<()>),
     /// Finish the earlier commands and close the shard.
@@ -50,7 +50,7 @@ pub(crate) enum Command {
 impl Command {
     fn bytes(&self) -> usize {
         let ops = match self {
-            Self::Group(ops, _) => ops.len(),
+            Self::AtomicWrite(ops, _) => ops.len(),
             _ => 0,
         };
         self.append_bytes() + (ops + 1) * COMMAND_BYTES
@@ -62,7 +62,7 @@ impl Command {
         if let Self::Replace(replace, _) = self {
             return replace.bytes();
         }
-        let Self::Group(ops, _) = self else {
+        let Self::AtomicWrite(ops, _) = self else {
             return 0;
         };
         let appends = ops.iter().map(|op| match op {
@@ -77,7 +77,7 @@ impl Command {
         match self {
             #[cfg(feature = "sled")]
             Self::Replace(..) => true,
-            Self::Close(_) | Self::Roll(_) | Self::Retain(..) | Self::ApplyMerge(..) => true,
+            Self::Close(_) | Self::Roll(_) | Self::RetainFile(..) | Self::ApplyMerge(..) => true,
             _ => false,
         }
     }
@@ -91,11 +91,11 @@ impl Command {
     /// Rejects the command with `error`.
     pub(crate) fn reject(self, error: StoreError) {
         match self {
-            Self::Group(_, reply)
+            Self::AtomicWrite(_, reply)
             | Self::Create(_, _, reply)
             | Self::Delete(_, reply)
             | Self::Roll(reply)
-            | Self::Retain(_, reply)
+            | Self::RetainFile(_, reply)
             | Self::ApplyMerge(_, reply)
             | Self::Close(reply) => respond(reply, Err(error)),
             #[cfg(feature = "sled")]
@@ -114,7 +114,7 @@ pub(crate) fn respond<T>(reply: Reply<T>, outcome: Result<T, StoreError>) {
 
 /// A command and its sequence number.
 #[derive(Debug)]
-pub(crate) struct Queued {
+pub(crate) struct QueuedCommand {
     /// The sequence number, starting at 1.
     pub(crate) number: u64,
     /// The command.
@@ -124,10 +124,10 @@ pub(crate) struct Queued {
 
 #[derive(Debug)]
 struct Inner {
-    waiting: VecDeque<Queued>,
+    commands: VecDeque<QueuedCommand>,
     bytes: usize,
     last_number: u64,
-    closed: Option<StoreError>,
+    close_reason: Option<StoreError>,
 }
 
 /// The queue of one shard.
@@ -143,10 +143,10 @@ impl Queue {
     pub(crate) fn new(max_bytes: usize) -> Self {
         Self {
             inner: Mutex::new(Inner {
-                waiting: VecDeque::new(),
+                commands: VecDeque::new(),
                 bytes: 0,
                 last_number: 0,
-                closed: None,
+                close_reason: None,
             }),
             pushed: Notify::new(),
             max_bytes,
@@ -159,7 +159,7 @@ impl Queue {
         let rejected = {
             let mut inner = self.inner.lock();
             let full = inner.bytes >= self.max_bytes && !command.bypasses_limit();
-            match &inner.closed {
+            match &inner.close_reason {
                 Some(error) => Some((command, error.clone())),
                 None if full => Some((
                     command,
@@ -169,7 +169,7 @@ impl Queue {
                     inner.last_number += 1;
                     inner.bytes += bytes;
                     let number = inner.last_number;
-                    inner.waiting.push_back(Queued {
+                    inner.commands.push_back(QueuedCommand {
                         number,
                         command,
                         bytes,
@@ -187,11 +187,11 @@ impl Queue {
     /// Waits for commands and dequeues them in order, stopping at `max_count` or once they total
     /// `max_bytes`. A command that runs outside a group commit is returned alone. Returns an empty
     /// list once the queue is closed.
-    pub(crate) async fn take(&self, max_count: usize, max_bytes: usize) -> Vec<Queued> {
+    pub(crate) async fn take(&self, max_count: usize, max_bytes: usize) -> Vec<QueuedCommand> {
         loop {
             {
                 let mut inner = self.inner.lock();
-                if !inner.waiting.is_empty() || inner.closed.is_some() {
+                if !inner.commands.is_empty() || inner.close_reason.is_some() {
                     return inner.take(max_count, max_bytes);
                 }
             }
@@ -205,17 +205,17 @@ impl Queue {
     }
 
     /// The error with which the queue was closed, if it is closed.
-    pub(crate) fn closed(&self) -> Option<StoreError> {
-        self.inner.lock().closed.clone()
+    pub(crate) fn close_reason(&self) -> Option<StoreError> {
+        self.inner.lock().close_reason.clone()
     }
 
     /// Closes the queue, rejecting queued and future commands with `error`.
     pub(crate) fn close(&self, error: &StoreError) {
         let waiting = {
             let mut inner = self.inner.lock();
-            inner.closed.get_or_insert_with(|| error.clone());
+            inner.close_reason.get_or_insert_with(|| error.clone());
             inner.bytes = 0;
-            std::mem::take(&mut inner.waiting)
+            std::mem::take(&mut inner.commands)
         };
         for queued in waiting {
             queued.command.reject(error.clone());
@@ -225,26 +225,26 @@ impl Queue {
 }
 
 impl Inner {
-    fn take(&mut self, max_count: usize, max_bytes: usize) -> Vec<Queued> {
-        let mut taken = Vec::with_capacity(self.waiting.len().min(max_count));
+    fn take(&mut self, max_count: usize, max_bytes: usize) -> Vec<QueuedCommand> {
+        let mut commands = Vec::with_capacity(self.commands.len().min(max_count));
         let mut bytes = 0;
-        while taken.len() < max_count && bytes < max_bytes {
-            let alone = |queued: &Queued| queued.command.runs_alone();
-            if self.waiting.front().is_some_and(alone) && !taken.is_empty() {
+        while commands.len() < max_count && bytes < max_bytes {
+            let runs_alone = |queued: &QueuedCommand| queued.command.runs_alone();
+            if self.commands.front().is_some_and(runs_alone) && !commands.is_empty() {
                 break;
             }
-            let Some(queued) = self.waiting.pop_front() else {
+            let Some(queued) = self.commands.pop_front() else {
                 break;
             };
             bytes += queued.bytes;
             self.bytes = self.bytes.saturating_sub(queued.bytes);
-            let last = alone(&queued);
-            taken.push(queued);
+            let last = runs_alone(&queued);
+            commands.push(queued);
             if last {
                 break;
             }
         }
-        taken
+        commands
     }
 }
 

@@ -42,15 +42,15 @@ pub(crate) async fn call_writer<T>(
 }
 
 /// The handle of a writer task, running or finished.
-pub(crate) struct Task(pub(crate) BoxFuture<'static, ()>);
+pub(crate) struct WriterTask(pub(crate) BoxFuture<'static, ()>);
 
-impl fmt::Debug for Task {
+impl fmt::Debug for WriterTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Task")
     }
 }
 
-impl Task {
+impl WriterTask {
     /// Closes the shard and waits for the task to finish.
     pub(crate) async fn close_and_join(self, shard: Option<Arc<impl QueuedShard>>) {
         if let Some(shard) = shard
@@ -80,7 +80,7 @@ pub(crate) fn submit<S: QueuedShard>(
         }
     }
     let (reply, commit) = Commit::pair();
-    shard.queue().push(Command::Group(ops, reply));
+    shard.queue().push(Command::AtomicWrite(ops, reply));
     Ok(commit)
 }
 
@@ -99,8 +99,8 @@ impl<S: QueuedShard> Shards<S> {
 
     /// Inserts a shard that rejects everything, so that its logs do not seem deleted meanwhile.
     pub(crate) fn begin_opening(&self, placeholder: S) -> Option<Arc<S>> {
-        let why = format!("{}: the shard is being opened", S::dir(placeholder.id()));
-        placeholder.queue().close(&StoreError::Offline(why));
+        let reason = format!("{}: the shard is being opened", S::dir(placeholder.id()));
+        placeholder.queue().close(&StoreError::Offline(reason));
         self.insert(Arc::new(placeholder))
     }
 
@@ -115,12 +115,16 @@ impl<S: QueuedShard> Shards<S> {
 
     /// Fails with the reason unless the shard is open.
     pub(crate) fn check(&self, id: ShardId) -> Result<(), StoreError> {
-        self.get(id)?.queue().closed().map_or(Ok(()), Err)
+        self.get(id)?.queue().close_reason().map_or(Ok(()), Err)
     }
 
     /// The error for an unknown log, which may belong to a shard that is not open.
     pub(crate) fn unknown_log(&self) -> StoreError {
-        let closed = self.0.read().values().find_map(|it| it.queue().closed());
+        let closed = self
+            .0
+            .read()
+            .values()
+            .find_map(|it| it.queue().close_reason());
         closed.unwrap_or(StoreError::NotFound)
     }
 

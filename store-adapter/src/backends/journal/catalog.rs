@@ -16,7 +16,7 @@ use crate::store::{Append, Bounds, StoreError};
 
 /// The state of one log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct LogEntry {
     /// The topic's name.
     pub(crate) name: Arc<str>,
     /// The log sequence number (LSN) of the frame that created the log.
@@ -34,7 +34,7 @@ pub(crate) struct Entry {
     pub(crate) gap_only: bool,
 }
 
-impl Entry {
+impl LogEntry {
     /// A new, empty log.
     pub(crate) fn new(name: Arc<str>, create_lsn: u64) -> Self {
         Self {
@@ -97,7 +97,7 @@ impl Entry {
 }
 
 /// The logs of one journal.
-pub(crate) type Table = BTreeMap<LogId, Entry>;
+pub(crate) type Catalogue = BTreeMap<LogId, LogEntry>;
 
 /// An undo record: a log's previous value in [`StagedChanges`].
 #[derive(Debug)]
@@ -108,40 +108,44 @@ enum Undo {
     /// Every append takes this path, so it avoids cloning the entry.
     Fields(Bounds, Option<LeaderEpoch>, Option<LeaderEpoch>),
     /// The whole staged entry, or `None` for a staged deletion.
-    Changed(Option<Entry>),
+    Changed(Option<LogEntry>),
 }
 
 /// An overlay of changes to a [`Catalogue`] that are not durable yet. The changes of each writer
 /// command are accepted or undone as a whole.
 #[derive(Debug, Default)]
-pub(crate) struct Staged {
-    changed: BTreeMap<LogId, Option<Entry>>,
+pub(crate) struct StagedChanges {
+    changes: BTreeMap<LogId, Option<LogEntry>>,
     /// The undo log for the current command.
     undo: Vec<(LogId, Undo)>,
 }
 
-impl Staged {
+impl StagedChanges {
     /// The log's entry with the staged changes applied.
-    pub(crate) fn get<'a>(&'a self, table: &'a Table, log: LogId) -> Option<&'a Entry> {
-        match self.changed.get(&log) {
+    pub(crate) fn get<'a>(&'a self, catalogue: &'a Catalogue, log: LogId) -> Option<&'a LogEntry> {
+        match self.changes.get(&log) {
             Some(changed) => changed.as_ref(),
-            None => table.get(&log),
+            None => catalogue.get(&log),
         }
     }
 
     /// Returns the log's staged entry. Change only its bounds and epochs, because
     /// [`StagedChanges::undo_command`] restores only those.
-    pub(crate) fn change(&mut self, table: &Table, log: LogId) -> Result<&mut Entry, StoreError> {
-        let (changed, before) = match self.changed.entry(log) {
+    pub(crate) fn entry_mut(
+        &mut self,
+        catalogue: &Catalogue,
+        log: LogId,
+    ) -> Result<&mut LogEntry, StoreError> {
+        let (changed, before) = match self.changes.entry(log) {
             MapEntry::Occupied(occupied) => {
                 let staged = occupied.into_mut();
                 let entry = staged.as_ref().ok_or(StoreError::NotFound)?;
                 let before = Undo::Fields(entry.bounds, entry.epoch, entry.last_epoch);
                 (staged, before)
             }
-            MapEntry::Vacant(place) => {
-                let entry = table.get(&log).cloned().ok_or(StoreError::NotFound)?;
-                (place.insert(Some(entry)), Undo::Unchanged)
+            MapEntry::Vacant(vacant) => {
+                let entry = catalogue.get(&log).cloned().ok_or(StoreError::NotFound)?;
+                (vacant.insert(Some(entry)), Undo::Unchanged)
             }
         };
         self.undo.push((log, before));
@@ -149,32 +153,32 @@ impl Staged {
     }
 
     /// Creates (`Some`) or deletes (`None`) a log.
-    pub(crate) fn set(&mut self, log: LogId, entry: Option<Entry>) {
-        let before = self.changed.insert(log, entry);
+    pub(crate) fn set(&mut self, log: LogId, entry: Option<LogEntry>) {
+        let before = self.changes.insert(log, entry);
         let before = before.map_or(Undo::Unchanged, Undo::Changed);
         self.undo.push((log, before));
     }
 
     /// Accepts the current command's changes.
-    pub(crate) fn keep_group(&mut self) {
+    pub(crate) fn accept_command(&mut self) {
         self.undo.clear();
     }
 
     /// Rolls back the current command's changes.
-    pub(crate) fn undo_group(&mut self) {
+    pub(crate) fn undo_command(&mut self) {
         while let Some((log, before)) = self.undo.pop() {
             match before {
                 Undo::Unchanged => {
-                    self.changed.remove(&log);
+                    self.changes.remove(&log);
                 }
                 Undo::Fields(bounds, epoch, last_epoch) => {
-                    if let Some(Some(entry)) = self.changed.get_mut(&log) {
+                    if let Some(Some(entry)) = self.changes.get_mut(&log) {
                         (entry.bounds, entry.epoch) = (bounds, epoch);
                         entry.last_epoch = last_epoch;
                     }
                 }
                 Undo::Changed(entry) => {
-                    self.changed.insert(log, entry);
+                    self.changes.insert(log, entry);
                 }
             }
         }
@@ -182,26 +186,26 @@ impl Staged {
 
     /// Sets a new log's creation LSN, which is known only once its frame has a position.
     pub(crate) fn set_create_lsn(&mut self, log: LogId, lsn: u64) {
-        if let Some(Some(entry)) = self.changed.get_mut(&log) {
+        if let Some(Some(entry)) = self.changes.get_mut(&log) {
             entry.create_lsn = lsn;
         }
     }
 
     /// The changed logs and their end offsets, as listed in the commit frame.
-    pub(crate) fn ends(&self) -> Vec<(LogId, i64)> {
-        let ends = self.changed.iter();
+    pub(crate) fn end_offsets(&self) -> Vec<(LogId, i64)> {
+        let ends = self.changes.iter();
         ends.filter_map(|(log, entry)| Some((*log, entry.as_ref()?.bounds.end)))
             .collect()
     }
 
     /// The logs that changed.
     pub(crate) fn logs(&self) -> impl Iterator<Item = &LogId> {
-        self.changed.keys()
+        self.changes.keys()
     }
 
     /// The changes, sorted by log. `None` marks a deleted log.
-    pub(crate) fn into_changes(self) -> BTreeMap<LogId, Option<Entry>> {
-        self.changed
+    pub(crate) fn into_changes(self) -> BTreeMap<LogId, Option<LogEntry>> {
+        self.changes
     }
 }
 
@@ -210,51 +214,51 @@ impl Staged {
 #[derive(Debug)]
 pub(crate) struct Replay {
     /// The catalogue as replayed so far.
-    pub(crate) table: Table,
+    pub(crate) catalogue: Catalogue,
     /// Logs whose last batches may be lost, with the error to report unless a later frame confirms
     /// their end offset.
-    suspects: BTreeMap<LogId, StoreError>,
+    unconfirmed_logs: BTreeMap<LogId, StoreError>,
     /// The entries read so far from a checkpoint that spans several frames.
-    parts: Vec<CatalogueEntry>,
-    parts_seen: i64,
+    checkpoint_entries: Vec<CatalogueEntry>,
+    checkpoint_frames: i64,
 }
 
 impl Replay {
     /// Starts with an empty catalogue.
     pub(crate) fn new() -> Self {
         Self {
-            table: Table::new(),
-            suspects: BTreeMap::new(),
-            parts: Vec::new(),
-            parts_seen: 0,
+            catalogue: Catalogue::new(),
+            unconfirmed_logs: BTreeMap::new(),
+            checkpoint_entries: Vec::new(),
+            checkpoint_frames: 0,
         }
     }
 
     /// Applies a group commit from the file at `path`. `lsn` is the LSN of the file's position 0.
-    pub(crate) fn apply_commit(&mut self, apply_commit: &ScannedCommit, path: &str, lsn: u64) {
-        for found in &apply_commit.frames {
-            let at = lsn.saturating_add(found.position);
-            self.frame(&found.frame, &found.payload, path, at);
+    pub(crate) fn apply_commit(&mut self, commit: &ScannedCommit, path: &str, lsn: u64) {
+        for scanned in &commit.frames {
+            let frame_lsn = lsn.saturating_add(scanned.position);
+            self.apply_frame(&scanned.frame, &scanned.payload, path, frame_lsn);
         }
-        for frame in &apply_commit.bad_batches {
-            let what = format!("the batch at offset {} is corrupt", frame.base);
-            self.mark_corrupt(frame.log, frame.last().saturating_add(1), path, &what);
+        for frame in &commit.corrupt_batches {
+            let reason = format!("the batch at offset {} is corrupt", frame.base);
+            self.mark_corrupt(frame.log, frame.last().saturating_add(1), path, &reason);
         }
-        match (&apply_commit.ends, apply_commit.corrupt_at) {
+        match (&commit.end_offsets, commit.corrupt_at) {
             (Some(ends), _) => {
                 for (log, end) in ends {
-                    let known_end = self.table.get(log).map(|entry| entry.bounds.end);
+                    let known_end = self.catalogue.get(log).map(|entry| entry.bounds.end);
                     if known_end != Some(*end) {
                         self.mark_corrupt(*log, *end, path, "a batch is missing");
                     }
-                    self.suspects.remove(log);
+                    self.unconfirmed_logs.remove(log);
                 }
             }
             // The commit frame, which lists the logs written, is lost: any log may be affected.
-            (None, Some(at)) => {
-                let why = format!("batches may have been lost at byte {at}");
-                for log in self.table.keys() {
-                    self.suspects.insert(*log, corrupt(path, &why));
+            (None, Some(position)) => {
+                let reason = format!("batches may have been lost at byte {position}");
+                for log in self.catalogue.keys() {
+                    self.unconfirmed_logs.insert(*log, corrupt(path, &reason));
                 }
             }
             (None, None) => {}
@@ -262,114 +266,116 @@ impl Replay {
     }
 
     /// Returns the catalogue, with the logs that may have lost batches marked as corrupt.
-    pub(crate) fn finish(mut self) -> Table {
-        for (log, error) in self.suspects {
-            if let Some(entry) = self.table.get_mut(&log) {
+    pub(crate) fn finish(mut self) -> Catalogue {
+        for (log, error) in self.unconfirmed_logs {
+            if let Some(entry) = self.catalogue.get_mut(&log) {
                 entry.corruption.get_or_insert(error);
             }
         }
-        self.table
+        self.catalogue
     }
 
-    fn frame(&mut self, frame: &Frame, payload: &[u8], path: &str, lsn: u64) {
-        let log = frame.log;
-        match frame.kind {
+    fn apply_frame(&mut self, apply_frame: &Frame, payload: &[u8], path: &str, lsn: u64) {
+        let log = apply_frame.log;
+        match apply_frame.kind {
             Kind::Create => {
                 let name = String::from_utf8_lossy(payload);
-                let entry = Entry::new(Arc::from(name), lsn);
-                self.table.entry(log).or_insert(entry);
+                let entry = LogEntry::new(Arc::from(name), lsn);
+                self.catalogue.entry(log).or_insert(entry);
             }
             Kind::Delete => {
-                self.table.remove(&log);
-                self.suspects.remove(&log);
+                self.catalogue.remove(&log);
+                self.unconfirmed_logs.remove(&log);
             }
-            Kind::Append => self.append(frame, path),
+            Kind::Append => self.apply_append(apply_frame, path),
             // A new leader epoch acquired the log.
             Kind::Fence => {
-                if let Some(entry) = self.table.get_mut(&log) {
-                    entry.epoch = entry.epoch.max(Some(frame.epoch));
+                if let Some(entry) = self.catalogue.get_mut(&log) {
+                    entry.epoch = entry.epoch.max(Some(apply_frame.epoch));
                 }
             }
             Kind::Trim => {
-                if let Some(entry) = self.table.get_mut(&log) {
-                    entry.bounds.start = entry.bounds.start.max(frame.base);
+                if let Some(entry) = self.catalogue.get_mut(&log) {
+                    entry.bounds.start = entry.bounds.start.max(apply_frame.base);
                 }
             }
-            Kind::Checkpoint => self.checkpoint(frame, payload),
+            Kind::Checkpoint => self.apply_checkpoint(apply_frame, payload),
             Kind::Commit | Kind::Footer => {}
         }
     }
 
-    fn append(&mut self, frame: &Frame, path: &str) {
+    fn apply_append(&mut self, frame: &Frame, path: &str) {
         let end = frame.last().saturating_add(1);
-        match self.table.get_mut(&frame.log) {
+        match self.catalogue.get_mut(&frame.log) {
             Some(entry) if entry.bounds.end == frame.base => {
                 entry.bounds.end = end;
                 entry.last_epoch = Some(frame.epoch);
-                self.suspects.remove(&frame.log);
+                self.unconfirmed_logs.remove(&frame.log);
             }
             _ => {
-                let what = format!("batches are missing before offset {}", frame.base);
-                self.mark_corrupt(frame.log, end, path, &what);
+                let reason = format!("batches are missing before offset {}", frame.base);
+                self.mark_corrupt(frame.log, end, path, &reason);
             }
         }
     }
 
     /// Collects a checkpoint's frames, and replaces the catalogue after the last one. In these
     /// frames, `base` is the frame's index and `last_delta` the number that follow.
-    fn checkpoint(&mut self, frame: &Frame, mut payload: &[u8]) {
+    fn apply_checkpoint(&mut self, frame: &Frame, mut payload: &[u8]) {
         if frame.base == 0 {
-            self.parts.clear();
-            self.parts_seen = 0;
-        } else if frame.base != self.parts_seen {
+            self.checkpoint_entries.clear();
+            self.checkpoint_frames = 0;
+        } else if frame.base != self.checkpoint_frames {
             // An earlier frame of this checkpoint is lost, so logs would be missing.
-            self.parts_seen = 0;
+            self.checkpoint_frames = 0;
             return;
         }
         while let Some(entry) = CatalogueEntry::decode(&mut payload) {
-            self.parts.push(entry);
+            self.checkpoint_entries.push(entry);
         }
-        self.parts_seen += 1;
+        self.checkpoint_frames += 1;
         if frame.last_delta != 0 {
             return;
         }
-        self.parts_seen = 0;
-        self.table = std::mem::take(&mut self.parts)
+        self.checkpoint_frames = 0;
+        self.catalogue = std::mem::take(&mut self.checkpoint_entries)
             .into_iter()
-            .map(|part| (part.log, from_catalogue(part)))
+            .map(|stored| (stored.log, from_stored_entry(stored)))
             .collect();
-        self.suspects.clear();
+        self.unconfirmed_logs.clear();
     }
 
-    fn mark_corrupt(&mut self, log: LogId, end: i64, path: &str, what: &str) {
+    fn mark_corrupt(&mut self, log: LogId, end: i64, path: &str, reason: &str) {
         let entry = self
-            .table
+            .catalogue
             .entry(log)
-            .or_insert_with(|| Entry::new(Arc::from(""), 0));
+            .or_insert_with(|| LogEntry::new(Arc::from(""), 0));
         entry.bounds.end = entry.bounds.end.max(end);
-        entry.corruption.get_or_insert_with(|| corrupt(path, what));
+        entry
+            .corruption
+            .get_or_insert_with(|| corrupt(path, reason));
     }
 }
 
-fn corrupt(path: &str, why: &str) -> StoreError {
+fn corrupt(path: &str, reason: &str) -> StoreError {
     StoreError::Corrupt {
         path: path.to_owned(),
-        why: why.to_owned(),
+        why: reason.to_owned(),
     }
 }
 
 /// Converts an entry from its stored form.
-pub(crate) fn from_catalogue(part: CatalogueEntry) -> Entry {
-    Entry {
-        name: Arc::from(part.name),
-        create_lsn: part.create_lsn,
+pub(crate) fn from_stored_entry(stored: CatalogueEntry) -> LogEntry {
+    LogEntry {
+        name: Arc::from(stored.name),
+        create_lsn: stored.create_lsn,
         bounds: Bounds {
-            start: part.start,
-            end: part.end,
+            start: stored.start,
+            end: stored.end,
         },
-        epoch: part.epoch,
-        last_epoch: part.last_epoch,
-        corruption: part.corrupt.then(|| {
+        epoch: stored.epoch,
+        last_epoch: stored.last_epoch,
+        corruption: stored.corrupt.then(|| {
             corrupt(
                 "the shard's journal",
                 "an earlier recovery found it corrupt",
@@ -380,7 +386,7 @@ pub(crate) fn from_catalogue(part: CatalogueEntry) -> Entry {
 }
 
 /// Converts an entry to its stored form.
-pub(crate) fn to_catalogue(log: LogId, entry: &Entry) -> CatalogueEntry {
+pub(crate) fn to_stored_entry(log: LogId, entry: &LogEntry) -> CatalogueEntry {
     CatalogueEntry {
         log,
         create_lsn: entry.create_lsn,

@@ -15,7 +15,7 @@ use super::format::extents::{FileIndex, TRAILER_LEN, footer_position};
 use super::format::file_header::FileId;
 use super::format::frame::{self, Check, FRAME_HEADER_LEN, Frame, Kind};
 use super::read::errors::ReadFailures;
-use super::read::zero_copy::{Mark, OpenFile};
+use super::read::zero_copy::{OpenFile, VerifiedFrame};
 use super::recovery::local_index::{IndexStore, stored_index};
 use super::recovery::scanner::{Scanner, Step};
 use crate::backends::embedded::dirs::journal_dir;
@@ -40,7 +40,7 @@ pub(crate) struct ClosedFile {
     /// The end of its data, or of its footer if it has one. Bytes past it are never read.
     pub(crate) len: u64,
     /// Whether it ends with a footer.
-    pub(crate) footer: bool,
+    pub(crate) has_footer: bool,
 }
 
 /// A file and the number of times it was rewritten since it was registered.
@@ -60,7 +60,7 @@ enum Swap {
 /// The registry entry of a closed file.
 #[derive(Debug)]
 struct FileEntry {
-    closed: ClosedFile,
+    meta: ClosedFile,
     /// Number of times it was rewritten.
     version: u32,
     /// A handle of the registered version, pinned during a replacement.
@@ -69,7 +69,7 @@ struct FileEntry {
     /// replacement succeeds.
     in_doubt: bool,
     /// Whether its bytes were already counted as reclaimed.
-    counted: bool,
+    freed_counted: bool,
     swap: Swap,
 }
 
@@ -120,24 +120,24 @@ impl<T: Clone> Lru<T> {
 
     /// Evicts every version of a file.
     fn remove(&mut self, id: FileId) {
-        self.items.retain(|(held, _), _| *held != id);
+        self.items.retain(|(file, _), _| *file != id);
     }
 }
 
 /// The files of all open shards. Each shard has its own journal.
 #[derive(Debug)]
-pub(crate) struct Files {
+pub(crate) struct JournalFiles {
     volume: Arc<dyn Volume>,
-    index: Arc<dyn IndexStore>,
+    local_index: Arc<dyn IndexStore>,
     counters: Arc<JournalCounters>,
     closed: Mutex<BTreeMap<FileId, FileEntry>>,
-    open: Mutex<Lru<Arc<OpenFile>>>,
+    handles: Mutex<Lru<Arc<OpenFile>>>,
     indexes: Mutex<Lru<Arc<FileIndex>>>,
     /// State for logging failed reads. `None` if the caller reports them itself.
     pub(crate) failures: Option<ReadFailures>,
 }
 
-impl Files {
+impl JournalFiles {
     /// Creates an empty registry.
     pub(crate) fn new(
         volume: Arc<dyn Volume>,
@@ -146,10 +146,10 @@ impl Files {
     ) -> Self {
         Self {
             volume,
-            index,
+            local_index: index,
             counters,
             closed: Mutex::default(),
-            open: Mutex::new(Lru::new()),
+            handles: Mutex::new(Lru::new()),
             indexes: Mutex::new(Lru::new()),
             failures: None,
         }
@@ -171,18 +171,18 @@ impl Files {
     }
 
     /// The broker-local database that caches the indexes of files without a footer.
-    pub(crate) fn local(&self) -> &Arc<dyn IndexStore> {
-        &self.index
+    pub(crate) fn local_index(&self) -> &Arc<dyn IndexStore> {
+        &self.local_index
     }
 
     /// Registers a closed file, and caches its index if given.
     pub(crate) fn add(&self, id: FileId, closed: ClosedFile, index: Option<FileIndex>) {
         let entry = FileEntry {
-            closed,
+            meta: closed,
             version: 0,
             pinned: None,
             in_doubt: false,
-            counted: false,
+            freed_counted: false,
             swap: Swap::Idle,
         };
         self.closed.lock().insert(id, entry);
@@ -206,30 +206,30 @@ impl Files {
     }
 
     /// The closed files of a shard with their metadata, in journal order.
-    pub(crate) fn closed(&self, shard: ShardId) -> Vec<(FileId, ClosedFile)> {
+    pub(crate) fn closed_files(&self, shard: ShardId) -> Vec<(FileId, ClosedFile)> {
         let closed = self.closed.lock();
         let of_shard = closed.iter().filter(|(id, _)| id.shard == shard);
-        of_shard.map(|(id, entry)| (*id, entry.closed)).collect()
+        of_shard.map(|(id, entry)| (*id, entry.meta)).collect()
     }
 
     /// The metadata of a closed file.
     pub(crate) fn closed_file(&self, id: FileId) -> Option<ClosedFile> {
-        self.closed.lock().get(&id).map(|entry| entry.closed)
+        self.closed.lock().get(&id).map(|entry| entry.meta)
     }
 
     /// Length of a closed file in bytes, or 0 if it is not registered.
     pub(crate) fn closed_len(&self, id: FileId) -> u64 {
         let closed = self.closed.lock();
-        closed.get(&id).map_or(0, |entry| entry.closed.len)
+        closed.get(&id).map_or(0, |entry| entry.meta.len)
     }
 
     /// Pins a handle of the current version for readers, before a rewritten copy replaces the file.
     /// Until [`Self::swap_done`], [`Self::swap_in_doubt`] or [`Self::swap_failed`] ends the
     /// replacement, any deletion of the file is deferred to the caller.
     pub(crate) async fn begin_swap(&self, id: FileId) -> Result<(), VolumeError> {
-        let opened = self.opened(id).await?;
+        let handle = self.open_file(id).await?;
         if let Some(entry) = self.closed.lock().get_mut(&id) {
-            entry.pinned = Some(opened);
+            entry.pinned = Some(handle);
             entry.swap = Swap::Active;
             return Ok(());
         }
@@ -240,17 +240,17 @@ impl Files {
     /// Ends a successful replacement. Returns whether the file must now be deleted.
     pub(crate) fn swap_done(&self, id: FileId, closed: ClosedFile, index: FileIndex) -> bool {
         let (version, must_delete) = {
-            let mut all = self.closed.lock();
-            let Some(entry) = all.get_mut(&id) else {
+            let mut entries = self.closed.lock();
+            let Some(entry) = entries.get_mut(&id) else {
                 return false;
             };
-            entry.closed = closed;
+            entry.meta = closed;
             entry.version = entry.version.saturating_add(1);
             entry.pinned = None;
             entry.in_doubt = false;
             (entry.version, entry.end_swap())
         };
-        self.open.lock().remove(id);
+        self.handles.lock().remove(id);
         self.indexes.lock().remove(id);
         self.cache_index((id, version), Arc::new(index));
         must_delete
@@ -289,17 +289,17 @@ impl Files {
         self.cache_handle((id, self.version(id).0), Arc::new(OpenFile::new(file)));
     }
 
-    fn cache_handle(&self, version: Version, opened: Arc<OpenFile>) {
-        let mut open = self.open.lock();
-        open.put(version, opened);
-        if open.items.len() > OPEN_MAX {
-            open.evict_one(version);
+    fn cache_handle(&self, version: Version, handle: Arc<OpenFile>) {
+        let mut handles = self.handles.lock();
+        handles.put(version, handle);
+        if handles.items.len() > OPEN_MAX {
+            handles.evict_one(version);
         }
     }
 
     /// Makes the next read reopen the file. On NFS, a handle can stay stale permanently.
     pub(crate) fn drop_handle(&self, id: FileId) {
-        self.open.lock().remove(id);
+        self.handles.lock().remove(id);
     }
 
     /// Whether `id` is a registered closed file.
@@ -310,7 +310,7 @@ impl Files {
     /// Marks a file's bytes as already counted as reclaimed, so that its deletion adds none.
     pub(crate) fn mark_counted(&self, id: FileId) {
         if let Some(entry) = self.closed.lock().get_mut(&id) {
-            entry.counted = true;
+            entry.freed_counted = true;
         }
     }
 
@@ -326,12 +326,12 @@ impl Files {
                     return None;
                 }
                 _ => {
-                    let entry = closed.remove(&id).filter(|entry| !entry.counted);
-                    entry.map_or(0, |entry| entry.closed.len)
+                    let entry = closed.remove(&id).filter(|entry| !entry.freed_counted);
+                    entry.map_or(0, |entry| entry.meta.len)
                 }
             }
         };
-        self.open.lock().remove(id);
+        self.handles.lock().remove(id);
         self.indexes.lock().remove(id);
         Some(len)
     }
@@ -340,24 +340,24 @@ impl Files {
     pub(crate) fn remove_shard(&self, shard: ShardId) {
         self.closed.lock().retain(|id, _| id.shard != shard);
         let other = |id: &Version| id.0.shard != shard;
-        self.open.lock().items.retain(|id, _| other(id));
+        self.handles.lock().items.retain(|id, _| other(id));
         self.indexes.lock().items.retain(|id, _| other(id));
     }
 
     /// A handle for reading.
     pub(crate) async fn handle(&self, id: FileId) -> Result<Arc<dyn VolumeFile>, VolumeError> {
-        Ok(Arc::clone(&self.opened(id).await?.file))
+        Ok(Arc::clone(&self.open_file(id).await?.file))
     }
 
     /// A handle for reading, with its record of recently verified frames.
-    pub(crate) async fn opened(&self, id: FileId) -> Result<Arc<OpenFile>, VolumeError> {
+    pub(crate) async fn open_file(&self, id: FileId) -> Result<Arc<OpenFile>, VolumeError> {
         let version = match self.cached_handle(id) {
-            Ok(opened) => return Ok(opened),
+            Ok(handle) => return Ok(handle),
             Err(version) => version,
         };
-        let opened = Arc::new(OpenFile::new(self.volume.open(&path(id)).await?));
-        self.cache_handle(version, Arc::clone(&opened));
-        Ok(opened)
+        let handle = Arc::new(OpenFile::new(self.volume.open(&path(id)).await?));
+        self.cache_handle(version, Arc::clone(&handle));
+        Ok(handle)
     }
 
     /// The pinned or cached handle, or else the version that must be opened.
@@ -365,32 +365,33 @@ impl Files {
         let version = {
             let closed = self.closed.lock();
             let entry = closed.get(&id);
-            if let Some(held) = entry.and_then(|entry| entry.pinned.clone()) {
-                return Ok(held);
+            if let Some(handle) = entry.and_then(|entry| entry.pinned.clone()) {
+                return Ok(handle);
             }
             (id, entry.map_or(0, |entry| entry.version))
         };
-        self.open.lock().get(version).ok_or(version)
+        self.handles.lock().get(version).ok_or(version)
     }
 
     /// Marks newly committed frames of the active file as verified at `now`, so that they can be
     /// sent without being read back (INV-S4).
     pub(crate) fn mark_written(&self, id: FileId, frames: &[(Frame, u64)], now: Duration) {
         let version = (id, self.version(id).0);
-        let opened = self.open.lock().get(version);
-        if let Some(opened) = opened {
-            let marks = frames.iter();
-            let marks = marks.filter_map(|(frame, at)| Some((*at, Mark::of(frame, now)?)));
-            opened.mark(marks);
+        let handle = self.handles.lock().get(version);
+        if let Some(handle) = handle {
+            let verified = frames.iter();
+            let verified =
+                verified.filter_map(|(frame, at)| Some((*at, VerifiedFrame::of(frame, now)?)));
+            handle.record_verified(verified);
         }
     }
 
     /// Discards the active file's record of verified frames, after a failed write or sync.
-    pub(crate) fn clear_marks(&self, id: FileId) {
+    pub(crate) fn clear_verified(&self, id: FileId) {
         let version = (id, self.version(id).0);
-        let opened = self.open.lock().get(version);
-        if let Some(opened) = opened {
-            opened.clear_marks();
+        let handle = self.handles.lock().get(version);
+        if let Some(handle) = handle {
+            handle.clear_verified();
         }
     }
 
@@ -399,20 +400,20 @@ impl Files {
         if let Some(index) = self.cached_index(id) {
             return Ok(index);
         }
-        let entry = self.closed.lock().get(&id).map(|k| (k.closed, k.version));
+        let entry = self.closed.lock().get(&id).map(|k| (k.meta, k.version));
         let Some((closed, version)) = entry else {
             let path = path(id).to_string();
             return Err(VolumeError::NotFound { path });
         };
         let file = self.handle(id).await?;
-        let footer = if closed.footer {
+        let footer = if closed.has_footer {
             read_footer(&*file, id, closed.len).await?
         } else {
             None
         };
         let index = match footer {
             Some(footer) => footer.index,
-            None => match stored_index(&self.index, &*file, id, closed.len).await? {
+            None => match stored_index(&self.local_index, &*file, id, closed.len).await? {
                 Some((index, _)) => index,
                 None => scan_index(&*file, id, closed.len).await?,
             },
@@ -432,8 +433,8 @@ impl Files {
         let mut indexes = self.indexes.lock();
         indexes.put(id, index);
         let extents = |indexes: &Lru<Arc<FileIndex>>| {
-            let held = indexes.items.values();
-            held.map(|(_, index)| index.extent_count()).sum::<usize>()
+            let cached = indexes.items.values();
+            cached.map(|(_, index)| index.extent_count()).sum::<usize>()
         };
         let mut total = extents(&indexes);
         while total > EXTENTS_MAX && indexes.evict_one(id) {
@@ -470,7 +471,7 @@ pub(crate) async fn read_footer(
     let wanted = usize::try_from(footer_len).unwrap_or(usize::MAX);
     let bytes = file.read_at(position, wanted).await?;
     match frame::check(id.seed(), position, &bytes) {
-        Check::Good(frame, _) if frame.kind == Kind::Footer && frame.len() == footer_len => {
+        Check::Valid(frame, _) if frame.kind == Kind::Footer && frame.len() == footer_len => {
             let index = FileIndex::decode_footer(&bytes[FRAME_HEADER_LEN..]);
             Ok(index.map(|index| Footer { position, index }))
         }

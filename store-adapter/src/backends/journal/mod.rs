@@ -71,7 +71,7 @@ pub struct JournalCounters {
     /// Bytes reclaimed by rewriting and deleting journal files.
     pub freed_bytes: AtomicU64,
     /// Paths of the journal files in which corruption was found.
-    corrupt: Mutex<BTreeSet<String>>,
+    corrupt_paths: Mutex<BTreeSet<String>>,
 }
 
 /// Maximum number of corrupt files that are tracked.
@@ -79,23 +79,28 @@ const CORRUPT_MAX: usize = 1000;
 
 impl JournalCounters {
     /// Paths of the journal files in which corruption was found, up to 1,000.
+    pub fn corrupt_files(&self) -> Vec<String> {
+        self.corrupt_paths.lock().iter().cloned().collect()
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn damaged_files(&self) -> Vec<String> {
-        self.corrupt.lock().iter().cloned().collect()
+        self.corrupt_files()
     }
 
     /// Whether a file is known to be corrupt.
     fn is_corrupt(&self, path: &str) -> bool {
-        self.corrupt.lock().contains(path)
+        self.corrupt_paths.lock().contains(path)
     }
 
     /// Stops reporting a deleted file as corrupt.
     fn clear_corrupt(&self, path: &str) {
-        self.corrupt.lock().remove(path);
+        self.corrupt_paths.lock().remove(path);
     }
 
     /// Records a corrupt file. Returns false if it was already recorded or the list is full.
     fn mark_corrupt(&self, path: &str) -> bool {
-        let mut corrupt = self.corrupt.lock();
+        let mut corrupt = self.corrupt_paths.lock();
         corrupt.len() < CORRUPT_MAX && corrupt.insert(path.to_owned())
     }
 }

@@ -12,8 +12,8 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use super::JournalCounters;
-use super::catalog::{Replay, Table};
-use super::files::{Files, path};
+use super::catalog::{Catalogue, Replay};
+use super::files::{JournalFiles, path};
 use super::format::extents::{LogIndex, Segment};
 use super::format::file_header::FileId;
 use super::format::newest_file;
@@ -42,7 +42,7 @@ const READ_BYTES: usize = 1 << 20;
 pub struct OfflineShard {
     shard: ShardId,
     volume: Arc<dyn Volume>,
-    files: Files,
+    files: JournalFiles,
     logs: BTreeMap<LogId, (Arc<Log>, OfflineLog)>,
     file_reports: Vec<(FileId, OfflineFile)>,
 }
@@ -78,7 +78,7 @@ impl OfflineShard {
         crate::backends::kv::reject_kv_layout(&volume, shard).await?;
         let index: Arc<MemoryIndex> = Arc::default();
         let counters = Arc::new(JournalCounters::default());
-        let files = Files::new(Arc::clone(&volume), index, counters);
+        let files = JournalFiles::new(Arc::clone(&volume), index, counters);
         let ids = list(&volume, shard).await?;
         // Each file's valid length, as recorded by the last recovery.
         let seals = read_seals(&volume, shard).await?;
@@ -94,47 +94,49 @@ impl OfflineShard {
         let mut indexes = BTreeMap::new();
         for source in &sources {
             // An earlier owner's file counts only if a later owner kept it (`is_inherited`).
-            let orphan = base.supersedes(source);
-            if source.is_unused() || (orphan && !source.is_inherited()) {
-                if !orphan {
+            let older_owner = base.supersedes(source);
+            if source.is_unused() || (older_owner && !source.is_inherited()) {
+                if !older_owner {
                     source.reject_corrupt_header().await?;
                 }
                 continue;
             }
             let replay = base.replays(source).then_some(&mut replay);
-            let mut scan = read_source(source, replay, None, files.local()).await?;
+            let mut scan = read_source(source, replay, None, files.local_index()).await?;
             scan.register(&files, &mut indexes);
             scans.push(scan);
         }
-        let table = replay.finish();
-        Ok(Self::of(volume, shard, files, table, scans, indexes))
+        let catalogue = replay.finish();
+        Ok(Self::from_scans(
+            volume, shard, files, catalogue, scans, indexes,
+        ))
     }
 
     /// Builds the readers' per-log state from the files that were read.
-    fn of(
+    fn from_scans(
         volume: Arc<dyn Volume>,
         shard: ShardId,
-        files: Files,
-        mut table: Table,
+        files: JournalFiles,
+        mut catalogue: Catalogue,
         scans: Vec<FileScan>,
         mut indexes: BTreeMap<LogId, LogIndex>,
     ) -> Self {
-        let refs = index_logs(shard, &mut table, &scans, &mut indexes);
+        let refs = index_logs(shard, &mut catalogue, &scans, &mut indexes);
         // A `Log` must refer to a shard, although this one has no writer.
-        let closed = Arc::new(Shard {
+        let stub_shard = Arc::new(Shard {
             id: shard,
             queue: Queue::new(0),
             compactions: CompactionQueue::default(),
         });
         let mut logs = BTreeMap::new();
-        let mut live: BTreeMap<FileId, u64> = BTreeMap::new();
-        for (id, entry) in table {
+        let mut live_bytes: BTreeMap<FileId, u64> = BTreeMap::new();
+        for (id, entry) in catalogue {
             let index = indexes.remove(&id).unwrap_or_default();
             let start = entry.bounds.start;
-            for segment in index.sealed.iter() {
-                *live.entry(segment.file).or_default() += segment.bytes_from(start);
+            for segment in index.segments.iter() {
+                *live_bytes.entry(segment.file).or_default() += segment.bytes_from(start);
             }
-            let found = OfflineLog {
+            let report = OfflineLog {
                 id,
                 name: entry.name.to_string(),
                 bounds: entry.bounds,
@@ -146,21 +148,21 @@ impl OfflineShard {
             let log = Log {
                 id,
                 name: entry.name,
-                shard: Arc::clone(&closed),
+                shard: Arc::clone(&stub_shard),
                 bounds: watch::Sender::new(entry.bounds),
                 index: RwLock::new(index),
                 // Allow reading the rest of a corrupt log, since each batch has its own checksum.
                 corruption: None,
             };
-            logs.insert(id, (Arc::new(log), found));
+            logs.insert(id, (Arc::new(log), report));
         }
         let mut file_reports = Vec::new();
         for scan in scans {
             let file = OfflineFile {
                 path: path(scan.id).to_string(),
                 bytes: scan.closed.len,
-                footer: scan.closed.footer,
-                needed: live.get(&scan.id).copied().unwrap_or(0),
+                footer: scan.closed.has_footer,
+                needed: live_bytes.get(&scan.id).copied().unwrap_or(0),
                 logs: refs.get(&scan.id).copied().unwrap_or(0),
                 torn_bytes: scan.torn_bytes,
                 damaged: scan.corrupt,
@@ -183,7 +185,7 @@ impl OfflineShard {
 
     /// Its logs, in order of their ids.
     pub fn logs(&self) -> impl Iterator<Item = &OfflineLog> {
-        self.logs.values().map(|(_, found)| found)
+        self.logs.values().map(|(_, report)| report)
     }
 
     /// Its files, in order.
@@ -197,11 +199,11 @@ impl OfflineShard {
             return Vec::new();
         };
         let index = log.index.read();
-        let shown = |s: Segment| {
+        let summarize = |s: Segment| {
             let path = path(s.file).to_string();
             (path, s.base, s.last, s.bytes, s.max_timestamp)
         };
-        index.sealed.iter().map(shown).collect()
+        index.segments.iter().map(summarize).collect()
     }
 
     /// Reads about 1 MiB of batches, starting with the one that contains `from`. Returns none at
@@ -215,7 +217,7 @@ impl OfflineShard {
             from,
             max_bytes: READ_BYTES,
             upto: i64::MAX,
-            strict: false,
+            is_strict_limit: false,
             zero_copy: None,
         };
         let read = reader::read(&self.files, log, range).await?;
@@ -263,8 +265,8 @@ impl OfflineShard {
     /// Reads a whole file, frame by frame.
     async fn check_file(&self, id: FileId, file: &OfflineFile, findings: &mut Vec<Finding>) {
         let read = async {
-            let open = self.volume.open(&path(id)).await?;
-            let mut scanner = Scanner::new(&*open, id.seed(), file.bytes, true);
+            let handle = self.volume.open(&path(id)).await?;
+            let mut scanner = Scanner::new(&*handle, id.seed(), file.bytes, true);
             let mut corrupt_at = Vec::new();
             while let Step::Commit(commit) = scanner.next().await? {
                 corrupt_at.extend(commit.corrupt_at);

@@ -12,7 +12,7 @@ use crate::backends::embedded::dirs::shard_dir;
 use crate::backends::embedded::queue::Queue;
 use crate::backends::embedded::shards::QueuedShard;
 use crate::ids::{LogId, ShardId};
-use crate::store::registry::Registered;
+use crate::store::registry::RegistryEntry;
 use crate::store::{Bounds, StoreError};
 use crate::volume::VolumePath;
 
@@ -39,7 +39,7 @@ impl Shard {
 
     /// Fails with the reason if the shard is closed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
-        self.queue.closed().map_or(Ok(()), Err)
+        self.queue.close_reason().map_or(Ok(()), Err)
     }
 }
 
@@ -82,7 +82,7 @@ impl Log {
     }
 }
 
-impl Registered for Log {
+impl RegistryEntry for Log {
     fn id(&self) -> LogId {
         self.id
     }
@@ -93,4 +93,4 @@ impl Registered for Log {
 }
 
 /// The logs of all shards that were opened.
-pub(crate) type Registry = crate::store::registry::Registry<Log>;
+pub(crate) type LogRegistry = crate::store::registry::Registry<Log>;

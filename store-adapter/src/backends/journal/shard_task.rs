@@ -16,10 +16,10 @@ use crate::volume::owned::OwnedFiles;
 /// to `reply`. Then runs the writer, and the rewriter that reclaims disk space, until it is closed.
 pub(super) async fn run_shard(
     mut deps: WriterDeps,
-    owned: OwnedFiles,
+    owned_files: OwnedFiles,
     shard: Arc<Shard>,
-    owner: OwnerEpoch,
-    opened: Reply<ShardInfo>,
+    owner_epoch: OwnerEpoch,
+    reply: Reply<ShardInfo>,
 ) {
     deps.fit_files_to_volume().await;
     // After a failed write, a file's committed length may be known only to this process.
@@ -27,34 +27,34 @@ pub(super) async fn run_shard(
     let (runtime, shard_id) = (Arc::clone(&deps.env.runtime), shard.id);
     let request = OpenRequest {
         files: &deps.files,
-        owned: &owned,
+        owned_files: &owned_files,
         broker: deps.config.broker,
         shard: shard.id,
-        owner,
+        owner: owner_epoch,
         committed_lens: &committed_lens,
         flush: deps.config.flush,
     };
     match open_shard::open(&request).await {
         Ok(mut state) => {
-            let dead = std::mem::take(&mut state.dead);
+            let unused_files = std::mem::take(&mut state.unused_files);
             let info = state.info.clone();
             // Drop the recorded lengths of files that no longer exist.
             let exists = |id: &FileId| id.shard != shard.id || deps.files.has(*id);
             deps.committed_lens.lock().retain(|id, _| exists(id));
             let writer = Writer::new(deps, shard, state);
-            respond(opened, Ok(info));
+            respond(reply, Ok(info));
             let reclaim = Arc::clone(&writer.reclaim);
             let rewriter = Box::pin(writer.rewriter().run());
             let name = format!("journal-space-{}", shard_id.0);
-            let rewriting = runtime.spawn_io(&name, rewriter);
-            writer.run(dead).await;
+            let rewriter_task = runtime.spawn_io(&name, rewriter);
+            writer.run(unused_files).await;
             // Wait for the rewriter, so that no rewrite is in flight when the shard is reopened.
             reclaim.stopped.cancel();
-            rewriting.await;
+            rewriter_task.await;
         }
         Err(error) => {
             shard.queue.close(&error);
-            respond(opened, Err(error));
+            respond(reply, Err(error));
         }
     }
 }

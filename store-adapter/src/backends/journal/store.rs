@@ -11,24 +11,25 @@ use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
 use super::JournalConfig;
-use super::files::Files;
+use super::files::JournalFiles;
 use super::format::file_header::FileId;
 use super::read::bulk;
-use super::read::bulk::Demand;
+use super::read::bulk::FileDemand;
 use super::read::errors::ReadFailures;
 use super::read::reader::{self, ReadRange};
 use super::recovery::local_index::IndexStore;
-use super::shard::{Log, Registry, Shard};
+use super::shard::{Log, LogRegistry, Shard};
 use super::shard_task::run_shard;
 use super::write::housekeeping;
 use super::write::writer::WriterDeps;
 use crate::backends::embedded::queue::Command;
-use crate::backends::embedded::shards::{Shards, Task, call_writer, submit};
+use crate::backends::embedded::shards::{Shards, WriterTask, call_writer, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
-    AtomicScope, Bounds, Caps, Commit, FetchedBatch, LogBatches, LogInfo, LogState, LogStore, Op,
-    Piece, ReadParams, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
+    AtomicScope, BatchRange, Bounds, Caps, Commit, FetchedBatch, LogBatches, LogInfo, LogState,
+    LogStore, Op, ReadParams, Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture,
+    StoredBatch,
 };
 use crate::volume::Volume;
 use crate::volume::owned::OwnedFiles;
@@ -42,12 +43,12 @@ pub struct JournalStore {
     env: Env,
     config: JournalConfig,
     /// Takes ownership of shards, which fences their earlier owners.
-    owned: OwnedFiles,
-    files: Arc<Files>,
-    registry: Arc<Registry>,
+    owned_files: OwnedFiles,
+    files: Arc<JournalFiles>,
+    registry: Arc<LogRegistry>,
     shards: Shards<Shard>,
     /// Each shard's writer task, if started. The inner lock serializes opening and closing a shard.
-    tasks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Option<Task>>>>>,
+    tasks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Option<WriterTask>>>>>,
     /// The valid length of each file with a failed write, for when its shard is reopened.
     committed_lens: Arc<Mutex<BTreeMap<FileId, u64>>>,
     readers: Vec<mpsc::Sender<reader::Job>>,
@@ -63,7 +64,7 @@ impl JournalStore {
         config: JournalConfig,
     ) -> Self {
         let counters = Arc::clone(&config.counters);
-        let mut files = Files::new(Arc::clone(&volume), index, counters);
+        let mut files = JournalFiles::new(Arc::clone(&volume), index, counters);
         files.failures = Some(ReadFailures::new(Arc::clone(&env.clock)));
         let files = Arc::new(files);
         let readers = (0..READERS).map(|n| {
@@ -75,7 +76,7 @@ impl JournalStore {
         });
         let readers = readers.collect();
         Self {
-            owned: OwnedFiles::new(volume, Arc::clone(&env.random)),
+            owned_files: OwnedFiles::new(volume, Arc::clone(&env.random)),
             env,
             config,
             files,
@@ -123,25 +124,25 @@ impl JournalStore {
     }
 
     /// Stops any earlier writer of the shard, starts its tasks, and waits for recovery.
-    async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {
+    async fn open(&self, id: ShardId, owner_epoch: OwnerEpoch) -> Result<ShardInfo, StoreError> {
         let lock = Arc::clone(self.tasks.lock().entry(id).or_default());
         let mut writer = lock.lock().await;
-        let ready = self.files.local().open().await;
+        let ready = self.files.local_index().open().await;
         ready.map_err(|error| StoreError::Offline(error.to_string()))?;
-        let before = self.shards.begin_opening(Shard::new(id, 0));
+        let old_shard = self.shards.begin_opening(Shard::new(id, 0));
         if let Some(task) = writer.take() {
-            self.stop_shard(id, before, task).await;
+            self.stop_shard(id, old_shard, task).await;
         }
         let shard = Arc::new(Shard::new(id, self.config.queue_bytes));
         let (jobs, queue) = mpsc::channel(housekeeping::JOBS_MAX);
         // The first checkpoint of the local index cannot be incremental.
-        let needs_full = Arc::new(AtomicBool::new(true));
+        let needs_all_logs = Arc::new(AtomicBool::new(true));
         let (files, clock) = (Arc::clone(&self.files), Arc::clone(&self.env.clock));
         let housekeeping = Box::pin(housekeeping::run(
             files,
             clock,
             id,
-            Arc::clone(&needs_full),
+            Arc::clone(&needs_all_logs),
             queue,
         ));
         let name = format!("journal-keep-{}", id.0);
@@ -154,14 +155,14 @@ impl JournalStore {
             registry: Arc::clone(&self.registry),
             committed_lens: Arc::clone(&self.committed_lens),
             housekeeping: jobs,
-            needs_full,
+            needs_all_logs,
         };
-        let (opened, outcome) = oneshot::channel();
-        let owned = self.owned.clone();
-        let task = run_shard(deps, owned, Arc::clone(&shard), owner, opened);
+        let (reply, outcome) = oneshot::channel();
+        let owned_files = self.owned_files.clone();
+        let task = run_shard(deps, owned_files, Arc::clone(&shard), owner_epoch, reply);
         let name = format!("journal-{}", id.0);
         let task = self.env.runtime.spawn_io(&name, Box::pin(task));
-        *writer = Some(Task(task));
+        *writer = Some(WriterTask(task));
         let outcome = outcome.await;
         // Register the shard even after a failure, so that its closed queue reports the error.
         self.shards.insert(shard);
@@ -169,7 +170,7 @@ impl JournalStore {
     }
 
     /// Closes a shard and waits for its writer to exit.
-    async fn stop_shard(&self, id: ShardId, shard: Option<Arc<Shard>>, task: Task) {
+    async fn stop_shard(&self, id: ShardId, shard: Option<Arc<Shard>>, task: WriterTask) {
         task.close_and_join(shard).await;
         self.registry.remove_shard(id);
         self.files.remove_shard(id);
@@ -194,26 +195,26 @@ impl JournalStore {
     }
 
     /// Queues the compaction of a log and waits for its result.
-    async fn rewrite_log(&self, rewrite: Rewrite) -> Result<Rewritten, StoreError> {
+    async fn rewrite_log(&self, rewrite: Rewrite) -> Result<RewriteReport, StoreError> {
         let log = self.log(rewrite.log)?;
         log.check()?;
         let (reply, outcome) = oneshot::channel();
         log.shard.compactions.push(rewrite, reply);
         drop(log);
-        let ended = || StoreError::Offline("the shard is closed".to_owned());
-        outcome.await.map_err(|_| ended())?
+        let closed_error = || StoreError::Offline("the shard is closed".to_owned());
+        outcome.await.map_err(|_| closed_error())?
     }
 
     fn read_bulk(
         &self,
         logs: &[(LogId, i64)],
-        should_scan: fn(&Demand) -> bool,
+        should_scan: fn(&FileDemand) -> bool,
     ) -> Option<mpsc::Receiver<LogBatches>> {
-        let known = |(id, from): &(LogId, i64)| Some((self.registry.get(*id)?, *from));
+        let look_up = |(id, from): &(LogId, i64)| Some((self.registry.get(*id)?, *from));
         bulk::start(
             &self.env,
             &self.files,
-            logs.iter().filter_map(known),
+            logs.iter().filter_map(look_up),
             should_scan,
         )
     }
@@ -230,8 +231,8 @@ impl LogStore for JournalStore {
         }
     }
 
-    fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo> {
-        Box::pin(self.open(shard, owner))
+    fn open_shard(&self, shard: ShardId, owner_epoch: OwnerEpoch) -> StoreFuture<'_, ShardInfo> {
+        Box::pin(self.open(shard, owner_epoch))
     }
 
     fn close_shard(&self, shard: ShardId) -> StoreFuture<'_, ()> {
@@ -285,7 +286,7 @@ impl LogStore for JournalStore {
             from,
             max_bytes,
             upto,
-            strict: false,
+            is_strict_limit: false,
             zero_copy: None,
         };
         Box::pin(self.read_all(id, range))
@@ -303,7 +304,7 @@ impl LogStore for JournalStore {
             from,
             max_bytes,
             upto,
-            strict: true,
+            is_strict_limit: true,
             zero_copy: None,
         };
         Box::pin(self.read_all(id, range))
@@ -311,12 +312,12 @@ impl LogStore for JournalStore {
 
     /// Streams the logs by scanning the files that many of them share.
     fn read_through(&self, logs: &[(LogId, i64)]) -> Option<mpsc::Receiver<LogBatches>> {
-        self.read_bulk(logs, Demand::has_many_logs)
+        self.read_bulk(logs, FileDemand::has_many_logs)
     }
 
     /// Streams the logs by scanning the files that they largely fill.
     fn read_dense(&self, logs: &[(LogId, i64)]) -> Option<mpsc::Receiver<LogBatches>> {
-        self.read_bulk(logs, Demand::is_dense)
+        self.read_bulk(logs, FileDemand::is_dense)
     }
 
     /// Reads for a Fetch response, so batches may be returned as file ranges (zero-copy).
@@ -325,7 +326,7 @@ impl LogStore for JournalStore {
             from: params.from,
             max_bytes: params.max_bytes,
             upto: params.upto,
-            strict: params.within,
+            is_strict_limit: params.within,
             zero_copy: Some(self.env.clock.monotonic()),
         };
         Box::pin(self.read_range(id, range))
@@ -340,27 +341,27 @@ impl LogStore for JournalStore {
         Box::pin(async move {
             let log = self.log(id)?;
             log.check()?;
-            let job = |reply| reader::Job::Find(log, from, timestamp_ms, reply);
+            let job = |reply| reader::Job::FindTime(log, from, timestamp_ms, reply);
             reader::request(self.reader()?, job).await
         })
     }
 
     /// Lists offset ranges with their sizes and timestamps, for retention.
-    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
+    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>> {
         Box::pin(async move {
             let log = self.log(id)?;
             reader::bounds_for(&log, from)?;
-            let job = |reply| reader::Job::Pieces(log, from, min_bytes, reply);
+            let job = |reply| reader::Job::BatchRanges(log, from, min_bytes, reply);
             reader::request(self.reader()?, job).await
         })
     }
 
     /// Lists coarser ranges, which need no I/O: each closed file is one range.
-    fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
+    fn parts(&self, id: LogId, from: i64) -> Option<Vec<BatchRange>> {
         let log = self.registry.get(id)?;
         log.check().ok()?;
-        let parts = log.index.read().parts(from);
-        Some(parts)
+        let ranges = log.index.read().coarse_ranges(from);
+        Some(ranges)
     }
 
     fn size(&self, id: LogId) -> Option<Size> {
@@ -377,11 +378,11 @@ impl LogStore for JournalStore {
         log.check().ok()?;
         let start = log.bounds.borrow().start;
         let index = log.index.read();
-        let last = index.sealed.last().map(|segment| segment.last);
+        let last = index.segments.last().map(|segment| segment.last);
         Some(last.map_or(start, |last| last.saturating_add(1)))
     }
 
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
+    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         Box::pin(self.rewrite_log(rewrite))
     }
 

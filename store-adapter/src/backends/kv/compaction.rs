@@ -21,14 +21,14 @@ use crate::backends::embedded::shards::call_writer;
 use crate::record::batch::BatchHeader;
 use crate::record::rebuild::filler;
 use crate::runtime::Pace;
-use crate::store::{Bounds, LogStore, Op, Retained, Rewrite, Rewritten, StoreError};
+use crate::store::{Bounds, LogStore, Op, Retained, Rewrite, RewriteReport, StoreError};
 
 /// Approximate size of the batches filtered in one step.
-const PART_BYTES: u64 = 1 << 20;
+const STEP_BYTES: u64 = 1 << 20;
 
 /// The result of one step's filtering.
 #[derive(Debug)]
-struct FilteredPart {
+struct FilterStep {
     /// The replacement to commit; `None` if nothing changed.
     replace: Option<Replace>,
     /// The offset after the last filtered batch, or the step's first offset if there was none.
@@ -50,22 +50,22 @@ struct RemovedRun {
 
 impl KvStore {
     /// Compacts a log ([`LogStore::rewrite`]). Partial progress is reported as success.
-    pub(super) async fn compact(&self, rewrite: Rewrite) -> Result<Rewritten, StoreError> {
+    pub(super) async fn compact(&self, rewrite: Rewrite) -> Result<RewriteReport, StoreError> {
         let log = self.log(rewrite.log)?;
-        let mut report = Rewritten {
+        let mut report = RewriteReport {
             upto: log.bounds.borrow().start,
-            ..Rewritten::default()
+            ..RewriteReport::default()
         };
-        match self.compact_parts(&rewrite, &mut report).await {
+        match self.compact_in_steps(&rewrite, &mut report).await {
             Err(error) if report.bytes_before == 0 => Err(error),
             _ => Ok(report),
         }
     }
 
-    async fn compact_parts(
+    async fn compact_in_steps(
         &self,
         rewrite: &Rewrite,
-        report: &mut Rewritten,
+        report: &mut RewriteReport,
     ) -> Result<(), StoreError> {
         let (id, epoch) = (rewrite.log, rewrite.epoch);
         // A no-op trim checks the leader epoch: it is rejected if the caller is fenced.
@@ -85,13 +85,13 @@ impl KvStore {
                 return Ok(());
             }
             let request = rewrite.clone();
-            let part = self.read_with(id, move |reader| reader.filter_from(from, &request));
-            let part = match part.await {
+            let step = self.read_with(id, move |reader| reader.filter_from(from, &request));
+            let step = match step.await {
                 // The log was trimmed concurrently.
                 Err(StoreError::OutOfRange { .. }) => continue,
-                part => part?,
+                step => step?,
             };
-            if part.next == from {
+            if step.next == from {
                 report.upto = rewrite.upto.min(end);
                 return Ok(());
             }
@@ -99,75 +99,75 @@ impl KvStore {
             if !rewrite.sieve.stands() {
                 return Ok(());
             }
-            let mut io_bytes = part.bytes_before;
-            if let Some(replace) = part.replace {
-                io_bytes += part.bytes_after;
+            let mut io_bytes = step.bytes_before;
+            if let Some(replace) = step.replace {
+                io_bytes += step.bytes_after;
                 let command = |reply| Command::Replace(Box::new(replace), reply);
                 match call_writer(&*log.shard, command).await {
                     Err(StoreError::OutOfRange { .. }) => continue,
                     done => done?,
                 }
             }
-            report.bytes_before += part.bytes_before;
-            report.bytes_after += part.bytes_after;
-            report.upto = part.next.min(rewrite.upto);
-            pace.after(io_bytes).await;
+            report.bytes_before += step.bytes_before;
+            report.bytes_after += step.bytes_after;
+            report.upto = step.next.min(rewrite.upto);
+            pace.throttle(io_bytes).await;
         }
     }
 }
 
 impl Reader {
     /// Reads and filters one step's batches, starting with the one that contains `from`.
-    fn filter_from(&self, from: i64, rewrite: &Rewrite) -> Result<FilteredPart, StoreError> {
+    fn filter_from(&self, from: i64, rewrite: &Rewrite) -> Result<FilterStep, StoreError> {
         let bounds = self.log.bounds_for(from)?;
-        self.retry_during_compaction(from, |db| self.filter_part(db, (from, bounds.end), rewrite))
+        self.retry_during_compaction(from, |db| self.filter_step(db, (from, bounds.end), rewrite))
     }
 
-    fn filter_part(
+    fn filter_step(
         &self,
         db: &Db,
         (from, end): (i64, i64),
         rewrite: &Rewrite,
-    ) -> Result<FilteredPart, StoreError> {
+    ) -> Result<FilterStep, StoreError> {
         let compaction_seq = self.log.compaction_seq();
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let (mut entries, mut bytes) = (Vec::new(), 0);
         self.scan(db, from, |base, meta| {
-            let stays = meta.last >= rewrite.upto || meta.last.saturating_add(1) >= end;
-            if stays || bytes >= PART_BYTES {
+            let is_excluded = meta.last >= rewrite.upto || meta.last.saturating_add(1) >= end;
+            if is_excluded || bytes >= STEP_BYTES {
                 return Ok(false);
             }
             bytes += u64::from(meta.len);
-            found.push((base, *meta));
+            entries.push((base, *meta));
             Ok(true)
         })?;
         let mut builder = ReplaceBuilder::default();
-        for (base, meta) in &found {
+        for (base, meta) in &entries {
             let stored = self.batch(db, *base, meta)?;
             // `sift` returns the part of the batch to keep.
-            let kept = rewrite.sieve.sift(&stored);
-            builder.add(*base, meta, stored.bytes, kept);
+            let retained = rewrite.sieve.sift(&stored);
+            builder.add(*base, meta, stored.bytes, retained);
         }
         builder.finish();
-        let first_batch_last = found.first().map_or(from, |(_, meta)| meta.last);
-        let changed = !builder.removed.is_empty();
+        let first_batch_last = entries.first().map_or(from, |(_, meta)| meta.last);
+        let changed = !builder.removals.is_empty();
         let replace = changed.then(|| Replace {
             log: rewrite.log,
             epoch: rewrite.epoch,
-            birth: self.log.birth,
+            creation_seq: self.log.creation_seq,
             compaction_seq,
             first_batch_last,
-            removed: builder.removed,
-            put: builder.put,
+            removals: builder.removals,
+            inserts: builder.inserts,
         });
-        Ok(FilteredPart {
+        Ok(FilterStep {
             replace,
-            next: found
+            next: entries
                 .last()
                 .map_or(from, |(_, meta)| meta.last.saturating_add(1)),
             bytes_before: bytes,
             bytes_after: bytes
                 .saturating_sub(builder.bytes_removed)
-                .saturating_add(builder.bytes_put),
+                .saturating_add(builder.bytes_inserted),
         })
     }
 }
@@ -177,15 +177,15 @@ impl Reader {
 struct ReplaceBuilder {
     run: Option<RemovedRun>,
     /// The key offset and size of each batch to remove.
-    removed: Vec<(i64, u32)>,
-    put: Vec<(i64, BatchMeta, Bytes)>,
+    removals: Vec<(i64, u32)>,
+    inserts: Vec<(i64, BatchMeta, Bytes)>,
     bytes_removed: u64,
-    bytes_put: u64,
+    bytes_inserted: u64,
 }
 
 impl ReplaceBuilder {
-    fn add(&mut self, base: i64, meta: &BatchMeta, bytes: Bytes, kept: Retained) {
-        let kept = match kept {
+    fn add(&mut self, base: i64, meta: &BatchMeta, bytes: Bytes, retained: Retained) {
+        let retained = match retained {
             Retained::Nothing => {
                 let (run_base, bytes_before, count) = match &self.run {
                     Some(run) => (run.base, run.bytes_before, run.count),
@@ -203,14 +203,14 @@ impl ReplaceBuilder {
             }
             Retained::Whole if self.run.is_none() => return,
             Retained::Whole => bytes,
-            Retained::Batch(kept) => kept,
+            Retained::Batch(retained) => retained,
         };
         self.remove(base, meta);
         let run = self.run.take();
         let (base, before) = run.map_or((base, meta.bytes_before), |run| {
             (run.base, run.bytes_before)
         });
-        self.put(base, before, meta, kept);
+        self.insert(base, before, meta, retained);
     }
 
     /// Ends the step. If it ends with removed batches, keeps the last one as an empty batch.
@@ -218,22 +218,23 @@ impl ReplaceBuilder {
         let Some(run) = self.run.take() else {
             return;
         };
-        let kept = BatchHeader::read(&run.bytes).map_or_else(|_| run.bytes.clone(), |h| filler(&h));
-        if run.count == 1 && kept == run.bytes {
+        let retained =
+            BatchHeader::read(&run.bytes).map_or_else(|_| run.bytes.clone(), |h| filler(&h));
+        if run.count == 1 && retained == run.bytes {
             // It already is that empty batch, so leave it in place.
-            self.removed.pop();
+            self.removals.pop();
             self.bytes_removed -= u64::from(run.last.len);
             return;
         }
-        self.put(run.base, run.bytes_before, &run.last, kept);
+        self.insert(run.base, run.bytes_before, &run.last, retained);
     }
 
     fn remove(&mut self, base: i64, meta: &BatchMeta) {
-        self.removed.push((base, meta.len));
+        self.removals.push((base, meta.len));
         self.bytes_removed += u64::from(meta.len);
     }
 
-    fn put(&mut self, base: i64, bytes_before: u64, meta: &BatchMeta, bytes: Bytes) {
+    fn insert(&mut self, base: i64, bytes_before: u64, meta: &BatchMeta, bytes: Bytes) {
         let time = BatchHeader::read(&bytes).map(|header| header.max_timestamp);
         let meta = BatchMeta {
             max_timestamp: time.unwrap_or(meta.max_timestamp),
@@ -242,7 +243,7 @@ impl ReplaceBuilder {
             crc: crc32c::crc32c(&bytes),
             ..*meta
         };
-        self.bytes_put += u64::from(meta.len);
-        self.put.push((base, meta, bytes));
+        self.bytes_inserted += u64::from(meta.len);
+        self.inserts.push((base, meta, bytes));
     }
 }

@@ -62,7 +62,7 @@ pub(super) struct Db {
     /// The path to report in errors.
     path: String,
     /// Set once sled has panicked. It is then never called again, not even to close it.
-    broken: AtomicBool,
+    has_panicked: AtomicBool,
 }
 
 impl fmt::Debug for Db {
@@ -87,11 +87,11 @@ impl Db {
             Ok(Ok(db)) => Ok(Self {
                 tree: Some(db),
                 path,
-                broken: AtomicBool::new(false),
+                has_panicked: AtomicBool::new(false),
             }),
             Ok(Err(sled::Error::Io(error))) if is_busy(&error) => Err(OpenError::Busy),
             Ok(Err(error)) => Err(OpenError::Failed(store_error(&path, &error))),
-            Err(_) => Err(OpenError::Failed(panicked(&path))),
+            Err(_) => Err(OpenError::Failed(panic_error(&path))),
         }
     }
 
@@ -99,21 +99,21 @@ impl Db {
         &self,
         call: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
     ) -> Result<T, StoreError> {
-        let Some(db) = self.tree.as_ref().filter(|_| !self.is_broken()) else {
-            return Err(panicked(&self.path));
+        let Some(db) = self.tree.as_ref().filter(|_| !self.has_panicked()) else {
+            return Err(panic_error(&self.path));
         };
         match catch_unwind(AssertUnwindSafe(|| call(db))) {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(error)) => Err(store_error(&self.path, &error)),
             Err(_) => {
-                self.broken.store(true, Ordering::SeqCst);
-                Err(panicked(&self.path))
+                self.has_panicked.store(true, Ordering::SeqCst);
+                Err(panic_error(&self.path))
             }
         }
     }
 
-    fn is_broken(&self) -> bool {
-        self.broken.load(Ordering::SeqCst)
+    fn has_panicked(&self) -> bool {
+        self.has_panicked.load(Ordering::SeqCst)
     }
 
     /// Applies `changes`. They are visible immediately, but not yet durable.
@@ -157,18 +157,22 @@ impl Db {
     }
 
     /// Builds a corruption error with this database's path.
-    pub(super) fn corruption(&self, why: String) -> StoreError {
+    pub(super) fn corruption(&self, reason: String) -> StoreError {
         StoreError::Corrupt {
             path: self.path.clone(),
-            why,
+            why: reason,
         }
     }
 }
 
 // Batch keys consist of the log's creation sequence number and an offset.
 impl BatchLookup for Db {
-    fn floor(&self, birth: u64, offset: i64) -> Result<Option<(i64, BatchMeta)>, StoreError> {
-        let range = keys::batch_prefix(birth)..=keys::batch_key(birth, offset);
+    fn floor(
+        &self,
+        creation_seq: u64,
+        offset: i64,
+    ) -> Result<Option<(i64, BatchMeta)>, StoreError> {
+        let range = keys::batch_prefix(creation_seq)..=keys::batch_key(creation_seq, offset);
         let found =
             self.catching_panics(|db| db.range::<Vec<u8>, _>(range).next_back().transpose())?;
         let Some((key, value)) = found else {
@@ -180,9 +184,9 @@ impl BatchLookup for Db {
         }
     }
 
-    fn bytes(&self, birth: u64, from: i64, upto: i64) -> Result<u64, StoreError> {
+    fn bytes(&self, creation_seq: u64, from: i64, upto: i64) -> Result<u64, StoreError> {
         let mut sum = 0_u64;
-        let range = keys::batch_key(birth, from)..keys::batch_key(birth, upto);
+        let range = keys::batch_key(creation_seq, from)..keys::batch_key(creation_seq, upto);
         self.scan(range, |key, value| {
             let meta = BatchMeta::decode(key, value);
             let meta = meta.ok_or_else(|| self.corruption("corrupt batch entry".to_owned()))?;
@@ -196,7 +200,7 @@ impl BatchLookup for Db {
 impl Drop for Db {
     fn drop(&mut self) {
         let db = self.tree.take();
-        if self.is_broken() {
+        if self.has_panicked() {
             // Closing waits for a thread that may have died. The lock is held until process exit.
             tracing::warn!(
                 path = self.path,
@@ -212,7 +216,7 @@ impl Drop for Db {
     }
 }
 
-fn panicked(path: &str) -> StoreError {
+fn panic_error(path: &str) -> StoreError {
     StoreError::Corrupt {
         path: path.to_owned(),
         why: "sled panicked".to_owned(),

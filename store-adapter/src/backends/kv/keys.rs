@@ -111,7 +111,7 @@ pub(super) fn parse_log_key(key: &[u8]) -> Option<LogId> {
 /// The value of a log's key.
 pub(super) fn encode_log(key: &[u8], entry: &LogEntry) -> Vec<u8> {
     let mut out = Vec::with_capacity(64 + entry.name.len());
-    out.put_u64(entry.birth);
+    out.put_u64(entry.creation_seq);
     out.put_i64(entry.bounds.start);
     out.put_i64(entry.bounds.end);
     for epoch in [entry.epoch, entry.last_epoch] {
@@ -127,7 +127,7 @@ pub(super) fn encode_log(key: &[u8], entry: &LogEntry) -> Vec<u8> {
 /// Decodes the value of a log's key; `None` if it is corrupt.
 pub(super) fn decode_log(key: &[u8], value: &[u8]) -> Option<LogEntry> {
     let mut body = strip_checksum(key, value)?;
-    let birth = body.try_get_u64().ok()?;
+    let creation_seq = body.try_get_u64().ok()?;
     let start = body.try_get_i64().ok()?;
     let end = body.try_get_i64().ok()?;
     let mut epoch = || {
@@ -137,7 +137,7 @@ pub(super) fn decode_log(key: &[u8], value: &[u8]) -> Option<LogEntry> {
     };
     let (current, last) = (epoch()?, epoch()?);
     Some(LogEntry {
-        birth,
+        creation_seq,
         bounds: Bounds { start, end },
         epoch: current,
         last_epoch: last,
@@ -149,15 +149,15 @@ pub(super) fn decode_log(key: &[u8], value: &[u8]) -> Option<LogEntry> {
 }
 
 /// The common prefix of a log's batch keys.
-pub(super) fn batch_prefix(birth: u64) -> Vec<u8> {
+pub(super) fn batch_prefix(creation_seq: u64) -> Vec<u8> {
     let mut key = vec![BATCHES];
-    key.put_u64(birth);
+    key.put_u64(creation_seq);
     key
 }
 
 /// The key of a batch.
-pub(super) fn batch_key(birth: u64, base: i64) -> Vec<u8> {
-    let mut key = batch_prefix(birth);
+pub(super) fn batch_key(creation_seq: u64, base: i64) -> Vec<u8> {
+    let mut key = batch_prefix(creation_seq);
     key.put_i64(base);
     key
 }
@@ -170,26 +170,26 @@ pub(super) fn parse_batch_key(key: &[u8]) -> Option<(u64, i64)> {
 }
 
 /// The key of a chunk of a batch.
-pub(super) fn chunk_key(birth: u64, base: i64, chunk: u32) -> Vec<u8> {
+pub(super) fn chunk_key(creation_seq: u64, base: i64, chunk: u32) -> Vec<u8> {
     let mut key = vec![b'd'];
-    key.put_u64(birth);
+    key.put_u64(creation_seq);
     key.put_i64(base);
     key.put_u32(chunk);
     key
 }
 
 /// The key of a deleted log.
-pub(super) fn deleted_key(birth: u64) -> Vec<u8> {
+pub(super) fn deleted_key(creation_seq: u64) -> Vec<u8> {
     let mut key = vec![DELETED];
-    key.put_u64(birth);
+    key.put_u64(creation_seq);
     key
 }
 
 /// Parses a deleted log's key into its `creation_seq`.
 pub(super) fn parse_deleted_key(key: &[u8]) -> Option<u64> {
     let mut rest = key.strip_prefix(&[DELETED])?;
-    let birth = rest.try_get_u64().ok()?;
-    rest.is_empty().then_some(birth)
+    let creation_seq = rest.try_get_u64().ok()?;
+    rest.is_empty().then_some(creation_seq)
 }
 
 /// Encodes the value of [`LAST_COMMIT_KEY`].
@@ -213,8 +213,8 @@ pub(super) fn with_checksum(key: &[u8], mut value: Vec<u8>) -> Vec<u8> {
 /// Verifies and strips the value's checksum; `None` on a mismatch.
 pub(super) fn strip_checksum<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
     let (body, crc) = value.split_last_chunk::<4>()?;
-    let found = crc32c::crc32c_append(crc32c::crc32c(key), body);
-    (u32::from_be_bytes(*crc) == found).then_some(body)
+    let computed = crc32c::crc32c_append(crc32c::crc32c(key), body);
+    (u32::from_be_bytes(*crc) == computed).then_some(body)
 }
 
 #[cfg(test)]
@@ -230,7 +230,7 @@ mod tests {
         };
         let entry = LogEntry {
             name: Arc::from("orders"),
-            birth: 9,
+            creation_seq: 9,
             bounds: Bounds { start: 4, end: 12 },
             epoch: Some(LeaderEpoch(2)),
             last_epoch: None,

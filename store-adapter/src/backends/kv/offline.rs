@@ -12,7 +12,7 @@ use super::db::{Db, OpenError};
 use super::reader::Reader;
 use super::recovery::{copy, exists, load_metadata, open_panicked, reject_journal_layout};
 use super::rounds::{check_no_commit_lost, read_acknowledged, reject_newer_format};
-use super::shard::{Log, Registry, Shard};
+use super::shard::{Log, LogRegistry, Shard};
 use super::state::LogEntry;
 use super::{kv_dir, sled_dir};
 use crate::backends::embedded::errors::volume_error;
@@ -94,8 +94,11 @@ impl OfflineKv {
                 "{dir}: failed to copy the database to {scratch}: {error}"
             ))
         };
-        let copies = PosixVolume::existing(scratch).map_err(copy_error)?;
-        copies.create_dir_all(&dir).await.map_err(copy_error)?;
+        let scratch_volume = PosixVolume::existing(scratch).map_err(copy_error)?;
+        scratch_volume
+            .create_dir_all(&dir)
+            .await
+            .map_err(copy_error)?;
         for entry in volume.list(&dir).await.map_err(io)? {
             if entry.is_dir {
                 continue;
@@ -103,7 +106,7 @@ impl OfflineKv {
             let path = dir.join(&entry.name);
             let from = volume.open(&path).await.map_err(io)?;
             bytes += from.size().await.map_err(io)?;
-            let to = copies.create_new(&path).await.map_err(copy_error)?;
+            let to = scratch_volume.create_new(&path).await.map_err(copy_error)?;
             copy(&*from, &*to).await.map_err(copy_error)?;
         }
         let db = Db::open(scratch.join(dir.as_str()), dir.to_string(), CACHE_BYTES);
@@ -111,15 +114,15 @@ impl OfflineKv {
             OpenError::Failed(error) => error,
             OpenError::Busy => open_panicked(shard),
         })?;
-        let found = load_metadata(&db)?;
-        check_no_commit_lost(shard, found.last_commit, acknowledged)?;
+        let recovered = load_metadata(&db)?;
+        check_no_commit_lost(shard, recovered.last_commit, acknowledged)?;
         // A `Log` must refer to a shard, although this one has no writer.
-        let closed = Arc::new(Shard::new(shard, 0));
-        let logs = found.table.iter();
+        let stub_shard = Arc::new(Shard::new(shard, 0));
+        let logs = recovered.table.iter();
         let logs: BTreeMap<_, _> = logs
-            .map(|(id, entry)| (*id, offline_log(*id, entry, &closed)))
+            .map(|(id, entry)| (*id, offline_log(*id, entry, &stub_shard)))
             .collect();
-        let live_bytes = logs.values().map(|(_, found)| found.bytes).sum();
+        let live_bytes = logs.values().map(|(_, report)| report.bytes).sum();
         let file = OfflineFile {
             path: dir.to_string(),
             bytes,
@@ -144,7 +147,7 @@ impl OfflineKv {
 
     /// Its logs, in order of their ids.
     pub fn logs(&self) -> impl Iterator<Item = &OfflineLog> {
-        self.logs.values().map(|(_, found)| found)
+        self.logs.values().map(|(_, report)| report)
     }
 
     /// Its database, reported as a single file; empty if there is no database yet.
@@ -162,18 +165,18 @@ impl OfflineKv {
         if from >= log.bounds.end {
             return Ok(Vec::new());
         }
-        let (mut taken, mut bytes) = (Vec::new(), 0_usize);
+        let (mut entries, mut bytes) = (Vec::new(), 0_usize);
         reader.scan(db, from, |base, meta| {
             bytes = bytes.saturating_add(meta.len as usize);
-            let full = bytes > READ_BYTES && !taken.is_empty();
+            let full = bytes > READ_BYTES && !entries.is_empty();
             if full || base >= log.bounds.end {
                 return Ok(false);
             }
-            taken.push((base, *meta));
+            entries.push((base, *meta));
             Ok(true)
         })?;
-        let taken = taken.iter();
-        let batches = taken.map(|(base, meta)| reader.batch(db, *base, meta));
+        let entries = entries.iter();
+        let batches = entries.map(|(base, meta)| reader.batch(db, *base, meta));
         batches.collect()
     }
 
@@ -202,7 +205,7 @@ impl OfflineKv {
 
 fn offline_log(id: LogId, entry: &LogEntry, shard: &Arc<Shard>) -> (Reader, OfflineLog) {
     let log = Log::new(id, entry, shard);
-    let found = OfflineLog {
+    let report = OfflineLog {
         id,
         name: entry.name.to_string(),
         bounds: entry.bounds,
@@ -211,6 +214,6 @@ fn offline_log(id: LogId, entry: &LogEntry, shard: &Arc<Shard>) -> (Reader, Offl
         bytes: log.size().bytes,
         damaged: None,
     };
-    let registry = Arc::new(Registry::default());
-    (Reader { log, registry }, found)
+    let registry = Arc::new(LogRegistry::default());
+    (Reader { log, registry }, report)
 }

@@ -9,14 +9,14 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::db::Db;
 use super::keys::{self, BatchMeta, CHUNK_BYTES};
-use super::shard::{Log, Registry};
+use super::shard::{Log, LogRegistry};
 use super::state::BatchLookup;
-use crate::store::{Bounds, Piece, StoreError, StoredBatch};
+use crate::store::{BatchRange, Bounds, StoreError, StoredBatch};
 
 /// Capacity of a reader task's job queue.
 pub(super) const JOBS_MAX: usize = 1024;
 /// Size up to which consecutive batches are merged into one [`BatchRange`].
-const PIECE_MERGE_BYTES: u64 = 64 << 10;
+const RANGE_MERGE_BYTES: u64 = 64 << 10;
 
 /// A blocking read for a reader task to run.
 pub(super) type Job = Box<dyn FnOnce() + Send>;
@@ -62,7 +62,7 @@ pub(super) struct Reader {
     /// The log.
     pub(super) log: Arc<Log>,
     /// Used after a failed read to check whether the log was deleted concurrently.
-    pub(super) registry: Arc<Registry>,
+    pub(super) registry: Arc<LogRegistry>,
 }
 
 impl Reader {
@@ -74,19 +74,20 @@ impl Reader {
             return Ok(Vec::new());
         }
         self.retry_during_compaction(range.from, |db| {
-            let mut taken = Vec::new();
+            let mut entries = Vec::new();
             let mut bytes = 0_usize;
             self.scan(db, range.from, |base, meta| {
                 bytes = bytes.saturating_add(meta.len as usize);
-                let full = bytes > range.max_bytes && (range.is_strict_limit || !taken.is_empty());
+                let full =
+                    bytes > range.max_bytes && (range.is_strict_limit || !entries.is_empty());
                 if base >= upto || full {
                     return Ok(false);
                 }
-                taken.push((base, *meta));
+                entries.push((base, *meta));
                 Ok(true)
             })?;
-            let mut batches = Vec::with_capacity(taken.len());
-            for (base, meta) in &taken {
+            let mut batches = Vec::with_capacity(entries.len());
+            for (base, meta) in &entries {
                 let batch = self.batch(db, *base, meta)?;
                 // The entry also covers the gap before the batch, so the batch may start later.
                 if batch.base_offset >= upto {
@@ -136,13 +137,17 @@ impl Reader {
 
     /// Lists offset ranges with their sizes and timestamps, for retention, from offset `from` until
     /// they total `min_bytes`.
-    pub(super) fn pieces(&self, from: i64, min_bytes: u64) -> Result<Vec<Piece>, StoreError> {
+    pub(super) fn batch_ranges(
+        &self,
+        from: i64,
+        min_bytes: u64,
+    ) -> Result<Vec<BatchRange>, StoreError> {
         let bounds = self.log.bounds_for(from)?;
         if from >= bounds.end {
             return Ok(Vec::new());
         }
         self.retry_during_compaction(from, |db| {
-            let mut pieces: Vec<Piece> = Vec::new();
+            let mut ranges: Vec<BatchRange> = Vec::new();
             let mut bytes = 0;
             self.scan(db, from, |base, meta| {
                 if base >= bounds.end {
@@ -154,9 +159,9 @@ impl Reader {
                     meta.append_ms
                 };
                 let len = u64::from(meta.len);
-                match pieces
+                match ranges
                     .last_mut()
-                    .filter(|last| last.bytes < PIECE_MERGE_BYTES)
+                    .filter(|last| last.bytes < RANGE_MERGE_BYTES)
                 {
                     Some(last) => {
                         last.last = meta.last;
@@ -164,7 +169,7 @@ impl Reader {
                         last.max_timestamp = last.max_timestamp.max(time);
                     }
                     None if bytes >= min_bytes => return Ok(false),
-                    None => pieces.push(Piece {
+                    None => ranges.push(BatchRange {
                         base: base.max(from),
                         last: meta.last,
                         bytes: len,
@@ -174,7 +179,7 @@ impl Reader {
                 bytes += len;
                 Ok(true)
             })?;
-            Ok(pieces)
+            Ok(ranges)
         })
     }
 
@@ -186,13 +191,13 @@ impl Reader {
         work: impl Fn(&Db) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         loop {
-            let before = self.log.compaction_seq();
+            let seq_before = self.log.compaction_seq();
             let db = self.log.shard.db()?;
-            let done = work(&db);
+            let result = work(&db);
             // As in a seqlock, the counter is odd during a replacement.
-            let raced = before % 2 == 1 || self.log.compaction_seq() != before;
-            if !(raced && matches!(done, Err(StoreError::Corrupt { .. }))) {
-                return self.classify_failure(from, done);
+            let raced = seq_before % 2 == 1 || self.log.compaction_seq() != seq_before;
+            if !(raced && matches!(result, Err(StoreError::Corrupt { .. }))) {
+                return self.classify_failure(from, result);
             }
             std::thread::yield_now();
         }
@@ -206,9 +211,9 @@ impl Reader {
         from: i64,
         mut visit: impl FnMut(i64, &BatchMeta) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
-        let birth = self.log.birth;
+        let creation_seq = self.log.creation_seq;
         let missing = |at| db.corruption(format!("log {}: no batch at offset {at}", self.log.id));
-        let floor = db.floor(birth, from)?;
+        let floor = db.floor(creation_seq, from)?;
         let (base, meta) = floor
             .filter(|(_, meta)| meta.last >= from)
             .ok_or_else(|| missing(from))?;
@@ -216,7 +221,8 @@ impl Reader {
             return Ok(());
         }
         let mut next = meta.last.saturating_add(1);
-        let range = keys::batch_key(birth, next)..keys::batch_prefix(birth.saturating_add(1));
+        let range =
+            keys::batch_key(creation_seq, next)..keys::batch_prefix(creation_seq.saturating_add(1));
         db.scan(range, |key, value| {
             let base = keys::parse_batch_key(key).map(|(_, base)| base);
             let meta = BatchMeta::decode(key, value);
@@ -245,7 +251,7 @@ impl Reader {
             ))
         };
         let len = meta.len as usize;
-        let chunk_key = |chunk| keys::chunk_key(self.log.birth, base, chunk);
+        let chunk_key = |chunk| keys::chunk_key(self.log.creation_seq, base, chunk);
         let bytes = if len <= CHUNK_BYTES {
             db.get(&chunk_key(0))?.ok_or_else(corrupt)?
         } else {
@@ -276,7 +282,7 @@ impl Reader {
             return read;
         };
         let registered = self.registry.get(self.log.id);
-        if registered.is_none_or(|log| log.birth != self.log.birth) {
+        if registered.is_none_or(|log| log.creation_seq != self.log.creation_seq) {
             self.log.shard.check()?;
             return Err(StoreError::NotFound);
         }

@@ -16,8 +16,8 @@ use bytes::Bytes;
 
 use super::db::{Db, OpenError};
 use super::keys::{self, BatchMeta};
-use super::rounds::{CommitCounter, corruption, reject_newer_format, rounds_path};
-use super::state::{LogEntry, Table};
+use super::rounds::{CommitCounter, corruption, counter_path, reject_newer_format};
+use super::state::{LogEntry, LogTable};
 use super::{KvConfig, kv_dir, sled_dir};
 use crate::backends::embedded::dirs::journal_dir;
 use crate::backends::embedded::errors::{owned_error, volume_error};
@@ -39,7 +39,7 @@ const COPY_BYTES: usize = 8 << 20;
 #[derive(Debug)]
 pub(super) struct OpenRequest<'a> {
     pub(super) env: &'a Env,
-    pub(super) owned: &'a OwnedFiles,
+    pub(super) owned_files: &'a OwnedFiles,
     /// The data volume's root directory, because sled opens its files directly.
     pub(super) root: &'a Path,
     pub(super) config: &'a KvConfig,
@@ -58,29 +58,29 @@ pub(super) struct OpenedShard {
     /// sled's data file, opened so that the writer can sync it.
     pub(super) file: Arc<dyn VolumeFile>,
     /// Counts group commits outside the database (`INV-S6`).
-    pub(super) rounds: CommitCounter,
-    pub(super) recovered: Recovered,
+    pub(super) commit_counter: CommitCounter,
+    pub(super) recovered: RecoveredState,
 }
 
 /// The state recovered from a database.
 #[derive(Debug, Default)]
-pub(super) struct Recovered {
+pub(super) struct RecoveredState {
     /// The logs.
-    pub(super) table: Table,
+    pub(super) table: LogTable,
     /// The number of the last group commit.
     pub(super) last_commit: u64,
     /// The next log's creation sequence number, which will prefix its batches' keys.
-    pub(super) next_birth: u64,
+    pub(super) next_creation_seq: u64,
     /// Creation sequence numbers of deleted logs that still have keys.
-    pub(super) deleted: BTreeSet<u64>,
+    pub(super) deleted_logs: BTreeSet<u64>,
     /// Logs that still have batches below the log start offset.
-    pub(super) trimmed: BTreeSet<LogId>,
+    pub(super) trimmed_logs: BTreeSet<LogId>,
 }
 
 /// Claims and opens a shard.
 pub(super) async fn open(request: &OpenRequest<'_>) -> Result<OpenedShard, StoreError> {
     let (shard, config) = (request.shard, request.config);
-    let volume = request.owned.volume();
+    let volume = request.owned_files.volume();
     reject_newer_format(volume, shard).await?;
     reject_journal_layout(volume, shard).await?;
     let owner = CurrentOwner {
@@ -88,15 +88,18 @@ pub(super) async fn open(request: &OpenRequest<'_>) -> Result<OpenedShard, Store
         broker: config.broker,
         instance: request.owner.instance,
     };
-    let claim = request.owned.take_over(Area::Shard(shard), owner).await;
+    let claim = request
+        .owned_files
+        .take_over(Area::Shard(shard), owner)
+        .await;
     let claim = claim.map_err(|error| owned_error(&error))?;
     let io = |error: VolumeError| volume_error(&error);
     volume.create_dir_all(&sled_dir(shard)).await.map_err(io)?;
     let is_new = !exists(volume, &sled_dir(shard), "db").await.map_err(io)?;
-    let mut rounds = CommitCounter::open(volume, shard, is_new).await?;
+    let mut counter = CommitCounter::open(volume, shard, is_new).await?;
     if is_new {
         // A missing database is valid only if no commit was ever acknowledged.
-        rounds.check(shard, 0)?;
+        counter.check(shard, 0)?;
     } else {
         if request.sync_failed.load(Ordering::SeqCst) {
             rewrite(volume, shard).await.map_err(io)?;
@@ -107,9 +110,9 @@ pub(super) async fn open(request: &OpenRequest<'_>) -> Result<OpenedShard, Store
     // Opening the database also writes to it.
     sync_and_record_failure(request).await?;
     let recovered = load_metadata(&db)?;
-    rounds.check(shard, recovered.last_commit)?;
+    counter.check(shard, recovered.last_commit)?;
     if config.flush == FlushPolicy::Fsync {
-        rounds.rewrite(recovered.last_commit).await.map_err(io)?;
+        counter.rewrite(recovered.last_commit).await.map_err(io)?;
     }
     let file = volume.open(&sled_dir(shard).join("db")).await.map_err(io)?;
     claim.check().await.map_err(|error| owned_error(&error))?;
@@ -117,7 +120,7 @@ pub(super) async fn open(request: &OpenRequest<'_>) -> Result<OpenedShard, Store
         claim,
         db: Arc::new(db),
         file,
-        rounds,
+        commit_counter: counter,
         recovered,
     })
 }
@@ -148,7 +151,7 @@ pub(crate) async fn reject_kv_layout(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
 ) -> Result<(), StoreError> {
-    let path = rounds_path(shard);
+    let path = counter_path(shard);
     match volume.open(&path).await {
         Ok(_) => Err(StoreError::Offline(format!(
             "{}: the shard uses the kv layout; start the broker with --store 'sled:?layout=kv'",
@@ -170,7 +173,7 @@ pub(super) async fn exists(
 
 /// Calls [`sync`] and records a failure in `request.sync_failed`.
 async fn sync_and_record_failure(request: &OpenRequest<'_>) -> Result<(), StoreError> {
-    let synced = sync(request.owned.volume(), request.shard).await;
+    let synced = sync(request.owned_files.volume(), request.shard).await;
     request
         .sync_failed
         .fetch_or(synced.is_err(), Ordering::SeqCst);
@@ -246,37 +249,37 @@ async fn lock_and_open(request: &OpenRequest<'_>) -> Result<Db, StoreError> {
 }
 
 /// Reads all metadata, but no batch bytes, and checks that it is consistent.
-pub(super) fn load_metadata(db: &Db) -> Result<Recovered, StoreError> {
-    let mut found = Recovered::default();
+pub(super) fn load_metadata(db: &Db) -> Result<RecoveredState, StoreError> {
+    let mut state = RecoveredState::default();
     if let Some(value) = db.get(keys::LAST_COMMIT_KEY)? {
         let number = keys::decode_commit_number(&value);
-        found.last_commit =
+        state.last_commit =
             number.ok_or_else(|| db.corruption("corrupt group commit number".to_owned()))?;
     }
     db.scan(
         vec![keys::DELETED]..vec![keys::DELETED + 1],
         |key, value| {
-            let birth =
+            let creation_seq =
                 keys::parse_deleted_key(key).filter(|_| keys::strip_checksum(key, value).is_some());
-            let birth =
-                birth.ok_or_else(|| db.corruption("corrupt deleted-log entry".to_owned()))?;
-            found.next_birth = found.next_birth.max(birth + 1);
-            found.deleted.insert(birth);
+            let creation_seq = creation_seq
+                .ok_or_else(|| db.corruption("corrupt deleted-log entry".to_owned()))?;
+            state.next_creation_seq = state.next_creation_seq.max(creation_seq + 1);
+            state.deleted_logs.insert(creation_seq);
             Ok(true)
         },
     )?;
     db.scan(vec![keys::LOGS]..vec![keys::LOGS + 1], |key, value| {
         let log = keys::parse_log_key(key).zip(keys::decode_log(key, value));
         let (log, entry) = log.ok_or_else(|| db.corruption("corrupt log entry".to_owned()))?;
-        found.next_birth = found.next_birth.max(entry.birth + 1);
-        found.table.insert(log, entry);
+        state.next_creation_seq = state.next_creation_seq.max(entry.creation_seq + 1);
+        state.table.insert(log, entry);
         Ok(true)
     })?;
-    if found.last_commit == 0 && !(found.table.is_empty() && found.deleted.is_empty()) {
+    if state.last_commit == 0 && !(state.table.is_empty() && state.deleted_logs.is_empty()) {
         return Err(db.corruption("the group commit number is missing".to_owned()));
     }
-    check_batches(db, &mut found)?;
-    Ok(found)
+    check_batches(db, &mut state)?;
+    Ok(state)
 }
 
 /// The progress of the scan through one log's batch entries.
@@ -290,32 +293,32 @@ struct LogScan<'a> {
 }
 
 /// Checks that each log's batch entries are contiguous from its start offset to its end offset.
-fn check_batches(db: &Db, found: &mut Recovered) -> Result<(), StoreError> {
+fn check_batches(db: &Db, state: &mut RecoveredState) -> Result<(), StoreError> {
     let mut scans: BTreeMap<u64, LogScan<'_>> = BTreeMap::new();
-    for (log, entry) in &found.table {
+    for (log, entry) in &state.table {
         let scan = LogScan {
             log: *log,
             entry,
             next: None,
             bytes: 0,
         };
-        scans.insert(entry.birth, scan);
+        scans.insert(entry.creation_seq, scan);
     }
     let mut trimmed = BTreeSet::new();
     db.scan(
         vec![keys::BATCHES]..vec![keys::BATCHES + 1],
         |key, value| {
             let batch = keys::parse_batch_key(key).zip(BatchMeta::decode(key, value));
-            let ((birth, base), meta) =
+            let ((creation_seq, base), meta) =
                 batch.ok_or_else(|| db.corruption("corrupt batch entry".to_owned()))?;
-            match scans.get_mut(&birth) {
+            match scans.get_mut(&creation_seq) {
                 Some(scan) => {
                     if meta.last < scan.entry.bounds.start {
                         trimmed.insert(scan.log);
                     }
                     scan.step(db, base, &meta)?;
                 }
-                None if found.deleted.contains(&birth) => {}
+                None if state.deleted_logs.contains(&creation_seq) => {}
                 None => return Err(db.corruption("a batch belongs to an unknown log".to_owned())),
             }
             Ok(true)
@@ -323,11 +326,11 @@ fn check_batches(db: &Db, found: &mut Recovered) -> Result<(), StoreError> {
     )?;
     let compacted_bytes = scans.values().map(|scan| Ok((scan.log, scan.finish(db)?)));
     for (log, compacted_bytes) in compacted_bytes.collect::<Result<Vec<_>, StoreError>>()? {
-        if let Some(entry) = found.table.get_mut(&log) {
+        if let Some(entry) = state.table.get_mut(&log) {
             entry.bytes_compacted = compacted_bytes;
         }
     }
-    found.trimmed = trimmed;
+    state.trimmed_logs = trimmed;
     Ok(())
 }
 

@@ -29,11 +29,11 @@ const FILE_LEN: usize = 3 * SECTOR;
 pub(super) struct CommitCounter {
     file: Arc<dyn VolumeFile>,
     /// The number of the last recorded group commit.
-    acknowledged: u64,
+    last_acknowledged: u64,
 }
 
 /// The path of a shard's counter file.
-pub(super) fn rounds_path(shard: ShardId) -> VolumePath {
+pub(super) fn counter_path(shard: ShardId) -> VolumePath {
     kv_dir(shard).join("rounds")
 }
 
@@ -42,16 +42,16 @@ pub(super) async fn reject_newer_format(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
 ) -> Result<(), StoreError> {
-    let path = rounds_path(shard);
+    let path = counter_path(shard);
     let head = match volume.open(&path).await {
         Ok(file) => file.read_at(0, SECTOR).await,
         Err(error) if error.is_not_found() => return Ok(()),
         Err(error) => Err(error),
     };
     match version(&head.map_err(|error| volume_error(&error))?) {
-        Some(found) if found > FORMAT_VERSION => Err(StoreError::Offline(format!(
-            "{path}: unsupported kv format {found} (newest supported: {FORMAT_VERSION}); nothing \
-             was changed"
+        Some(file_version) if file_version > FORMAT_VERSION => Err(StoreError::Offline(format!(
+            "{path}: unsupported kv format {file_version} (newest supported: {FORMAT_VERSION}); \
+             nothing was changed"
         ))),
         _ => Ok(()),
     }
@@ -64,9 +64,9 @@ impl CommitCounter {
         shard: ShardId,
         is_new: bool,
     ) -> Result<Self, StoreError> {
-        let path = rounds_path(shard);
+        let path = counter_path(shard);
         let opened = match volume.open_write(&path).await {
-            Ok(file) => read(&file).await.map(|found| (file, found)),
+            Ok(file) => read(&file).await.map(|recorded| (file, recorded)),
             Err(error) if error.is_not_found() && is_new => {
                 let created = volume.create_new(&path).await;
                 created.map(|file| (file, Some(None)))
@@ -74,8 +74,8 @@ impl CommitCounter {
             Err(error) if error.is_not_found() => return Err(missing_file(&path)),
             Err(error) => Err(error),
         };
-        let (file, found) = opened.map_err(|error| volume_error(&error))?;
-        let acknowledged = match found {
+        let (file, recorded) = opened.map_err(|error| volume_error(&error))?;
+        let acknowledged = match recorded {
             Some(Some(commit)) => commit,
             // The file was just created, or a crash interrupted its initialization.
             Some(None) if is_new => {
@@ -84,17 +84,20 @@ impl CommitCounter {
             }
             _ => return Err(corruption(&path, "the file is corrupt")),
         };
-        Ok(Self { file, acknowledged })
+        Ok(Self {
+            file,
+            last_acknowledged: acknowledged,
+        })
     }
 
     /// Fails if a database that ends at `db_commit` has lost acknowledged commits.
-    pub(super) fn check(&self, shard: ShardId, found: u64) -> Result<(), StoreError> {
-        check_no_commit_lost(shard, found, self.acknowledged)
+    pub(super) fn check(&self, shard: ShardId, db_commit: u64) -> Result<(), StoreError> {
+        check_no_commit_lost(shard, db_commit, self.last_acknowledged)
     }
 
     /// Durably records that the database contains commit `commit`, which may then be acknowledged.
     pub(super) async fn acknowledge(&mut self, commit: u64) -> Result<(), VolumeError> {
-        if commit <= self.acknowledged {
+        if commit <= self.last_acknowledged {
             return Ok(());
         }
         self.write(commit).await
@@ -113,7 +116,7 @@ impl CommitCounter {
         let bytes = encode(slot, commit);
         self.file.write_at(offset, &[bytes]).await?;
         self.file.sync_data().await?;
-        self.acknowledged = commit;
+        self.last_acknowledged = commit;
         Ok(())
     }
 }
@@ -125,14 +128,14 @@ pub(super) async fn read_acknowledged(
     shard: ShardId,
     is_new: bool,
 ) -> Result<u64, StoreError> {
-    let path = rounds_path(shard);
-    let found = match volume.open(&path).await {
+    let path = counter_path(shard);
+    let recorded = match volume.open(&path).await {
         Ok(file) => read(&file).await,
         Err(error) if error.is_not_found() && is_new => Ok(Some(None)),
         Err(error) if error.is_not_found() => return Err(missing_file(&path)),
         Err(error) => Err(error),
     };
-    match found.map_err(|error| volume_error(&error))? {
+    match recorded.map_err(|error| volume_error(&error))? {
         Some(Some(commit)) => Ok(commit),
         Some(None) if is_new => Ok(0),
         _ => Err(corruption(&path, "the file is corrupt")),
@@ -142,18 +145,18 @@ pub(super) async fn read_acknowledged(
 /// Rejects a database whose last commit is before the last acknowledged one (`INV-S6`).
 pub(super) fn check_no_commit_lost(
     shard: ShardId,
-    found: u64,
+    db_commit: u64,
     acknowledged: u64,
 ) -> Result<(), StoreError> {
-    if found >= acknowledged {
+    if db_commit >= acknowledged {
         return Ok(());
     }
-    let why = format!(
-        "the database ends at group commit {found}, but {} records that group commit \
+    let reason = format!(
+        "the database ends at group commit {db_commit}, but {} records that group commit \
          {acknowledged} was acknowledged",
-        rounds_path(shard)
+        counter_path(shard)
     );
-    Err(corruption(&kv_dir(shard), &why))
+    Err(corruption(&kv_dir(shard), &reason))
 }
 
 fn missing_file(path: &VolumePath) -> StoreError {
@@ -165,10 +168,10 @@ fn slot_of(commit: u64) -> usize {
 }
 
 /// Builds a corruption error, which keeps the shard offline.
-pub(super) fn corruption(path: &VolumePath, why: &str) -> StoreError {
+pub(super) fn corruption(path: &VolumePath, reason: &str) -> StoreError {
     StoreError::Corrupt {
         path: path.to_string(),
-        why: why.to_owned(),
+        why: reason.to_owned(),
     }
 }
 
@@ -182,7 +185,7 @@ async fn read(file: &Arc<dyn VolumeFile>) -> Result<Option<Option<u64>>, VolumeE
     let slots = bytes.get(SECTOR..).unwrap_or_default();
     let has_no_slots = slots.iter().all(|byte| *byte == 0);
     let mut pairs = bytes.iter().zip(initial_content());
-    let torn = pairs.all(|(byte, first)| *byte == 0 || *byte == first);
+    let torn = pairs.all(|(byte, initial)| *byte == 0 || *byte == initial);
     Ok((has_no_slots || torn).then_some(None))
 }
 
@@ -268,17 +271,17 @@ mod tests {
             let mut rounds = CommitCounter::open(&volume, shard, true).await.unwrap();
             for commit in 1..=5 {
                 rounds.acknowledge(commit).await.unwrap();
-                assert_eq!(rounds.acknowledged, commit);
+                assert_eq!(rounds.last_acknowledged, commit);
             }
             let reopened = CommitCounter::open(&volume, shard, false).await.unwrap();
-            assert_eq!(reopened.acknowledged, 5);
+            assert_eq!(reopened.last_acknowledged, 5);
             assert!(reopened.check(shard, 5).is_ok() && reopened.check(shard, 4).is_err());
-            let file = volume.open_write(&rounds_path(shard)).await.unwrap();
+            let file = volume.open_write(&counter_path(shard)).await.unwrap();
             let wrong = [Bytes::from_static(b"?")];
             let torn = file.write_at(2 * SECTOR as u64 + 3, &wrong);
             torn.await.unwrap();
             let reopened = CommitCounter::open(&volume, shard, false).await.unwrap();
-            assert_eq!(reopened.acknowledged, 4);
+            assert_eq!(reopened.last_acknowledged, 4);
             let torn = file.write_at(SECTOR as u64 + 3, &wrong);
             torn.await.unwrap();
             assert!(CommitCounter::open(&volume, shard, false).await.is_err());
@@ -294,7 +297,7 @@ mod tests {
             for sectors in [0..1, 0..2, 1..2, 1..3, 2..3] {
                 let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
                 volume.create_dir_all(&kv_dir(shard)).await.unwrap();
-                let file = volume.create_new(&rounds_path(shard)).await.unwrap();
+                let file = volume.create_new(&counter_path(shard)).await.unwrap();
                 let mut torn = vec![0; FILE_LEN];
                 let written = SECTOR * sectors.start..SECTOR * sectors.end;
                 torn[written.clone()].copy_from_slice(&initial_content()[written]);
@@ -306,7 +309,7 @@ mod tests {
                 let mut rounds = CommitCounter::open(&volume, shard, true).await.unwrap();
                 rounds.acknowledge(1).await.unwrap();
                 let reopened = CommitCounter::open(&volume, shard, false).await.unwrap();
-                assert_eq!(reopened.acknowledged, 1);
+                assert_eq!(reopened.last_acknowledged, 1);
             }
         });
     }
@@ -351,7 +354,7 @@ mod tests {
             let reopened = CommitCounter::open(&volume, ShardId(0), false)
                 .await
                 .unwrap();
-            assert_eq!(reopened.acknowledged, 1, "{seed}");
+            assert_eq!(reopened.last_acknowledged, 1, "{seed}");
         }
     }
 
@@ -364,7 +367,7 @@ mod tests {
             hook.0.store(true, Ordering::SeqCst);
             assert!(rounds.acknowledge(1).await.is_err());
             let mut rounds = CommitCounter::open(&volume, shard, false).await.unwrap();
-            assert_eq!(rounds.acknowledged, 1);
+            assert_eq!(rounds.last_acknowledged, 1);
             rounds.rewrite(1).await.unwrap();
             assert_survives_power_cuts(&memory, &hook).await;
         });
@@ -392,7 +395,7 @@ mod tests {
         for commit in 4..=5 {
             rounds.acknowledge(commit).await.unwrap();
         }
-        volume.read(&rounds_path(shard), 1 << 20).await.unwrap()
+        volume.read(&counter_path(shard), 1 << 20).await.unwrap()
     }
 
     #[test]
@@ -415,7 +418,7 @@ mod tests {
                 let found = version(&bytes);
                 assert!(found.is_none_or(|found| found == FORMAT_VERSION), "{bit}");
             }
-            let path = rounds_path(shard);
+            let path = counter_path(shard);
             for len in 0..FILE_LEN {
                 volume.remove(&path).await.unwrap();
                 let file = volume.create_new(&path).await.unwrap();

@@ -12,7 +12,7 @@ use super::state::LogEntry;
 use crate::backends::embedded::queue::Queue;
 use crate::backends::embedded::shards::QueuedShard;
 use crate::ids::{LogId, ShardId};
-use crate::store::registry::Registered;
+use crate::store::registry::RegistryEntry;
 use crate::store::{Bounds, Size, StoreError};
 use crate::volume::VolumePath;
 
@@ -39,7 +39,7 @@ impl Shard {
 
     /// Fails with the reason if the shard is closed.
     pub(super) fn check(&self) -> Result<(), StoreError> {
-        self.queue.closed().map_or(Ok(()), Err)
+        self.queue.close_reason().map_or(Ok(()), Err)
     }
 
     /// The database.
@@ -80,7 +80,7 @@ pub(super) struct Log {
     /// The topic's name.
     pub(super) name: Arc<str>,
     /// Its creation sequence number, which is part of its batches' keys.
-    pub(super) birth: u64,
+    pub(super) creation_seq: u64,
     /// Its shard.
     pub(super) shard: Arc<Shard>,
     /// Log start offset and durable end offset.
@@ -96,7 +96,7 @@ impl Log {
         Arc::new(Self {
             id,
             name: Arc::clone(&entry.name),
-            birth: entry.birth,
+            creation_seq: entry.creation_seq,
             shard: Arc::clone(shard),
             bounds: watch::Sender::new(entry.bounds),
             size: Mutex::new(size(entry)),
@@ -151,7 +151,7 @@ pub(super) fn size(entry: &LogEntry) -> Size {
     }
 }
 
-impl Registered for Log {
+impl RegistryEntry for Log {
     fn id(&self) -> LogId {
         self.id
     }
@@ -162,4 +162,4 @@ impl Registered for Log {
 }
 
 /// The logs of all shards that were opened.
-pub(super) type Registry = crate::store::registry::Registry<Log>;
+pub(super) type LogRegistry = crate::store::registry::Registry<Log>;

@@ -17,16 +17,16 @@ const DELETE_GROWTH_DIVISOR: u64 = 3;
 #[derive(Debug, Default)]
 pub(super) struct SpaceEstimate {
     /// Bytes of the batches of all logs.
-    live: u64,
+    live_bytes: u64,
     /// The peak value of `live_bytes`.
-    peak: u64,
+    peak_bytes: u64,
 }
 
 impl SpaceEstimate {
     /// Records that a log's size changed from `before` to `after` bytes.
     pub(super) fn record_resize(&mut self, before: u64, after: u64) {
-        self.live = self.live.saturating_sub(before).saturating_add(after);
-        self.peak = self.peak.max(self.live);
+        self.live_bytes = self.live_bytes.saturating_sub(before).saturating_add(after);
+        self.peak_bytes = self.peak_bytes.max(self.live_bytes);
     }
 
     /// Whether compaction may write `bytes`. It may use the space that appends must leave free.
@@ -35,16 +35,18 @@ impl SpaceEstimate {
     }
 
     /// Whether the file can grow by an append of `bytes`, and the configured `reserve` is free.
-    pub(super) fn can_grow_file(bytes: u64, len: u64, space: Space, reserve: Reserve) -> bool {
-        space.free >= required_free(bytes) + len / DELETE_GROWTH_DIVISOR
+    pub(super) fn can_grow_file(bytes: u64, file_len: u64, space: Space, reserve: Reserve) -> bool {
+        space.free >= required_free(bytes) + file_len / DELETE_GROWTH_DIVISOR
             && !reserve.is_breached(space)
     }
 
     /// Whether `bytes` fit into the file without growing it, once obsolete keys are removed. The
     /// live data may fill three quarters of the file's estimated capacity.
-    pub(super) fn fits_in_file(&self, bytes: u64, len: u64, space: Space) -> bool {
-        let capacity = self.peak.clamp(len / SPACE_AMPLIFICATION, len);
-        self.live.saturating_add(bytes) <= capacity - capacity / 4
+    pub(super) fn fits_in_file(&self, bytes: u64, file_len: u64, space: Space) -> bool {
+        let capacity = self
+            .peak_bytes
+            .clamp(file_len / SPACE_AMPLIFICATION, file_len);
+        self.live_bytes.saturating_add(bytes) <= capacity - capacity / 4
             && space.free >= required_free(bytes)
     }
 }

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::db::Changes;
 use super::keys::{self, BatchMeta, CHUNK_BYTES};
-use crate::backends::embedded::queue::{Command, Queued, Reply, respond};
+use crate::backends::embedded::queue::{Command, QueuedCommand, Reply, respond};
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::{Append, Bounds, LogState, Op, StoreError};
 
@@ -19,7 +19,7 @@ pub(super) struct LogEntry {
     /// The topic's name.
     pub(super) name: Arc<str>,
     /// Its creation sequence number, which is part of its batches' keys.
-    pub(super) birth: u64,
+    pub(super) creation_seq: u64,
     /// The log start and end offsets.
     pub(super) bounds: Bounds,
     /// The leader epoch that last acquired the log.
@@ -42,37 +42,37 @@ pub(crate) struct Replace {
     /// The leader epoch with which the caller acquired the log.
     pub(super) epoch: LeaderEpoch,
     /// The log's creation sequence number.
-    pub(super) birth: u64,
+    pub(super) creation_seq: u64,
     /// The value of [`super::shard::Log::compaction_seq`] when the batches were read.
     pub(super) compaction_seq: u64,
     /// Last offset of the first batch that was read.
     pub(super) first_batch_last: i64,
     /// Each batch to remove: the offset in its database key, and its size.
-    pub(super) removed: Vec<(i64, u32)>,
+    pub(super) removals: Vec<(i64, u32)>,
     /// Each batch to insert: the first offset that its row covers, its metadata and its bytes.
-    pub(super) put: Vec<(i64, BatchMeta, Bytes)>,
+    pub(super) inserts: Vec<(i64, BatchMeta, Bytes)>,
 }
 
 impl Replace {
     /// Total size of the batches to insert.
     pub(crate) fn bytes(&self) -> usize {
-        self.put.iter().map(|(_, _, bytes)| bytes.len()).sum()
+        self.inserts.iter().map(|(_, _, bytes)| bytes.len()).sum()
     }
 }
 
 /// The logs in one database.
-pub(super) type Table = BTreeMap<LogId, LogEntry>;
+pub(super) type LogTable = BTreeMap<LogId, LogEntry>;
 
 /// A response that is held until the group commit is durable.
 #[derive(Debug)]
-pub(super) enum Pending {
+pub(super) enum PendingReply {
     /// For a write, creation, deletion or replacement.
     Done(Reply<()>),
     /// For an `acquire`.
     Acquired(LogId, Reply<LogState>),
 }
 
-impl Pending {
+impl PendingReply {
     /// Responds with `error`.
     pub(super) fn fail(self, error: StoreError) {
         match self {
@@ -83,68 +83,69 @@ impl Pending {
 }
 
 /// The new state of each changed log; `None` if it is deleted.
-type Changed = BTreeMap<LogId, Option<LogEntry>>;
+type ChangedLogs = BTreeMap<LogId, Option<LogEntry>>;
 
 /// A group commit being planned.
 #[derive(Debug)]
-pub(super) struct Plan<'a> {
-    table: &'a Table,
+pub(super) struct CommitPlan<'a> {
+    table: &'a LogTable,
     max_append: usize,
-    next_birth: u64,
-    changed: Changed,
+    next_creation_seq: u64,
+    changed_logs: ChangedLogs,
     /// The base offset and metadata of this commit's batches, per log and in offset order.
-    appended: BTreeMap<LogId, Vec<(i64, BatchMeta)>>,
-    deleted: Vec<u64>,
-    replaced: Option<LogId>,
+    new_batches: BTreeMap<LogId, Vec<(i64, BatchMeta)>>,
+    deleted_logs: Vec<u64>,
+    compacted_log: Option<LogId>,
     changes: Changes,
-    pending: Vec<Pending>,
+    replies: Vec<PendingReply>,
 }
 
 /// A planned group commit, ready to be written.
 #[derive(Debug)]
 pub(super) struct GroupCommit {
     /// The new state of the changed logs.
-    pub(super) changed: Changed,
+    pub(super) changed_logs: ChangedLogs,
     /// Creation sequence numbers of the logs that are deleted.
-    pub(super) deleted: Vec<u64>,
+    pub(super) deleted_logs: Vec<u64>,
     /// The log that this commit compacts, if any.
-    pub(super) replaced: Option<LogId>,
+    pub(super) compacted_log: Option<LogId>,
     /// The changes to the sled tree.
     pub(super) changes: Changes,
     /// The responses to send once the commit is durable.
-    pub(super) pending: Vec<Pending>,
+    pub(super) replies: Vec<PendingReply>,
     /// The next log's creation sequence number.
-    pub(super) next_birth: u64,
+    pub(super) next_creation_seq: u64,
 }
 
 /// Looks up batch rows: the database stores one row per batch.
 pub(super) trait BatchLookup {
     /// The base offset and metadata of the last row that begins at or before `offset`.
-    fn floor(&self, birth: u64, offset: i64) -> Result<Option<(i64, BatchMeta)>, StoreError>;
+    fn floor(&self, creation_seq: u64, offset: i64)
+    -> Result<Option<(i64, BatchMeta)>, StoreError>;
 
     /// Bytes of the batches whose rows begin in `from..upto`.
-    fn bytes(&self, birth: u64, from: i64, upto: i64) -> Result<u64, StoreError>;
+    fn bytes(&self, creation_seq: u64, from: i64, upto: i64) -> Result<u64, StoreError>;
 }
 
-impl<'a> Plan<'a> {
+impl<'a> CommitPlan<'a> {
     /// An empty plan.
-    pub(super) fn new(table: &'a Table, max_append: usize, next_birth: u64) -> Self {
+    pub(super) fn new(table: &'a LogTable, max_append: usize, next_creation_seq: u64) -> Self {
         Self {
             table,
             max_append,
-            next_birth,
-            changed: Changed::new(),
-            appended: BTreeMap::new(),
-            deleted: Vec::new(),
-            replaced: None,
+            next_creation_seq,
+            changed_logs: ChangedLogs::new(),
+            new_batches: BTreeMap::new(),
+            deleted_logs: Vec::new(),
+            compacted_log: None,
             changes: Changes::default(),
-            pending: Vec::new(),
+            replies: Vec::new(),
         }
     }
 
     /// The log's state, including the changes planned so far.
     fn get(&self, log: LogId) -> Option<&LogEntry> {
-        match self.changed.get(&log) {
+        match self.changed_logs.get(&log) {
             Some(changed) => changed.as_ref(),
             None => self.table.get(&log),
         }
@@ -153,12 +154,12 @@ impl<'a> Plan<'a> {
     /// Plans or rejects a command. `Err` means that the database failed, which aborts the commit.
     pub(super) fn add(
         &mut self,
-        queued: Queued,
+        queued: QueuedCommand,
         lookup: &impl BatchLookup,
     ) -> Result<(), StoreError> {
         match queued.command {
-            Command::Group(ops, reply) => match self.atomic_write(&ops, lookup) {
-                Ok(()) => self.pending.push(Pending::Done(reply)),
+            Command::AtomicWrite(ops, reply) => match self.atomic_write(&ops, lookup) {
+                Ok(()) => self.replies.push(PendingReply::Done(reply)),
                 Err(error @ (StoreError::Corrupt { .. } | StoreError::Offline(_))) => {
                     respond(reply, Err(error.clone()));
                     return Err(error);
@@ -167,24 +168,24 @@ impl<'a> Plan<'a> {
             },
             Command::Create(log, name, reply) => {
                 self.create(log, &name);
-                self.pending.push(Pending::Done(reply));
+                self.replies.push(PendingReply::Done(reply));
             }
             Command::Delete(topic, reply) => {
                 self.delete(topic);
-                self.pending.push(Pending::Done(reply));
+                self.replies.push(PendingReply::Done(reply));
             }
             Command::Acquire(log, epoch, reply) => match self.acquire(log, epoch) {
-                Ok(()) => self.pending.push(Pending::Acquired(log, reply)),
+                Ok(()) => self.replies.push(PendingReply::Acquired(log, reply)),
                 Err(error) => respond(reply, Err(error)),
             },
             Command::Replace(replace, reply) => match self.replace(&replace) {
-                Ok(()) => self.pending.push(Pending::Done(reply)),
+                Ok(()) => self.replies.push(PendingReply::Done(reply)),
                 Err(error) => respond(reply, Err(error)),
             },
             // These need no change to the database in the kv layout.
             Command::Close(reply)
             | Command::Roll(reply)
-            | Command::Retain(_, reply)
+            | Command::RetainFile(_, reply)
             | Command::ApplyMerge(_, reply) => respond(reply, Ok(())),
         }
         Ok(())
@@ -196,7 +197,7 @@ impl<'a> Plan<'a> {
         }
         let entry = LogEntry {
             name: Arc::from(name),
-            birth: self.next_birth,
+            creation_seq: self.next_creation_seq,
             bounds: Bounds::default(),
             epoch: None,
             last_epoch: None,
@@ -204,29 +205,29 @@ impl<'a> Plan<'a> {
             bytes_appended: 0,
             bytes_compacted: 0,
         };
-        self.next_birth += 1;
-        self.changed.insert(log, Some(entry));
+        self.next_creation_seq += 1;
+        self.changed_logs.insert(log, Some(entry));
     }
 
     fn delete(&mut self, topic: Uuid) {
         let log_id = |partition| LogId { topic, partition };
-        let known = self
+        let existing = self
             .table
             .range(log_id(0)..=log_id(u32::MAX))
             .map(|(log, _)| *log);
         let new = self
-            .changed
+            .changed_logs
             .range(log_id(0)..=log_id(u32::MAX))
             .map(|(log, _)| *log);
-        let logs: Vec<LogId> = known.chain(new).collect();
+        let logs: Vec<LogId> = existing.chain(new).collect();
         for log in logs {
-            if let Some(birth) = self.get(log).map(|entry| entry.birth) {
-                let key = keys::deleted_key(birth);
+            if let Some(creation_seq) = self.get(log).map(|entry| entry.creation_seq) {
+                let key = keys::deleted_key(creation_seq);
                 let value = keys::with_checksum(&key, Vec::new());
                 self.changes.put(key, value);
-                self.deleted.push(birth);
-                self.changed.insert(log, None);
-                self.appended.remove(&log);
+                self.deleted_logs.push(creation_seq);
+                self.changed_logs.insert(log, None);
+                self.new_batches.remove(&log);
             }
         }
     }
@@ -240,7 +241,7 @@ impl<'a> Plan<'a> {
         if entry.epoch < Some(epoch) {
             let mut entry = entry.clone();
             entry.epoch = Some(epoch);
-            self.changed.insert(log, Some(entry));
+            self.changed_logs.insert(log, Some(entry));
         }
         Ok(())
     }
@@ -263,30 +264,31 @@ impl<'a> Plan<'a> {
                 }
                 Op::Trim { epoch, start, .. } => {
                     // The new log start offset may be in a batch that this same write appends.
-                    let found = |birth, offset| {
-                        let mut planned = metas.iter().filter(|(of, ..)| *of == log);
+                    let floor = |creation_seq, offset| {
+                        let mut planned = metas.iter().filter(|(id, ..)| *id == log);
                         let planned = planned.rfind(|(_, base, _)| *base <= offset);
                         if let Some((_, base, meta)) = planned {
                             return Ok(Some((*base, *meta)));
                         }
-                        self.floor(log, birth, offset, lookup)
+                        self.floor(log, creation_seq, offset, lookup)
                     };
-                    let known = self.table.get(&log);
-                    let known = known.filter(|known| known.birth == entry.birth);
-                    let bytes = |birth, from, upto| lookup.bytes(birth, from, upto);
-                    let stored = (known.map_or(0, |known| known.bounds.end), bytes);
-                    apply_trim(entry, *epoch, *start, found, stored)?
+                    let existing = self.table.get(&log);
+                    let existing =
+                        existing.filter(|existing| existing.creation_seq == entry.creation_seq);
+                    let bytes = |creation_seq, from, upto| lookup.bytes(creation_seq, from, upto);
+                    let stored = (existing.map_or(0, |existing| existing.bounds.end), bytes);
+                    apply_trim(entry, *epoch, *start, floor, stored)?
                 }
             };
             staged.insert(log, entry);
         }
         for (op, (log, base, meta)) in ops.iter().filter_map(append_of).zip(metas) {
-            let birth = staged.get(&log).map_or(0, |entry| entry.birth);
-            self.write(birth, base, &meta, &op.batch.to_bytes());
-            self.appended.entry(log).or_default().push((base, meta));
+            let creation_seq = staged.get(&log).map_or(0, |entry| entry.creation_seq);
+            self.write(creation_seq, base, &meta, &op.batch.to_bytes());
+            self.new_batches.entry(log).or_default().push((base, meta));
         }
         let staged = staged.into_iter().map(|(log, entry)| (log, Some(entry)));
-        self.changed.extend(staged);
+        self.changed_logs.extend(staged);
         Ok(())
     }
 
@@ -294,17 +296,17 @@ impl<'a> Plan<'a> {
     fn floor(
         &self,
         log: LogId,
-        birth: u64,
+        creation_seq: u64,
         offset: i64,
         lookup: &impl BatchLookup,
     ) -> Result<Option<(i64, BatchMeta)>, StoreError> {
-        let planned = self.appended.get(&log).and_then(|planned| {
+        let planned = self.new_batches.get(&log).and_then(|planned| {
             let after = planned.partition_point(|(base, _)| *base <= offset);
             planned.get(after.checked_sub(1)?).copied()
         });
         match planned {
             Some(planned) => Ok(Some(planned)),
-            None => lookup.floor(birth, offset),
+            None => lookup.floor(creation_seq, offset),
         }
     }
 
@@ -314,43 +316,44 @@ impl<'a> Plan<'a> {
         let mut entry = entry.ok_or(StoreError::NotFound)?;
         check_epoch(&entry, replace.epoch)?;
         let Bounds { start, end } = entry.bounds;
-        if entry.birth != replace.birth {
+        if entry.creation_seq != replace.creation_seq {
             return Err(StoreError::NotFound);
         }
         if replace.first_batch_last < start {
             // Batches below the log start offset may already have been removed.
             return Err(StoreError::OutOfRange { start, end });
         }
-        for (base, len) in &replace.removed {
+        for (base, len) in &replace.removals {
             entry.bytes_compacted = entry.bytes_compacted.saturating_add(i64::from(*len));
-            self.changes.remove(keys::batch_key(entry.birth, *base));
+            self.changes
+                .remove(keys::batch_key(entry.creation_seq, *base));
             for chunk in 0..keys::chunk_count(*len) {
-                let key = keys::chunk_key(entry.birth, *base, chunk);
+                let key = keys::chunk_key(entry.creation_seq, *base, chunk);
                 self.changes.remove(key);
             }
         }
-        for (base, meta, bytes) in &replace.put {
+        for (base, meta, bytes) in &replace.inserts {
             entry.bytes_compacted = entry.bytes_compacted.saturating_sub(i64::from(meta.len));
-            self.write(entry.birth, *base, meta, bytes);
+            self.write(entry.creation_seq, *base, meta, bytes);
         }
-        self.replaced = Some(replace.log);
-        self.changed.insert(replace.log, Some(entry));
+        self.compacted_log = Some(replace.log);
+        self.changed_logs.insert(replace.log, Some(entry));
         Ok(())
     }
 
-    fn write(&mut self, birth: u64, base: i64, meta: &BatchMeta, bytes: &[u8]) {
-        let key = keys::batch_key(birth, base);
+    fn write(&mut self, creation_seq: u64, base: i64, meta: &BatchMeta, bytes: &[u8]) {
+        let key = keys::batch_key(creation_seq, base);
         let value = meta.encode(&key);
         self.changes.put(key, value);
         for (chunk, bytes) in (0..).zip(bytes.chunks(CHUNK_BYTES)) {
             self.changes
-                .put(keys::chunk_key(birth, base, chunk), bytes.to_vec());
+                .put(keys::chunk_key(creation_seq, base, chunk), bytes.to_vec());
         }
     }
 
     /// Completes the plan. The commit's `number` is stored only if a log changed.
     pub(super) fn finish(mut self, number: u64) -> GroupCommit {
-        for (log, entry) in &self.changed {
+        for (log, entry) in &self.changed_logs {
             let key = keys::log_key(*log);
             match entry {
                 Some(entry) => {
@@ -360,17 +363,17 @@ impl<'a> Plan<'a> {
                 None => self.changes.remove(key),
             }
         }
-        if !self.changed.is_empty() {
+        if !self.changed_logs.is_empty() {
             let encoded = keys::encode_commit_number(number);
             self.changes.put(keys::LAST_COMMIT_KEY.to_vec(), encoded);
         }
         GroupCommit {
-            changed: self.changed,
-            deleted: self.deleted,
-            replaced: self.replaced,
+            changed_logs: self.changed_logs,
+            deleted_logs: self.deleted_logs,
+            compacted_log: self.compacted_log,
             changes: self.changes,
-            pending: self.pending,
-            next_birth: self.next_birth,
+            replies: self.replies,
+            next_creation_seq: self.next_creation_seq,
         }
     }
 }
@@ -410,7 +413,7 @@ fn apply_append(
             "a batch whose offsets do not continue from the log end offset",
         ));
     }
-    let crc = crc32c::crc32c(append.batch.head());
+    let crc = crc32c::crc32c(append.batch.header_bytes());
     let meta = BatchMeta {
         last: header.last_offset(),
         append_ms: append.append_ms,
@@ -443,12 +446,12 @@ fn apply_trim(
         });
     }
     if start > bounds.start {
-        let found = if start == bounds.end {
+        let start_batch = if start == bounds.end {
             None
         } else {
-            floor(entry.birth, start)?
+            floor(entry.creation_seq, start)?
         };
-        let before = match found {
+        let before = match start_batch {
             Some((_, meta)) => meta.bytes_before,
             None if start == bounds.end => entry.bytes_appended,
             None => entry.bytes_before_start,
@@ -458,10 +461,10 @@ fn apply_trim(
             entry.bytes_compacted = 0;
         } else if entry.bytes_compacted != 0 {
             // Stop counting what compaction removed from the batches that are now trimmed.
-            let first = floor(entry.birth, bounds.start)?;
+            let first = floor(entry.creation_seq, bounds.start)?;
             let first = first.map_or(bounds.start, |(base, _)| base);
-            let upto = found.map_or(start, |(base, _)| base);
-            let remaining = bytes(entry.birth, first, upto)?;
+            let upto = start_batch.map_or(start, |(base, _)| base);
+            let remaining = bytes(entry.creation_seq, first, upto)?;
             let appended = before.saturating_sub(entry.bytes_before_start);
             entry.bytes_compacted -= appended
                 .cast_signed()

@@ -14,15 +14,15 @@ use uuid::Uuid;
 use super::KvConfig;
 use super::reader::{self, Job, ReadRequest, Reader};
 use super::recovery::{self, OpenRequest};
-use super::shard::{Log, Registry, Shard};
+use super::shard::{Log, LogRegistry, Shard};
 use super::writer::{Writer, WriterDeps};
 use crate::backends::embedded::queue::{Command, Reply, respond};
-use crate::backends::embedded::shards::{Shards, Task, call_writer, submit};
+use crate::backends::embedded::shards::{Shards, WriterTask, call_writer, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
-    AtomicScope, Bounds, Caps, Commit, LogInfo, LogState, LogStore, Op, Piece, Rewrite, Rewritten,
-    ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
+    AtomicScope, BatchRange, Bounds, Caps, Commit, LogInfo, LogState, LogStore, Op, Rewrite,
+    RewriteReport, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
 };
 use crate::volume::Volume;
 use crate::volume::owned::OwnedFiles;
@@ -36,12 +36,12 @@ pub struct KvStore {
     pub(super) env: Env,
     config: KvConfig,
     /// Takes ownership of shards, which fences owners with an older [`OwnerEpoch`].
-    owned: OwnedFiles,
+    owned_files: OwnedFiles,
     root: PathBuf,
-    registry: Arc<Registry>,
+    registry: Arc<LogRegistry>,
     shards: Shards<Shard>,
     /// Each shard's writer task, running or finished. The lock serializes opening and closing.
-    tasks: tokio::sync::Mutex<BTreeMap<ShardId, Task>>,
+    tasks: tokio::sync::Mutex<BTreeMap<ShardId, WriterTask>>,
     /// Shards on which a sync failed. Reopening one rewrites its database file.
     sync_failed: Arc<Mutex<BTreeSet<ShardId>>>,
     readers: Vec<mpsc::Sender<Job>>,
@@ -68,7 +68,7 @@ impl KvStore {
         });
         let readers = readers.collect();
         Self {
-            owned: OwnedFiles::new(volume, Arc::clone(&env.random)),
+            owned_files: OwnedFiles::new(volume, Arc::clone(&env.random)),
             env,
             config,
             root: root.into(),
@@ -89,7 +89,7 @@ impl KvStore {
     }
 
     /// The log, if it exists and its shard is online.
-    fn open_log(&self, id: LogId) -> Option<Arc<Log>> {
+    fn online_log(&self, id: LogId) -> Option<Arc<Log>> {
         let log = self.registry.get(id)?;
         log.shard.check().ok()?;
         Some(log)
@@ -111,25 +111,25 @@ impl KvStore {
 
     async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {
         let mut tasks = self.tasks.lock().await;
-        let before = self.shards.begin_opening(Shard::new(id, 0));
+        let old_shard = self.shards.begin_opening(Shard::new(id, 0));
         if let Some(task) = tasks.remove(&id) {
-            self.stop_writer(id, before, task).await;
+            self.stop_writer(id, old_shard, task).await;
         }
         let shard = Arc::new(Shard::new(id, self.config.queue_bytes));
         let shard_task = ShardTask {
             env: self.env.clone(),
             config: self.config.clone(),
-            owned: self.owned.clone(),
+            owned_files: self.owned_files.clone(),
             root: self.root.clone(),
             registry: Arc::clone(&self.registry),
             sync_failed: Arc::clone(&self.sync_failed),
             shard: Arc::clone(&shard),
             owner,
         };
-        let (opened, outcome) = oneshot::channel();
+        let (reply, outcome) = oneshot::channel();
         let name = format!("kv-{}", id.0);
-        let task = Box::pin(shard_task.run(opened));
-        tasks.insert(id, Task(self.env.runtime.spawn_io(&name, task)));
+        let task = Box::pin(shard_task.run(reply));
+        tasks.insert(id, WriterTask(self.env.runtime.spawn_io(&name, task)));
         let outcome = outcome.await;
         // Insert the shard even after a failure: its closed queue holds the error.
         self.shards.insert(Arc::clone(&shard));
@@ -141,7 +141,7 @@ impl KvStore {
     }
 
     /// Closes a shard and waits for its writer to finish.
-    async fn stop_writer(&self, id: ShardId, shard: Option<Arc<Shard>>, task: Task) {
+    async fn stop_writer(&self, id: ShardId, shard: Option<Arc<Shard>>, task: WriterTask) {
         task.close_and_join(shard).await;
         self.registry.remove_shard(id);
     }
@@ -160,9 +160,9 @@ impl KvStore {
 struct ShardTask {
     env: Env,
     config: KvConfig,
-    owned: OwnedFiles,
+    owned_files: OwnedFiles,
     root: PathBuf,
-    registry: Arc<Registry>,
+    registry: Arc<LogRegistry>,
     sync_failed: Arc<Mutex<BTreeSet<ShardId>>>,
     shard: Arc<Shard>,
     owner: OwnerEpoch,
@@ -170,45 +170,45 @@ struct ShardTask {
 
 impl ShardTask {
     /// Recovers the shard, sends the result to `reply`, and runs its writer until it is closed.
-    async fn run(self, opened: Reply<ShardInfo>) {
+    async fn run(self, reply: Reply<ShardInfo>) {
         let id = self.shard.id;
         let sync_failed = AtomicBool::new(self.sync_failed.lock().contains(&id));
         let request = OpenRequest {
             env: &self.env,
-            owned: &self.owned,
+            owned_files: &self.owned_files,
             root: &self.root,
             config: &self.config,
             shard: id,
             owner: self.owner,
             sync_failed: &sync_failed,
         };
-        let found = match recovery::open(&request).await {
-            Ok(found) => found,
+        let opened_shard = match recovery::open(&request).await {
+            Ok(opened_shard) => opened_shard,
             Err(error) => {
                 if sync_failed.load(Ordering::SeqCst) {
                     self.sync_failed.lock().insert(id);
                 }
                 self.shard.queue.close(&error);
-                respond(opened, Err(error));
+                respond(reply, Err(error));
                 return;
             }
         };
         self.sync_failed.lock().remove(&id);
-        let parts = WriterDeps {
+        let deps = WriterDeps {
             env: self.env,
             config: self.config,
-            volume: Arc::clone(self.owned.volume()),
+            volume: Arc::clone(self.owned_files.volume()),
             registry: self.registry,
             shard: self.shard,
         };
-        let writer = Writer::new(parts, found);
+        let writer = Writer::new(deps, opened_shard);
         let info = ShardInfo {
             shard: id,
             // No single log is reported as corrupt: any corruption fails the whole recovery.
             damaged: Vec::new(),
             dropped_tail_bytes: 0,
         };
-        respond(opened, Ok(info));
+        respond(reply, Ok(info));
         if writer.run().await {
             self.sync_failed.lock().insert(id);
         }
@@ -309,29 +309,29 @@ impl LogStore for KvStore {
     }
 
     /// Lists offset ranges with their sizes and timestamps, for retention.
-    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
-        Box::pin(self.read_with(id, move |reader| reader.pieces(from, min_bytes)))
+    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>> {
+        Box::pin(self.read_with(id, move |reader| reader.batch_ranges(from, min_bytes)))
     }
 
     fn size(&self, id: LogId) -> Option<Size> {
-        Some(self.open_log(id)?.size())
+        Some(self.online_log(id)?.size())
     }
 
     /// The offset below which the log can be compacted: its end, as there is no file to roll.
     fn settled(&self, id: LogId) -> Option<i64> {
-        Some(self.open_log(id)?.bounds.borrow().end)
+        Some(self.online_log(id)?.bounds.borrow().end)
     }
 
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
+    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         Box::pin(self.compact(rewrite))
     }
 
     fn bounds(&self, id: LogId) -> Option<Bounds> {
-        Some(*self.open_log(id)?.bounds.borrow())
+        Some(*self.online_log(id)?.bounds.borrow())
     }
 
     fn watch(&self, id: LogId) -> Option<watch::Receiver<Bounds>> {
-        Some(self.open_log(id)?.bounds.subscribe())
+        Some(self.online_log(id)?.bounds.subscribe())
     }
 
     fn close(&self) -> StoreFuture<'_, ()> {

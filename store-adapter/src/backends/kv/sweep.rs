@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::db::{Changes, Db};
 use super::keys::{self, BatchMeta};
-use super::state::Table;
+use super::state::LogTable;
 use crate::ids::LogId;
 use crate::store::StoreError;
 
@@ -17,33 +17,33 @@ const STEP_KEYS: usize = 512;
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
     /// The creation sequence numbers of deleted logs, which prefix their batches' keys.
-    pub(super) deleted: BTreeSet<u64>,
+    pub(super) deleted_logs: BTreeSet<u64>,
     /// Logs with batches below their log start offset.
-    pub(super) trimmed: BTreeSet<LogId>,
+    pub(super) trimmed_logs: BTreeSet<LogId>,
 }
 
 impl Sweep {
     /// Whether nothing is left.
     pub(super) fn is_done(&self) -> bool {
-        self.deleted.is_empty() && self.trimmed.is_empty()
+        self.deleted_logs.is_empty() && self.trimmed_logs.is_empty()
     }
 
     /// Removes some keys. This need not be durable: recovery finds any keys that remain.
-    pub(super) fn step(&mut self, db: &Db, table: &Table) -> Result<(), StoreError> {
+    pub(super) fn step(&mut self, db: &Db, table: &LogTable) -> Result<(), StoreError> {
         let mut changes = Changes::default();
-        if let Some(log) = self.trimmed.first().copied() {
+        if let Some(log) = self.trimmed_logs.first().copied() {
             let done = match table.get(&log) {
-                Some(entry) => remove(db, entry.birth, entry.bounds.start, &mut changes)?,
+                Some(entry) => remove(db, entry.creation_seq, entry.bounds.start, &mut changes)?,
                 None => true,
             };
             if done {
-                self.trimmed.remove(&log);
+                self.trimmed_logs.remove(&log);
             }
-        } else if let Some(birth) = self.deleted.first().copied()
-            && remove(db, birth, i64::MAX, &mut changes)?
+        } else if let Some(creation_seq) = self.deleted_logs.first().copied()
+            && remove(db, creation_seq, i64::MAX, &mut changes)?
         {
-            changes.remove(keys::deleted_key(birth));
-            self.deleted.remove(&birth);
+            changes.remove(keys::deleted_key(creation_seq));
+            self.deleted_logs.remove(&creation_seq);
         }
         if changes.len() > 0 {
             db.apply(changes)?;
@@ -57,9 +57,15 @@ impl Sweep {
 }
 
 /// Plans one step's removal of batches that end before `start`. Returns whether it covers them all.
-fn remove(db: &Db, birth: u64, start: i64, changes: &mut Changes) -> Result<bool, StoreError> {
+fn remove(
+    db: &Db,
+    creation_seq: u64,
+    start: i64,
+    changes: &mut Changes,
+) -> Result<bool, StoreError> {
     let mut done = true;
-    let range = keys::batch_prefix(birth)..keys::batch_prefix(birth.saturating_add(1));
+    let range =
+        keys::batch_prefix(creation_seq)..keys::batch_prefix(creation_seq.saturating_add(1));
     db.scan(range, |key, value| {
         let batch = keys::parse_batch_key(key).zip(BatchMeta::decode(key, value));
         let ((_, base), meta) =
@@ -72,8 +78,8 @@ fn remove(db: &Db, birth: u64, start: i64, changes: &mut Changes) -> Result<bool
             return Ok(false);
         }
         changes.remove(key.to_vec());
-        for piece in 0..meta.chunk_count() {
-            changes.remove(keys::chunk_key(birth, base, piece));
+        for chunk in 0..meta.chunk_count() {
+            changes.remove(keys::chunk_key(creation_seq, base, chunk));
         }
         Ok(true)
     })?;

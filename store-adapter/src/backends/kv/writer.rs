@@ -12,13 +12,13 @@ use super::KvConfig;
 use super::db::{Changes, Db};
 use super::recovery::OpenedShard;
 use super::rounds::CommitCounter;
-use super::shard::{Log, Registry, Shard, size};
+use super::shard::{Log, LogRegistry, Shard, size};
 use super::space::SpaceEstimate;
-use super::state::{GroupCommit, LogEntry, Pending, Plan, Table};
+use super::state::{CommitPlan, GroupCommit, LogEntry, LogTable, PendingReply};
 use super::sweep::Sweep;
 use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::backends::embedded::flush::FlushPolicy;
-use crate::backends::embedded::queue::{Command, Queued, respond};
+use crate::backends::embedded::queue::{Command, QueuedCommand, respond};
 use crate::ids::LogId;
 use crate::runtime::Env;
 use crate::store::{LogState, StoreError};
@@ -38,19 +38,19 @@ pub(super) struct Writer {
     pub(super) env: Env,
     pub(super) config: KvConfig,
     pub(super) volume: Arc<dyn Volume>,
-    pub(super) registry: Arc<Registry>,
+    pub(super) registry: Arc<LogRegistry>,
     pub(super) shard: Arc<Shard>,
     /// This broker's ownership of the shard. Checking it fails once another owner has taken over.
     claim: Claim,
     db: Arc<Db>,
     /// sled's data file. The writer syncs it, because sled's flush does not survive power loss.
     file: Arc<dyn VolumeFile>,
-    rounds: CommitCounter,
+    commit_counter: CommitCounter,
     /// The number of the last group commit written.
     last_commit: u64,
-    table: Table,
+    table: LogTable,
     logs: BTreeMap<LogId, Arc<Log>>,
-    next_birth: u64,
+    next_creation_seq: u64,
     sweep: Sweep,
     space: SpaceEstimate,
     /// The time of the last ownership check during a sweep.
@@ -65,7 +65,7 @@ pub(super) struct WriterDeps {
     pub(super) env: Env,
     pub(super) config: KvConfig,
     pub(super) volume: Arc<dyn Volume>,
-    pub(super) registry: Arc<Registry>,
+    pub(super) registry: Arc<LogRegistry>,
     pub(super) shard: Arc<Shard>,
 }
 
@@ -74,10 +74,10 @@ impl Writer {
     pub(super) fn new(deps: WriterDeps, opened: OpenedShard) -> Self {
         let shard = deps.shard;
         *shard.db.lock() = Some(Arc::clone(&opened.db));
-        let found = opened.recovered;
+        let recovered = opened.recovered;
         let (mut logs, mut space) = (BTreeMap::new(), SpaceEstimate::default());
         deps.registry.remove_shard(shard.id);
-        for (id, entry) in &found.table {
+        for (id, entry) in &recovered.table {
             let log = Log::new(*id, entry, &shard);
             deps.registry.insert([Arc::clone(&log)]);
             space.record_resize(0, size(entry).bytes);
@@ -92,14 +92,14 @@ impl Writer {
             claim: opened.claim,
             db: opened.db,
             file: opened.file,
-            rounds: opened.rounds,
-            last_commit: found.last_commit,
-            table: found.table,
+            commit_counter: opened.commit_counter,
+            last_commit: recovered.last_commit,
+            table: recovered.table,
             logs,
-            next_birth: found.next_birth,
+            next_creation_seq: recovered.next_creation_seq,
             sweep: Sweep {
-                deleted: found.deleted,
-                trimmed: found.trimmed,
+                deleted_logs: recovered.deleted_logs,
+                trimmed_logs: recovered.trimmed_logs,
             },
             space,
             last_owner_check: Duration::ZERO,
@@ -126,16 +126,20 @@ impl Writer {
     }
 
     /// Takes the queued commands. Returns `None` after a sweep step or an ownership check instead.
-    async fn next(&mut self) -> Option<Vec<Queued>> {
+    async fn next(&mut self) -> Option<Vec<QueuedCommand>> {
         // In the configuration, a `round` is a group commit.
-        let (groups, bytes) = (self.config.round_groups, self.config.round_bytes);
+        let (max_commands, max_bytes) = (self.config.round_groups, self.config.round_bytes);
         if !self.sweep.is_done() {
             let now = self.env.clock.monotonic();
             if now.saturating_sub(self.last_owner_check) >= OWNER_CHECK_INTERVAL {
                 self.last_owner_check = now;
                 self.close_if_fenced().await;
             }
-            let queued = self.shard.queue.take(groups, bytes).now_or_never();
+            let queued = self
+                .shard
+                .queue
+                .take(max_commands, max_bytes)
+                .now_or_never();
             if queued.is_none()
                 && let Err(error) = self.sweep.step(&self.db, &self.table)
             {
@@ -145,7 +149,7 @@ impl Writer {
         }
         tokio::select! {
             biased;
-            queued = self.shard.queue.take(groups, bytes) => Some(queued),
+            queued = self.shard.queue.take(max_commands, max_bytes) => Some(queued),
             () = self.env.clock.sleep(OWNER_CHECK_INTERVAL) => {
                 self.close_if_fenced().await;
                 None
@@ -159,30 +163,30 @@ impl Writer {
         }
     }
 
-    async fn group_commit(&mut self, commands: Vec<Queued>) {
-        let full = self.disk_full_error(&commands).await;
-        let mut plan = Plan::new(&self.table, self.config.max_append, self.next_birth);
-        let mut broken = None;
+    async fn group_commit(&mut self, commands: Vec<QueuedCommand>) {
+        let full_error = self.disk_full_error(&commands).await;
+        let mut plan = CommitPlan::new(&self.table, self.config.max_append, self.next_creation_seq);
+        let mut db_error = None;
         for queued in commands {
-            let rejection = full
+            let rejection = full_error
                 .as_ref()
                 .filter(|_| queued.command.append_bytes() > 0)
-                .or(broken.as_ref());
+                .or(db_error.as_ref());
             match rejection {
                 Some(error) => queued.command.reject(error.clone()),
                 None if self.is_stale(&queued.command) => {
-                    let why = "the log was compacted concurrently".to_owned();
-                    queued.command.reject(StoreError::Unavailable(why));
+                    let reason = "the log was compacted concurrently".to_owned();
+                    queued.command.reject(StoreError::Unavailable(reason));
                 }
-                None => broken = plan.add(queued, &*self.db).err(),
+                None => db_error = plan.add(queued, &*self.db).err(),
             }
         }
-        let planned = plan.finish(self.last_commit + 1);
-        if let Some(error) = broken {
+        let commit = plan.finish(self.last_commit + 1);
+        if let Some(error) = db_error {
             self.shard.take_offline(&error);
-            fail(planned.pending, &error);
-        } else if !planned.pending.is_empty() {
-            self.commit(planned).await;
+            fail(commit.replies, &error);
+        } else if !commit.replies.is_empty() {
+            self.commit(commit).await;
         }
         if !self.sweep.is_done()
             && self.shard.check().is_ok()
@@ -201,31 +205,33 @@ impl Writer {
         log.is_none_or(|log| log.compaction_seq() != replace.compaction_seq)
     }
 
-    async fn commit(&mut self, mut planned: GroupCommit) {
-        let written = !planned.changed.is_empty();
-        let replaced = planned.replaced.and_then(|id| self.logs.get(&id).cloned());
-        if let Some(log) = &replaced {
+    async fn commit(&mut self, mut commit: GroupCommit) {
+        let written = !commit.changed_logs.is_empty();
+        let compacted_log = commit
+            .compacted_log
+            .and_then(|id| self.logs.get(&id).cloned());
+        if let Some(log) = &compacted_log {
             // As in a seqlock, an odd counter warns readers that batches are being replaced.
             log.bump_compaction_seq();
         }
         if written {
-            let changes = std::mem::take(&mut planned.changes);
+            let changes = std::mem::take(&mut commit.changes);
             if let Err(error) = self.write(changes).await {
                 tracing::error!(shard = self.shard.id.0, %error, "group commit failed");
                 self.shard.take_offline(&error);
-                fail(planned.pending, &StoreError::Uncertain { fenced: false });
+                fail(commit.replies, &StoreError::Uncertain { fenced: false });
                 return;
             }
         }
         if let Err(error) = self.check_claim().await {
-            self.on_lost_claim(planned.pending, &error, written);
+            self.on_lost_claim(commit.replies, &error, written);
             return;
         }
         // Before the response, or the next step of the compaction could read the count too early.
-        if let Some(log) = replaced {
+        if let Some(log) = compacted_log {
             log.bump_compaction_seq();
         }
-        self.publish(planned);
+        self.publish(commit);
     }
 
     async fn write(&mut self, changes: Changes) -> Result<(), StoreError> {
@@ -244,12 +250,12 @@ impl Writer {
     async fn sync(&mut self) -> Result<(), StoreError> {
         let synced = async {
             self.file.sync_data().await?;
-            self.rounds.acknowledge(self.last_commit).await
+            self.commit_counter.acknowledge(self.last_commit).await
         };
         let synced = synced.await;
         self.sync_failed |= synced.is_err();
         synced.map_err(|error| match volume_error(&error) {
-            StoreError::Offline(why) => StoreError::Offline(why),
+            StoreError::Offline(reason) => StoreError::Offline(reason),
             other => StoreError::Offline(other.to_string()),
         })
     }
@@ -271,7 +277,7 @@ impl Writer {
 
     /// Closes the shard after a failed ownership check. If the group commit was `written`, the next
     /// owner may or may not recover it, so its outcome is uncertain.
-    fn on_lost_claim(&self, pending: Vec<Pending>, error: &OwnedError, written: bool) {
+    fn on_lost_claim(&self, pending: Vec<PendingReply>, error: &OwnedError, written: bool) {
         let fenced = *error == OwnedError::Stale;
         let shard_error = match owned_error(error) {
             StoreError::Fenced => StoreError::Fenced,
@@ -290,23 +296,23 @@ impl Writer {
         }
     }
 
-    fn publish(&mut self, planned: GroupCommit) {
-        self.next_birth = planned.next_birth;
-        self.sweep.deleted.extend(planned.deleted);
-        for (id, entry) in planned.changed {
+    fn publish(&mut self, commit: GroupCommit) {
+        self.next_creation_seq = commit.next_creation_seq;
+        self.sweep.deleted_logs.extend(commit.deleted_logs);
+        for (id, entry) in commit.changed_logs {
             let before = self.table.get(&id);
             let bytes = |entry: Option<&LogEntry>| entry.map_or(0, |entry| size(entry).bytes);
             self.space
                 .record_resize(bytes(before), bytes(entry.as_ref()));
-            let birth = entry.as_ref().map(|entry| entry.birth);
-            if before.is_some_and(|before| Some(before.birth) != birth) {
+            let creation_seq = entry.as_ref().map(|entry| entry.creation_seq);
+            if before.is_some_and(|before| Some(before.creation_seq) != creation_seq) {
                 // The log was deleted, and possibly created again.
                 self.registry.remove(id, self.shard.id);
                 self.logs.remove(&id);
             } else if let (Some(before), Some(entry)) = (before, &entry)
                 && before.bounds.start < entry.bounds.start
             {
-                self.sweep.trimmed.insert(id);
+                self.sweep.trimmed_logs.insert(id);
             }
             let Some(entry) = entry else {
                 self.table.remove(&id);
@@ -319,16 +325,16 @@ impl Writer {
                 self.registry.insert([Arc::clone(&log)]);
                 self.logs.insert(id, log);
                 if entry.bounds.start > 0 {
-                    self.sweep.trimmed.insert(id);
+                    self.sweep.trimmed_logs.insert(id);
                 }
             }
             self.table.insert(id, entry);
         }
         // Respond in reverse order, so a task that awaits several in order is woken only once.
-        for pending in planned.pending.into_iter().rev() {
+        for pending in commit.replies.into_iter().rev() {
             match pending {
-                Pending::Done(reply) => respond(reply, Ok(())),
-                Pending::Acquired(log, reply) => respond(reply, self.state(log)),
+                PendingReply::Done(reply) => respond(reply, Ok(())),
+                PendingReply::Acquired(log, reply) => respond(reply, self.state(log)),
             }
         }
     }
@@ -343,7 +349,7 @@ impl Writer {
 
     /// Returns the error for appends if disk space is low, because sled cannot survive a full disk.
     /// Trims and deletions are still accepted.
-    async fn disk_full_error(&self, commands: &[Queued]) -> Option<StoreError> {
+    async fn disk_full_error(&self, commands: &[QueuedCommand]) -> Option<StoreError> {
         let bytes = commands.iter().map(|queued| queued.command.append_bytes());
         let bytes = bytes.sum::<usize>() as u64;
         if bytes == 0 {
@@ -354,7 +360,7 @@ impl Writer {
         // Compaction removes more than it writes, and has a group commit to itself.
         let compacts = commands
             .iter()
-            .all(|one| matches!(one.command, Command::Replace(..)));
+            .all(|queued| matches!(queued.command, Command::Replace(..)));
         if compacts && SpaceEstimate::can_compact(bytes, space) {
             return None;
         }
@@ -391,7 +397,7 @@ impl Writer {
     }
 }
 
-fn fail(pending: Vec<Pending>, error: &StoreError) {
+fn fail(pending: Vec<PendingReply>, error: &StoreError) {
     for pending in pending {
         pending.fail(error.clone());
     }

@@ -3,10 +3,10 @@
 use super::MemoryStore;
 use crate::record::batch::BatchHeader;
 use crate::record::rebuild::filler;
-use crate::store::{Retained, Rewrite, Rewritten, StoreError};
+use crate::store::{Retained, Rewrite, RewriteReport, StoreError};
 
 impl MemoryStore {
-    pub(super) fn compact(&self, rewrite: &Rewrite) -> Result<Rewritten, StoreError> {
+    pub(super) fn compact(&self, rewrite: &Rewrite) -> Result<RewriteReport, StoreError> {
         let mut shared = self.shared.lock();
         let id = rewrite.log;
         // Fails unless this handle still owns the log.
@@ -18,7 +18,7 @@ impl MemoryStore {
         // `sieve` is the compaction filter: `stands` returns whether to continue, and `sift`
         // returns how much of a batch to keep.
         if !rewrite.sieve.stands() {
-            return Ok(Rewritten::default());
+            return Ok(RewriteReport::default());
         }
         let bytes_before = log.bytes_below(rewrite.upto);
         let mut last_removed = None;
@@ -44,7 +44,7 @@ impl MemoryStore {
             log.batches.push_back(batch);
         }
         log.batches.extend(last_removed);
-        Ok(Rewritten {
+        Ok(RewriteReport {
             upto: rewrite.upto.min(log.bounds.borrow().end),
             // No corrupt data was skipped.
             unsifted_upto: None,

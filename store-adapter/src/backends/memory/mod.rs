@@ -17,8 +17,8 @@ use uuid::Uuid;
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::record::batch::BatchHeader;
 use crate::store::{
-    Append, AtomicScope, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op, Piece,
-    Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
+    Append, AtomicScope, BatchRange, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore,
+    Op, Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
 };
 
 /// The batch size limit of [`MemoryStore::new`], in bytes.
@@ -30,7 +30,7 @@ pub struct MemoryStore {
     shared: Arc<Mutex<Shared>>,
     max_append: usize,
     /// The owner epoch with which this handle opened each shard.
-    open: Mutex<BTreeMap<ShardId, OwnerEpoch>>,
+    open_shards: Mutex<BTreeMap<ShardId, OwnerEpoch>>,
 }
 
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ struct Log {
 
 /// A log's tentative state while an atomic write is validated.
 #[derive(Debug, Clone, Copy)]
-struct Staged {
+struct StagedLog {
     epoch: Option<LeaderEpoch>,
     bounds: Bounds,
 }
@@ -74,7 +74,7 @@ impl MemoryStore {
         Self {
             shared: Arc::default(),
             max_append,
-            open: Mutex::default(),
+            open_shards: Mutex::default(),
         }
     }
 
@@ -83,20 +83,20 @@ impl MemoryStore {
         Self {
             shared: Arc::clone(&self.shared),
             max_append: self.max_append,
-            open: Mutex::default(),
+            open_shards: Mutex::default(),
         }
     }
 
     /// Checks that this handle has opened `shard` and has not been fenced.
     fn check_owner(&self, shared: &Shared, shard: ShardId) -> Result<(), StoreError> {
-        let Some(own) = self.open.lock().get(&shard).copied() else {
+        let Some(own_epoch) = self.open_shards.lock().get(&shard).copied() else {
             return Err(StoreError::Offline(format!(
                 "shard {} is not open",
                 shard.0
             )));
         };
         match shared.owners.get(&shard) {
-            Some(owner) if *owner == own => Ok(()),
+            Some(owner) if *owner == own_epoch => Ok(()),
             _ => Err(StoreError::Fenced),
         }
     }
@@ -110,10 +110,10 @@ impl MemoryStore {
     /// Validates all operations before it applies any, so that the write is atomic.
     fn commit(&self, ops: &[Op]) -> Result<(), StoreError> {
         let mut shared = self.shared.lock();
-        let mut staged: BTreeMap<LogId, Staged> = BTreeMap::new();
+        let mut staged: BTreeMap<LogId, StagedLog> = BTreeMap::new();
         for op in ops {
             let log = self.log(&shared, op.log())?;
-            let state = staged.entry(op.log()).or_insert_with(|| Staged {
+            let state = staged.entry(op.log()).or_insert_with(|| StagedLog {
                 epoch: log.epoch,
                 bounds: *log.bounds.borrow(),
             });
@@ -155,12 +155,12 @@ impl MemoryStore {
             .filter(|id| id.topic == topic)
             .copied()
             .collect();
-        let open = self.open.lock().clone();
+        let open_shards = self.open_shards.lock().clone();
         for id in ids {
             let Some(shard) = shared.logs.get(&id).map(|log| log.shard) else {
                 continue;
             };
-            if open.contains_key(&shard) {
+            if open_shards.contains_key(&shard) {
                 self.check_owner(&shared, shard)?;
                 shared.logs.remove(&id);
             }
@@ -172,7 +172,7 @@ impl MemoryStore {
         let mut shared = self.shared.lock();
         self.log(&shared, id)?;
         let log = shared.logs.get_mut(&id).ok_or(StoreError::NotFound)?;
-        if log.epoch.is_some_and(|held| held > epoch) {
+        if log.epoch.is_some_and(|current| current > epoch) {
             return Err(StoreError::Fenced);
         }
         log.epoch = Some(epoch);
@@ -188,7 +188,7 @@ impl MemoryStore {
         from: i64,
         max_bytes: usize,
         upto: i64,
-        within: bool,
+        is_hard_limit: bool,
     ) -> Result<Vec<StoredBatch>, StoreError> {
         let shared = self.shared.lock();
         let log = self.log(&shared, id)?;
@@ -197,7 +197,7 @@ impl MemoryStore {
             return Err(StoreError::OutOfRange { start, end });
         }
         let first = log.batches.partition_point(|b| b.last_offset < from);
-        let mut taken = Vec::new();
+        let mut batches = Vec::new();
         let mut bytes = 0;
         for batch in log.batches.range(first..) {
             if batch.base_offset >= upto || from >= upto {
@@ -205,15 +205,15 @@ impl MemoryStore {
             }
             bytes += batch.bytes.len();
             // A hard limit also applies to the first batch.
-            if bytes > max_bytes && (within || !taken.is_empty()) {
+            if bytes > max_bytes && (is_hard_limit || !batches.is_empty()) {
                 break;
             }
-            taken.push(batch.clone());
+            batches.push(batch.clone());
         }
-        Ok(taken)
+        Ok(batches)
     }
 
-    fn find(
+    fn find_by_time(
         &self,
         id: LogId,
         from: i64,
@@ -223,23 +223,29 @@ impl MemoryStore {
         let log = self.log(&shared, id)?;
         let first = log.batches.partition_point(|b| b.last_offset < from);
         let found = log.batches.range(first..).find(|batch| {
-            BatchHeader::read(&batch.bytes).is_ok_and(|header| header.reaches(timestamp_ms))
+            BatchHeader::read(&batch.bytes)
+                .is_ok_and(|header| header.has_timestamp_from(timestamp_ms))
         });
         Ok(found.cloned())
     }
 
     /// Lists offset ranges from `from` on, until they total `min_bytes`.
-    fn pieces_of(&self, id: LogId, from: i64, min_bytes: u64) -> Result<Vec<Piece>, StoreError> {
+    fn batch_ranges(
+        &self,
+        id: LogId,
+        from: i64,
+        min_bytes: u64,
+    ) -> Result<Vec<BatchRange>, StoreError> {
         let batches = self.read_log(id, from, usize::MAX, i64::MAX, false)?;
-        let mut pieces = Vec::new();
+        let mut ranges = Vec::new();
         let (mut next, mut bytes) = (from, 0_u64);
         for batch in batches {
-            if !pieces.is_empty() && bytes >= min_bytes {
+            if !ranges.is_empty() && bytes >= min_bytes {
                 break;
             }
             let time = BatchHeader::read(&batch.bytes).map(|h| h.max_timestamp);
             let base = std::mem::replace(&mut next, batch.last_offset.saturating_add(1));
-            pieces.push(Piece {
+            ranges.push(BatchRange {
                 base,
                 last: batch.last_offset,
                 bytes: batch.bytes.len() as u64,
@@ -247,7 +253,7 @@ impl MemoryStore {
             });
             bytes += batch.bytes.len() as u64;
         }
-        Ok(pieces)
+        Ok(ranges)
     }
 
     fn open(&self, shard: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {
@@ -257,7 +263,7 @@ impl MemoryStore {
             return Err(StoreError::Fenced);
         }
         *highest = owner;
-        self.open.lock().insert(shard, owner);
+        self.open_shards.lock().insert(shard, owner);
         Ok(ShardInfo {
             shard,
             damaged: Vec::new(),
@@ -375,16 +381,16 @@ impl LogStore for MemoryStore {
         from: i64,
         timestamp_ms: i64,
     ) -> StoreFuture<'_, Option<StoredBatch>> {
-        ready(self.find(id, from, timestamp_ms))
+        ready(self.find_by_time(id, from, timestamp_ms))
     }
 
-    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
-        ready(self.pieces_of(id, from, min_bytes))
+    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>> {
+        ready(self.batch_ranges(id, from, min_bytes))
     }
 
     /// The ranges that are known without I/O, which in memory is all of them.
-    fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
-        self.pieces_of(id, from, u64::MAX).ok()
+    fn parts(&self, id: LogId, from: i64) -> Option<Vec<BatchRange>> {
+        self.batch_ranges(id, from, u64::MAX).ok()
     }
 
     fn size(&self, id: LogId) -> Option<Size> {
@@ -400,7 +406,7 @@ impl LogStore for MemoryStore {
         self.bounds(id).map(|bounds| bounds.end)
     }
 
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
+    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         ready(self.compact(&rewrite))
     }
 
@@ -418,7 +424,7 @@ impl LogStore for MemoryStore {
     }
 
     fn close(&self) -> StoreFuture<'_, ()> {
-        self.open.lock().clear();
+        self.open_shards.lock().clear();
         ready(Ok(()))
     }
 }

@@ -17,7 +17,7 @@ pub(super) async fn attach(
     cluster_id: &str,
     must_exist: bool,
 ) -> Result<(), StoreError> {
-    let reject = |why: String| Err(StoreError::Offline(why));
+    let reject = |reason: String| Err(StoreError::Offline(reason));
     let txn = client.transaction().await.map_err(store_error)?;
     // Brokers may start at the same time.
     let (schema, lock) = (&config.schema, "SELECT pg_advisory_xact_lock(hashtext($1))");
@@ -82,11 +82,11 @@ async fn check_format(
         .query_one("SELECT version, cluster_id FROM format", &[])
         .await;
     let format = format.map_err(store_error)?;
-    let (version, owner) = (format.try_get(0), format.try_get(1));
+    let (version, stored_cluster) = (format.try_get(0), format.try_get(1));
     check_identity(
         config,
         (version.map_err(store_error)?, FORMAT),
-        (owner.map_err(store_error)?, cluster_id),
+        (stored_cluster.map_err(store_error)?, cluster_id),
     )
 }
 

@@ -159,12 +159,12 @@ impl PostgresConfig {
         let (base, query) = url.split_once('?').unwrap_or((url, ""));
         let malformed = "the parts are postgres://USER@HOST:PORT/DATABASE";
         let (account, server) = base.rsplit_once('@').ok_or(malformed)?;
-        let whole: tokio_postgres::Config = base.parse().map_err(|_| malformed)?;
-        let user = whole.get_user().filter(|it| !it.is_empty());
+        let parsed_url: tokio_postgres::Config = base.parse().map_err(|_| malformed)?;
+        let user = parsed_url.get_user().filter(|it| !it.is_empty());
         let location = format!("postgres://{}@{server}", user.ok_or(malformed)?);
         let parameters = Parameters::parse(query)?;
         let read = |name: &str, path: &str| {
-            read(path).map_err(|why| format!("{name} is a readable file ({why})"))
+            read(path).map_err(|reason| format!("{name} is a readable file ({reason})"))
         };
         let schema = parameters.get("schema").unwrap_or("fencepost").to_owned();
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
@@ -174,7 +174,7 @@ impl PostgresConfig {
         let file = parameters.get("password_file");
         let file = file.map(|path| read("password_file", path)).transpose()?;
         let file = file.as_deref().map(|it| it.trim_end_matches(['\r', '\n']));
-        let password = file.or(password.filter(|_| whole.get_password().is_none()));
+        let password = file.or(password.filter(|_| parsed_url.get_password().is_none()));
         let (ssl, tls) = tls(&parameters, read)?;
         let binding =
             match parameters.one_of("channel_binding", &["disable", "prefer", "require"])? {

@@ -45,8 +45,9 @@ pub(super) fn store_error(error: Error) -> StoreError {
 /// Maps the error of a commit. The outcome is unknown if the session was terminated, or if a pooler
 /// lost it, which the pooler reports with SQLSTATE class 08, "connection exception".
 pub(super) fn commit_error(error: Error) -> StoreError {
-    let is_rejection = |it: &DbError| {
-        it.parsed_severity() == Some(Severity::Error) && !it.code().code().starts_with("08")
+    let is_rejection = |db_error: &DbError| {
+        db_error.parsed_severity() == Some(Severity::Error)
+            && !db_error.code().code().starts_with("08")
     };
     if error.as_db_error().is_some_and(is_rejection) {
         return store_error(error);
@@ -105,8 +106,8 @@ impl Session {
     }
 
     pub(super) async fn prepare_cached(&self, sql: &str) -> Result<Statement, Error> {
-        let known = self.statements.lock().get(sql).cloned();
-        if let Some(statement) = known {
+        let cached = self.statements.lock().get(sql).cloned();
+        if let Some(statement) = cached {
             return Ok(statement);
         }
         let statement = self.client.prepare(sql).await?;

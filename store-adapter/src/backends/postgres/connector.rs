@@ -35,9 +35,9 @@ struct ConnectError {
 }
 
 fn shared_session_error() -> StoreError {
-    let why = "PostgreSQL does not keep this session's settings, as with a pooler in transaction \
-               mode; connect directly, or use session mode";
-    StoreError::Offline(why.to_owned())
+    let reason = "PostgreSQL does not keep this session's settings, as with a pooler in \
+               transaction mode; connect directly, or use session mode";
+    StoreError::Offline(reason.to_owned())
 }
 
 fn io_kind(error: &Error) -> Option<io::ErrorKind> {
@@ -125,7 +125,7 @@ impl Connector {
 
     async fn connect_with_retries(&self) -> Result<Session, StoreError> {
         let (clock, mut log_limiter) = (&self.env.clock, LogLimiter::default());
-        let end = clock.monotonic() + STARTUP_TIMEOUT;
+        let deadline = clock.monotonic() + STARTUP_TIMEOUT;
         loop {
             let ConnectError {
                 error,
@@ -134,7 +134,7 @@ impl Connector {
                 Ok(session) => return Ok(session),
                 Err(failure) => failure,
             };
-            if !can_retry || clock.monotonic() >= end {
+            if !can_retry || clock.monotonic() >= deadline {
                 return Err(error);
             }
             if log_limiter.is_due(clock.monotonic()) {
@@ -148,8 +148,9 @@ impl Connector {
     /// never falls back, because a read-only host may be a former primary.
     async fn connect(&self) -> Result<Session, ConnectError> {
         let (config, mut causes, mut can_retry) = (&self.config, Vec::new(), false);
-        let is_list = config.hosts.len() > 1;
-        let is_strict = config.needs_writes || (is_list && self.is_broker.load(Ordering::SeqCst));
+        let is_multi_host = config.hosts.len() > 1;
+        let needs_primary =
+            config.needs_writes || (is_multi_host && self.is_broker.load(Ordering::SeqCst));
         // Each attempt is a host, with its index, and the kind of session to require from it.
         let mut attempts: Vec<_> = (config.hosts.iter().enumerate())
             .map(|host| (host, TargetSessionAttrs::ReadWrite))
@@ -167,7 +168,9 @@ impl Connector {
                     return Ok(session);
                 }
                 Ok(Err(error))
-                    if is_read_only(&error) && !is_strict && target != TargetSessionAttrs::Any =>
+                    if is_read_only(&error)
+                        && !needs_primary
+                        && target != TargetSessionAttrs::Any =>
                 {
                     attempts.push((host, TargetSessionAttrs::Any));
                     continue;
@@ -181,7 +184,7 @@ impl Connector {
                     timeout
                 }
             };
-            causes.push(if is_list {
+            causes.push(if is_multi_host {
                 format!("{name}: {cause}")
             } else {
                 cause
@@ -213,14 +216,14 @@ impl Connector {
             return Ok(session);
         }
         if !session.is_true("NOT pg_is_in_recovery()").await? {
-            let why = "PostgreSQL is a standby; connect to the primary";
-            return Err(StoreError::Unavailable(why.to_owned()));
+            let reason = "PostgreSQL is a standby; connect to the primary";
+            return Err(StoreError::Unavailable(reason.to_owned()));
         }
         let syncs = "current_setting('fsync')::boolean";
         if !self.config.allows_fsync_off && !session.is_true(syncs).await? {
-            let why = "PostgreSQL runs with fsync=off, so it could lose records; if its storage \
+            let reason = "PostgreSQL runs with fsync=off, so it could lose records; if its storage \
                        is durable without fsync, add allow_fsync_off=true to the URL";
-            return Err(StoreError::Offline(why.to_owned()));
+            return Err(StoreError::Offline(reason.to_owned()));
         }
         Ok(session)
     }

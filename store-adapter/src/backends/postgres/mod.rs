@@ -20,8 +20,8 @@ pub use self::config::PostgresConfig;
 use self::connection::{Session, store_error};
 use self::pool::{Pool, Purpose};
 use crate::ids::ShardId;
-use crate::remote::{Claim, Engine, Logs, Round, Row, Span};
-use crate::store::{Piece, StoreError, StoreFuture};
+use crate::remote::{Claim, Engine, GroupCommit, Logs, Row, RowSpan};
+use crate::store::{BatchRange, StoreError, StoreFuture};
 
 /// Rows that one statement of [`sweep`] deletes, and logs that one call visits.
 const SWEEP_ROWS: u64 = 500;
@@ -51,7 +51,7 @@ impl Postgres {
     async fn select(
         &self,
         extra_columns: &str,
-        span: Span,
+        span: RowSpan,
     ) -> Result<Vec<tokio_postgres::Row>, StoreError> {
         // `octet_length` does not read the value itself. `total = size` matches the first row,
         // which may exceed the byte limit unless that is a hard limit (`$6`).
@@ -63,22 +63,25 @@ impl Postgres {
              ) span WHERE total <= $5 OR (total = size AND NOT $6) ORDER BY last_offset"
         );
         let (shard, (from, to)) = (i64::from(span.shard.0), span.keys.into_inner());
-        let (log, within) = (span.log, span.within);
+        let (log, is_hard_limit) = (span.log, span.within);
         let bytes = i64::try_from(span.max_bytes).unwrap_or(i64::MAX);
         let query = async move |client: &mut Session| {
             let statement = client.prepare_cached(&sql).await.map_err(store_error)?;
             let rows = client
-                .query(&statement, &[&shard, &log, &from, &to, &bytes, &within])
+                .query(
+                    &statement,
+                    &[&shard, &log, &from, &to, &bytes, &is_hard_limit],
+                )
                 .await;
             rows.map_err(store_error)
         };
-        self.pool.with(Purpose::Read, query).await
+        self.pool.with_session(Purpose::Read, query).await
     }
 }
 
 /// Builds a [`BatchRange`] from the first four columns of a row.
-fn piece(row: &tokio_postgres::Row) -> Piece {
-    Piece {
+fn batch_range(row: &tokio_postgres::Row) -> BatchRange {
+    BatchRange {
         base: row.get(0),
         last: row.get(1),
         bytes: row.get::<_, i64>(2).unsigned_abs(),
@@ -89,96 +92,98 @@ fn piece(row: &tokio_postgres::Row) -> Piece {
 /// Garbage collection: deletes some batches of trimmed or deleted logs, then their summaries in
 /// `parts`. Returns whether there may be more.
 async fn sweep(client: &Session, shard: i64) -> Result<bool, tokio_postgres::Error> {
-    let due = "SELECT log, CASE WHEN deleted THEN end_offset ELSE start_offset END, deleted \
+    let sql = "SELECT log, CASE WHEN deleted THEN end_offset ELSE start_offset END, deleted \
                FROM logs WHERE shard = $1 AND (deleted OR swept_offset < start_offset) LIMIT $2";
-    let due = client
-        .query(&client.prepare_cached(due).await?, &[&shard, &SWEEP_LOGS])
+    let logs = client
+        .query(&client.prepare_cached(sql).await?, &[&shard, &SWEEP_LOGS])
         .await?;
-    for row in &due {
+    for row in &logs {
         let (log, below): (i64, i64) = (row.get(0), row.get(1));
         let garbage = "shard = $1 AND log = $2 AND last_offset < $3";
-        let rows = format!(
+        let delete_rows = format!(
             "DELETE FROM batches WHERE shard = $1 AND log = $2 AND last_offset = ANY (ARRAY( \
              SELECT last_offset FROM batches WHERE {garbage} ORDER BY 1 LIMIT {SWEEP_ROWS}))"
         );
-        let done = if row.get(2) {
+        let finish_log = if row.get(2) {
             "DELETE FROM logs WHERE shard = $1 AND log = $2 AND end_offset = $3"
         } else {
             "UPDATE logs SET swept_offset = $3 WHERE shard = $1 AND log = $2"
         };
-        let parts = format!("DELETE FROM parts WHERE {garbage}");
+        let delete_parts = format!("DELETE FROM parts WHERE {garbage}");
         // Each statement is its own transaction, so it cannot deadlock with a group commit.
-        for sql in [&*rows, &parts, done] {
+        for sql in [&*delete_rows, &delete_parts, finish_log] {
             let statement = client.prepare_cached(sql).await?;
             let count = client.execute(&statement, &[&shard, &log, &below]).await?;
             // More batches may remain, so the next call finishes this log.
-            if sql == rows && count == SWEEP_ROWS {
+            if sql == delete_rows && count == SWEEP_ROWS {
                 break;
             }
         }
     }
-    Ok(!due.is_empty())
+    Ok(!logs.is_empty())
 }
 
 impl Engine for Postgres {
     fn attach<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, ()> {
         let (config, cluster_id) = (self.config().clone(), cluster_id.to_owned());
         let must_exist = self.must_exist;
-        let work = async move |it: &mut Session| {
-            attach::attach(it, &config, &cluster_id, must_exist).await
+        let work = async move |session: &mut Session| {
+            attach::attach(session, &config, &cluster_id, must_exist).await
         };
         self.pool.connector.is_broker.store(true, Ordering::SeqCst);
-        let attached = Box::pin(self.pool.with(Purpose::Write, work));
+        let attached = Box::pin(self.pool.with_session(Purpose::Write, work));
         Box::pin(self.pool.start().and_then(|()| attached))
     }
 
     fn inspect<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, Vec<(ShardId, Logs)>> {
         let (config, cluster_id) = (self.config().clone(), cluster_id.to_owned());
-        let work = async move |it: &mut Session| attach::inspect(it, &config, &cluster_id).await;
-        let inspected = Box::pin(self.pool.with(Purpose::Read, work));
+        let work =
+            async move |session: &mut Session| attach::inspect(session, &config, &cluster_id).await;
+        let inspected = Box::pin(self.pool.with_session(Purpose::Read, work));
         Box::pin(self.pool.start().and_then(|()| inspected))
     }
 
-    fn last_round(&self, shard: ShardId) -> StoreFuture<'_, i64> {
-        let work = async move |it: &mut Session| {
+    fn last_commit(&self, shard: ShardId) -> StoreFuture<'_, i64> {
+        let work = async move |session: &mut Session| {
             let (sql, shard) = (
                 "SELECT round FROM shards WHERE shard = $1",
                 i64::from(shard.0),
             );
-            Ok(it
+            Ok(session
                 .query_one(sql, &[&shard])
                 .await
                 .map_err(store_error)?
                 .get(0))
         };
-        Box::pin(self.pool.with(Purpose::Read, work))
+        Box::pin(self.pool.with_session(Purpose::Read, work))
     }
 
     fn claim(&self, claim: Claim) -> StoreFuture<'_, (i64, Logs)> {
-        let work = async move |it: &mut Session| rounds::claim(it, claim).await;
-        Box::pin(self.pool.with(Purpose::Write, work))
+        let work = async move |session: &mut Session| rounds::claim(session, claim).await;
+        Box::pin(self.pool.with_session(Purpose::Write, work))
     }
 
-    fn commit<'a>(&'a self, round: &'a Round) -> StoreFuture<'a, ()> {
-        let work = async move |it: &mut Session| rounds::commit(it, round).await;
-        Box::pin(self.pool.with(Purpose::Write, work))
+    fn commit<'a>(&'a self, group_commit: &'a GroupCommit) -> StoreFuture<'a, ()> {
+        let work = async move |session: &mut Session| rounds::commit(session, group_commit).await;
+        Box::pin(self.pool.with_session(Purpose::Write, work))
     }
 
-    fn locate(&self, span: Span) -> StoreFuture<'_, Vec<Piece>> {
+    fn locate(&self, span: RowSpan) -> StoreFuture<'_, Vec<BatchRange>> {
         let rows = self.select("", span);
-        Box::pin(async move { Ok(rows.await?.iter().map(piece).collect()) })
+        Box::pin(async move { Ok(rows.await?.iter().map(batch_range).collect()) })
     }
 
-    fn fetch(&self, span: Span) -> StoreFuture<'_, Vec<Row>> {
+    fn fetch(&self, span: RowSpan) -> StoreFuture<'_, Vec<Row>> {
         let rows = self.select(", append_ms, bytes", span);
-        let row = |it| Row::new(piece(&it), it.get(4), it.get::<_, Vec<u8>>(5).into());
+        let row = |it| Row::new(batch_range(&it), it.get(4), it.get::<_, Vec<u8>>(5).into());
         Box::pin(async move { Ok(rows.await?.into_iter().map(row).collect()) })
     }
 
     fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {
-        let work =
-            async move |it: &mut Session| sweep(it, shard.0.into()).await.map_err(store_error);
-        Box::pin(self.pool.with(Purpose::Sweep, work))
+        let work = async move |session: &mut Session| {
+            sweep(session, shard.0.into()).await.map_err(store_error)
+        };
+        Box::pin(self.pool.with_session(Purpose::Sweep, work))
     }
 
     /// Idle sessions expire only when the pool is used, which stops with the last shard's sweeps.

@@ -152,7 +152,7 @@ impl Pool {
 
     /// The session returns to the pool only if `work` succeeds. Otherwise it is closed: a statement
     /// may still be running on it, or its server may no longer be the primary.
-    pub(super) async fn with<T>(
+    pub(super) async fn with_session<T>(
         self: &Arc<Self>,
         purpose: Purpose,
         work: impl AsyncFnOnce(&mut Session) -> Result<T, StoreError>,

@@ -10,13 +10,13 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Error, Transaction};
 use uuid::Uuid;
 
+use super::batch_range;
 use super::connection::{Session, commit_error, store_error};
-use super::piece;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::BatchHeader;
 use crate::record::control::EndTxnMarker;
-use crate::remote::{Change, Claim, Head, Logs, RECOVERY_ADVICE, Round, Row};
-use crate::store::{Bounds, Piece, StoreError};
+use crate::remote::{Change, Claim, GroupCommit, LogMetadata, Logs, RECOVERY_ADVICE, Row};
+use crate::store::{BatchRange, Bounds, StoreError};
 
 /// The shard and the two parts of the owner epoch, as SQL parameters.
 fn claim_params(claim: Claim) -> [i64; 3] {
@@ -40,8 +40,8 @@ async fn unblock(client: &Session, claim: Claim) -> Result<(), StoreError> {
                WHERE shard = $1 AND (owner_assignment, owner_instance) <= ($2, $3) \
                AND backend_xid = shards.xmax AND pid <> pg_backend_pid()";
     let [shard, assignment, instance] = claim_params(claim);
-    let ended = client.execute(sql, &[&shard, &assignment, &instance]).await;
-    if ended.map_err(store_error)? > 0 {
+    let terminated = client.execute(sql, &[&shard, &assignment, &instance]).await;
+    if terminated.map_err(store_error)? > 0 {
         tracing::warn!(
             shard,
             "terminated a PostgreSQL session that blocked the shard"
@@ -72,26 +72,26 @@ async fn try_claim(client: &mut Session, claim: Claim) -> Result<Option<(i64, Lo
                   WHERE NOT EXISTS (SELECT FROM shards WHERE shard = $1) ON CONFLICT DO NOTHING";
     client.execute(create, &[&shard, &Uuid::nil()]).await?;
     let txn = client.transaction().await?;
-    let take = "UPDATE shards SET owner_assignment = $2, owner_instance = $3, token = $4 \
+    let set_owner = "UPDATE shards SET owner_assignment = $2, owner_instance = $3, token = $4 \
                 WHERE shard = $1 AND (owner_assignment, owner_instance) <= ($2, $3) \
                 RETURNING round";
-    let Some(taken) = txn
-        .query_opt(take, &[&shard, &assignment, &instance, &claim.token])
+    let Some(shard_row) = txn
+        .query_opt(set_owner, &[&shard, &assignment, &instance, &claim.token])
         .await?
     else {
         return Ok(None);
     };
-    let claimed = (taken.get(0), logs(&txn, shard).await?);
+    let claimed = (shard_row.get(0), logs(&txn, shard).await?);
     txn.commit().await.map(|()| Some(claimed))
 }
 
 /// Loads each log's metadata and its `parts`, which summarize consecutive batches.
 pub(super) async fn logs(txn: &Transaction<'_>, shard: i64) -> Result<Logs, Error> {
-    let mut parts: BTreeMap<i64, Vec<Piece>> = BTreeMap::new();
+    let mut parts: BTreeMap<i64, Vec<BatchRange>> = BTreeMap::new();
     let sql = "SELECT first_offset, last_offset, size, max_timestamp, log FROM parts \
                WHERE shard = $1 ORDER BY log, first_offset";
     for row in txn.query(sql, &[&shard]).await? {
-        parts.entry(row.get(4)).or_default().push(piece(&row));
+        parts.entry(row.get(4)).or_default().push(batch_range(&row));
     }
     let sql = "SELECT log, topic_id, partition, topic, epoch, last_epoch, start_offset, end_offset \
                FROM logs WHERE shard = $1 AND NOT deleted";
@@ -104,17 +104,17 @@ pub(super) async fn logs(txn: &Transaction<'_>, shard: i64) -> Result<Logs, Erro
             topic: row.get(1),
             partition: get_u32(2).unwrap_or(u32::MAX),
         };
-        let head = Head {
+        let metadata = LogMetadata {
             epoch: get_u32(4).map(LeaderEpoch),
             last_epoch: get_u32(5).map(LeaderEpoch),
             bounds: Bounds {
                 start: row.get(6),
                 end: row.get(7),
             },
-            ..Head::new(row.get(0), id, row.get(3))
+            ..LogMetadata::new(row.get(0), id, row.get(3))
         };
-        let parts = parts.remove(&head.number).unwrap_or_default();
-        (head, parts)
+        let parts = parts.remove(&metadata.number).unwrap_or_default();
+        (metadata, parts)
     });
     Ok(logs.collect())
 }
@@ -144,34 +144,37 @@ where
 }
 
 /// The items of all changes, each with the number of its log.
-fn items_by_log<'a, T>(round: &'a Round, items: fn(&Change) -> &Vec<T>) -> Vec<(i64, &'a T)> {
+fn items_by_log<'a, T>(
+    group_commit: &'a GroupCommit,
+    items: fn(&Change) -> &Vec<T>,
+) -> Vec<(i64, &'a T)> {
     let with_log = |change: &'a Change| items(change).iter().map(|it| (change.head.number, it));
-    round.changes.iter().flat_map(with_log).collect()
+    group_commit.changes.iter().flat_map(with_log).collect()
 }
 
 /// The parameters of the commit statement, `round.sql`: one array per column. A row's `piece` is
 /// its offset range.
-fn parameters(round: &Round) -> Vec<Parameter<'_>> {
-    let heads: Vec<&Head> = round.changes.iter().map(|it| &it.head).collect();
+fn parameters(group_commit: &GroupCommit) -> Vec<Parameter<'_>> {
+    let metadata: Vec<&LogMetadata> = group_commit.changes.iter().map(|it| &it.head).collect();
     let (parts, rows) = (
-        items_by_log(round, |it| &it.parts),
-        items_by_log(round, |it| &it.rows),
+        items_by_log(group_commit, |it| &it.parts),
+        items_by_log(group_commit, |it| &it.rows),
     );
     let kinds: Vec<_> = rows.iter().map(|it| producer_and_kind(it.1)).collect();
     let epoch = |epoch: Option<LeaderEpoch>| epoch.map(|it| i64::from(it.0));
-    let mut all: Vec<Parameter<'_>> = vec![
-        Box::new(i64::from(round.claim.shard.0)),
-        Box::new(round.claim.token),
-        Box::new(round.number),
-        column(&heads, |it| it.number),
-        column(&heads, |it| it.id.topic),
-        column(&heads, |it| i64::from(it.id.partition)),
-        column(&heads, |it| it.name.as_str()),
-        column(&heads, |it| epoch(it.epoch)),
-        column(&heads, |it| epoch(it.last_epoch)),
-        column(&heads, |it| it.bounds.start),
-        column(&heads, |it| it.bounds.end),
-        column(&heads, |it| it.is_deleted),
+    let mut params: Vec<Parameter<'_>> = vec![
+        Box::new(i64::from(group_commit.claim.shard.0)),
+        Box::new(group_commit.claim.token),
+        Box::new(group_commit.number),
+        column(&metadata, |it| it.number),
+        column(&metadata, |it| it.id.topic),
+        column(&metadata, |it| i64::from(it.id.partition)),
+        column(&metadata, |it| it.name.as_str()),
+        column(&metadata, |it| epoch(it.epoch)),
+        column(&metadata, |it| epoch(it.last_epoch)),
+        column(&metadata, |it| it.bounds.start),
+        column(&metadata, |it| it.bounds.end),
+        column(&metadata, |it| it.is_deleted),
         column(&parts, |it| it.0),
         column(&parts, |it| it.1.base),
         column(&parts, |it| it.1.last),
@@ -187,40 +190,44 @@ fn parameters(round: &Round) -> Vec<Parameter<'_>> {
         column(&rows, |it| &it.1.bytes[..]),
     ];
     // A compaction adds the offsets whose old rows `clear.sql` removes.
-    if let Some(keys) = round.changes.iter().find_map(|it| it.cleared.as_ref()) {
-        all.extend([
+    if let Some(keys) = group_commit
+        .changes
+        .iter()
+        .find_map(|it| it.cleared.as_ref())
+    {
+        params.extend([
             Box::new(*keys.start()) as Parameter<'_>,
             Box::new(*keys.end()),
         ]);
     }
-    all
+    params
 }
 
-pub(super) async fn commit(client: &Session, round: &Round) -> Result<(), StoreError> {
-    apply(client, round).await?;
+pub(super) async fn commit(client: &Session, group_commit: &GroupCommit) -> Result<(), StoreError> {
+    apply(client, group_commit).await?;
     if client.take_unreplicated() {
         return Err(StoreError::Uncertain { fenced: false });
     }
     Ok(())
 }
 
-async fn apply(client: &Session, round: &Round) -> Result<(), StoreError> {
+async fn apply(client: &Session, group_commit: &GroupCommit) -> Result<(), StoreError> {
     const END: &str = "SELECT shard FROM fence";
     static PLAIN: LazyLock<String> = LazyLock::new(|| [include_str!("round.sql"), END].concat());
     static CLEARING: LazyLock<String> =
         LazyLock::new(|| [include_str!("round.sql"), include_str!("clear.sql"), END].concat());
-    let clears = round.changes.iter().any(|it| it.cleared.is_some());
+    let clears = group_commit.changes.iter().any(|it| it.cleared.is_some());
     let statement = client.prepare_cached(if clears { &CLEARING } else { &PLAIN });
     let statement = statement.await.map_err(store_error)?;
-    let owned = parameters(round);
-    let values: Vec<_> = owned
+    let params = parameters(group_commit);
+    let values: Vec<_> = params
         .iter()
         .map(|it| &**it as &(dyn ToSql + Sync))
         .collect();
     // `execute` waits for the end of the response, which follows the commit.
     let mut applied = client.execute(&statement, &values).await;
     if is_blocked(&applied) {
-        unblock(client, round.claim).await?;
+        unblock(client, group_commit.claim).await?;
         applied = client.execute(&statement, &values).await;
     }
     if applied.map_err(commit_error)? == 1 {
@@ -231,7 +238,7 @@ async fn apply(client: &Session, round: &Round) -> Result<(), StoreError> {
     // replication. A select could see an unreplicated commit.
     let inspect = "UPDATE shards SET round = round WHERE shard = $1 \
                    RETURNING token, round, (owner_assignment, owner_instance) >= ($2, $3)";
-    let [shard, assignment, instance] = claim_params(round.claim);
+    let [shard, assignment, instance] = claim_params(group_commit.claim);
     let stored = client
         .query(inspect, &[&shard, &assignment, &instance])
         .await;
@@ -240,8 +247,12 @@ async fn apply(client: &Session, round: &Round) -> Result<(), StoreError> {
         .first()
         .map(|it| (it.get::<_, Uuid>(0), it.get::<_, i64>(1), it.get(2)));
     match stored {
-        Some((token, number, _)) if (token, number) == (round.claim.token, round.number) => Ok(()),
-        Some((token, _, true)) if token != round.claim.token => Err(StoreError::Fenced),
+        Some((token, number, _))
+            if (token, number) == (group_commit.claim.token, group_commit.number) =>
+        {
+            Ok(())
+        }
+        Some((token, _, true)) if token != group_commit.claim.token => Err(StoreError::Fenced),
         _ => Err(StoreError::Corrupt {
             path: format!("shard {shard}"),
             why: format!(

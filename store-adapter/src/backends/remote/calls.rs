@@ -9,11 +9,11 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::counts::CommitCounts;
 use super::log::{Cache, Log};
-use super::{Claim, Engine, Logs, Round, Row, Span};
+use super::{Claim, Engine, GroupCommit, Logs, Row, RowSpan};
 use crate::ids::{LogId, ShardId};
 use crate::runtime::Env;
 use crate::store::registry::Registry;
-use crate::store::{Piece, Requests, StoreError};
+use crate::store::{BatchRange, Requests, StoreError};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long startup retries transient errors: once for attaching, and again for opening shards.
@@ -39,9 +39,9 @@ pub(super) struct Core {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) logs: Registry<Log>,
     pub(super) cache: Cache,
-    pub(super) calls: Requests,
+    pub(super) call_metrics: Requests,
     pub(super) counts: OnceLock<CommitCounts>,
-    reads: Semaphore,
+    read_permits: Semaphore,
     /// After this time a claim is tried only once, because a running broker retries it itself.
     startup_deadline: Mutex<Duration>,
 }
@@ -53,9 +53,9 @@ impl Core {
             engine,
             logs: Registry::default(),
             cache: Cache::default(),
-            calls: Requests::default(),
+            call_metrics: Requests::default(),
             counts: OnceLock::new(),
-            reads: Semaphore::new(READS_MAX),
+            read_permits: Semaphore::new(READS_MAX),
             startup_deadline: Mutex::default(),
         }
     }
@@ -94,7 +94,7 @@ impl Core {
             .await
             .unwrap_or(Err(StoreError::Uncertain { fenced: false }));
         let time = clock.monotonic().saturating_sub(began);
-        self.calls
+        self.call_metrics
             .count(name, time, outcome.as_ref().ok().map(bytes));
         outcome
     }
@@ -141,10 +141,9 @@ impl Core {
     pub(super) async fn attach(&self, id: String) -> Result<(), StoreError> {
         let attach = || {
             let id = id.clone();
-            self.call_idempotent(
-                ("attach", |(): &_| 0),
-                |it| async move { it.attach(&id).await },
-            )
+            self.call_idempotent(("attach", |(): &_| 0), |engine| async move {
+                engine.attach(&id).await
+            })
         };
         self.extend_startup();
         self.retry_during_startup(attach).await?;
@@ -165,24 +164,24 @@ impl Core {
         self.retry_during_startup(inspect).await
     }
 
-    pub(super) async fn last_round(&self, shard: ShardId) -> Result<i64, StoreError> {
-        let call = |it: Arc<dyn Engine>| async move { it.last_round(shard).await };
+    pub(super) async fn last_commit(&self, shard: ShardId) -> Result<i64, StoreError> {
+        let call = |engine: Arc<dyn Engine>| async move { engine.last_commit(shard).await };
         self.call_idempotent(("inspect", |_: &_| 0), call).await
     }
 
     /// Takes ownership of a shard, a set of logs. Returns its last commit number and its logs.
     pub(super) async fn claim(&self, claim: Claim) -> Result<(i64, Logs), StoreError> {
-        let call = move |it: Arc<dyn Engine>| async move { it.claim(claim).await };
+        let call = move |engine: Arc<dyn Engine>| async move { engine.claim(claim).await };
         self.retry_during_startup(|| self.call_idempotent(("claim", |_: &_| 0), call))
             .await
     }
 
     /// Commits, then records the commit's number in the data directory to detect a later rollback.
-    pub(super) async fn commit(&self, round: Arc<Round>) -> Result<(), StoreError> {
-        let size = bytes(round.changes.iter().flat_map(|it| &it.rows));
-        let (shard, number) = (round.claim.shard, round.number);
-        self.attempt(("commit", |(): &_| size), |it| async move {
-            it.commit(&round).await
+    pub(super) async fn commit(&self, group_commit: Arc<GroupCommit>) -> Result<(), StoreError> {
+        let size = bytes(group_commit.changes.iter().flat_map(|it| &it.rows));
+        let (shard, number) = (group_commit.claim.shard, group_commit.number);
+        self.attempt(("commit", |(): &_| size), |engine| async move {
+            engine.commit(&group_commit).await
         })
         .await?;
         match self.counts.get() {
@@ -193,26 +192,24 @@ impl Core {
 
     /// Deletes some trimmed or deleted data. Returns whether there may be more.
     pub(super) async fn sweep(&self, shard: ShardId) -> Result<bool, StoreError> {
-        self.call_idempotent(
-            ("sweep", |_: &_| 0),
-            |it| async move { it.sweep(shard).await },
-        )
+        self.call_idempotent(("sweep", |_: &_| 0), |engine| async move {
+            engine.sweep(shard).await
+        })
         .await
     }
 
-    pub(super) async fn locate(&self, span: Span) -> Result<Vec<Piece>, StoreError> {
-        let _permit = self.reads.acquire().await;
-        self.call_idempotent(
-            ("locate", |_: &_| 0),
-            |it| async move { it.locate(span).await },
-        )
+    pub(super) async fn locate(&self, span: RowSpan) -> Result<Vec<BatchRange>, StoreError> {
+        let _permit = self.read_permits.acquire().await;
+        self.call_idempotent(("locate", |_: &_| 0), |engine| async move {
+            engine.locate(span).await
+        })
         .await
     }
 
-    pub(super) async fn fetch(&self, span: Span) -> Result<Vec<Row>, StoreError> {
-        let _permit = self.reads.acquire().await;
+    pub(super) async fn fetch(&self, span: RowSpan) -> Result<Vec<Row>, StoreError> {
+        let _permit = self.read_permits.acquire().await;
         let metric = ("fetch", |rows: &Vec<Row>| bytes(rows));
-        self.call_idempotent(metric, |it| async move { it.fetch(span).await })
+        self.call_idempotent(metric, |engine| async move { engine.fetch(span).await })
             .await
     }
 }

@@ -11,13 +11,13 @@ use super::{Core, Row};
 use crate::record::batch::BatchHeader;
 use crate::record::rebuild::filler;
 use crate::runtime::Pace;
-use crate::store::{Retained, Rewrite, Rewritten, StoreError};
+use crate::store::{Retained, Rewrite, RewriteReport, StoreError};
 
 /// Applies the compaction filter, `sieve.sift`, to a non-empty run of consecutive rows. Each
 /// remaining row's offset range, `piece`, is extended over the removed rows before it.
 fn filter_rows(
     rewrite: &Rewrite,
-    number: i64,
+    log_number: i64,
     from: i64,
     rows: &[Row],
 ) -> Result<Replace, StoreError> {
@@ -25,9 +25,9 @@ fn filter_rows(
     let mut base = rows.first().map_or(from, |it| it.piece.base);
     let mut replace = Replace {
         id: rewrite.log,
-        number,
+        log_number,
         epoch: rewrite.epoch,
-        read: (from, last),
+        offsets: (from, last),
         rows: Vec::new(),
         bytes_before: rows.iter().map(|it| it.piece.bytes).sum(),
         bytes_after: 0,
@@ -56,17 +56,17 @@ fn filter_rows(
 
 impl Core {
     /// See [`crate::store::LogStore::rewrite`]. Compaction stops at a corrupt batch.
-    pub(super) async fn rewrite(&self, rewrite: &Rewrite) -> Result<Rewritten, StoreError> {
+    pub(super) async fn rewrite(&self, rewrite: &Rewrite) -> Result<RewriteReport, StoreError> {
         let log = self.log(rewrite.log)?;
-        if log.head().epoch != Some(rewrite.epoch) {
+        if log.metadata().epoch != Some(rewrite.epoch) {
             return Err(StoreError::Fenced);
         }
-        let mut report = Rewritten::default();
+        let mut report = RewriteReport::default();
         let mut pace = Pace::new(&self.env.clock, rewrite.bytes_per_second);
         loop {
             report.upto = report.upto.max(log.bounds().start);
             match self.compact_step(&log, rewrite, &mut report).await {
-                Ok(Some(bytes)) => pace.after(bytes).await,
+                Ok(Some(bytes)) => pace.throttle(bytes).await,
                 // The log was trimmed concurrently; retry.
                 Err(StoreError::OutOfRange { .. }) => {}
                 Err(error) if report.bytes_before == 0 => return Err(error),
@@ -81,7 +81,7 @@ impl Core {
         &self,
         log: &Log,
         rewrite: &Rewrite,
-        report: &mut Rewritten,
+        report: &mut RewriteReport,
     ) -> Result<Option<u64>, StoreError> {
         let (from, end) = (report.upto, log.bounds().end);
         // The log's last batch is never changed.
@@ -105,10 +105,10 @@ impl Core {
             return Ok(None);
         }
         // The filter decompresses batches, so it must not run on an async worker.
-        let ((reply, filtered), request, number) =
+        let ((reply, filtered), request, log_number) =
             (oneshot::channel(), rewrite.clone(), log.number);
         let work = async move {
-            let filtered = filter_rows(&request, number, from, &rows);
+            let filtered = filter_rows(&request, log_number, from, &rows);
             drop(reply.send(filtered.map(|it| (it.rows != rows, it))));
         };
         drop(self.env.runtime.spawn_io("store-sift", Box::pin(work)));
@@ -118,11 +118,11 @@ impl Core {
         if !rewrite.sieve.stands() {
             return Ok(None);
         }
-        let (before, after, read) = (replace.bytes_before, replace.bytes_after, replace.read);
+        let (before, after, offsets) = (replace.bytes_before, replace.bytes_after, replace.offsets);
         if is_changed {
             log.shard.send(Command::Replace(Box::new(replace))).await?;
         }
-        report.upto = read.1 + 1;
+        report.upto = offsets.1 + 1;
         report.bytes_before += before;
         report.bytes_after += after;
         Ok(Some(before + after))

@@ -56,7 +56,7 @@ impl Count {
 
     fn disagreement(self, stored: i64) -> Option<String> {
         let counted = self.acknowledged;
-        let what = if stored < counted {
+        let problem = if stored < counted {
             "the store has lost acknowledged writes, for example in a failover or a restore"
         } else if stored > self.limit {
             "the data directory is older than the store"
@@ -64,7 +64,7 @@ impl Count {
             return None;
         };
         Some(format!(
-            "{what}: the store ends at commit {stored}, and the data directory at commit \
+            "{problem}: the store ends at commit {stored}, and the data directory at commit \
              {counted}"
         ))
     }
@@ -136,11 +136,11 @@ impl CommitCounts {
 
     /// Checks the store's last commit, `stored`, against the count, and resumes counting from it.
     pub(super) async fn open(&self, claim: Claim, stored: i64) -> Result<(), StoreError> {
-        let owned = self.owned();
+        let owned_files = self.owned_files();
         let ((opened, outcome), (writer, updates)) =
             (oneshot::channel(), mpsc::unbounded_channel());
         let task = async move {
-            let file = take_over(&owned, claim, stored).await;
+            let file = take_over(&owned_files, claim, stored).await;
             drop(opened.send(file.as_ref().map(drop).map_err(Clone::clone)));
             if let Ok(file) = file {
                 run_writer(&*file, stored, updates).await;
@@ -156,9 +156,9 @@ impl CommitCounts {
     /// outdated volume, later owners would otherwise mistake this one for an older Fencepost
     /// version that keeps no count, and skip the upper limit.
     pub(super) async fn carry_forward(&self, claim: Claim) {
-        let owned = self.owned();
+        let owned_files = self.owned_files();
         let task = async move {
-            if let Ok((file, _, Some(count))) = create_and_scan(&owned, claim).await {
+            if let Ok((file, _, Some(count))) = create_and_scan(&owned_files, claim).await {
                 // On failure, the next attempt to open the shard retries the write.
                 (file.write_at(0, &[count.encode()]).await).unwrap_or_default();
             }
@@ -175,17 +175,17 @@ impl CommitCounts {
         for shard in shards(&*self.volume).await? {
             let files = files(&*self.volume, shard).await?;
             let last = stored.get(&shard).copied().unwrap_or(0);
-            let why = match newest(&self.owned(), shard, &files).await {
+            let reason = match newest_count(&self.owned_files(), shard, &files).await {
                 Ok(count) => count.and_then(|it| it.1.disagreement(last)),
                 Err(error @ StoreError::Corrupt { .. }) => Some(error.to_string()),
                 Err(error) => return Err(error),
             };
-            found.extend(why.map(|why| (shard, why)));
+            found.extend(reason.map(|reason| (shard, reason)));
         }
         Ok(found)
     }
 
-    fn owned(&self) -> OwnedFiles {
+    fn owned_files(&self) -> OwnedFiles {
         OwnedFiles::new(Arc::clone(&self.volume), Arc::clone(&self.env.random))
     }
 
@@ -267,16 +267,16 @@ async fn read(volume: &dyn Volume, path: &VolumePath) -> Result<Option<Count>, S
 
 /// The newest count and the owner that wrote it. The count has no upper limit if an older Fencepost
 /// version, which keeps no count, has owned the shard since.
-async fn newest(
-    owned: &OwnedFiles,
+async fn newest_count(
+    owned_files: &OwnedFiles,
     shard: ShardId,
     files: &Files,
 ) -> Result<Option<(OwnerEpoch, Count)>, StoreError> {
     for (writer, path) in files.iter().rev() {
-        let Some(mut count) = read(&**owned.volume(), path).await? else {
+        let Some(mut count) = read(&**owned_files.volume(), path).await? else {
             continue;
         };
-        match owned.present_owner(Area::Shard(shard)).await {
+        match owned_files.current_owner(Area::Shard(shard)).await {
             Ok(owner) if owner.is_none_or(|it| it.epoch <= *writer) => {}
             Ok(_) | Err(OwnedError::Damaged { .. }) => count.limit = i64::MAX,
             Err(error) => return Err(owned_error(&error)),
@@ -288,20 +288,20 @@ async fn newest(
 
 /// Creates the owner's file. Also returns the files of all owners, and the newest count.
 async fn create_and_scan(
-    owned: &OwnedFiles,
+    owned_files: &OwnedFiles,
     claim: Claim,
 ) -> Result<(Arc<dyn VolumeFile>, Files, Option<Count>), StoreError> {
-    let (volume, failed) = (owned.volume(), |error| volume_error(&error));
+    let (volume, failed) = (owned_files.volume(), |error| volume_error(&error));
     let dir = dir(claim.shard);
-    let own = dir.join(&format!("{}.json", claim.owner));
+    let own_path = dir.join(&format!("{}.json", claim.owner));
     volume.create_dir_all(&dir).await.map_err(failed)?;
     // Create before listing: only a listing that follows a create is guaranteed to be current.
-    let file = match volume.create_new(&own).await {
-        Err(VolumeError::AlreadyExists { .. }) => volume.open_write(&own).await,
+    let file = match volume.create_new(&own_path).await {
+        Err(VolumeError::AlreadyExists { .. }) => volume.open_write(&own_path).await,
         file => file,
     };
     let (file, files) = (file.map_err(failed)?, files(&**volume, claim.shard).await?);
-    let found = match newest(owned, claim.shard, &files).await? {
+    let found = match newest_count(owned_files, claim.shard, &files).await? {
         Some((writer, _)) if writer > claim.owner => return Err(StoreError::Fenced),
         // An epoch was skipped. A version that keeps no count may have owned the shard in between,
         // too briefly to record its ownership.
@@ -318,12 +318,12 @@ async fn create_and_scan(
 /// count, which keeps the shard offline (`INV-S7`). The new file then holds the old count, so that
 /// the next owner detects the disagreement too.
 async fn take_over(
-    owned: &OwnedFiles,
+    owned_files: &OwnedFiles,
     claim: Claim,
     stored: i64,
 ) -> Result<Arc<dyn VolumeFile>, StoreError> {
-    let (volume, failed) = (owned.volume(), |error| volume_error(&error));
-    let (file, files, found) = create_and_scan(owned, claim).await?;
+    let (volume, failed) = (owned_files.volume(), |error| volume_error(&error));
+    let (file, files, found) = create_and_scan(owned_files, claim).await?;
     let rejected = found.and_then(|count| Some((count, count.disagreement(stored)?)));
     let count = rejected.as_ref().map(|it| it.0);
     let count = count.unwrap_or(Count::new(stored, false));
@@ -336,9 +336,9 @@ async fn take_over(
     }
     match rejected {
         None => Ok(file),
-        Some((_, why)) => Err(StoreError::Corrupt {
+        Some((_, reason)) => Err(StoreError::Corrupt {
             path: dir(claim.shard).to_string(),
-            why: format!("{why}; {RECOVERY_ADVICE}"),
+            why: format!("{reason}; {RECOVERY_ADVICE}"),
         }),
     }
 }
@@ -435,8 +435,11 @@ mod tests {
             broker: BrokerId(0),
             instance: 2,
         };
-        let owned = OwnedFiles::new(Arc::clone(&volume), Env::real().random);
-        owned.take_over(Area::Shard(SHARD), older).await.unwrap();
+        let owned_files = OwnedFiles::new(Arc::clone(&volume), Env::real().random);
+        owned_files
+            .take_over(Area::Shard(SHARD), older)
+            .await
+            .unwrap();
         open(&volume, "1.3", 5000).await.unwrap();
     }
 

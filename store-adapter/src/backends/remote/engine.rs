@@ -11,7 +11,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
-use crate::store::{Bounds, Piece, Requests, StoreError, StoreFuture};
+use crate::store::{BatchRange, Bounds, Requests, StoreError, StoreFuture};
 
 /// A broker's right to write one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Claim {
 /// A log's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Head {
+pub struct LogMetadata {
     /// Identifies the log within its shard. It is never reused.
     pub number: i64,
     /// Topic id and partition.
@@ -45,7 +45,7 @@ pub struct Head {
     pub is_deleted: bool,
 }
 
-impl Head {
+impl LogMetadata {
     /// An empty log.
     pub fn new(number: i64, id: LogId, name: String) -> Self {
         Self {
@@ -66,7 +66,7 @@ impl Head {
 pub struct Row {
     /// The batch's offset range, including any compaction gap before it. A log's ranges are
     /// therefore contiguous, and a lost row is detected.
-    pub piece: Piece,
+    pub piece: BatchRange,
     /// Time of the append, ms since the Unix epoch.
     pub append_ms: i64,
     /// The batch.
@@ -75,7 +75,7 @@ pub struct Row {
 
 impl Row {
     /// A row as it was committed.
-    pub fn new(piece: Piece, append_ms: i64, bytes: Bytes) -> Self {
+    pub fn new(piece: BatchRange, append_ms: i64, bytes: Bytes) -> Self {
         Self {
             piece,
             append_ms,
@@ -89,19 +89,19 @@ impl Row {
 #[non_exhaustive]
 pub struct Change {
     /// The log's new metadata, to insert or replace.
-    pub head: Head,
+    pub head: LogMetadata,
     /// For a compaction, the key range whose rows and parts are removed first.
     pub cleared: Option<RangeInclusive<i64>>,
     /// The rows to insert, in order.
     pub rows: Vec<Row>,
     /// The *parts* to insert or replace. A part summarizes consecutive rows; its key is its `base`.
-    pub parts: Vec<Piece>,
+    pub parts: Vec<BatchRange>,
 }
 
 /// A range of one log's rows to read.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct Span {
+pub struct RowSpan {
     /// The shard.
     pub shard: ShardId,
     /// See [`LogMetadata::number`].
@@ -117,7 +117,7 @@ pub struct Span {
 /// A group commit: one atomic write to a shard. If it has no changes, it only verifies the claim.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct Round {
+pub struct GroupCommit {
     /// The claim that must still be the stored one.
     pub claim: Claim,
     /// Its sequence number within the shard, starting at 1.
@@ -127,7 +127,7 @@ pub struct Round {
 }
 
 /// The logs of a shard that are not deleted, each with its parts in order.
-pub type Logs = Vec<(Head, Vec<Piece>)>;
+pub type Logs = Vec<(LogMetadata, Vec<BatchRange>)>;
 
 /// A server that stores rows. [`super::RemoteStore`] builds a log store on top of it.
 ///
@@ -143,10 +143,10 @@ pub trait Engine: Send + Sync + Debug + 'static {
     /// is the next. After `Uncertain`, the same commit is retried: if it was applied, return `Ok`
     /// without applying it twice. Fails with `Fenced` if another claim is stored, and with
     /// `Corrupt` if the shard was rolled back to an earlier state.
-    fn commit<'a>(&'a self, round: &'a Round) -> StoreFuture<'a, ()>;
+    fn commit<'a>(&'a self, group_commit: &'a GroupCommit) -> StoreFuture<'a, ()>;
 
     /// Reads the rows of a span, in order and from one snapshot.
-    fn fetch(&self, span: Span) -> StoreFuture<'_, Vec<Row>>;
+    fn fetch(&self, span: RowSpan) -> StoreFuture<'_, Vec<Row>>;
 
     /// Removes some deleted logs, and some rows and parts that end before the start of their log.
     /// Returns whether there may be more. It needs no claim.
@@ -159,7 +159,7 @@ pub trait Engine: Send + Sync + Debug + 'static {
     }
 
     /// Like [`Engine::fetch`], but without the bytes of the batches.
-    fn locate(&self, span: Span) -> StoreFuture<'_, Vec<Piece>> {
+    fn locate(&self, span: RowSpan) -> StoreFuture<'_, Vec<BatchRange>> {
         let rows = self.fetch(span);
         Box::pin(async move { Ok(rows.await?.iter().map(|row| row.piece).collect()) })
     }
@@ -173,7 +173,7 @@ pub trait Engine: Send + Sync + Debug + 'static {
     }
 
     /// The number of the last commit of a shard that [`Engine::inspect`] has returned.
-    fn last_round(&self, shard: ShardId) -> StoreFuture<'_, i64> {
+    fn last_commit(&self, shard: ShardId) -> StoreFuture<'_, i64> {
         let _ = shard;
         Box::pin(std::future::ready(Err(StoreError::Unsupported(
             "inspection",

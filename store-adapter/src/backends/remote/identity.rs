@@ -13,18 +13,18 @@ pub(crate) fn not_found(store: &dyn Display) -> StoreError {
 /// Checks the format version and the cluster ID. Each pair is the stored and the expected value.
 pub(crate) fn check_identity(
     store: &dyn Display,
-    (format, known): (i32, i32),
-    (owner, cluster_id): (&str, &str),
+    (format, supported): (i32, i32),
+    (stored_id, cluster_id): (&str, &str),
 ) -> Result<(), StoreError> {
-    let why = if format != known {
-        format!("has format {format}, but this version reads only {known}; upgrade Fencepost")
-    } else if owner != cluster_id {
+    let reason = if format != supported {
+        format!("has format {format}, but this version reads only {supported}; upgrade Fencepost")
+    } else if stored_id != cluster_id {
         format!(
-            "belongs to cluster {owner}, but this data directory to cluster {cluster_id}; check \
-             the URL, or see `fencepost store recover --help` if its data directory was lost"
+            "belongs to cluster {stored_id}, but this data directory to cluster {cluster_id}; \
+             check the URL, or see `fencepost store recover --help` if its data directory was lost"
         )
     } else {
         return Ok(());
     };
-    Err(StoreError::Offline(format!("{store} {why}")))
+    Err(StoreError::Offline(format!("{store} {reason}")))
 }

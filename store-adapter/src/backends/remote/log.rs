@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::shard::Shard;
-use super::{Change, Head, Row, Span};
+use super::{Change, LogMetadata, Row, RowSpan};
 use crate::ids::{LogId, ShardId};
-use crate::store::registry::Registered;
-use crate::store::{Bounds, LogInfo, Piece, Size, StoreError};
+use crate::store::registry::RegistryEntry;
+use crate::store::{BatchRange, Bounds, LogInfo, Size, StoreError};
 
 /// The size of the cache of recent batches, which all logs share. It serves reads near the log end.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
@@ -22,11 +22,11 @@ const ROW_OVERHEAD: u64 = 160;
 
 #[derive(Debug)]
 struct State {
-    head: Head,
+    metadata: LogMetadata,
     /// The parts that cover the log. The first may begin before the log start offset.
-    parts: VecDeque<Piece>,
+    parts: VecDeque<BatchRange>,
     /// The last rows of the log. A row's `piece` is its offset range and size.
-    recent: VecDeque<Row>,
+    cached_rows: VecDeque<Row>,
 }
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(super) struct Log {
     bounds: watch::Sender<Bounds>,
 }
 
-impl Registered for Log {
+impl RegistryEntry for Log {
     fn id(&self) -> LogId {
         self.id
     }
@@ -50,44 +50,48 @@ impl Registered for Log {
 }
 
 impl Log {
-    pub(super) fn new(shard: &Arc<Shard>, head: Head, mut parts: Vec<Piece>) -> Arc<Self> {
-        parts.retain(|part| part.last >= head.bounds.start);
+    pub(super) fn new(
+        shard: &Arc<Shard>,
+        metadata: LogMetadata,
+        mut parts: Vec<BatchRange>,
+    ) -> Arc<Self> {
+        parts.retain(|part| part.last >= metadata.bounds.start);
         Arc::new(Self {
-            number: head.number,
+            number: metadata.number,
             shard: Arc::clone(shard),
-            id: head.id,
-            bounds: watch::Sender::new(head.bounds),
+            id: metadata.id,
+            bounds: watch::Sender::new(metadata.bounds),
             state: Mutex::new(State {
-                head,
+                metadata,
                 parts: parts.into(),
-                recent: VecDeque::new(),
+                cached_rows: VecDeque::new(),
             }),
         })
     }
 
-    pub(super) fn head(&self) -> Head {
-        self.state.lock().head.clone()
+    pub(super) fn metadata(&self) -> LogMetadata {
+        self.state.lock().metadata.clone()
     }
 
     pub(super) fn bounds(&self) -> Bounds {
-        self.state.lock().head.bounds
+        self.state.lock().metadata.bounds
     }
 
     /// The bounds, if a read may begin at `from`.
     pub(super) fn bounds_for(&self, from: i64) -> Result<Bounds, StoreError> {
         let state = self.state.lock();
-        let Bounds { start, end } = state.head.bounds;
-        if state.head.is_deleted {
+        let Bounds { start, end } = state.metadata.bounds;
+        if state.metadata.is_deleted {
             return Err(StoreError::NotFound);
         }
         let is_inside = (start..=end).contains(&from);
         is_inside
-            .then_some(state.head.bounds)
+            .then_some(state.metadata.bounds)
             .ok_or(StoreError::OutOfRange { start, end })
     }
 
-    pub(super) fn span(&self, keys: RangeInclusive<i64>, max_bytes: u64) -> Span {
-        Span {
+    pub(super) fn span(&self, keys: RangeInclusive<i64>, max_bytes: u64) -> RowSpan {
+        RowSpan {
             shard: self.shard_id(),
             log: self.number,
             keys,
@@ -99,7 +103,7 @@ impl Log {
 
     /// A span of about `max_bytes` that starts at `from`, or `None` at the log end offset. It ends
     /// at a part boundary, so that the engine scans a bounded range of committed rows only.
-    pub(super) fn span_from(&self, from: i64, max_bytes: u64) -> Option<Span> {
+    pub(super) fn span_from(&self, from: i64, max_bytes: u64) -> Option<RowSpan> {
         let parts = self.parts(from, |_, _| false);
         // Most of the first part may be before `from`.
         let target_bytes = max_bytes.saturating_add(parts.first()?.bytes);
@@ -115,9 +119,9 @@ impl Log {
     }
 
     pub(super) fn info(&self) -> LogInfo {
-        let Head {
+        let LogMetadata {
             id, name, bounds, ..
-        } = self.head();
+        } = self.metadata();
         let shard = self.shard_id();
         LogInfo {
             id,
@@ -129,11 +133,15 @@ impl Log {
 
     /// The part that contains `from`, and the following parts while `should_take` returns `true`.
     /// It receives the bytes taken so far and the next part.
-    pub(super) fn parts(&self, from: i64, more: impl Fn(u64, &Piece) -> bool) -> Vec<Piece> {
+    pub(super) fn parts(
+        &self,
+        from: i64,
+        should_take: impl Fn(u64, &BatchRange) -> bool,
+    ) -> Vec<BatchRange> {
         let (parts, mut bytes) = (&self.state.lock().parts, 0);
         let rest = parts.range(parts.partition_point(|it| it.last < from)..);
         let taken = rest.take_while(|part| {
-            let is_taken = bytes == 0 || more(bytes, part);
+            let is_taken = bytes == 0 || should_take(bytes, part);
             bytes += part.bytes;
             is_taken
         });
@@ -141,7 +149,7 @@ impl Log {
     }
 
     /// The first part from `from` on whose maximum timestamp is at least `timestamp_ms`.
-    pub(super) fn first_part_by_time(&self, from: i64, timestamp_ms: i64) -> Option<Piece> {
+    pub(super) fn first_part_by_time(&self, from: i64, timestamp_ms: i64) -> Option<BatchRange> {
         let parts = &self.state.lock().parts;
         let mut rest = parts.range(parts.partition_point(|it| it.last < from)..);
         rest.find(|it| it.max_timestamp >= timestamp_ms).copied()
@@ -149,20 +157,22 @@ impl Log {
 
     pub(super) fn size(&self) -> Size {
         let state = self.state.lock();
-        let Bounds { start, end } = state.head.bounds;
-        let whole = || state.parts.iter().filter(|it| it.base >= start);
+        let Bounds { start, end } = state.metadata.bounds;
+        let untrimmed = || state.parts.iter().filter(|it| it.base >= start);
         Size {
-            bytes: whole().map(|it| it.bytes).sum(),
-            from: whole().next().map_or(end, |it| it.base),
+            bytes: untrimmed().map(|it| it.bytes).sum(),
+            from: untrimmed().next().map_or(end, |it| it.base),
         }
     }
 
     /// Cached rows from the one containing `from`, up to the first that exceeds `max_bytes` in
     /// total.
-    pub(super) fn recent(&self, from: i64, max_bytes: u64) -> Option<Vec<Row>> {
-        let (recent, mut bytes) = (&self.state.lock().recent, 0);
-        recent.front().filter(|first| first.piece.base <= from)?;
-        let rest = recent.range(recent.partition_point(|it| it.piece.last < from)..);
+    pub(super) fn cached_rows(&self, from: i64, max_bytes: u64) -> Option<Vec<Row>> {
+        let (cached_rows, mut bytes) = (&self.state.lock().cached_rows, 0);
+        cached_rows
+            .front()
+            .filter(|first| first.piece.base <= from)?;
+        let rest = cached_rows.range(cached_rows.partition_point(|it| it.piece.last < from)..);
         let taken = rest.take_while(|row| {
             let fits = bytes <= max_bytes;
             bytes += row.piece.bytes;
@@ -175,13 +185,13 @@ impl Log {
     pub(super) fn apply(self: &Arc<Self>, change: &Change, cache: &Cache) {
         let mut guard = self.state.lock();
         let (state, bounds) = (&mut *guard, change.head.bounds);
-        let is_append = bounds.end > state.head.bounds.end;
+        let is_append = bounds.end > state.metadata.bounds.end;
         if is_append {
-            state.recent.extend(change.rows.iter().cloned());
+            state.cached_rows.extend(change.rows.iter().cloned());
         }
         // A compaction has replaced the rows at these offsets.
         if let Some(cleared) = &change.cleared {
-            state.recent = VecDeque::new();
+            state.cached_rows = VecDeque::new();
             state.parts.retain(|it| !cleared.contains(&it.base));
         }
         for part in &change.parts {
@@ -195,7 +205,7 @@ impl Log {
             .pop_front_if(|it| it.last < bounds.start)
             .is_some()
         {}
-        state.head.clone_from(&change.head);
+        state.metadata.clone_from(&change.head);
         drop(guard);
         self.bounds
             .send_if_modified(|old| std::mem::replace(old, bounds) != bounds);
@@ -210,20 +220,20 @@ impl Log {
     }
 
     fn evict_through(&self, key: i64) {
-        let recent = &mut self.state.lock().recent;
-        recent.drain(..recent.partition_point(|it| it.piece.last <= key));
-        if recent.len() < recent.capacity() / 4 {
-            recent.shrink_to_fit();
+        let cached_rows = &mut self.state.lock().cached_rows;
+        cached_rows.drain(..cached_rows.partition_point(|it| it.piece.last <= key));
+        if cached_rows.len() < cached_rows.capacity() / 4 {
+            cached_rows.shrink_to_fit();
         }
     }
 }
 
 /// Bounds the cached rows of all logs. It holds their total bytes, and a FIFO eviction queue.
 #[derive(Debug, Default)]
-pub(super) struct Cache(Mutex<(u64, VecDeque<Cached>)>);
+pub(super) struct Cache(Mutex<(u64, VecDeque<CacheEntry>)>);
 
 /// A log, the key of the last row that a commit appended to it, and the bytes of the commit's rows.
-type Cached = (Weak<Log>, i64, u64);
+type CacheEntry = (Weak<Log>, i64, u64);
 
 impl Cache {
     fn add(&self, log: &Arc<Log>, key: i64, bytes: u64) {

@@ -29,7 +29,7 @@ use uuid::Uuid;
 use self::calls::Core;
 use self::counts::CommitCounts;
 pub use self::counts::{RECOVERY_ADVICE, forget_commit_counts};
-pub use self::engine::{Change, Claim, Engine, Head, Logs, Round, Row, Span};
+pub use self::engine::{Change, Claim, Engine, GroupCommit, LogMetadata, Logs, Row, RowSpan};
 #[cfg(any(feature = "postgres", feature = "s3"))]
 pub(crate) use self::identity::{check_identity, not_found};
 use self::log::Log;
@@ -38,11 +38,15 @@ use self::shard::Shard;
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
-    AtomicScope, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op, Piece,
-    ReadParams, Requests, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture,
+    AtomicScope, BatchRange, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op,
+    ReadParams, Requests, Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture,
     StoredBatch,
 };
 use crate::volume::Volume;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{GroupCommit as Round, LogMetadata as Head, RowSpan as Span};
 
 const MAX_APPEND: usize = 16 << 20;
 /// A [`LogStore`] over an [`Engine`].
@@ -73,7 +77,7 @@ impl RemoteStore {
 
     /// Also counts the commits in `volume`, the brokers' shared data directory. A shard then fails
     /// to open if the store or the volume was rolled back.
-    pub fn counted_on(self, volume: Arc<dyn Volume>) -> Self {
+    pub fn with_commit_counts(self, volume: Arc<dyn Volume>) -> Self {
         (self.core.counts).get_or_init(|| CommitCounts::new(self.core.env.clone(), volume));
         self
     }
@@ -92,7 +96,7 @@ impl RemoteStore {
             let logs = logs.iter().cloned();
             self.core
                 .logs
-                .insert(logs.map(|(head, parts)| Log::new(&shard, head, parts)));
+                .insert(logs.map(|(metadata, parts)| Log::new(&shard, metadata, parts)));
         }
         Ok(shards)
     }
@@ -105,12 +109,12 @@ impl RemoteStore {
         volume: &Arc<dyn Volume>,
         stored: &[ShardId],
     ) -> Result<Vec<(ShardId, String)>, StoreError> {
-        let mut rounds = BTreeMap::new();
+        let mut last_commits = BTreeMap::new();
         for shard in stored {
-            rounds.insert(*shard, self.core.last_round(*shard).await?);
+            last_commits.insert(*shard, self.core.last_commit(*shard).await?);
         }
         let counts = CommitCounts::new(self.core.env.clone(), Arc::clone(volume));
-        counts.compare(&rounds).await
+        counts.compare(&last_commits).await
     }
 
     fn shard(&self, id: ShardId) -> Result<Arc<Shard>, StoreError> {
@@ -159,8 +163,8 @@ impl RemoteStore {
         let mut claimed = self.core.claim(claim).await;
         let mut cause = None;
         match (self.core.counts.get(), &claimed) {
-            (Some(counts), Ok((round, _))) => {
-                let counted = counts.open(claim, *round).await;
+            (Some(counts), Ok((last_commit, _))) => {
+                let counted = counts.open(claim, *last_commit).await;
                 claimed = (counted.inspect_err(|_| self.core.engine.release(claim))).and(claimed);
             }
             (Some(counts), Err(StoreError::Fenced)) => {
@@ -279,9 +283,9 @@ impl LogStore for RemoteStore {
         Box::pin(async move {
             let log = self.core.log(id)?;
             log.shard.send(Command::Acquire(id, epoch)).await?;
-            let Head {
+            let LogMetadata {
                 bounds, last_epoch, ..
-            } = log.head();
+            } = log.metadata();
             Ok(LogState { bounds, last_epoch })
         })
     }
@@ -334,11 +338,11 @@ impl LogStore for RemoteStore {
         Box::pin(self.core.find_time(id, from, ms))
     }
 
-    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
-        Box::pin(self.core.pieces(id, from, min_bytes))
+    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>> {
+        Box::pin(self.core.batch_ranges(id, from, min_bytes))
     }
 
-    fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
+    fn parts(&self, id: LogId, from: i64) -> Option<Vec<BatchRange>> {
         Some(self.core.log(id).ok()?.parts(from, |_, _| true))
     }
 
@@ -351,7 +355,7 @@ impl LogStore for RemoteStore {
         Some(self.bounds(id)?.end)
     }
 
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
+    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         Box::pin(async move {
             let _guard = self.compaction_lock.lock().await;
             self.core.rewrite(&rewrite).await
@@ -367,7 +371,10 @@ impl LogStore for RemoteStore {
     }
 
     fn requests(&self) -> Option<&Requests> {
-        self.core.engine.requests().or(Some(&self.core.calls))
+        self.core
+            .engine
+            .requests()
+            .or(Some(&self.core.call_metrics))
     }
 
     fn close(&self) -> StoreFuture<'_, ()> {

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::log::Log;
-use super::{Change, Claim, Head, MAX_APPEND, Round, Row};
+use super::{Change, Claim, GroupCommit, LogMetadata, MAX_APPEND, Row};
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::BatchHeader;
-use crate::store::registry::{Registered as _, Registry};
-use crate::store::{Bounds, Op, Piece, StoreError};
+use crate::store::registry::{Registry, RegistryEntry as _};
+use crate::store::{BatchRange, Bounds, Op, StoreError};
 
 /// A part grows until it has this many bytes, or spans this many offsets. A timestamp lookup scans
 /// one part, and compaction loads a whole part.
@@ -24,19 +24,19 @@ const PART_OFFSETS: i64 = 8192;
 const COMMAND_BYTES: usize = 256;
 /// Bytes after which a commit takes no further command. This keeps it below [`LOGS_PER_COMMIT`]
 /// commands.
-pub(super) const ROUND_BYTES: usize = 8 << 20;
+pub(super) const COMMIT_BYTES: usize = 8 << 20;
 /// A new log's number is its commit's number times this, plus its index within that commit, so it
 /// is never reused.
-const LOGS_PER_ROUND: i64 = 1 << 16;
+const LOGS_PER_COMMIT: i64 = 1 << 16;
 
 /// The result of compacting consecutive rows.
 #[derive(Debug)]
 pub(super) struct Replace {
     pub(super) id: LogId,
-    pub(super) number: i64,
+    pub(super) log_number: i64,
     pub(super) epoch: LeaderEpoch,
     /// The first and last offsets that were read.
-    pub(super) read: (i64, i64),
+    pub(super) offsets: (i64, i64),
     /// The rows that remain.
     pub(super) rows: Vec<Row>,
     pub(super) bytes_before: u64,
@@ -70,14 +70,14 @@ impl Command {
     }
 
     /// Whether the command must be the only one in its group commit.
-    pub(super) fn needs_own_round(&self) -> bool {
+    pub(super) fn needs_own_commit(&self) -> bool {
         matches!(self, Self::Delete(_) | Self::Replace(_))
     }
 }
 
 /// The row of a batch. Its offset range, `Row::piece`, begins at `base`.
 pub(super) fn row(base: i64, header: &BatchHeader, append_ms: i64, bytes: Bytes) -> Row {
-    let piece = Piece {
+    let range = BatchRange {
         base,
         last: header.last_offset(),
         bytes: bytes.len() as u64,
@@ -85,11 +85,11 @@ pub(super) fn row(base: i64, header: &BatchHeader, append_ms: i64, bytes: Bytes)
             .filter(|it| *it >= 0)
             .unwrap_or(append_ms),
     };
-    Row::new(piece, append_ms, bytes)
+    Row::new(range, append_ms, bytes)
 }
 
-fn merge(part: Piece, next: Piece) -> Piece {
-    Piece {
+fn merge(part: BatchRange, next: BatchRange) -> BatchRange {
+    BatchRange {
         base: part.base,
         last: next.last,
         bytes: part.bytes + next.bytes,
@@ -98,9 +98,9 @@ fn merge(part: Piece, next: Piece) -> Piece {
 }
 
 impl Change {
-    fn of(head: Head) -> Self {
+    fn with_metadata(metadata: LogMetadata) -> Self {
         Self {
-            head,
+            head: metadata,
             cleared: None,
             rows: Vec::new(),
             parts: Vec::new(),
@@ -109,17 +109,17 @@ impl Change {
 
     /// Adds a row, and extends the last part or starts a new one. `last_part` returns the log's
     /// last part before this group commit.
-    fn append(&mut self, row: Row, committed: impl FnOnce() -> Option<Piece>) {
-        let can_extend = |it: &Piece| {
+    fn append(&mut self, row: Row, last_part: impl FnOnce() -> Option<BatchRange>) {
+        let can_extend = |it: &BatchRange| {
             let is_small = it.bytes < PART_BYTES && it.last - it.base < PART_OFFSETS;
             is_small && it.last >= self.head.bounds.start
         };
-        let open = match self.parts.last() {
+        let extendable = match self.parts.last() {
             Some(_) => self.parts.pop_if(|it| can_extend(it)),
-            None => committed().filter(can_extend),
+            None => last_part().filter(can_extend),
         };
         self.parts
-            .push(open.map_or(row.piece, |open| merge(open, row.piece)));
+            .push(extendable.map_or(row.piece, |part| merge(part, row.piece)));
         self.rows.push(row);
     }
 }
@@ -128,44 +128,44 @@ pub(super) struct Plan<'a> {
     logs: &'a Registry<Log>,
     /// This broker's ownership of the logs, which the server verifies with each commit.
     claim: Claim,
-    number: i64,
+    commit_number: i64,
     changes: BTreeMap<LogId, Change>,
     /// Set by an `Acquire`, which must verify the claim even if it changes nothing.
     must_check_claim: bool,
 }
 
 impl<'a> Plan<'a> {
-    pub(super) fn new(logs: &'a Registry<Log>, claim: Claim, number: i64) -> Self {
+    pub(super) fn new(logs: &'a Registry<Log>, claim: Claim, commit_number: i64) -> Self {
         Self {
             logs,
             claim,
-            number,
+            commit_number,
             changes: BTreeMap::new(),
             must_check_claim: false,
         }
     }
 
     /// `None` if nothing needs to be sent.
-    pub(super) fn finish(self) -> Option<Round> {
-        (self.must_check_claim || !self.changes.is_empty()).then(|| Round {
+    pub(super) fn finish(self) -> Option<GroupCommit> {
+        (self.must_check_claim || !self.changes.is_empty()).then(|| GroupCommit {
             claim: self.claim,
-            number: self.number,
+            number: self.commit_number,
             changes: self.changes.into_values().collect(),
         })
     }
 
-    fn head(&self, id: LogId) -> Result<Head, StoreError> {
+    fn metadata(&self, id: LogId) -> Result<LogMetadata, StoreError> {
         let staged = self.changes.get(&id).map(|it| it.head.clone());
-        let own = || self.logs.get(id).filter(|it| it.shard.claim == self.claim);
+        let committed = || self.logs.get(id).filter(|it| it.shard.claim == self.claim);
         staged
-            .or_else(|| Some(own()?.head()))
+            .or_else(|| Some(committed()?.metadata()))
             .ok_or(StoreError::NotFound)
     }
 
-    fn change(&mut self, head: Head) -> &mut Change {
+    fn change(&mut self, metadata: LogMetadata) -> &mut Change {
         self.changes
-            .entry(head.id)
-            .or_insert_with(|| Change::of(head))
+            .entry(metadata.id)
+            .or_insert_with(|| Change::with_metadata(metadata))
     }
 
     /// Plans a command, or rejects it and changes nothing.
@@ -175,27 +175,31 @@ impl<'a> Plan<'a> {
             Command::Replace(replace) => return self.replace(*replace),
             Command::Create(id, name) => {
                 let index = i64::try_from(self.changes.len()).unwrap_or(i64::MAX);
-                if index >= LOGS_PER_ROUND {
+                if index >= LOGS_PER_COMMIT {
                     return Err(StoreError::Unavailable("the commit is full".to_owned()));
                 }
-                if self.head(id).is_err() {
-                    self.change(Head::new(self.number * LOGS_PER_ROUND + index, id, name));
+                if self.metadata(id).is_err() {
+                    self.change(LogMetadata::new(
+                        self.commit_number * LOGS_PER_COMMIT + index,
+                        id,
+                        name,
+                    ));
                 }
             }
             Command::Acquire(id, epoch) => {
-                let head = self.head(id)?;
-                if head.epoch > Some(epoch) {
+                let metadata = self.metadata(id)?;
+                if metadata.epoch > Some(epoch) {
                     return Err(StoreError::Fenced);
                 }
                 self.must_check_claim = true;
-                if head.epoch != Some(epoch) {
-                    self.change(head).head.epoch = Some(epoch);
+                if metadata.epoch != Some(epoch) {
+                    self.change(metadata).head.epoch = Some(epoch);
                 }
             }
             Command::Delete(topic) => {
                 for log in self.logs.all().iter().filter(|it| it.id().topic == topic) {
-                    if let Ok(head) = self.head(log.id()) {
-                        self.change(head).head.is_deleted = true;
+                    if let Ok(metadata) = self.metadata(log.id()) {
+                        self.change(metadata).head.is_deleted = true;
                     }
                 }
             }
@@ -207,30 +211,30 @@ impl<'a> Plan<'a> {
     fn atomic_write(&mut self, ops: &[Op]) -> Result<(), StoreError> {
         let mut staged: BTreeMap<LogId, Bounds> = BTreeMap::new();
         for op in ops {
-            let head = self.head(op.log())?;
+            let metadata = self.metadata(op.log())?;
             op.apply(
-                head.epoch,
-                staged.entry(head.id).or_insert(head.bounds),
+                metadata.epoch,
+                staged.entry(metadata.id).or_insert(metadata.bounds),
                 MAX_APPEND,
             )?;
         }
         for op in ops {
             let logs = self.logs;
-            let change = self.change(self.head(op.log())?);
-            if let Op::Append(it) = op {
+            let change = self.change(self.metadata(op.log())?);
+            if let Op::Append(append) = op {
                 let new = row(
-                    it.expect_end,
-                    it.batch.header(),
-                    it.append_ms,
-                    it.batch.to_bytes(),
+                    append.expect_end,
+                    append.batch.header(),
+                    append.append_ms,
+                    append.batch.to_bytes(),
                 );
-                let last = || {
-                    logs.get(it.log)?
-                        .parts(it.expect_end - 1, |_, _| false)
+                let last_part = || {
+                    logs.get(append.log)?
+                        .parts(append.expect_end - 1, |_, _| false)
                         .pop()
                 };
-                change.append(new, last);
-                change.head.last_epoch = Some(it.epoch);
+                change.append(new, last_part);
+                change.head.last_epoch = Some(append.epoch);
             }
             op.apply(change.head.epoch, &mut change.head.bounds, MAX_APPEND)?;
         }
@@ -242,10 +246,10 @@ impl<'a> Plan<'a> {
         let log = self
             .logs
             .get(replace.id)
-            .filter(|it| it.number == replace.number);
-        let (log, (from, last)) = (log.ok_or(StoreError::NotFound)?, replace.read);
-        let head = self.head(replace.id)?;
-        if head.epoch != Some(replace.epoch) {
+            .filter(|it| it.number == replace.log_number);
+        let (log, (from, last)) = (log.ok_or(StoreError::NotFound)?, replace.offsets);
+        let metadata = self.metadata(replace.id)?;
+        if metadata.epoch != Some(replace.epoch) {
             return Err(StoreError::Fenced);
         }
         log.bounds_for(from)?;
@@ -259,7 +263,7 @@ impl<'a> Plan<'a> {
         let times = replace.rows.iter().map(|it| it.piece.max_timestamp);
         part.max_timestamp = times.fold(part.max_timestamp, i64::max);
         let change = Change {
-            head,
+            head: metadata,
             cleared: Some(from..=last),
             rows: replace.rows,
             parts: vec![part],

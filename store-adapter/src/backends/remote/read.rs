@@ -3,11 +3,11 @@
 //! index of *parts*, each a range of consecutive rows, bounds every query.
 
 use super::log::Log;
-use super::{Core, Row, Span};
+use super::{Core, Row, RowSpan};
 use crate::ids::LogId;
 use crate::record::batch::{Batch, BatchHeader};
-use crate::store::registry::Registered as _;
-use crate::store::{Piece, ReadParams, StoreError, StoredBatch};
+use crate::store::registry::RegistryEntry as _;
+use crate::store::{BatchRange, ReadParams, StoreError, StoredBatch};
 
 /// Maximum bytes that one read returns, unless its first batch is larger.
 const READ_BYTES_MAX: usize = 16 << 20;
@@ -17,12 +17,12 @@ const READ_BYTES_MAX: usize = 16 << 20;
 fn check_contiguous(
     log: &Log,
     from: i64,
-    pieces: impl Iterator<Item = Piece>,
+    ranges: impl Iterator<Item = BatchRange>,
 ) -> Result<(), StoreError> {
     log.bounds_for(from)?;
     let mut next = from;
-    let covers = |it: Piece| it.base <= std::mem::replace(&mut next, it.last + 1);
-    if pieces.into_iter().all(covers) && next > from {
+    let covers = |it: BatchRange| it.base <= std::mem::replace(&mut next, it.last + 1);
+    if ranges.into_iter().all(covers) && next > from {
         return Ok(());
     }
     let id = log.id();
@@ -57,26 +57,26 @@ impl Row {
 }
 
 /// How many of these batch ranges a read returns.
-fn count_within_limits(pieces: impl Iterator<Item = Piece>, wanted: &ReadParams) -> usize {
-    let (mut bytes, max) = (0, wanted.max_bytes.min(READ_BYTES_MAX) as u64);
-    let fits = pieces.take_while(|piece| {
+fn count_within_limits(ranges: impl Iterator<Item = BatchRange>, params: &ReadParams) -> usize {
+    let (mut bytes, max) = (0, params.max_bytes.min(READ_BYTES_MAX) as u64);
+    let fits = ranges.take_while(|range| {
         // Unless `within` makes the limit hard, the first batch is returned whatever its size.
-        let is_forced = bytes == 0 && !wanted.within;
-        bytes += piece.bytes;
-        piece.base < wanted.upto && (is_forced || bytes <= max)
+        let is_forced = bytes == 0 && !params.within;
+        bytes += range.bytes;
+        range.base < params.upto && (is_forced || bytes <= max)
     });
     fits.count()
 }
 
 impl Core {
-    async fn pieces_of(&self, log: &Log, span: Span) -> Result<Vec<Piece>, StoreError> {
+    async fn ranges_in(&self, log: &Log, span: RowSpan) -> Result<Vec<BatchRange>, StoreError> {
         let from = *span.keys.start();
-        let pieces = self.locate(span).await?;
-        check_contiguous(log, from, pieces.iter().copied()).map(|()| pieces)
+        let ranges = self.locate(span).await?;
+        check_contiguous(log, from, ranges.iter().copied()).map(|()| ranges)
     }
 
     /// Fetches a span's rows. Empty if no row ends in the span, or none fits the size limit.
-    pub(super) async fn rows(&self, log: &Log, span: Span) -> Result<Vec<Row>, StoreError> {
+    pub(super) async fn rows(&self, log: &Log, span: RowSpan) -> Result<Vec<Row>, StoreError> {
         let from = *span.keys.start();
         let rows = self.fetch(span).await?;
         if !rows.is_empty() {
@@ -89,15 +89,23 @@ impl Core {
         &self,
         log: &Log,
         from: i64,
-        (max_bytes, within): (u64, bool),
+        (max_bytes, is_hard_limit): (u64, bool),
     ) -> Result<Vec<Row>, StoreError> {
-        let mut tried = None;
+        let mut tried_keys = None;
         // Compaction may remove every row of a span, and then merges its parts with later ones.
         while let Some(span) = log.span_from(from, max_bytes)
-            && tried.replace(span.keys.clone()).as_ref() != Some(&span.keys)
+            && tried_keys.replace(span.keys.clone()).as_ref() != Some(&span.keys)
         {
-            let rows = self.rows(log, Span { within, ..span }).await?;
-            if within || !rows.is_empty() {
+            let rows = self
+                .rows(
+                    log,
+                    RowSpan {
+                        within: is_hard_limit,
+                        ..span
+                    },
+                )
+                .await?;
+            if is_hard_limit || !rows.is_empty() {
                 return Ok(rows);
             }
         }
@@ -107,25 +115,27 @@ impl Core {
     pub(super) async fn read(
         &self,
         id: LogId,
-        wanted: ReadParams,
+        params: ReadParams,
     ) -> Result<Vec<StoredBatch>, StoreError> {
-        let (log, from, within) = (self.log(id)?, wanted.from, wanted.within);
-        let bytes = wanted.max_bytes.min(READ_BYTES_MAX) as u64;
-        if from >= log.bounds_for(from)?.end.min(wanted.upto) {
+        let (log, from, is_hard_limit) = (self.log(id)?, params.from, params.within);
+        let bytes = params.max_bytes.min(READ_BYTES_MAX) as u64;
+        if from >= log.bounds_for(from)?.end.min(params.upto) {
             return Ok(Vec::new());
         }
-        let mut rows = log.recent(from, bytes).unwrap_or_default();
+        let mut rows = log.cached_rows(from, bytes).unwrap_or_default();
         let is_fetched = rows.is_empty();
         if is_fetched {
-            rows = self.fetch_from(&log, from, (bytes.max(1), within)).await?;
+            rows = self
+                .fetch_from(&log, from, (bytes.max(1), is_hard_limit))
+                .await?;
         }
-        rows.truncate(count_within_limits(rows.iter().map(|it| it.piece), &wanted));
+        rows.truncate(count_within_limits(rows.iter().map(|it| it.piece), &params));
         let mut batches = Vec::with_capacity(rows.len());
         for row in rows {
             // Only rows from the server need a CRC check. Batches before a corrupt one are
             // returned.
             match row.header(id, is_fetched) {
-                Ok(header) if header.base_offset < wanted.upto => {
+                Ok(header) if header.base_offset < params.upto => {
                     batches.push(row.into_batch(&header));
                 }
                 Err(error) if batches.is_empty() => return Err(error),
@@ -135,26 +145,26 @@ impl Core {
         Ok(batches)
     }
 
-    pub(super) async fn pieces(
+    pub(super) async fn batch_ranges(
         &self,
         id: LogId,
         from: i64,
         min_bytes: u64,
-    ) -> Result<Vec<Piece>, StoreError> {
+    ) -> Result<Vec<BatchRange>, StoreError> {
         let log = self.log(id)?;
         log.bounds_for(from)?;
-        let (mut pieces, mut next, mut rest) = (Vec::new(), from, min_bytes.max(1));
-        while let Some(span) = log.span_from(next, rest.min(READ_BYTES_MAX as u64)) {
-            for piece in self.pieces_of(&log, span).await? {
-                let base = piece.base.max(from);
-                pieces.push(Piece { base, ..piece });
-                (next, rest) = (piece.last + 1, rest.saturating_sub(piece.bytes));
-                if rest == 0 {
-                    return Ok(pieces);
+        let (mut ranges, mut next, mut bytes_left) = (Vec::new(), from, min_bytes.max(1));
+        while let Some(span) = log.span_from(next, bytes_left.min(READ_BYTES_MAX as u64)) {
+            for range in self.ranges_in(&log, span).await? {
+                let base = range.base.max(from);
+                ranges.push(BatchRange { base, ..range });
+                (next, bytes_left) = (range.last + 1, bytes_left.saturating_sub(range.bytes));
+                if bytes_left == 0 {
+                    return Ok(ranges);
                 }
             }
         }
-        Ok(pieces)
+        Ok(ranges)
     }
 
     pub(super) async fn find_time(
@@ -187,15 +197,15 @@ impl Core {
     async fn find_in(
         &self,
         log: &Log,
-        span: Span,
+        span: RowSpan,
         timestamp_ms: i64,
     ) -> Result<Result<StoredBatch, i64>, StoreError> {
         let next = span.keys.end() + 1;
-        let pieces = self.pieces_of(log, span).await?;
-        for piece in pieces.iter().filter(|it| it.max_timestamp >= timestamp_ms) {
-            for row in self.rows(log, log.span(piece.last..=piece.last, 0)).await? {
+        let ranges = self.ranges_in(log, span).await?;
+        for range in ranges.iter().filter(|it| it.max_timestamp >= timestamp_ms) {
+            for row in self.rows(log, log.span(range.last..=range.last, 0)).await? {
                 let header = row.header(log.id(), true)?;
-                if header.reaches(timestamp_ms) {
+                if header.has_timestamp_from(timestamp_ms) {
                     return Ok(Ok(row.into_batch(&header)));
                 }
             }

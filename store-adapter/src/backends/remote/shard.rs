@@ -23,14 +23,14 @@ pub(super) fn not_open(shard: ShardId) -> StoreError {
 /// Returns a command's outcome. Until then, the command counts against the queue's byte limit.
 #[derive(Debug)]
 pub(super) struct Reply {
-    to: oneshot::Sender<Result<(), StoreError>>,
+    sender: oneshot::Sender<Result<(), StoreError>>,
     _reservation: OwnedSemaphorePermit,
 }
 
 impl Reply {
     pub(super) fn send(self, outcome: Result<(), StoreError>) {
         // The caller may have stopped waiting.
-        self.to.send(outcome).unwrap_or_default();
+        self.sender.send(outcome).unwrap_or_default();
     }
 }
 
@@ -41,7 +41,7 @@ pub(super) type Queued = (Command, Reply);
 pub(super) struct Health {
     /// Why the last garbage collection failed. That may succeed without sending a request, so its
     /// success clears only this error.
-    pub(super) sweep: Option<StoreError>,
+    pub(super) sweep_error: Option<StoreError>,
     /// Why the server rejected a commit, until it accepts a comparable one.
     pub(super) rejection: Option<StoreError>,
     /// Whether the commit in flight has timed out without an outcome.
@@ -50,7 +50,7 @@ pub(super) struct Health {
 
 impl Health {
     fn error(&self) -> Option<StoreError> {
-        let cause = self.rejection.as_ref().or(self.sweep.as_ref());
+        let cause = self.rejection.as_ref().or(self.sweep_error.as_ref());
         cause.cloned().or(self.is_overdue.then(no_response))
     }
 }
@@ -65,7 +65,7 @@ pub(super) struct Shard {
     enqueued: Notify,
     health: Mutex<Health>,
     /// Canceled when the writer has ended.
-    pub(super) ended: CancellationToken,
+    pub(super) writer_ended: CancellationToken,
 }
 
 impl Shard {
@@ -76,7 +76,7 @@ impl Shard {
             queue_budget: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)),
             enqueued: Notify::new(),
             health: Mutex::default(),
-            ended: CancellationToken::new(),
+            writer_ended: CancellationToken::new(),
         }
     }
 
@@ -96,17 +96,19 @@ impl Shard {
     /// Updates the shard's health, and logs when the server fails or recovers.
     pub(super) fn update_health(&self, change: impl FnOnce(&mut Health)) {
         let (shard, mut health) = (self.claim.shard.0, self.health.lock());
-        let (before, was_rejected) = (health.error().is_some(), health.rejection.is_some());
+        let (was_failing, was_rejected) = (health.error().is_some(), health.rejection.is_some());
         change(&mut health);
-        let (after, is_rejected) = (health.error(), health.rejection.is_some());
+        let (current_error, is_rejected) = (health.error(), health.rejection.is_some());
         drop(health);
-        match after {
+        match current_error {
             Some(error) if is_rejected && !was_rejected => {
                 tracing::warn!(shard, %error, "failed to commit to the store");
             }
             None if was_rejected => tracing::info!(shard, "the store accepts commits again"),
-            Some(error) if !before => tracing::warn!(shard, %error, "failed to reach the store"),
-            None if before => tracing::info!(shard, "the store responds again"),
+            Some(error) if !was_failing => {
+                tracing::warn!(shard, %error, "failed to reach the store");
+            }
+            None if was_failing => tracing::info!(shard, "the store responds again"),
             _ => {}
         }
     }
@@ -114,12 +116,12 @@ impl Shard {
     pub(super) fn send(&self, command: Command) -> Commit {
         let bytes = u32::try_from(command.bytes()).unwrap_or(u32::MAX);
         let Ok(reservation) = Arc::clone(&self.queue_budget).try_acquire_many_owned(bytes) else {
-            let why = "too many writes are waiting for the store".to_owned();
-            return Commit::ready(Err(StoreError::Unavailable(why)));
+            let reason = "too many writes are waiting for the store".to_owned();
+            return Commit::ready(Err(StoreError::Unavailable(reason)));
         };
-        let (to, commit) = Commit::pair();
+        let (sender, commit) = Commit::pair();
         let reply = Reply {
-            to,
+            sender,
             _reservation: reservation,
         };
         match &*self.queue.lock() {
@@ -139,8 +141,8 @@ impl Shard {
     }
 
     /// Rejects all further calls. Commands that are already queued stay queued.
-    pub(super) fn close_queue(&self, why: StoreError) {
-        *self.queue.lock() = Err(why);
+    pub(super) fn close_queue(&self, reason: StoreError) {
+        *self.queue.lock() = Err(reason);
     }
 
     pub(super) fn begin_close(&self) {
@@ -149,6 +151,6 @@ impl Shard {
 
     pub(super) async fn close(&self) {
         self.begin_close();
-        self.ended.cancelled().await;
+        self.writer_ended.cancelled().await;
     }
 }

@@ -17,9 +17,9 @@ use uuid::Uuid;
 
 use super::calls::{Core, no_response};
 use super::log::Log;
-use super::plan::{Command, Plan, ROUND_BYTES};
+use super::plan::{COMMIT_BYTES, Command, Plan};
 use super::shard::{Queued, Reply, Shard};
-use super::{Claim, Head, Logs, Round, Row};
+use super::{Claim, GroupCommit, LogMetadata, Logs, Row};
 use crate::ids::LogId;
 use crate::store::StoreError;
 
@@ -38,19 +38,23 @@ const PROBE_LOG: LogId = LogId {
 };
 
 /// Publishes the logs of a claimed shard, and starts its tasks.
-pub(super) fn start(core: &Arc<Core>, claim: Claim, (round, logs): (i64, Logs)) -> Arc<Shard> {
+pub(super) fn start(
+    core: &Arc<Core>,
+    claim: Claim,
+    (last_commit, logs): (i64, Logs),
+) -> Arc<Shard> {
     let (sender, queue) = mpsc::unbounded_channel();
     let shard = Arc::new(Shard::new(claim, sender));
     let logs = logs
         .into_iter()
-        .map(|(head, parts)| Log::new(&shard, head, parts));
+        .map(|(metadata, parts)| Log::new(&shard, metadata, parts));
     core.logs.insert(logs);
     let writer = Writer {
         core: Arc::clone(core),
         shard: Arc::clone(&shard),
         queue,
         next: None,
-        round,
+        last_commit,
         probe_row: None,
         failures: failed_commits(core),
         has_committed: false,
@@ -68,35 +72,35 @@ async fn sweep(core: Arc<Core>, shard: Arc<Shard>) {
     let id = shard.claim.shard;
     let sweeping = async {
         loop {
-            let more = core.sweep(id).await;
-            shard.update_health(|it| it.sweep = more.clone().err());
-            if more != Ok(true) {
+            let has_more = core.sweep(id).await;
+            shard.update_health(|it| it.sweep_error = has_more.clone().err());
+            if has_more != Ok(true) {
                 core.env.clock.sleep(SWEEP_INTERVAL).await;
             }
         }
     };
-    shard.ended.run_until_cancelled(sweeping).await;
+    shard.writer_ended.run_until_cancelled(sweeping).await;
 }
 
 /// The number of failed commits across all of this broker's shards.
 fn failed_commits(core: &Core) -> u64 {
-    let totals = core.calls.totals();
+    let totals = core.call_metrics.totals();
     totals.get("commit").map_or(0, |it| it.failures)
 }
 
-fn rows(round: &Round) -> impl Iterator<Item = &Row> {
-    round.changes.iter().flat_map(|it| &it.rows)
+fn rows(commit: &GroupCommit) -> impl Iterator<Item = &Row> {
+    commit.changes.iter().flat_map(|it| &it.rows)
 }
 
 /// Retries a commit until its outcome is known, or can no longer be determined.
 async fn commit_until_resolved(
     core: &Core,
     shard: &Shard,
-    round: &Arc<Round>,
+    commit: &Arc<GroupCommit>,
 ) -> Result<(), StoreError> {
     let (mut is_uncertain, mut backoff) = (false, BACKOFF_MIN);
     loop {
-        match core.commit(Arc::clone(round)).await {
+        match core.commit(Arc::clone(commit)).await {
             Err(StoreError::Fenced) if is_uncertain => {
                 return Err(StoreError::Uncertain { fenced: true });
             }
@@ -130,7 +134,7 @@ struct Writer {
     /// A command taken from the queue that must wait for the next commit.
     next: Option<Queued>,
     /// The number of the last successful commit.
-    round: i64,
+    last_commit: i64,
     /// The largest batch of the last rejected commit that had batches. Probes write it.
     probe_row: Option<Row>,
     /// [`failed_commits`] at the last check, and whether this shard has committed since.
@@ -140,14 +144,14 @@ struct Writer {
 
 impl Writer {
     async fn run(mut self) {
-        let _ended = self.shard.ended.clone().drop_guard();
+        let _ended = self.shard.writer_ended.clone().drop_guard();
         let mut due = Duration::ZERO;
-        let mut check = self.core.env.clock.sleep(PROBE_INTERVAL);
+        let mut probe_timer = self.core.env.clock.sleep(PROBE_INTERVAL);
         loop {
-            let (round, mut replies) = tokio::select! {
+            let (commit, mut replies) = tokio::select! {
                 biased;
-                () = &mut check => {
-                    check = self.core.env.clock.sleep(PROBE_INTERVAL);
+                () = &mut probe_timer => {
+                    probe_timer = self.core.env.clock.sleep(PROBE_INTERVAL);
                     (self.needs_probe().then(|| self.probe()).flatten(), Vec::new())
                 }
                 first = self.receive() => {
@@ -156,14 +160,14 @@ impl Writer {
                     self.plan(first)
                 }
             };
-            let outcome = match round {
-                Some(round) => {
+            let outcome = match commit {
+                Some(commit) => {
                     due = self.core.env.clock.monotonic() + self.core.engine.interval();
-                    self.commit(Arc::new(round), &mut replies).await
+                    self.commit(Arc::new(commit), &mut replies).await
                 }
                 None => Ok(()),
             };
-            let end = match &outcome {
+            let fatal_error = match &outcome {
                 Err(StoreError::Fenced | StoreError::Uncertain { fenced: true }) => {
                     Some(StoreError::Fenced)
                 }
@@ -173,9 +177,9 @@ impl Writer {
                 }
                 _ => None,
             };
-            if let Some(why) = end {
-                self.shard.close_queue(why.clone());
-                self.reject_all(why).await;
+            if let Some(reason) = fatal_error {
+                self.shard.close_queue(reason.clone());
+                self.reject_all(reason).await;
             }
             reply_all(&mut replies, &outcome);
         }
@@ -193,13 +197,11 @@ impl Writer {
 
     /// A commit that writes `probe_row` to an already deleted log, for a sweep to remove. An empty
     /// commit would prove too little: it succeeds on a full disk.
-    fn probe(&self) -> Option<Round> {
-        let mut planned = Plan::new(&self.core.logs, self.shard.claim, self.round + 1);
-        planned
-            .add(Command::Create(PROBE_LOG, String::new()))
-            .ok()?;
-        let mut round = planned.finish()?;
-        let change = round.changes.first_mut()?;
+    fn probe(&self) -> Option<GroupCommit> {
+        let mut plan = Plan::new(&self.core.logs, self.shard.claim, self.last_commit + 1);
+        plan.add(Command::Create(PROBE_LOG, String::new())).ok()?;
+        let mut commit = plan.finish()?;
+        let change = commit.changes.first_mut()?;
         // `head` is the log's metadata, `piece` a row's offset range, and `parts` the log's index.
         change.head.is_deleted = true;
         if let Some(row) = &self.probe_row {
@@ -207,7 +209,7 @@ impl Writer {
             change.head.bounds.end = row.piece.last + 1;
             (change.parts, change.rows) = (vec![row.piece], vec![row.clone()]);
         }
-        Some(round)
+        Some(commit)
     }
 
     /// Lets commands accumulate until the next commit is due or full.
@@ -219,7 +221,7 @@ impl Writer {
         {
             tokio::select! {
                 biased;
-                () = self.shard.wait_for_queued(ROUND_BYTES) => {}
+                () = self.shard.wait_for_queued(COMMIT_BYTES) => {}
                 () = clock.sleep(rest) => {}
             }
         }
@@ -233,45 +235,45 @@ impl Writer {
     }
 
     /// Rejects commands until the queue is closed and empty.
-    async fn reject_all(&mut self, why: StoreError) {
+    async fn reject_all(&mut self, reason: StoreError) {
         while let Some((_, reply)) = self.receive().await {
-            reply.send(Err(why.clone()));
+            reply.send(Err(reason.clone()));
         }
     }
 
     /// Plans the next group commit, and returns it with the replies of its commands.
-    fn plan(&mut self, first: Queued) -> (Option<Round>, Vec<Reply>) {
-        let mut planned = Plan::new(&self.core.logs, self.shard.claim, self.round + 1);
+    fn plan(&mut self, first: Queued) -> (Option<GroupCommit>, Vec<Reply>) {
+        let mut plan = Plan::new(&self.core.logs, self.shard.claim, self.last_commit + 1);
         let (mut replies, mut bytes, mut next) = (Vec::new(), 0, Some(first));
-        while let Some((command, reply)) = next.take_if(|it| bytes == 0 || !it.0.needs_own_round())
+        while let Some((command, reply)) = next.take_if(|it| bytes == 0 || !it.0.needs_own_commit())
         {
-            bytes += if command.needs_own_round() {
-                ROUND_BYTES
+            bytes += if command.needs_own_commit() {
+                COMMIT_BYTES
             } else {
                 command.bytes()
             };
-            match planned.add(command) {
+            match plan.add(command) {
                 Ok(()) => replies.push(reply),
                 Err(error) => reply.send(Err(error)),
             }
-            if bytes < ROUND_BYTES {
+            if bytes < COMMIT_BYTES {
                 next = self.queue.try_recv().ok();
             }
         }
         self.next = next;
-        (planned.finish(), replies)
+        (plan.finish(), replies)
     }
 
     /// Sends a commit, and on success applies it to the logs in memory. While it is overdue, new
     /// commands are rejected.
     async fn commit(
         &mut self,
-        round: Arc<Round>,
+        commit: Arc<GroupCommit>,
         replies: &mut Vec<Reply>,
     ) -> Result<(), StoreError> {
         let (core, shard) = (Arc::clone(&self.core), Arc::clone(&self.shard));
         let unknown = Err(StoreError::Uncertain { fenced: false });
-        let mut resolved = pin!(commit_until_resolved(&core, &shard, &round));
+        let mut resolved = pin!(commit_until_resolved(&core, &shard, &commit));
         let stall = async {
             core.env.clock.sleep(COMMIT_TIMEOUT).await;
             reply_all(replies, &unknown);
@@ -286,32 +288,35 @@ impl Writer {
         };
         self.shard.update_health(|it| it.is_overdue = false);
         if let Err(error) = outcome {
-            let largest = rows(&round).max_by_key(|it| it.piece.bytes);
+            let largest = rows(&commit).max_by_key(|it| it.piece.bytes);
             self.probe_row = largest.cloned().or(self.probe_row.take());
             return Err(error);
         }
-        (self.round, self.has_committed) = (round.number, true);
-        for change in round.changes.iter().filter(|it| it.head.id != PROBE_LOG) {
+        (self.last_commit, self.has_committed) = (commit.number, true);
+        for change in commit.changes.iter().filter(|it| it.head.id != PROBE_LOG) {
             let id = change.head.id;
-            let known = core.logs.get(id).filter(|it| it.shard.claim == round.claim);
+            let known = core
+                .logs
+                .get(id)
+                .filter(|it| it.shard.claim == commit.claim);
             let log = known.unwrap_or_else(|| {
-                let empty = Head::new(change.head.number, id, change.head.name.clone());
+                let empty = LogMetadata::new(change.head.number, id, change.head.name.clone());
                 let log = Log::new(&self.shard, empty, Vec::new());
                 core.logs.insert([Arc::clone(&log)]);
                 log
             });
             log.apply(change, &core.cache);
             if change.head.is_deleted {
-                core.logs.remove(id, round.claim.shard);
+                core.logs.remove(id, commit.claim.shard);
             }
         }
         // If batches were rejected, only a commit with batches proves that the server has
         // recovered.
-        if self.probe_row.is_none() || rows(&round).next().is_some() {
+        if self.probe_row.is_none() || rows(&commit).next().is_some() {
             self.probe_row = None;
             self.shard.update_health(|it| it.rejection = None);
         }
-        self.shard.update_health(|it| it.sweep = None);
+        self.shard.update_health(|it| it.sweep_error = None);
         Ok(())
     }
 }

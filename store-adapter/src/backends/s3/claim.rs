@@ -9,7 +9,7 @@
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::dir::{CHECKPOINT, CONCURRENCY, LOG, ShardDir, corrupt};
-use super::format::{Id, Index, Position};
+use super::format::{Index, ObjectId, Position};
 use super::objects::{CONFLICTS_MAX, conflict_error};
 use super::state::State;
 use crate::remote::Claim;
@@ -30,20 +30,20 @@ impl ShardDir {
         }
     }
 
-    async fn require_index(&self, kind: &str, id: Id) -> Result<Index, StoreError> {
+    async fn require_index(&self, kind: &str, id: ObjectId) -> Result<Index, StoreError> {
         let missing = || corrupt(self.path(kind, id), "the object is missing");
         self.index(kind, id).await?.ok_or_else(missing)
     }
 
     fn replay(&self, state: &mut State, index: Index) -> Result<(), StoreError> {
-        let path = self.path(LOG, Id(state.sequence + 1, 0));
+        let path = self.path(LOG, ObjectId(state.sequence + 1, 0));
         let out_of_sequence = || corrupt(path, "it does not follow the previous commit");
         state.apply(index).then_some(()).ok_or_else(out_of_sequence)
     }
 
     async fn load_from(
         &self,
-        checkpoint: Option<Id>,
+        checkpoint: Option<ObjectId>,
         claim: Option<Claim>,
     ) -> Result<State, StoreError> {
         let mut state = match checkpoint {
@@ -52,7 +52,7 @@ impl ShardDir {
         };
         let sequences = state.sequence + 1..=self.last_sequence(state.sequence).await?;
         let indexes =
-            stream::iter(sequences).map(|sequence| self.require_index(LOG, Id(sequence, 0)));
+            stream::iter(sequences).map(|sequence| self.require_index(LOG, ObjectId(sequence, 0)));
         let mut indexes = indexes.buffered(CONCURRENCY);
         while let Some(index) = indexes.try_next().await? {
             self.replay(&mut state, index)?;
@@ -64,8 +64,8 @@ impl ShardDir {
             if state.position.owner > owner {
                 return Err(StoreError::Fenced);
             }
-            let id = Id(state.sequence + 1, 0);
-            let own = Index {
+            let id = ObjectId(state.sequence + 1, 0);
+            let claim_index = Index {
                 position: Position {
                     owner,
                     token,
@@ -73,10 +73,10 @@ impl ShardDir {
                 },
                 ..Index::default()
             };
-            let is_created = self.create(LOG, id, own.write(Vec::new())).await?;
+            let is_created = self.create(LOG, id, claim_index.write(Vec::new())).await?;
             // A conflict with a write in progress leaves the name free.
             if let Some(index) = if is_created {
-                Some(own)
+                Some(claim_index)
             } else {
                 self.index(LOG, id).await?
             } {

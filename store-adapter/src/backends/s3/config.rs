@@ -72,10 +72,10 @@ fn check_sendable(builder: &AmazonS3Builder, endpoint: Option<&str>) -> Result<(
     if !endpoint.is_none_or(is_url) {
         return Err("endpoint is http://HOST:PORT or https://HOST:PORT".into());
     }
-    let all = |key, is: fn(u8) -> bool| {
+    let all = |key, is_allowed: fn(u8) -> bool| {
         builder
             .get_config_value(&key)
-            .is_none_or(|it| it.bytes().all(is))
+            .is_none_or(|it| it.bytes().all(is_allowed))
     };
     if !all(Key::Region, |it| {
         it.is_ascii_alphanumeric() || b"-_".contains(&it)
@@ -154,10 +154,10 @@ impl S3Config {
         let builder = builder.with_bucket_name(bucket).with_retry(retry);
         let mut builder = builder.with_conditional_put(S3ConditionalPut::ETagMatch);
         // Without TLS, no CA certificates are needed, unless credentials are fetched over TLS.
-        let is_plain = endpoint
+        let is_plaintext = endpoint
             .as_ref()
             .is_some_and(|it| it.starts_with("http://"));
-        if is_plain && builder.get_config_value(&Key::AccessKeyId).is_some() {
+        if is_plaintext && builder.get_config_value(&Key::AccessKeyId).is_some() {
             builder =
                 builder.with_config(Key::Client(ClientConfigKey::NoSystemCertificates), "true");
         }

@@ -8,7 +8,7 @@ use object_store::GetRange;
 use quick_cache::Weighter;
 use tokio::sync::oneshot;
 
-use super::format::{Id, Index, Run, read_run};
+use super::format::{Index, ObjectId, Run, read_run};
 use super::objects::{Objects, PAGE_KEYS};
 use crate::ids::ShardId;
 use crate::remote::Row;
@@ -33,7 +33,7 @@ pub(super) const SEGMENT: &str = "segment";
 pub(super) const CHECKPOINT: &str = "checkpoint";
 
 /// A cache key. The number is the block's byte offset in its object.
-type Block = (ShardId, Id, u64);
+type Block = (ShardId, ObjectId, u64);
 
 #[derive(Debug, Clone)]
 pub(super) struct ByLength;
@@ -64,33 +64,38 @@ impl ShardDir {
         format!("shard-{}/{kind}", self.shard.0)
     }
 
-    pub(super) fn path(&self, kind: &str, id: Id) -> String {
+    pub(super) fn path(&self, kind: &str, id: ObjectId) -> String {
         format!("{}/{}", self.dir(kind), id.name())
     }
 
     /// The path of a group commit's object or of a segment.
-    pub(super) fn data_path(&self, id: Id) -> String {
-        self.path(if id.is_round() { LOG } else { SEGMENT }, id)
+    pub(super) fn data_path(&self, id: ObjectId) -> String {
+        self.path(if id.is_log_entry() { LOG } else { SEGMENT }, id)
     }
 
     pub(super) async fn create(
         &self,
         kind: &str,
-        id: Id,
+        id: ObjectId,
         bytes: Bytes,
     ) -> Result<bool, StoreError> {
         self.objects.create(self.path(kind, id), bytes).await
     }
 
     /// Creates a segment or a checkpoint.
-    pub(super) async fn store(&self, kind: &str, id: Id, bytes: Bytes) -> Result<(), StoreError> {
+    pub(super) async fn store(
+        &self,
+        kind: &str,
+        id: ObjectId,
+        bytes: Bytes,
+    ) -> Result<(), StoreError> {
         self.objects.store(self.path(kind, id), bytes).await
     }
 
     pub(super) async fn delete(
         &self,
-        ids: &[Id],
-        path: impl Fn(Id) -> String,
+        ids: &[ObjectId],
+        path: impl Fn(ObjectId) -> String,
     ) -> Result<(), StoreError> {
         for page in ids.chunks(PAGE_KEYS) {
             let names = page.iter().copied().map(&path).collect();
@@ -99,8 +104,12 @@ impl ShardDir {
         Ok(())
     }
 
-    pub(super) async fn list(&self, kind: &str, after: Option<Id>) -> Result<Vec<Id>, StoreError> {
-        let after = after.map(Id::name).unwrap_or_default();
+    pub(super) async fn list(
+        &self,
+        kind: &str,
+        after: Option<ObjectId>,
+    ) -> Result<Vec<ObjectId>, StoreError> {
+        let after = after.map(ObjectId::name).unwrap_or_default();
         Ok(ids(&self.objects.list_all(&self.dir(kind), &after).await?))
     }
 
@@ -109,7 +118,7 @@ impl ShardDir {
         &self,
         kind: &str,
         token: Option<String>,
-    ) -> Result<(Vec<Id>, Option<String>), StoreError> {
+    ) -> Result<(Vec<ObjectId>, Option<String>), StoreError> {
         let page = self.objects.list(self.dir(kind), String::new(), token);
         page.await.map(|page| (ids(&page.names), page.next))
     }
@@ -132,28 +141,32 @@ impl ShardDir {
 
     /// The sequence number of the last claim or commit, which is at least `known`.
     pub(super) async fn last_sequence(&self, known: u64) -> Result<u64, StoreError> {
-        let later = self.list(LOG, Some(Id(known, 0))).await?;
+        let later = self.list(LOG, Some(ObjectId(known, 0))).await?;
         Ok(later.iter().map(|id| id.0).fold(known, u64::max))
     }
 
     /// Reads the JSON index at the end of an object; `None` if there is no such object.
-    pub(super) async fn index(&self, kind: &str, id: Id) -> Result<Option<Index>, StoreError> {
+    pub(super) async fn index(
+        &self,
+        kind: &str,
+        id: ObjectId,
+    ) -> Result<Option<Index>, StoreError> {
         let get = |len: usize| {
             self.objects
                 .get(self.path(kind, id), GetRange::Suffix(len as u64))
         };
-        let mut end = get(INDEX_BYTES).await?;
-        if let Some(len) = end
+        let mut tail = get(INDEX_BYTES).await?;
+        if let Some(len) = tail
             .as_deref()
             .and_then(Index::len_in)
             .filter(|it| *it > INDEX_BYTES)
         {
-            end = get(len).await?;
+            tail = get(len).await?;
         }
-        let Some(end) = end else {
+        let Some(tail) = tail else {
             return Ok(None);
         };
-        let index = self.compute(end.len(), move || Index::read(&end)).await?;
+        let index = self.compute(tail.len(), move || Index::read(&tail)).await?;
         let corrupt = || corrupt(self.path(kind, id), "its index is corrupt");
         index.map(Some).ok_or_else(corrupt)
     }
@@ -197,11 +210,14 @@ impl ShardDir {
     }
 }
 
-fn ids(names: &[String]) -> Vec<Id> {
-    names.iter().filter_map(|name| Id::parse(name)).collect()
+fn ids(names: &[String]) -> Vec<ObjectId> {
+    names
+        .iter()
+        .filter_map(|name| ObjectId::parse(name))
+        .collect()
 }
 
-pub(super) fn corrupt(path: String, why: &str) -> StoreError {
-    let why = why.to_owned();
-    StoreError::Corrupt { path, why }
+pub(super) fn corrupt(path: String, reason: &str) -> StoreError {
+    let reason = reason.to_owned();
+    StoreError::Corrupt { path, why: reason }
 }

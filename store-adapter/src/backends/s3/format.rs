@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
 use crate::ids::{LeaderEpoch, LogId};
-use crate::remote::{Head, Row};
-use crate::store::{Bounds, Piece};
+use crate::remote::{LogMetadata, Row};
+use crate::store::{BatchRange, Bounds};
 
 pub(super) const FORMAT: i32 = 1;
 /// Maximum size of a run, unless its first row is larger.
@@ -34,9 +34,9 @@ pub(super) struct Identity {
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-pub(super) struct Id(pub(super) u64, pub(super) u64);
+pub(super) struct ObjectId(pub(super) u64, pub(super) u64);
 
-impl Id {
+impl ObjectId {
     pub(super) fn name(self) -> String {
         match self {
             Self(sequence, 0) => format!("{sequence:020}"),
@@ -50,7 +50,7 @@ impl Id {
     }
 
     /// Whether this is a claim or a commit, which are stored under `log/`.
-    pub(super) fn is_round(self) -> bool {
+    pub(super) fn is_log_entry(self) -> bool {
         self.1 == 0
     }
 }
@@ -63,7 +63,7 @@ pub(super) struct Run {
     pub(super) last: i64,
     /// The total size of its batches, or 0 once compaction has replaced some of them.
     pub(super) bytes: u64,
-    pub(super) object: Id,
+    pub(super) object: ObjectId,
     /// The byte offset in the object.
     pub(super) at: u64,
     pub(super) len: u64,
@@ -87,14 +87,15 @@ impl Serialize for Run {
 }
 
 /// Appends rows to the data of an object.
-pub(super) fn write_runs(object: Id, data: &mut Vec<u8>, mut rows: &[Row]) -> Vec<Run> {
+pub(super) fn write_runs(object: ObjectId, data: &mut Vec<u8>, mut rows: &[Row]) -> Vec<Run> {
     let mut runs = Vec::new();
     while let Some(first) = rows.first() {
-        let (at, mut last, mut bytes) = (data.len(), 0, 0);
+        let (start, mut last, mut bytes) = (data.len(), 0, 0);
         while let Some((row, rest)) = rows.split_first()
-            && (data.len() == at || data.len() - at + ROW_HEADER_LEN + row.bytes.len() <= RUN_BYTES)
+            && (data.len() == start
+                || data.len() - start + ROW_HEADER_LEN + row.bytes.len() <= RUN_BYTES)
         {
-            let Piece {
+            let BatchRange {
                 base,
                 max_timestamp,
                 ..
@@ -111,9 +112,9 @@ pub(super) fn write_runs(object: Id, data: &mut Vec<u8>, mut rows: &[Row]) -> Ve
             last,
             bytes,
             object,
-            at: at as u64,
-            len: (data.len() - at) as u64,
-            crc: crc32c::crc32c(&data[at..]),
+            at: start as u64,
+            len: (data.len() - start) as u64,
+            crc: crc32c::crc32c(&data[start..]),
         });
     }
     runs
@@ -140,7 +141,7 @@ pub(super) fn read_run(run: &Run, mut data: Bytes) -> Option<Vec<Row>> {
         let batch = data.split_to(usize::try_from(bytes).ok().filter(|it| *it <= data.len())?);
         if (run.first..=run.last).contains(&last) {
             rows.push(Row::new(
-                Piece {
+                BatchRange {
                     base,
                     last,
                     bytes,
@@ -158,9 +159,9 @@ pub(super) fn read_run(run: &Run, mut data: Bytes) -> Option<Vec<Row>> {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Part(pub(super) i64, pub(super) i64, u64, i64);
 
-impl From<&Piece> for Part {
-    fn from(piece: &Piece) -> Self {
-        Self(piece.base, piece.last, piece.bytes, piece.max_timestamp)
+impl From<&BatchRange> for Part {
+    fn from(range: &BatchRange) -> Self {
+        Self(range.base, range.last, range.bytes, range.max_timestamp)
     }
 }
 
@@ -184,38 +185,38 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub(super) fn new(head: &Head) -> Self {
+    pub(super) fn new(metadata: &LogMetadata) -> Self {
         Self {
-            number: head.number,
-            topic_id: head.id.topic,
-            partition: head.id.partition,
-            topic: head.name.clone(),
-            epoch: head.epoch.map(|it| it.0),
-            last_epoch: head.last_epoch.map(|it| it.0),
-            start: head.bounds.start,
-            end: head.bounds.end,
-            deleted: head.is_deleted,
+            number: metadata.number,
+            topic_id: metadata.id.topic,
+            partition: metadata.id.partition,
+            topic: metadata.name.clone(),
+            epoch: metadata.epoch.map(|it| it.0),
+            last_epoch: metadata.last_epoch.map(|it| it.0),
+            start: metadata.bounds.start,
+            end: metadata.bounds.end,
+            deleted: metadata.is_deleted,
             cleared: None,
             parts: Vec::new(),
             runs: Vec::new(),
         }
     }
 
-    pub(super) fn summary(&self) -> (Head, Vec<Piece>) {
+    pub(super) fn summary(&self) -> (LogMetadata, Vec<BatchRange>) {
         let (topic, partition, start, end) = (self.topic_id, self.partition, self.start, self.end);
-        let head = Head {
+        let metadata = LogMetadata {
             epoch: self.epoch.map(LeaderEpoch),
             last_epoch: self.last_epoch.map(LeaderEpoch),
             bounds: Bounds { start, end },
-            ..Head::new(self.number, LogId { topic, partition }, self.topic.clone())
+            ..LogMetadata::new(self.number, LogId { topic, partition }, self.topic.clone())
         };
-        let piece = |&Part(base, last, bytes, max_timestamp)| Piece {
+        let range = |&Part(base, last, bytes, max_timestamp)| BatchRange {
             base,
             last,
             bytes,
             max_timestamp,
         };
-        (head, self.parts.iter().map(piece).collect())
+        (metadata, self.parts.iter().map(range).collect())
     }
 }
 
@@ -240,31 +241,32 @@ pub(super) struct Index {
     pub(super) claims: Vec<u64>,
     /// In a checkpoint: the objects that it refers to, with the length of their data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) objects: Vec<(Id, u64)>,
+    pub(super) objects: Vec<(ObjectId, u64)>,
 }
 
 impl Index {
     /// Appends this index to `data`, and returns the complete object.
     pub(super) fn write(&self, mut data: Vec<u8>) -> Bytes {
-        let at = data.len();
+        let start = data.len();
         // Serializing these types into a vector cannot fail.
         serde_json::to_writer(&mut data, self).unwrap_or_default();
-        let crc = crc32c::crc32c(&data[at..]);
-        data.put_u32(u32::try_from(data.len() - at).unwrap_or(u32::MAX));
+        let crc = crc32c::crc32c(&data[start..]);
+        data.put_u32(u32::try_from(data.len() - start).unwrap_or(u32::MAX));
         data.put_u32(crc);
         data.into()
     }
 
     /// The length of the index, including its trailer, given the last bytes of an object.
-    pub(super) fn len_in(end: &[u8]) -> Option<usize> {
-        let mut trailer = &end.last_chunk::<TRAILER_LEN>()?[..];
+    pub(super) fn len_in(tail: &[u8]) -> Option<usize> {
+        let mut trailer = &tail.last_chunk::<TRAILER_LEN>()?[..];
         Some(trailer.get_u32() as usize + TRAILER_LEN)
     }
 
     /// Decodes the index from the last bytes of an object; `None` if it is corrupt.
-    pub(super) fn read(end: &[u8]) -> Option<Self> {
-        let json = end.get(end.len().checked_sub(Self::len_in(end)?)?..end.len() - TRAILER_LEN)?;
-        let is_intact = crc32c::crc32c(json) == u32::from_be_bytes(*end.last_chunk()?);
+    pub(super) fn read(tail: &[u8]) -> Option<Self> {
+        let json =
+            tail.get(tail.len().checked_sub(Self::len_in(tail)?)?..tail.len() - TRAILER_LEN)?;
+        let is_intact = crc32c::crc32c(json) == u32::from_be_bytes(*tail.last_chunk()?);
         serde_json::from_slice(json).ok().filter(|_| is_intact)
     }
 }

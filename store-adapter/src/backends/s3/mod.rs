@@ -34,7 +34,7 @@ use self::objects::{Bucket, Objects};
 use self::retry::Sender;
 use self::shard::Shard;
 use crate::ids::ShardId;
-use crate::remote::{Claim, Engine, Logs, Round, Row, Span, check_identity, not_found};
+use crate::remote::{Claim, Engine, GroupCommit, Logs, Row, RowSpan, check_identity, not_found};
 use crate::runtime::Env;
 use crate::store::{Requests, StoreError, StoreFuture};
 
@@ -147,21 +147,21 @@ impl S3 {
         let is_overwritten = self.objects.create(name.clone(), "probe".into()).await?;
         let is_listed = self.objects.list_all("probe", "").await?.contains(&id);
         self.objects.delete(vec![name]).await?;
-        let flaw = if is_overwritten {
+        let defect = if is_overwritten {
             "ignores conditional PUT (If-None-Match), which fencing needs"
         } else if !is_listed {
             "does not list an object that it has just stored; recovery needs consistent listings"
         } else {
             return Ok(());
         };
-        Err(StoreError::Offline(format!("{} {flaw}", self.config)))
+        Err(StoreError::Offline(format!("{} {defect}", self.config)))
     }
 }
 
 /// Once a shard is open, even a request that the server rejects is retried later.
 fn retriable(error: StoreError) -> StoreError {
     match error {
-        StoreError::Offline(why) => StoreError::Unavailable(why),
+        StoreError::Offline(reason) => StoreError::Unavailable(reason),
         error => error,
     }
 }
@@ -175,12 +175,14 @@ impl Engine for S3 {
                 return self.probe().await;
             }
             self.probe().await?;
-            let own = Identity {
+            let identity = Identity {
                 version: FORMAT,
                 cluster_id: cluster_id.to_owned(),
             };
-            let own = serde_json::to_vec(&own).unwrap_or_default();
-            self.objects.create(IDENTITY.to_owned(), own.into()).await?;
+            let identity = serde_json::to_vec(&identity).unwrap_or_default();
+            self.objects
+                .create(IDENTITY.to_owned(), identity.into())
+                .await?;
             self.check(self.identity().await?, cluster_id)
         })
     }
@@ -198,7 +200,7 @@ impl Engine for S3 {
         })
     }
 
-    fn last_round(&self, shard: ShardId) -> StoreFuture<'_, i64> {
+    fn last_commit(&self, shard: ShardId) -> StoreFuture<'_, i64> {
         Box::pin(async move { Ok(self.shard(shard)?.state.lock().position.round) })
     }
 
@@ -210,11 +212,15 @@ impl Engine for S3 {
         self.shards.lock().remove(&claim.shard);
     }
 
-    fn commit<'a>(&'a self, round: &'a Round) -> StoreFuture<'a, ()> {
-        Box::pin(async move { self.shard(round.claim.shard)?.commit(round).await })
+    fn commit<'a>(&'a self, group_commit: &'a GroupCommit) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            self.shard(group_commit.claim.shard)?
+                .commit(group_commit)
+                .await
+        })
     }
 
-    fn fetch(&self, span: Span) -> StoreFuture<'_, Vec<Row>> {
+    fn fetch(&self, span: RowSpan) -> StoreFuture<'_, Vec<Row>> {
         Box::pin(async move { self.shard(span.shard)?.fetch(span).await }.map_err(retriable))
     }
 

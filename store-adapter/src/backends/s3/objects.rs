@@ -75,7 +75,7 @@ impl dyn Objects {
     /// Creates an object whose name no other broker uses. An earlier attempt may have stored it, or
     /// may still be in progress.
     pub(super) async fn store(&self, name: String, bytes: Bytes) -> Result<(), StoreError> {
-        let end = bytes.slice(bytes.len().saturating_sub(COMPARED_BYTES)..);
+        let tail = bytes.slice(bytes.len().saturating_sub(COMPARED_BYTES)..);
         for _ in 0..CONFLICTS_MAX {
             if self.create(name.clone(), bytes.clone()).await? {
                 return Ok(());
@@ -83,7 +83,7 @@ impl dyn Objects {
             let range = GetRange::Suffix(COMPARED_BYTES as u64);
             if let Some(stored) = self.get(name.clone(), range).await? {
                 let foreign = || StoreError::Offline(format!("S3: {name} has other contents"));
-                return (stored == end).then_some(()).ok_or_else(foreign);
+                return (stored == tail).then_some(()).ok_or_else(foreign);
             }
         }
         Err(conflict_error(&name))
@@ -102,7 +102,7 @@ fn is_on(builder: &AmazonS3Builder, key: Key) -> bool {
 pub(super) struct Bucket {
     client: AmazonS3,
     /// Deletes with DeleteObject instead of DeleteObjects, which some servers lack.
-    single: AmazonS3,
+    single_delete_client: AmazonS3,
     deletes_singly: AtomicBool,
     /// A directory bucket cannot start a listing at a key.
     is_express: bool,
@@ -129,7 +129,7 @@ impl Bucket {
         };
         Ok(Self {
             client: build(config.builder.clone())?,
-            single: build(config.builder.clone().with_disable_bulk_delete(true))?,
+            single_delete_client: build(config.builder.clone().with_disable_bulk_delete(true))?,
             deletes_singly: is_on(&config.builder, Key::DisableBulkDelete).into(),
             is_express: is_on(&config.builder, Key::S3Express),
             prefix: config.prefix.clone(),
@@ -164,7 +164,7 @@ impl Bucket {
         let sent = self
             .sender
             .send(("delete", &name, 0), |timeout| async move {
-                match timeout.run(self.single.delete(path)).await? {
+                match timeout.run(self.single_delete_client.delete(path)).await? {
                     Err(error) if !is_missing(&error) => Err(error.into()),
                     _ => Ok(((), 0)),
                 }
@@ -265,7 +265,7 @@ impl Objects for Bucket {
             if !self.deletes_singly.load(Ordering::Relaxed) {
                 // Servers that lack the request reject it in many ways.
                 match self.delete_bulk(&names).await {
-                    Err(StoreError::Offline(why)) => rejection = Some(why),
+                    Err(StoreError::Offline(reason)) => rejection = Some(reason),
                     outcome => return outcome,
                 }
             }

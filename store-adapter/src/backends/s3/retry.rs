@@ -125,7 +125,7 @@ impl Sender {
             let bytes = outcome.as_ref().ok().map(|it| it.1 as u64);
             let time = clock.monotonic().saturating_sub(began);
             self.requests.count(operation, time, bytes);
-            let why = match outcome {
+            let reason = match outcome {
                 Ok((outcome, _)) => return Ok(outcome),
                 Err(Failure::TimedOut) => {
                     timeouts += 1;
@@ -138,9 +138,9 @@ impl Sender {
             };
             attempts += 1;
             if attempts == ATTEMPTS_MAX || timeouts == TIMEOUT_SECONDS.len() {
-                return Err(StoreError::Unavailable(why));
+                return Err(StoreError::Unavailable(reason));
             }
-            tracing::debug!(error = why, "retrying a request");
+            tracing::debug!(error = reason, "retrying a request");
             let jittered = backoff - self.env.random.next_u64() % (backoff / 2);
             clock.sleep(Duration::from_millis(jittered)).await;
             backoff = BACKOFF_MAX_MS.min(2 * backoff);

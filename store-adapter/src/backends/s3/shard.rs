@@ -6,10 +6,10 @@ use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 
 use super::dir::{CONCURRENCY, LOG, ShardDir};
-use super::format::{Id, Index, Log, Position, buffer_for, write_runs};
+use super::format::{Index, Log, ObjectId, Position, buffer_for, write_runs};
 use super::state::State;
 use super::sweep::Progress;
-use crate::remote::{Round, Row, Span};
+use crate::remote::{GroupCommit, Row, RowSpan};
 use crate::store::StoreError;
 
 #[derive(Debug)]
@@ -20,14 +20,14 @@ pub(super) struct Shard {
     pub(super) failure: Mutex<Option<StoreError>>,
     /// Locked during garbage collection (a *sweep*), so that no sweep mistakes another's new object
     /// for garbage.
-    pub(super) sweeping: tokio::sync::Mutex<Progress>,
+    pub(super) sweep_progress: tokio::sync::Mutex<Progress>,
 }
 
 /// Returns the index and the batch data of a commit's object. `head` is a log's metadata, `cleared`
 /// the offsets that a compaction replaces, and `parts` are summaries of its rows.
-fn encode(round: &Round, id: Id, position: Position) -> (Index, Vec<u8>) {
-    let mut data = buffer_for(round.changes.iter().flat_map(|it| &it.rows));
-    let logs = round.changes.iter().map(|change| {
+fn encode(group_commit: &GroupCommit, id: ObjectId, position: Position) -> (Index, Vec<u8>) {
+    let mut data = buffer_for(group_commit.changes.iter().flat_map(|it| &it.rows));
+    let logs = group_commit.changes.iter().map(|change| {
         let mut log = Log::new(&change.head);
         log.cleared = change
             .cleared
@@ -53,27 +53,27 @@ impl Shard {
             dir,
             state: Mutex::new(state),
             failure: Mutex::default(),
-            sweeping: tokio::sync::Mutex::default(),
+            sweep_progress: tokio::sync::Mutex::default(),
         }
     }
 
-    pub(super) async fn commit(&self, round: &Round) -> Result<(), StoreError> {
+    pub(super) async fn commit(&self, group_commit: &GroupCommit) -> Result<(), StoreError> {
         let (last, id) = {
             let state = self.state.lock();
-            (state.position, Id(state.sequence + 1, 0))
+            (state.position, ObjectId(state.sequence + 1, 0))
         };
-        if last.token != round.claim.token {
+        if last.token != group_commit.claim.token {
             return Err(StoreError::Fenced);
         }
         // `round` is the last commit's number, so this is a retry of a commit that succeeded.
-        if last.round >= round.number {
+        if last.round >= group_commit.number {
             return Ok(());
         }
         let position = Position {
-            round: round.number,
+            round: group_commit.number,
             ..last
         };
-        let (index, data) = encode(round, id, position);
+        let (index, data) = encode(group_commit, id, position);
         let stored = match self.dir.create(LOG, id, index.write(data)).await {
             Ok(true) => Ok(Some(position)),
             // The name may be taken by an earlier attempt.
@@ -91,7 +91,7 @@ impl Shard {
         }
     }
 
-    pub(super) async fn fetch(&self, span: Span) -> Result<Vec<Row>, StoreError> {
+    pub(super) async fn fetch(&self, span: RowSpan) -> Result<Vec<Row>, StoreError> {
         'located: loop {
             let (runs, mut rows) = (self.state.lock().select(&span), Vec::new());
             let reads = stream::iter(runs.clone()).map(|run| self.dir.rows(run));

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use futures_util::{StreamExt as _, stream};
 
 use super::dir::{CHECKPOINT, CONCURRENCY, LOG, SEGMENT};
-use super::format::{Id, Run, buffer_for, write_runs};
+use super::format::{ObjectId, Run, buffer_for, write_runs};
 use super::objects::PAGE_KEYS;
 use super::shard::Shard;
 use super::state::RunGroup;
@@ -24,7 +24,7 @@ use crate::store::StoreError;
 /// The number of consecutive failed sweeps that is reported as an outage.
 const FAILURES_MAX: u32 = 3;
 /// The directories that each owner searches for orphans, once.
-const SEARCHED: [&str; 2] = [LOG, SEGMENT];
+const ORPHAN_DIRS: [&str; 2] = [LOG, SEGMENT];
 /// The approximate size of a run's entry in a checkpoint.
 const RUN_JSON_BYTES: usize = 100;
 
@@ -32,15 +32,15 @@ const RUN_JSON_BYTES: usize = 100;
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// How many directories have been searched, and the token of the next page of the current one.
-    searched: usize,
-    token: Option<String>,
+    dirs_searched: usize,
+    page_token: Option<String>,
     failures: u32,
 }
 
 impl Shard {
     /// Returns whether there is more to do. Only repeated failures are errors.
     pub(super) async fn sweep(&self) -> Result<bool, StoreError> {
-        let mut progress = self.sweeping.lock().await;
+        let mut progress = self.sweep_progress.lock().await;
         let outcome = self.free_space(&mut progress).await;
         progress.failures = match outcome {
             Ok(_) => 0,
@@ -96,21 +96,21 @@ impl Shard {
 
     /// Returns whether anything could be copied.
     async fn copy_to_segment(&self, plan: &[RunGroup]) -> Result<bool, StoreError> {
-        let mut read = self.read_all(plan).await?;
+        let mut rows_by_run = self.read_all(plan).await?;
         let (id, mut data) = (
             self.state.lock().next_id(),
-            buffer_for(read.values().flatten()),
+            buffer_for(rows_by_run.values().flatten()),
         );
         let mut copies = Vec::new();
         for (log, runs) in plan {
             let readable: Vec<_> = runs
-                .split(|run| !read.contains_key(&(*log, run.last)))
+                .split(|run| !rows_by_run.contains_key(&(*log, run.last)))
                 .collect();
             for runs in readable.into_iter().filter(|runs| !runs.is_empty()) {
                 let start = self.state.lock().start_of(*log);
                 let rows = runs
                     .iter()
-                    .filter_map(|run| read.remove(&(*log, run.last)))
+                    .filter_map(|run| rows_by_run.remove(&(*log, run.last)))
                     .flatten();
                 // Drop the rows whose offset range, `piece`, ends before the log start offset.
                 let rows: Vec<Row> = rows.filter(|row| row.piece.last >= start).collect();
@@ -159,7 +159,7 @@ impl Shard {
 
     /// Returns whether there may be more.
     async fn delete_garbage(&self) -> Result<bool, StoreError> {
-        let page: Vec<Id> = (self.state.lock().garbage.deletable())
+        let page: Vec<ObjectId> = (self.state.lock().garbage.deletable())
             .take(PAGE_KEYS)
             .collect();
         self.dir.delete(&page, |id| self.dir.data_path(id)).await?;
@@ -170,13 +170,16 @@ impl Shard {
     /// Searches the next page. Returns whether another follows.
     async fn delete_orphans(&self, progress: &mut Progress) -> Result<bool, StoreError> {
         let may_search = self.state.lock().garbage.has_confirmed();
-        let Some(kind) = SEARCHED.get(progress.searched).filter(|_| may_search) else {
+        let Some(kind) = ORPHAN_DIRS
+            .get(progress.dirs_searched)
+            .filter(|_| may_search)
+        else {
             return Ok(false);
         };
-        let page = self.dir.page(kind, progress.token.clone()).await;
+        let page = self.dir.page(kind, progress.page_token.clone()).await;
         if matches!(page, Err(StoreError::Offline(_))) {
             // The token may have expired.
-            progress.token = None;
+            progress.page_token = None;
         }
         let (mut orphans, next) = page?;
         {
@@ -185,8 +188,8 @@ impl Shard {
         }
         let path = |id| self.dir.path(kind, id);
         self.dir.delete(&orphans, path).await?;
-        progress.searched += usize::from(next.is_none());
-        progress.token = next;
-        Ok(progress.searched < SEARCHED.len())
+        progress.dirs_searched += usize::from(next.is_none());
+        progress.page_token = next;
+        Ok(progress.dirs_searched < ORPHAN_DIRS.len())
     }
 }

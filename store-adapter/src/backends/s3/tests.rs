@@ -16,9 +16,9 @@ use uuid::Uuid;
 use super::objects::{Objects, Page};
 use super::{S3, S3Config};
 use crate::ids::{LogId, OwnerEpoch, ShardId};
-use crate::remote::{Change, Claim, Engine as _, Head, Round, Row, Span};
+use crate::remote::{Change, Claim, Engine as _, GroupCommit, LogMetadata, Row, RowSpan};
 use crate::runtime::Env;
-use crate::store::{Piece, StoreError, StoreFuture};
+use crate::store::{BatchRange, StoreError, StoreFuture};
 
 const SHARD: ShardId = ShardId(0);
 
@@ -155,7 +155,7 @@ fn claim(instance: u64, attempt: u64) -> Claim {
 
 /// Rows are large enough that dropping a few makes a checkpoint due.
 fn row(offset: i64, writer: u64) -> Row {
-    let piece = Piece {
+    let piece = BatchRange {
         base: offset,
         last: offset,
         bytes: 3000,
@@ -165,7 +165,7 @@ fn row(offset: i64, writer: u64) -> Row {
 }
 
 /// Appends a row, and sometimes trims the log or rewrites an earlier row instead.
-async fn next_change(engine: &S3, head: &Head, writer: u64, dice: u8) -> Change {
+async fn next_change(engine: &S3, head: &LogMetadata, writer: u64, dice: u8) -> Change {
     let (mut head, mut cleared) = (head.clone(), None);
     let (end, earlier) = (head.bounds.end, head.bounds.end - 2);
     let mut rows = Vec::new();
@@ -190,8 +190,8 @@ async fn next_change(engine: &S3, head: &Head, writer: u64, dice: u8) -> Change 
     }
 }
 
-fn span(from: i64, to: i64) -> Span {
-    Span {
+fn span(from: i64, to: i64) -> RowSpan {
+    RowSpan {
         shard: SHARD,
         log: 1,
         keys: from..=to,
@@ -222,7 +222,7 @@ async fn run_broker(server: &Arc<Server>, instance: u64) -> Vec<(i64, u64)> {
     let mut head = logs
         .into_iter()
         .next()
-        .map_or(Head::new(1, id, "t".to_owned()), |it| it.0);
+        .map_or(LogMetadata::new(1, id, "t".to_owned()), |it| it.0);
     let write = async {
         for number in last + 1..last + 25 {
             // An idle owner does not notice a takeover.
@@ -232,7 +232,7 @@ async fn run_broker(server: &Arc<Server>, instance: u64) -> Vec<(i64, u64)> {
             }
             let dice = server.0.lock().random.u8(..5);
             let changes = vec![next_change(&engine, &head, instance, dice).await];
-            let round = Round {
+            let round = GroupCommit {
                 claim,
                 number,
                 changes,
@@ -325,17 +325,17 @@ async fn existing_object_is_accepted_only_with_same_contents() {
 
 #[test]
 fn object_is_kept_until_checkpoint_without_it_is_confirmed() {
-    use super::format::Id;
+    use super::format::ObjectId;
     let mut garbage = super::garbage::Garbage::default();
-    assert!(!garbage.is_orphan(Id(1, 0)));
-    garbage.confirm(Id(5, 1));
-    garbage.add([Id(2, 0)], Id(7, 2));
-    garbage.record_stored(Id(7, 2));
+    assert!(!garbage.is_orphan(ObjectId(1, 0)));
+    garbage.confirm(ObjectId(5, 1));
+    garbage.add([ObjectId(2, 0)], ObjectId(7, 2));
+    garbage.record_stored(ObjectId(7, 2));
     assert_eq!(garbage.deletable().count(), 0);
-    let orphans = [1, 2, 6].map(|sequence| garbage.is_orphan(Id(sequence, 0)));
+    let orphans = [1, 2, 6].map(|sequence| garbage.is_orphan(ObjectId(sequence, 0)));
     assert_eq!(orphans, [true, false, false]);
-    garbage.confirm(Id(7, 2));
-    assert_eq!(garbage.deletable().collect::<Vec<_>>(), [Id(2, 0)]);
+    garbage.confirm(ObjectId(7, 2));
+    assert_eq!(garbage.deletable().collect::<Vec<_>>(), [ObjectId(2, 0)]);
 }
 
 #[test]

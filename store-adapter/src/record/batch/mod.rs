@@ -139,8 +139,13 @@ impl BatchHeader {
     }
 
     /// Whether a record of the batch has a timestamp of at least `timestamp_ms`.
-    pub fn reaches(&self, timestamp_ms: i64) -> bool {
+    pub fn has_timestamp_from(&self, timestamp_ms: i64) -> bool {
         self.records_count > 0 && self.max_timestamp >= timestamp_ms
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn reaches(&self, timestamp_ms: i64) -> bool {
+        self.has_timestamp_from(timestamp_ms)
     }
 
     /// Whether timestamps were set by the log (LogAppendTime).
@@ -162,8 +167,8 @@ impl BatchHeader {
 
     /// The attributes of a batch without records.
     pub(crate) fn attributes_without_records(&self) -> i16 {
-        let kept = ATTRIBUTE_TIMESTAMP_TYPE | ATTRIBUTE_TRANSACTIONAL | ATTRIBUTE_CONTROL;
-        self.attributes & kept
+        let mask = ATTRIBUTE_TIMESTAMP_TYPE | ATTRIBUTE_TRANSACTIONAL | ATTRIBUTE_CONTROL;
+        self.attributes & mask
     }
 
     /// Size of the whole batch, including the header; `None` if the length field is negative.
@@ -243,7 +248,7 @@ impl Batch {
         header.leader_epoch = i32::try_from(epoch.0).unwrap_or(i32::MAX);
         StampedBatch {
             header,
-            head: header.to_bytes(),
+            header_bytes: header.to_bytes(),
             records: self.bytes.slice(HEADER_LEN..),
         }
     }
@@ -253,7 +258,7 @@ impl Batch {
     pub fn imported(&self) -> StampedBatch {
         let mut stamped = self.stamp(self.header.base_offset, LeaderEpoch(0));
         stamped.header.leader_epoch = IMPORTED_EPOCH;
-        stamped.head = stamped.header.to_bytes();
+        stamped.header_bytes = stamped.header.to_bytes();
         stamped
     }
 
@@ -289,7 +294,7 @@ impl Batch {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StampedBatch {
     header: BatchHeader,
-    head: [u8; HEADER_LEN],
+    header_bytes: [u8; HEADER_LEN],
     records: Bytes,
 }
 
@@ -300,8 +305,13 @@ impl StampedBatch {
     }
 
     /// The encoded header, as stamped.
+    pub fn header_bytes(&self) -> &[u8; HEADER_LEN] {
+        &self.header_bytes
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn head(&self) -> &[u8; HEADER_LEN] {
-        &self.head
+        self.header_bytes()
     }
 
     /// The encoded records that follow the header.
@@ -317,7 +327,7 @@ impl StampedBatch {
     /// Copies the whole batch into one buffer.
     pub fn to_bytes(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(self.total_len());
-        bytes.put_slice(&self.head);
+        bytes.put_slice(&self.header_bytes);
         bytes.put_slice(&self.records);
         bytes.freeze()
     }

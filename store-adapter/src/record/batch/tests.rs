@@ -76,7 +76,7 @@ fn stamping_keeps_the_crc_valid() {
     assert_eq!(again.header().base_offset, 1_234_567_890_123);
     assert_eq!(again.header().last_offset(), 1_234_567_890_125);
     assert_eq!(again.header().leader_epoch, 7);
-    assert_eq!(stamped.head()[..], again.bytes()[..HEADER_LEN]);
+    assert_eq!(stamped.header_bytes()[..], again.bytes()[..HEADER_LEN]);
     // The records are shared with the batch, not copied.
     assert_eq!(
         stamped.records().as_ptr(),

@@ -57,11 +57,11 @@ impl<'a> Decoder<'a> {
         let read = part.read_to_end(out).map_err(compression_error)?;
         self.ended = read < len;
         self.total += read;
-        self.check(0)
+        self.check_limit(0)
     }
 
     /// Fails if `more` bytes would exceed the limit.
-    pub(crate) fn check(&self, more: usize) -> Result<(), CompressionError> {
+    pub(crate) fn check_limit(&self, more: usize) -> Result<(), CompressionError> {
         if self.total.saturating_add(more) > self.max {
             return Err(CompressionError::TooLarge { max: self.max });
         }
@@ -146,11 +146,11 @@ impl<'a> Snappy<'a> {
             }));
         }
         if len / SNAPPY_RATIO_MAX > block.len() {
-            let why = format!(
+            let reason = format!(
                 "a snappy block of {} bytes cannot decompress to the declared {len} bytes",
                 block.len()
             );
-            return Err(io::Error::other(why));
+            return Err(io::Error::other(reason));
         }
         self.block.set_position(0);
         self.block.get_mut().resize(len, 0);

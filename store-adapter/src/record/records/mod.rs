@@ -9,6 +9,10 @@ pub use self::stream::walk;
 use crate::record::batch::{BatchHeader, HEADER_LEN};
 use crate::record::compression::{DECOMPRESSED_MAX, decompress};
 
+// Released names.
+#[doc(hidden)]
+pub use self::max_timestamp_offset as first_of_largest;
+
 /// Minimum size of a record: length, attributes, two deltas, two lengths, header count.
 const RECORD_MIN: usize = 7;
 
@@ -70,26 +74,29 @@ pub struct Record<'a> {
     /// Timestamp minus the batch's base timestamp.
     timestamp_delta: i64,
     /// The whole record, its length included.
-    whole: &'a [u8],
+    encoded: &'a [u8],
     /// The bytes after the timestamp delta.
-    rest: &'a [u8],
+    after_timestamp: &'a [u8],
 }
 
 impl<'a> Record<'a> {
     /// Appends the encoded record, with `delta_shift` ms added to its timestamp delta to match a
     /// new base timestamp.
-    pub(crate) fn put(&self, earlier: i64, out: &mut BytesMut) {
-        if earlier == 0 {
-            out.put_slice(self.whole);
+    pub(crate) fn put(&self, delta_shift: i64, out: &mut BytesMut) {
+        if delta_shift == 0 {
+            out.put_slice(self.encoded);
             return;
         }
         let mut timestamp = BytesMut::with_capacity(VARLONG_MAX);
-        put_varlong(self.timestamp_delta.wrapping_add(earlier), &mut timestamp);
-        let len = 1 + timestamp.len() + self.rest.len();
+        put_varlong(
+            self.timestamp_delta.wrapping_add(delta_shift),
+            &mut timestamp,
+        );
+        let len = 1 + timestamp.len() + self.after_timestamp.len();
         put_varlong(i64::try_from(len).unwrap_or(i64::MAX), out);
         out.put_u8(0); // attributes: no bit is used
         out.put_slice(&timestamp);
-        out.put_slice(self.rest);
+        out.put_slice(self.after_timestamp);
     }
 
     /// The headers in order, duplicates included: key and value. Keys are bytes as sent.
@@ -152,11 +159,11 @@ impl<'a> Records<'a> {
         let length = self.input.varint()?;
         let length = usize::try_from(length).map_err(|_| RecordFault::Length)?;
         let mut input = Input(self.input.take(length).map_err(|_| RecordFault::Length)?);
-        let whole = before.len() - self.input.0.len();
-        let whole = before.get(..whole).unwrap_or_default();
+        let encoded_len = before.len() - self.input.0.len();
+        let encoded = before.get(..encoded_len).unwrap_or_default();
         input.take(1)?; // attributes: no bit is used
         let timestamp_delta = input.varlong()?;
-        let rest = input.0;
+        let after_timestamp = input.0;
         let offset_delta = input.varint()?;
         let key = input.nullable()?;
         let value = input.nullable()?;
@@ -176,8 +183,8 @@ impl<'a> Records<'a> {
             headers_count,
             headers,
             timestamp_delta,
-            whole,
-            rest,
+            encoded,
+            after_timestamp,
         })
     }
 
@@ -218,9 +225,9 @@ pub fn first_at_or_after(batch: &Bytes, timestamp_ms: i64, from: i64) -> Option<
     if header.max_timestamp < timestamp_ms && header.compression() != 0 {
         return None;
     }
-    let reaches = |(_, timestamp): &(i64, i64)| *timestamp >= timestamp_ms;
-    if let Some(known) = log_append_time_match(&header, from) {
-        return known.filter(reaches);
+    let is_match = |(_, timestamp): &(i64, i64)| *timestamp >= timestamp_ms;
+    if let Some(entry) = log_append_time_match(&header, from) {
+        return entry.filter(is_match);
     }
     let Some(records) = decompress_records(&header, batch) else {
         let first_fits = header.base_timestamp >= timestamp_ms && from <= header.base_offset;
@@ -232,16 +239,16 @@ pub fn first_at_or_after(batch: &Bytes, timestamp_ms: i64, from: i64) -> Option<
         return Some((header.base_offset.max(from), timestamp));
     };
     let mut entries = timestamped_offsets(&header, &records, from)?;
-    entries.find(reaches)
+    entries.find(is_match)
 }
 
 /// The offset and timestamp of the first record with the largest timestamp, among those of a stored
 /// batch at or after `from`; `None` if there is none. If the batch cannot be decompressed, the
 /// result comes from its header.
-pub fn first_of_largest(batch: &Bytes, from: i64) -> Option<(i64, i64)> {
+pub fn max_timestamp_offset(batch: &Bytes, from: i64) -> Option<(i64, i64)> {
     let header = BatchHeader::read(batch).ok()?;
-    if let Some(known) = log_append_time_match(&header, from) {
-        return known;
+    if let Some(entry) = log_append_time_match(&header, from) {
+        return entry;
     }
     let Some(records) = decompress_records(&header, batch) else {
         return Some((header.base_offset.max(from), header.max_timestamp));

@@ -25,7 +25,7 @@ pub fn walk<E: From<CompressionError> + From<RecordError>>(
     let mut window = Window {
         decoder: Decoder::new(header.compression(), records, max)?,
         bytes: Vec::new(),
-        at: 0,
+        position: 0,
     };
     let append_time = header.is_log_append_time().then_some(header.max_timestamp);
     for index in 0..header.records_count {
@@ -37,16 +37,18 @@ pub fn walk<E: From<CompressionError> + From<RecordError>>(
             .ok()
             .and_then(|len| usize::try_from(len).ok());
         let len = start.len() - input.0.len() + len.unwrap_or(0);
-        let mut one = Records {
+        let mut parser = Records {
             input: Input(window.peek(len)?),
             index,
             count: header.records_count,
             base_timestamp: header.base_timestamp,
             append_time,
         };
-        let record = one.record().map_err(|fault| RecordError { index, fault })?;
+        let record = parser
+            .record()
+            .map_err(|fault| RecordError { index, fault })?;
         visit(index, &record)?;
-        window.at += len;
+        window.position += len;
     }
     if !window.peek(1)?.is_empty() {
         let (index, fault) = (header.records_count, RecordFault::LeftOver);
@@ -59,26 +61,26 @@ pub fn walk<E: From<CompressionError> + From<RecordError>>(
 struct Window<'a> {
     decoder: Decoder<'a>,
     bytes: Vec<u8>,
-    at: usize,
+    position: usize,
 }
 
 impl Window<'_> {
     /// At least `len` unconsumed bytes, or fewer at the end of the stream.
     #[inline]
     fn peek(&mut self, len: usize) -> Result<&[u8], CompressionError> {
-        if self.bytes.len() - self.at < len {
+        if self.bytes.len() - self.position < len {
             self.refill(len)?;
         }
-        Ok(&self.bytes[self.at..])
+        Ok(&self.bytes[self.position..])
     }
 
     fn refill(&mut self, len: usize) -> Result<(), CompressionError> {
-        self.bytes.drain(..self.at);
-        self.at = 0;
+        self.bytes.drain(..self.position);
+        self.position = 0;
         let missing = len - self.bytes.len();
         // Short peeks may ask for more bytes than exist, so only a record's length is checked.
         if len > LENGTH_MAX {
-            self.decoder.check(missing)?;
+            self.decoder.check_limit(missing)?;
         }
         let more = missing.max(CHUNK);
         self.bytes.reserve(more);

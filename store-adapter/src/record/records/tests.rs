@@ -190,10 +190,10 @@ fn timestamp_lookup_finds_the_first_matching_record() {
     assert_eq!(first_at_or_after(&stored, 2_001, 52), None);
     assert_eq!(first_at_or_after(&log.to_bytes(), 0, 52), Some((52, 9_000)));
     assert_eq!(first_at_or_after(&log.to_bytes(), 0, 53), None);
-    assert_eq!(first_of_largest(&stored, 0), Some((51, 3_000)));
-    assert_eq!(first_of_largest(&stored, 52), Some((52, 2_000)));
-    assert_eq!(first_of_largest(&stored, 53), None);
-    assert_eq!(first_of_largest(&log.to_bytes(), 51), Some((51, 9_000)));
+    assert_eq!(max_timestamp_offset(&stored, 0), Some((51, 3_000)));
+    assert_eq!(max_timestamp_offset(&stored, 52), Some((52, 2_000)));
+    assert_eq!(max_timestamp_offset(&stored, 53), None);
+    assert_eq!(max_timestamp_offset(&log.to_bytes(), 51), Some((51, 9_000)));
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn timestamp_lookup_in_an_undecodable_batch_skips_no_record() {
     assert_eq!(first_at_or_after(&stored, 1_500, 0), Some((50, 2_000)));
     assert_eq!(first_at_or_after(&stored, 2_001, 0), None);
     assert_eq!(first_at_or_after(&stored, 900, 52), Some((52, 2_000)));
-    assert_eq!(first_of_largest(&stored, 52), Some((52, 2_000)));
+    assert_eq!(max_timestamp_offset(&stored, 52), Some((52, 2_000)));
 }
 
 #[test]

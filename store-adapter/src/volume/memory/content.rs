@@ -113,7 +113,7 @@ impl Content {
     pub(super) fn after_power_cut(&self, rng: &mut fastrand::Rng) -> Vec<u8> {
         let mut disk = self.disk.clone();
         let unsynced = |write: &&Write| write.stage != Stage::Synced;
-        let mut left: usize = self
+        let mut surviving_bytes: usize = self
             .writes
             .iter()
             .filter(unsynced)
@@ -121,10 +121,10 @@ impl Content {
             .sum();
         // 0: none, 1: all, 2: a prefix, 3: random sectors.
         let kind = rng.u8(0..4);
-        left = match kind {
+        surviving_bytes = match kind {
             0 => 0,
-            1 => left,
-            _ => rng.usize(0..=left),
+            1 => surviving_bytes,
+            _ => rng.usize(0..=surviving_bytes),
         };
         for write in &self.writes {
             match &write.data {
@@ -133,9 +133,9 @@ impl Content {
                 None => {}
                 Some(data) if kind == 3 => put_sectors(&mut disk, write.offset, data, rng),
                 Some(data) => {
-                    let kept = left.min(data.len());
-                    left -= kept;
-                    put(&mut disk, write.offset, &data[..kept]);
+                    let len = surviving_bytes.min(data.len());
+                    surviving_bytes -= len;
+                    put(&mut disk, write.offset, &data[..len]);
                 }
             }
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::tree::{self, FileRef, Tree};
-use super::{MemoryVolume, Step, StepOp, StepResult, bytes_result, done, power_was_cut};
+use super::{MemoryVolume, Step, StepOp, StepResult, bytes_result, power_was_cut, unit_result};
 use crate::volume::{FileRange, VolumeError, VolumeFile, VolumeFuture, VolumePath};
 
 /// An open file of a [`MemoryVolume`].
@@ -46,13 +46,13 @@ impl MemoryFile {
         &'a self,
         step: Step,
         to_result: fn(&T) -> StepResult<'_>,
-        act: impl FnOnce(&mut Tree, u64) -> Result<T, VolumeError> + Send + 'a,
+        operation: impl FnOnce(&mut Tree, u64) -> Result<T, VolumeError> + Send + 'a,
     ) -> VolumeFuture<'a, T> {
         Box::pin(self.volume.step(step, to_result, move |tree, limit| {
             if tree.generation != self.generation {
                 return Err(power_was_cut(&self.path));
             }
-            act(tree, limit)
+            operation(tree, limit)
         }))
     }
 }
@@ -67,7 +67,7 @@ impl VolumeFile for MemoryFile {
     fn write_at<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
         let len = parts.iter().map(|part| part.len() as u64).sum();
         let step = Step::new(StepOp::WriteAt, &self.path).range(offset, len);
-        self.step(step, done, move |tree, limit| {
+        self.step(step, unit_result, move |tree, limit| {
             if !self.writable {
                 return Err(tree::io(&self.path, "write", "opened for reading"));
             }
@@ -84,7 +84,7 @@ impl VolumeFile for MemoryFile {
 
     fn sync_data(&self) -> VolumeFuture<'_, ()> {
         let step = Step::new(StepOp::SyncData, &self.path);
-        self.step(step, done, |_, limit| {
+        self.step(step, unit_result, |_, limit| {
             let mut file = self.file.lock();
             // A limit of 0 means that the hook has injected a sync failure.
             if limit == 0 {
@@ -98,7 +98,7 @@ impl VolumeFile for MemoryFile {
 
     fn allocate(&self, len: u64) -> VolumeFuture<'_, ()> {
         let step = Step::new(StepOp::Allocate, &self.path).range(0, len);
-        self.step(step, done, move |tree, _| {
+        self.step(step, unit_result, move |tree, _| {
             if !self.writable {
                 return Err(tree::io(&self.path, "reserve", "opened for reading"));
             }

@@ -45,11 +45,16 @@ pub enum StepOp {
 
 impl StepOp {
     /// Whether the step can affect what is visible to a later step or after a power cut.
-    pub fn changes(self) -> bool {
+    pub fn is_mutation(self) -> bool {
         !matches!(
             self,
             Self::Open | Self::Read | Self::List | Self::Space | Self::ReadAt | Self::Size
         )
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn changes(self) -> bool {
+        self.is_mutation()
     }
 }
 

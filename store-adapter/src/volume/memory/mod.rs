@@ -25,7 +25,7 @@ pub use hook::{Step, StepFault, StepHook, StepOp, StepOutcome, StepResult};
 use crate::runtime::Clock;
 use crate::volume::{DirEntry, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath};
 use file::MemoryFile;
-use stale::StaleView;
+use stale::ClientCaches;
 use tree::{FileRef, Tree};
 
 // Released names.
@@ -43,7 +43,7 @@ struct Mount {
     hook: Option<Arc<dyn StepHook>>,
     /// The mount fails once the tree's generation differs. With `None`, it survives power cuts.
     generation: Option<u64>,
-    stale: Option<Mutex<StaleView>>,
+    caches: Option<Mutex<ClientCaches>>,
 }
 
 impl fmt::Debug for Mount {
@@ -79,7 +79,7 @@ impl MemoryVolume {
             mount: Arc::new(Mount {
                 hook: None,
                 generation: None,
-                stale: None,
+                caches: None,
             }),
         }
     }
@@ -87,13 +87,13 @@ impl MemoryVolume {
     /// Another mount of the same tree, for one broker instance. It works until the next power cut.
     pub fn mount(&self, hook: Arc<dyn StepHook>, staleness: Option<Staleness>) -> Self {
         let generation = Some(self.tree.lock().generation);
-        let stale = staleness.map(|s| Mutex::new(StaleView::new(s.clock, s.age_max, s.seed)));
+        let caches = staleness.map(|s| Mutex::new(ClientCaches::new(s.clock, s.age_max, s.seed)));
         Self {
             tree: self.tree.clone(),
             mount: Arc::new(Mount {
                 hook: Some(hook),
                 generation,
-                stale,
+                caches,
             }),
         }
     }
@@ -111,16 +111,26 @@ impl MemoryVolume {
     }
 
     /// The pending renames and removals that [`StepOutcome::Late`] delayed.
+    pub fn delayed_steps(&self) -> Vec<Step> {
+        self.tree.lock().delayed.clone()
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn late(&self) -> Vec<Step> {
-        self.tree.lock().late.clone()
+        self.delayed_steps()
     }
 
     /// Executes the rename or removal at `index` of [`MemoryVolume::delayed_steps`].
     ///
     /// # Errors
     /// The operation's error: `NotFound` if its source is gone, or if `index` is out of range.
+    pub fn run_delayed(&self, index: usize) -> Result<(), VolumeError> {
+        self.tree.lock().run_delayed(index)
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn run_late(&self, index: usize) -> Result<(), VolumeError> {
-        self.tree.lock().run_late(index)
+        self.run_delayed(index)
     }
 
     /// A hash of all visible names and content, and of the delayed operations. Equal trees have
@@ -135,7 +145,7 @@ impl MemoryVolume {
         &self,
         step: Step,
         to_result: fn(&T) -> StepResult<'_>,
-        act: impl FnOnce(&mut Tree, u64) -> Result<T, VolumeError> + Send,
+        operation: impl FnOnce(&mut Tree, u64) -> Result<T, VolumeError> + Send,
     ) -> Result<T, VolumeError> {
         let opens = matches!(step.op, StepOp::Open | StepOp::Read);
         let _in_use = opens.then(|| self.use_name(&step.path));
@@ -143,7 +153,7 @@ impl MemoryVolume {
             Some(hook) => hook.before(&step).await,
             None => StepOutcome::Proceed,
         };
-        let result = self.act(&step, outcome, act);
+        let result = self.apply_outcome(&step, outcome, operation);
         if matches!(outcome, StepOutcome::Stop | StepOutcome::StopAfter) {
             return std::future::pending().await;
         }
@@ -159,11 +169,11 @@ impl MemoryVolume {
         result
     }
 
-    fn act<T>(
+    fn apply_outcome<T>(
         &self,
         step: &Step,
         outcome: StepOutcome,
-        act: impl FnOnce(&mut Tree, u64) -> Result<T, VolumeError>,
+        operation: impl FnOnce(&mut Tree, u64) -> Result<T, VolumeError>,
     ) -> Result<T, VolumeError> {
         let mut tree = self.tree.lock();
         if self.mount.generation.is_some_and(|g| g != tree.generation) {
@@ -182,13 +192,13 @@ impl MemoryVolume {
             }
             StepOutcome::Late(fault) => {
                 if matches!(step.op, StepOp::Rename | StepOp::Remove) {
-                    tree.late.push(step.clone());
+                    tree.delayed.push(step.clone());
                 }
                 (None, Some(fault))
             }
             StepOutcome::Stop => (None, Some(StepFault::Io)),
         };
-        let done = limit.map(|limit| act(&mut tree, limit));
+        let done = limit.map(|limit| operation(&mut tree, limit));
         match (done, fault) {
             (Some(Err(error)), _) => Err(error),
             (Some(Ok(value)), None) => Ok(value),
@@ -198,21 +208,21 @@ impl MemoryVolume {
 
     /// Invalidates this mount's caches, so that it sees its own changes immediately.
     fn invalidate_caches(&self, step: &Step) {
-        let Some(stale) = &self.mount.stale else {
+        let Some(caches) = &self.mount.caches else {
             return;
         };
-        let mut stale = stale.lock();
+        let mut caches = caches.lock();
         match step.op {
-            StepOp::CreateNew | StepOp::Remove | StepOp::RemoveDir => stale.invalidate(&step.path),
+            StepOp::CreateNew | StepOp::Remove | StepOp::RemoveDir => caches.invalidate(&step.path),
             StepOp::Rename => {
-                stale.invalidate(&step.path);
-                step.to.iter().for_each(|to| stale.invalidate(to));
+                caches.invalidate(&step.path);
+                step.to.iter().for_each(|to| caches.invalidate(to));
             }
             StepOp::CreateDirAll => {
-                let mut made = step.path.clone();
-                while made != VolumePath::root() {
-                    stale.invalidate(&made);
-                    made = made.parent();
+                let mut dir = step.path.clone();
+                while dir != VolumePath::root() {
+                    caches.invalidate(&dir);
+                    dir = dir.parent();
                 }
             }
             _ => {}
@@ -221,36 +231,36 @@ impl MemoryVolume {
 
     /// Looks up a file. A cached failed lookup may hide a file that now exists.
     fn find(&self, tree: &Tree, path: &VolumePath) -> Result<FileRef, VolumeError> {
-        let Some(stale) = &self.mount.stale else {
+        let Some(caches) = &self.mount.caches else {
             return tree.file(path);
         };
-        let mut stale = stale.lock();
-        if stale.is_missing(path) {
+        let mut caches = caches.lock();
+        if caches.is_missing(path) {
             return Err(tree::not_found(path));
         }
         tree.file(path).inspect_err(|error| {
             if error.is_not_found() {
-                stale.cache_missing(path);
+                caches.cache_missing(path);
             }
         })
     }
 
     fn names(&self, tree: &Tree, dir: &VolumePath) -> Result<Vec<DirEntry>, VolumeError> {
-        let Some(stale) = &self.mount.stale else {
+        let Some(caches) = &self.mount.caches else {
             return tree.list(dir);
         };
-        let mut stale = stale.lock();
-        if let Some(names) = stale.listing(dir) {
+        let mut caches = caches.lock();
+        if let Some(names) = caches.listing(dir) {
             return Ok(names);
         }
         let names = tree.list(dir)?;
-        stale.cache_listing(dir, &names);
+        caches.cache_listing(dir, &names);
         Ok(names)
     }
 
     /// On a network mount, the name counts as open until the result is dropped.
     fn use_name(&self, path: &VolumePath) -> Option<Arc<VolumePath>> {
-        Some(self.mount.stale.as_ref()?.lock().open(path))
+        Some(self.mount.caches.as_ref()?.lock().open(path))
     }
 
     /// As on NFS, a network mount first removes a target that it has open, in a step of its own.
@@ -259,7 +269,7 @@ impl MemoryVolume {
         (from, to): (&VolumePath, &VolumePath),
         exchanges: bool,
     ) -> Result<bool, VolumeError> {
-        let is_open = (self.mount.stale.as_ref()).is_some_and(|stale| stale.lock().is_open(to));
+        let is_open = (self.mount.caches.as_ref()).is_some_and(|caches| caches.lock().is_open(to));
         if is_open
             && [from, to]
                 .iter()
@@ -271,13 +281,15 @@ impl MemoryVolume {
             to: Some(to.clone()),
             ..Step::new(StepOp::Rename, from)
         };
-        self.step(step, done, move |tree, _| tree.swap(from, to, exchanges))
-            .await
+        self.step(step, unit_result, move |tree, _| {
+            tree.swap(from, to, exchanges)
+        })
+        .await
     }
 
     fn open_as<'a>(&'a self, path: &'a VolumePath, writable: bool) -> VolumeFuture<'a, Handle> {
         let step = Step::new(StepOp::Open, path);
-        Box::pin(self.step(step, done, move |tree, _| {
+        Box::pin(self.step(step, unit_result, move |tree, _| {
             let file = self.find(tree, path)?;
             Ok(MemoryFile::handle(self, tree, (path, file), writable))
         }))
@@ -286,7 +298,7 @@ impl MemoryVolume {
 
 type Handle = Arc<dyn VolumeFile>;
 
-fn done<T>(_: &T) -> StepResult<'_> {
+fn unit_result<T>(_: &T) -> StepResult<'_> {
     StepResult::Done
 }
 
@@ -306,7 +318,7 @@ fn power_was_cut(path: &VolumePath) -> VolumeError {
 impl Volume for MemoryVolume {
     fn create_new<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Handle> {
         let step = Step::new(StepOp::CreateNew, path);
-        Box::pin(self.step(step, done, move |tree, _| {
+        Box::pin(self.step(step, unit_result, move |tree, _| {
             let file = FileRef::default();
             tree.link(&file, path)?;
             Ok(MemoryFile::handle(self, tree, (path, file), true))
@@ -341,17 +353,19 @@ impl Volume for MemoryVolume {
 
     fn swap<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, bool> {
         // A mount with stale caches stands for a network file system, which cannot exchange.
-        Box::pin(self.replace((from, to), self.mount.stale.is_none()))
+        Box::pin(self.replace((from, to), self.mount.caches.is_none()))
     }
 
     fn link<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, ()> {
         let step = Step::new(StepOp::CreateNew, to);
-        Box::pin(self.step(step, done, move |tree, _| tree.link(&tree.file(from)?, to)))
+        Box::pin(self.step(step, unit_result, move |tree, _| {
+            tree.link(&tree.file(from)?, to)
+        }))
     }
 
     fn recycle<'a>(&'a self, path: &'a VolumePath, len: u64) -> VolumeFuture<'a, Option<Handle>> {
         let step = Step::new(StepOp::CreateNew, path);
-        Box::pin(self.step(step, done, move |tree, _| {
+        Box::pin(self.step(step, unit_result, move |tree, _| {
             let file = self.find(tree, path)?;
             if file.lock().handles > 0 {
                 return Ok(None);
@@ -363,12 +377,12 @@ impl Volume for MemoryVolume {
 
     fn remove<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
         let step = Step::new(StepOp::Remove, path);
-        Box::pin(self.step(step, done, move |tree, _| tree.remove(path)))
+        Box::pin(self.step(step, unit_result, move |tree, _| tree.remove(path)))
     }
 
     fn remove_dir<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
         let step = Step::new(StepOp::RemoveDir, path);
-        Box::pin(self.step(step, done, move |tree, _| tree.remove_dir(path)))
+        Box::pin(self.step(step, unit_result, move |tree, _| tree.remove_dir(path)))
     }
 
     fn list<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, Vec<DirEntry>> {
@@ -378,12 +392,12 @@ impl Volume for MemoryVolume {
 
     fn create_dir_all<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()> {
         let step = Step::new(StepOp::CreateDirAll, dir);
-        Box::pin(self.step(step, done, move |tree, _| tree.create_dirs(dir)))
+        Box::pin(self.step(step, unit_result, move |tree, _| tree.create_dirs(dir)))
     }
 
     fn sync_dir<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()> {
         let step = Step::new(StepOp::SyncDir, dir);
-        Box::pin(self.step(step, done, move |tree, _| tree.sync_dir(dir)))
+        Box::pin(self.step(step, unit_result, move |tree, _| tree.sync_dir(dir)))
     }
 
     fn space(&self) -> VolumeFuture<'_, Space> {

@@ -13,37 +13,37 @@ const CACHED_MAX: usize = 1024;
 
 /// The caches of one mount. Each `Duration` in a map is the entry's expiry time.
 #[derive(Debug)]
-pub(super) struct StaleView {
+pub(super) struct ClientCaches {
     clock: Arc<dyn Clock>,
     age_max: Duration,
     rng: fastrand::Rng,
     listings: BTreeMap<VolumePath, (Duration, Vec<DirEntry>)>,
-    missing: BTreeMap<VolumePath, Duration>,
-    open: Vec<Weak<VolumePath>>,
+    failed_lookups: BTreeMap<VolumePath, Duration>,
+    open_names: Vec<Weak<VolumePath>>,
 }
 
-impl StaleView {
+impl ClientCaches {
     pub(super) fn new(clock: Arc<dyn Clock>, age_max: Duration, seed: u64) -> Self {
         Self {
             clock,
             age_max,
             rng: fastrand::Rng::with_seed(seed),
             listings: BTreeMap::new(),
-            missing: BTreeMap::new(),
-            open: Vec::new(),
+            failed_lookups: BTreeMap::new(),
+            open_names: Vec::new(),
         }
     }
 
     /// The name is open until the result is dropped.
     pub(super) fn open(&mut self, path: &VolumePath) -> Arc<VolumePath> {
         let name = Arc::new(path.clone());
-        self.open.retain(|name| name.strong_count() > 0);
-        self.open.push(Arc::downgrade(&name));
+        self.open_names.retain(|name| name.strong_count() > 0);
+        self.open_names.push(Arc::downgrade(&name));
         name
     }
 
     pub(super) fn is_open(&self, path: &VolumePath) -> bool {
-        let mut open = self.open.iter().filter_map(Weak::upgrade);
+        let mut open = self.open_names.iter().filter_map(Weak::upgrade);
         open.any(|name| *name == *path)
     }
 
@@ -55,17 +55,17 @@ impl StaleView {
 
     /// Whether a failed lookup of `path` is still cached.
     pub(super) fn is_missing(&self, path: &VolumePath) -> bool {
-        let expiry = self.missing.get(path);
+        let expiry = self.failed_lookups.get(path);
         expiry.is_some_and(|expiry| self.clock.monotonic() < *expiry)
     }
 
     /// Caches a failed lookup of `path`.
     pub(super) fn cache_missing(&mut self, path: &VolumePath) {
-        if self.missing.len() >= CACHED_MAX {
-            self.missing.clear();
+        if self.failed_lookups.len() >= CACHED_MAX {
+            self.failed_lookups.clear();
         }
         let expiry = self.random_expiry();
-        self.missing.insert(path.clone(), expiry);
+        self.failed_lookups.insert(path.clone(), expiry);
     }
 
     /// The cached listing of `dir`, unless it has expired.
@@ -87,6 +87,7 @@ impl StaleView {
     pub(super) fn invalidate(&mut self, path: &VolumePath) {
         let dir = path.parent();
         self.listings.remove(&dir);
-        self.missing.retain(|missing, _| missing.parent() != dir);
+        self.failed_lookups
+            .retain(|missing, _| missing.parent() != dir);
     }
 }

@@ -99,11 +99,11 @@ fn hook_chooses_the_outcome_of_each_step() {
         assert_eq!(&volume.read(&a, 9).await.unwrap()[..], b"123");
         assert!(mount.rename(&a, &b).await.is_err());
         assert!(mount.remove(&a).await.is_err());
-        assert_eq!(volume.late().len(), 2);
+        assert_eq!(volume.delayed_steps().len(), 2);
         assert!(volume.open(&a).await.is_ok());
-        volume.run_late(0).unwrap();
-        assert!(volume.run_late(0).unwrap_err().is_not_found());
-        assert!(volume.run_late(0).unwrap_err().is_not_found());
+        volume.run_delayed(0).unwrap();
+        assert!(volume.run_delayed(0).unwrap_err().is_not_found());
+        assert!(volume.run_delayed(0).unwrap_err().is_not_found());
         assert_eq!(&volume.read(&b, 9).await.unwrap()[..], b"123");
         assert!(is_pending(mount.remove(&b)));
         assert!(volume.open(&b).await.is_ok());
@@ -242,7 +242,7 @@ fn full_volume_accepts_writes_after_space_is_freed() {
         let other = volume.create_new(&name("b")).await.unwrap();
         other.write_at(0, &text("1234567890")).await.unwrap();
         let step = Step::new(StepOp::Space, &VolumePath::root());
-        assert!(!step.op.changes());
+        assert!(!step.op.is_mutation());
         assert_eq!(volume.space().await.unwrap().free, 0);
     });
 }

@@ -82,7 +82,7 @@ pub(super) struct Tree {
     next_dir: DirId,
     unsynced: VecDeque<Change>,
     /// Renames and removals that returned an error but may still be executed.
-    pub(super) late: Vec<Step>,
+    pub(super) delayed: Vec<Step>,
     /// Grows with each power cut.
     pub(super) generation: u64,
     total: u64,
@@ -97,7 +97,7 @@ impl Tree {
             dirs: BTreeMap::from([(ROOT, Dir::default())]),
             next_dir: ROOT + 1,
             unsynced: VecDeque::new(),
-            late: Vec::new(),
+            delayed: Vec::new(),
             generation: 0,
             total: TOTAL,
             used: 0,
@@ -177,7 +177,7 @@ impl Tree {
         Ok(())
     }
 
-    fn unlinked(&mut self, file: &FileRef) {
+    fn drop_link(&mut self, file: &FileRef) {
         let mut file = file.lock();
         file.links -= 1;
         if file.links == 0 {
@@ -201,15 +201,15 @@ impl Tree {
         if old == new {
             return Ok(false);
         }
-        let mut kept = None;
+        let mut displaced = None;
         match self.lookup(to) {
             Ok(Node::Dir(_)) => return Err(io(to, "rename", "is a directory")),
-            Ok(replaced) if exchanges => kept = Some(replaced),
-            Ok(Node::File(replaced)) => self.unlinked(&replaced),
+            Ok(replaced) if exchanges => displaced = Some(replaced),
+            Ok(Node::File(replaced)) => self.drop_link(&replaced),
             Err(_) => {}
         }
-        let exchanged = kept.is_some();
-        self.change(vec![(old, kept), (new, Some(Node::File(file)))]);
+        let exchanged = displaced.is_some();
+        self.change(vec![(old, displaced), (new, Some(Node::File(file)))]);
         Ok(exchanged)
     }
 
@@ -225,7 +225,7 @@ impl Tree {
     pub(super) fn remove(&mut self, path: &VolumePath) -> Result<(), VolumeError> {
         let file = self.file(path)?;
         let name = self.split(path)?;
-        self.unlinked(&file);
+        self.drop_link(&file);
         self.change(vec![(name, None)]);
         Ok(())
     }
@@ -324,8 +324,8 @@ impl Tree {
                 return Err(VolumeError::NoSpace { path });
             }
             if take > 0 {
-                let kept = usize::try_from(take).unwrap_or(usize::MAX);
-                file.content.write(start, part.slice(..kept));
+                let len = usize::try_from(take).unwrap_or(usize::MAX);
+                file.content.write(start, part.slice(..len));
                 self.used += if file.links > 0 { growth } else { 0 };
             }
             (at, left) = (end, left - take);
@@ -348,11 +348,11 @@ impl Tree {
     }
 
     /// Executes a delayed rename or removal.
-    pub(super) fn run_late(&mut self, index: usize) -> Result<(), VolumeError> {
-        if index >= self.late.len() {
+    pub(super) fn run_delayed(&mut self, index: usize) -> Result<(), VolumeError> {
+        if index >= self.delayed.len() {
             return Err(not_found(&VolumePath::root()));
         }
-        let step = self.late.remove(index);
+        let step = self.delayed.remove(index);
         match (step.op, &step.to) {
             (StepOp::Rename, Some(to)) => self.rename(&step.path, to),
             _ => self.remove(&step.path),
@@ -371,26 +371,26 @@ impl Tree {
                 // `persist` iterates from the newest change to the oldest.
                 let mut lost = rng.usize(0..=self.unsynced.len());
                 self.persist(|_| {
-                    let kept = lost == 0;
+                    let survives = lost == 0;
                     lost = lost.saturating_sub(1);
-                    kept
+                    survives
                 });
             }
             _ => self.persist(|_| rng.bool()),
         }
         self.unsynced.clear();
-        self.late.clear();
+        self.delayed.clear();
         self.generation += 1;
         self.used = 0;
         let mut old = std::mem::take(&mut self.dirs);
-        let mut reached = VecDeque::from([ROOT]);
-        while let Some(id) = reached.pop_front() {
+        let mut to_visit = VecDeque::from([ROOT]);
+        while let Some(id) = to_visit.pop_front() {
             let names = old.remove(&id).unwrap_or_default().durable;
             let names: BTreeMap<String, Node> = names
                 .into_iter()
                 .map(|(name, node)| (name, self.after_power_cut(node, &mut rng)))
                 .collect();
-            reached.extend(names.values().filter_map(|node| match node {
+            to_visit.extend(names.values().filter_map(|node| match node {
                 Node::Dir(id) => Some(*id),
                 Node::File(_) => None,
             }));
@@ -419,7 +419,7 @@ impl Tree {
     pub(super) fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         self.hash_dir(ROOT, &mut hasher);
-        self.late.hash(&mut hasher);
+        self.delayed.hash(&mut hasher);
         hasher.finish()
     }
 
@@ -461,10 +461,10 @@ pub(super) fn not_found(path: &VolumePath) -> VolumeError {
     }
 }
 
-pub(super) fn io(path: &VolumePath, what: &'static str, cause: &str) -> VolumeError {
+pub(super) fn io(path: &VolumePath, operation: &'static str, cause: &str) -> VolumeError {
     VolumeError::Io {
         path: path.to_string(),
-        what,
+        what: operation,
         cause: cause.to_owned(),
     }
 }

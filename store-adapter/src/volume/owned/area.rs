@@ -62,13 +62,18 @@ impl Area {
 
     /// Whether the owner epoch is a counter, made durable before use, instead of an epoch from the
     /// assignment.
-    pub fn counts_claims(self) -> bool {
+    pub fn has_counter_epoch(self) -> bool {
         matches!(self, Self::Broker(_) | Self::Controller)
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn counts_claims(self) -> bool {
+        self.has_counter_epoch()
     }
 
     /// Formats `epoch` for this area's file names.
     pub fn epoch_text(self, epoch: OwnerEpoch) -> String {
-        if self.counts_claims() {
+        if self.has_counter_epoch() {
             epoch.single_name()
         } else {
             epoch.to_string()
@@ -128,7 +133,7 @@ pub(super) fn claim_epoch(name: &str) -> Option<OwnerEpoch> {
 }
 
 /// The epoch of a temp file's name, `t-<epoch>-<nonce>`.
-pub(super) fn ticket_epoch(name: &str) -> Option<OwnerEpoch> {
+pub(super) fn temp_file_epoch(name: &str) -> Option<OwnerEpoch> {
     let (epoch, _nonce) = name.strip_prefix("t-")?.rsplit_once('-')?;
     epoch.parse().ok()
 }
@@ -248,11 +253,11 @@ mod tests {
     #[test]
     fn epoch_is_parsed_from_claim_and_ticket_names() {
         assert_eq!(claim_epoch("own-12"), Some(OwnerEpoch::single(12)));
-        assert_eq!(ticket_epoch("t-3.4-00ff").unwrap().to_string(), "3.4");
-        assert_eq!(ticket_epoch("t-3-00ff"), Some(OwnerEpoch::single(3)));
+        assert_eq!(temp_file_epoch("t-3.4-00ff").unwrap().to_string(), "3.4");
+        assert_eq!(temp_file_epoch("t-3-00ff"), Some(OwnerEpoch::single(3)));
         for name in ["own-", "own-x", "w-1", "current.json", "t-1", "t--1"] {
             assert_eq!(claim_epoch(name), None, "{name}");
-            assert_eq!(ticket_epoch(name), None, "{name}");
+            assert_eq!(temp_file_epoch(name), None, "{name}");
         }
     }
 

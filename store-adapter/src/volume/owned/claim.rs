@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::area::{MarkedTarget, mark_name, marked_target, path_of, ticket_epoch};
+use super::area::{MarkedTarget, mark_name, marked_target, path_of, temp_file_epoch};
 use super::{Area, CurrentOwner, OwnedError, OwnedFiles, remove_if_exists};
 use crate::fault::{Fault, planted};
 use crate::ids::OwnerEpoch;
@@ -31,21 +31,21 @@ pub struct Claim {
     area: Area,
     owner: CurrentOwner,
     /// Targets whose mark is durable.
-    pub(super) marked: Mutex<BTreeSet<VolumePath>>,
+    pub(super) marked_targets: Mutex<BTreeSet<VolumePath>>,
     /// Names of targets that must never be used again: see [`Claim::is_condemned`].
-    pub(super) condemned: Mutex<BTreeSet<String>>,
+    pub(super) condemned_names: Mutex<BTreeSet<String>>,
     /// Targets whose removal has an unknown outcome. They are condemned before their next use.
     pub(super) uncertain_removals: Mutex<BTreeSet<VolumePath>>,
     /// Temp files whose rename or unlink failed. A file server may still execute such a rename, so
     /// they are unlinked before any other read or write.
-    leftover: Mutex<BTreeSet<VolumePath>>,
+    leftover_temps: Mutex<BTreeSet<VolumePath>>,
     /// Replaced files that wait to be overwritten, each with its target, oldest first.
-    pub(super) spares: Mutex<VecDeque<(VolumePath, Ticket)>>,
+    pub(super) spares: Mutex<VecDeque<(VolumePath, TempFile)>>,
 }
 
 /// A temporary file of the area.
 #[derive(Debug)]
-pub(super) struct Ticket {
+pub(super) struct TempFile {
     pub(super) name: String,
     pub(super) path: VolumePath,
 }
@@ -53,7 +53,7 @@ pub(super) struct Ticket {
 /// A replace in progress: see [`Claim::begin`].
 #[derive(Debug)]
 pub struct Draft {
-    ticket: Ticket,
+    temp: TempFile,
     file: Arc<dyn VolumeFile>,
 }
 
@@ -70,10 +70,10 @@ impl Claim {
             files,
             area,
             owner,
-            marked: Mutex::default(),
-            condemned: Mutex::default(),
+            marked_targets: Mutex::default(),
+            condemned_names: Mutex::default(),
             uncertain_removals: Mutex::default(),
-            leftover: Mutex::default(),
+            leftover_temps: Mutex::default(),
             spares: Mutex::default(),
         }
     }
@@ -104,7 +104,7 @@ impl Claim {
     /// `Stale` if another epoch owns it, `NotApplied` if the file cannot be read, `Damaged` if it
     /// is corrupt or missing.
     pub async fn check(&self) -> Result<(), OwnedError> {
-        match self.files.present_owner(self.area).await? {
+        match self.files.current_owner(self.area).await? {
             Some(owner) if (owner.epoch, owner.broker) == (self.epoch(), self.owner.broker) => {
                 Ok(())
             }
@@ -136,11 +136,11 @@ impl Claim {
 
     async fn draft(&self, is_private: bool) -> Result<Draft, OwnedError> {
         self.remove_leftover().await?;
-        let (ticket, file) = self.new_ticket(is_private).await?;
+        let (temp, file) = self.new_temp_file(is_private).await?;
         match self.check().await {
-            Ok(()) => Ok(Draft { ticket, file }),
+            Ok(()) => Ok(Draft { temp, file }),
             Err(error) => {
-                self.discard(&ticket).await;
+                self.discard(&temp).await;
                 Err(error)
             }
         }
@@ -155,16 +155,16 @@ impl Claim {
         if !planted(Fault::DraftNotSynced)
             && let Err(error) = draft.file.sync_data().await
         {
-            self.discard(&draft.ticket).await;
+            self.discard(&draft.temp).await;
             return Err(OwnedError::NotApplied(error));
         }
         drop(draft.file);
-        self.rename(&draft.ticket, target).await
+        self.rename(&draft.temp, target).await
     }
 
     /// Cancels a replace and removes its temporary file.
     pub async fn abandon(&self, draft: Draft) {
-        self.discard(&draft.ticket).await;
+        self.discard(&draft.temp).await;
     }
 
     /// Atomically and durably replaces the content of `target`, whose directory must exist. Update
@@ -185,23 +185,23 @@ impl Claim {
     /// As for [`Claim::replace`].
     pub async fn put(&self, target: &VolumePath, bytes: Bytes) -> Result<(), OwnedError> {
         self.remove_leftover().await?;
-        let (ticket, file) = self.new_ticket(false).await?;
-        if let Err(error) = self.fill(file, bytes).await {
-            self.discard(&ticket).await;
+        let (temp, file) = self.new_temp_file(false).await?;
+        if let Err(error) = self.check_and_write(file, bytes).await {
+            self.discard(&temp).await;
             return Err(error);
         }
-        self.rename(&ticket, target).await
+        self.rename(&temp, target).await
     }
 
     /// Renames the temp file over the target and syncs the target's directory.
-    async fn rename(&self, ticket: &Ticket, target: &VolumePath) -> Result<(), OwnedError> {
-        if let Err(error) = self.volume().rename(&ticket.path, target).await {
+    async fn rename(&self, temp: &TempFile, target: &VolumePath) -> Result<(), OwnedError> {
+        if let Err(error) = self.volume().rename(&temp.path, target).await {
             // `NotFound` means that a new owner swept the temp file, that the rename succeeded but
             // its response was lost, or that the target's directory is missing.
             if error.is_not_found() && self.check().await == Err(OwnedError::Stale) {
                 return Err(OwnedError::Stale);
             }
-            return Err(self.rename_failed(ticket, error).await);
+            return Err(self.rename_failed(temp, error).await);
         }
         let synced = self.files.sync_dir(&target.parent()).await;
         synced.map_err(OwnedError::MaybeApplied)
@@ -210,7 +210,7 @@ impl Claim {
     /// Checks ownership, then writes and syncs the temp file. The temp file must exist before the
     /// check, so that a new owner's sweep finds it (`INV-V1`). Closes the file, which must not be
     /// open when it is renamed.
-    pub(super) async fn fill(
+    pub(super) async fn check_and_write(
         &self,
         file: Arc<dyn VolumeFile>,
         bytes: Bytes,
@@ -238,7 +238,7 @@ impl Claim {
                 return Err(OwnedError::NotApplied(VolumeError::NotFound { path }));
             }
         }
-        let why = match found {
+        let reason = match found {
             Some(bytes) if !bytes.is_empty() => {
                 self.mark(target).await.map_err(OwnedError::NotApplied)?;
                 return Ok(Some(bytes));
@@ -247,7 +247,7 @@ impl Claim {
             None => "the file was written earlier but is now missing",
         };
         if self.is_marked(target).await? {
-            return Err(corrupt(target, why));
+            return Err(corrupt(target, reason));
         }
         Ok(None)
     }
@@ -283,7 +283,7 @@ impl Claim {
     async fn is_listed(&self, dir: &VolumePath, name: &str) -> Result<bool, OwnedError> {
         let probe_and_list = async {
             // Named like a temp file, so that a takeover sweeps a probe left in an area by a crash.
-            let probe = dir.join(&self.ticket_name());
+            let probe = dir.join(&self.temp_file_name());
             match self.volume().create_new(&probe).await {
                 Err(error) if error.is_not_found() => {
                     self.volume().create_dir_all(dir).await?;
@@ -306,7 +306,7 @@ impl Claim {
     /// This is safe for another owner's probe, because only its creation matters.
     async fn remove_probes(&self, dir: &VolumePath, names: &[DirEntry]) -> Result<(), VolumeError> {
         for entry in names {
-            if ticket_epoch(&entry.name).is_some() {
+            if temp_file_epoch(&entry.name).is_some() {
                 remove_if_exists(self.volume(), &dir.join(&entry.name)).await?;
             }
         }
@@ -329,7 +329,7 @@ impl Claim {
     ///
     /// # Errors
     /// `NotApplied` when the marks can't be read.
-    pub async fn written(&self) -> Result<Vec<VolumePath>, OwnedError> {
+    pub async fn written_targets(&self) -> Result<Vec<VolumePath>, OwnedError> {
         let dir = self.area.dir();
         let names = self.volume().list(&dir).await;
         let mut targets = Vec::new();
@@ -355,12 +355,17 @@ impl Claim {
         Ok(targets)
     }
 
+    #[doc(hidden)] // Released name.
+    pub async fn written(&self) -> Result<Vec<VolumePath>, OwnedError> {
+        self.written_targets().await
+    }
+
     /// Durably records that `target` was written, so that its loss can be detected.
     ///
     /// Call it after the first rename and before acknowledging the write. If the mark came first, a
     /// crash before the rename would make an unwritten target look lost forever.
     pub(super) async fn mark(&self, target: &VolumePath) -> Result<(), VolumeError> {
-        if self.marked.lock().contains(target) {
+        if self.marked_targets.lock().contains(target) {
             return Ok(());
         }
         let dir = self.area.dir();
@@ -375,7 +380,7 @@ impl Claim {
             Err(error) => return Err(error),
         }
         self.files.sync_dir(&dir).await?;
-        let mut marked = self.marked.lock();
+        let mut marked = self.marked_targets.lock();
         if marked.len() >= MARKED_MAX {
             marked.clear();
         }
@@ -388,36 +393,41 @@ impl Claim {
     ///
     /// # Errors
     /// `MaybeApplied` on any failure; retry.
-    pub async fn forget(&self, target: &VolumePath) -> Result<(), OwnedError> {
+    pub async fn remove_unfenced(&self, target: &VolumePath) -> Result<(), OwnedError> {
         self.unlink(target).await.map_err(OwnedError::MaybeApplied)
     }
 
-    fn ticket_name(&self) -> String {
+    #[doc(hidden)] // Released name.
+    pub async fn forget(&self, target: &VolumePath) -> Result<(), OwnedError> {
+        self.remove_unfenced(target).await
+    }
+
+    fn temp_file_name(&self) -> String {
         let epoch = self.area.epoch_text(self.owner.epoch);
         format!("t-{epoch}-{:016x}", self.files.random.next_u64())
     }
 
     /// Creates a temp file under a new name, so that a rename that a file server has delayed cannot
     /// pick it up.
-    pub(super) async fn new_ticket(
+    pub(super) async fn new_temp_file(
         &self,
         is_private: bool,
-    ) -> Result<(Ticket, Arc<dyn VolumeFile>), OwnedError> {
+    ) -> Result<(TempFile, Arc<dyn VolumeFile>), OwnedError> {
         let mut tries = 0;
         loop {
-            let name = self.ticket_name();
+            let name = self.temp_file_name();
             let path = self.area.dir().join(&name);
-            let ticket = Ticket { name, path };
+            let temp = TempFile { name, path };
             let created = if is_private {
-                self.volume().create_private(&ticket.path).await
+                self.volume().create_private(&temp.path).await
             } else {
-                self.volume().create_new(&ticket.path).await
+                self.volume().create_new(&temp.path).await
             };
             match created {
-                Ok(file) => return Ok((ticket, file)),
+                Ok(file) => return Ok((temp, file)),
                 Err(VolumeError::AlreadyExists { .. }) if tries < NONCE_TRIES => tries += 1,
                 Err(error) => {
-                    self.discard(&ticket).await;
+                    self.discard(&temp).await;
                     return Err(OwnedError::NotApplied(error));
                 }
             }
@@ -426,12 +436,12 @@ impl Claim {
 
     /// Classifies a failed rename. If the temp file can still be unlinked, the rename did not
     /// happen and never will.
-    pub(super) async fn rename_failed(&self, ticket: &Ticket, error: VolumeError) -> OwnedError {
-        match self.volume().remove(&ticket.path).await {
+    pub(super) async fn rename_failed(&self, temp: &TempFile, error: VolumeError) -> OwnedError {
+        match self.volume().remove(&temp.path).await {
             Ok(()) => OwnedError::NotApplied(error),
-            Err(removing) => {
-                if !removing.is_not_found() {
-                    self.leftover.lock().insert(ticket.path.clone());
+            Err(remove_error) => {
+                if !remove_error.is_not_found() {
+                    self.leftover_temps.lock().insert(temp.path.clone());
                 }
                 OwnedError::MaybeApplied(error)
             }
@@ -439,10 +449,10 @@ impl Claim {
     }
 
     /// Unlinks a temp file that will not be renamed, now or before the next read or write.
-    pub(super) async fn discard(&self, ticket: &Ticket) {
-        if let Err(error) = remove_if_exists(self.volume(), &ticket.path).await {
+    pub(super) async fn discard(&self, temp: &TempFile) {
+        if let Err(error) = remove_if_exists(self.volume(), &temp.path).await {
             tracing::debug!(%error, "failed to remove a temporary file; will retry");
-            self.leftover.lock().insert(ticket.path.clone());
+            self.leftover_temps.lock().insert(temp.path.clone());
         }
     }
 
@@ -450,19 +460,19 @@ impl Claim {
     /// leftover per concurrent call.
     pub(super) async fn remove_leftover(&self) -> Result<(), OwnedError> {
         loop {
-            let Some(path) = self.leftover.lock().first().cloned() else {
+            let Some(path) = self.leftover_temps.lock().first().cloned() else {
                 return Ok(());
             };
             let removed = remove_if_exists(self.volume(), &path).await;
             removed.map_err(OwnedError::NotApplied)?;
-            self.leftover.lock().remove(&path);
+            self.leftover_temps.lock().remove(&path);
         }
     }
 }
 
-fn corrupt(path: &VolumePath, why: &str) -> OwnedError {
+fn corrupt(path: &VolumePath, reason: &str) -> OwnedError {
     OwnedError::Damaged {
         path: path.to_string(),
-        why: why.to_owned(),
+        why: reason.to_owned(),
     }
 }

@@ -14,15 +14,15 @@ use crate::fault::{Fault, planted};
 use crate::volume::{Volume, VolumeError, VolumePath};
 
 /// The callers that wait for a sync that has not begun.
-type Waiting = VecDeque<oneshot::Sender<Turn>>;
+type Waiters = VecDeque<oneshot::Sender<Wakeup>>;
 
 /// The directories with a sync in flight, each with the waiters for its next sync.
 #[derive(Debug, Default)]
-pub(super) struct DirSyncs(Mutex<BTreeMap<VolumePath, Waiting>>);
+pub(super) struct DirSyncs(Mutex<BTreeMap<VolumePath, Waiters>>);
 
 /// The message that wakes a waiter.
 #[derive(Debug)]
-enum Turn {
+enum Wakeup {
     /// The waiter must run the sync, for itself and the other waiters.
     Sync(Leader),
     /// Another caller ran the sync, with this result.
@@ -35,7 +35,7 @@ enum Turn {
 struct Leader {
     syncs: Arc<DirSyncs>,
     dir: VolumePath,
-    followers: Waiting,
+    followers: Waiters,
 }
 
 impl DirSyncs {
@@ -53,9 +53,9 @@ impl DirSyncs {
                 Ok(leader) => leader,
                 // A deliberate bug that only tests can enable.
                 Err(_) if planted(Fault::SyncNotAwaited) => return Ok(()),
-                Err(turn) => match turn.await {
-                    Ok(Turn::Sync(leader)) => leader,
-                    Ok(Turn::Synced(outcome)) => return outcome,
+                Err(wakeup) => match wakeup.await {
+                    Ok(Wakeup::Sync(leader)) => leader,
+                    Ok(Wakeup::Synced(outcome)) => return outcome,
                     // The leader was canceled before it had a result.
                     Err(_) => continue,
                 },
@@ -67,18 +67,18 @@ impl DirSyncs {
     }
 
     /// Makes the caller the leader, or returns the channel to wait on if a sync is in flight.
-    fn enter(self: &Arc<Self>, dir: &VolumePath) -> Result<Leader, oneshot::Receiver<Turn>> {
-        let mut syncing = self.0.lock();
-        if let Some(waiting) = syncing.get_mut(dir) {
-            let (turn, receiver) = oneshot::channel();
-            waiting.push_back(turn);
+    fn enter(self: &Arc<Self>, dir: &VolumePath) -> Result<Leader, oneshot::Receiver<Wakeup>> {
+        let mut in_flight = self.0.lock();
+        if let Some(waiters) = in_flight.get_mut(dir) {
+            let (wakeup, receiver) = oneshot::channel();
+            waiters.push_back(wakeup);
             return Err(receiver);
         }
-        syncing.insert(dir.clone(), Waiting::new());
+        in_flight.insert(dir.clone(), Waiters::new());
         Ok(Leader {
             syncs: Arc::clone(self),
             dir: dir.clone(),
-            followers: Waiting::new(),
+            followers: Waiters::new(),
         })
     }
 }
@@ -91,27 +91,27 @@ impl Leader {
         drop(self);
         for follower in followers {
             // The waiter may have been canceled.
-            drop(follower.send(Turn::Synced(outcome.clone())));
+            drop(follower.send(Wakeup::Synced(outcome.clone())));
         }
     }
 }
 
 impl Drop for Leader {
     fn drop(&mut self) {
-        let mut syncing = self.syncs.0.lock();
-        let waiting = syncing.get_mut(&self.dir).map(std::mem::take);
-        let mut followers = waiting.unwrap_or_default();
+        let mut in_flight = self.syncs.0.lock();
+        let waiters = in_flight.get_mut(&self.dir).map(std::mem::take);
+        let mut followers = waiters.unwrap_or_default();
         let Some(next) = followers.pop_front() else {
-            syncing.remove(&self.dir);
+            in_flight.remove(&self.dir);
             return;
         };
-        drop(syncing);
+        drop(in_flight);
         let leader = Self {
             syncs: Arc::clone(&self.syncs),
             dir: self.dir.clone(),
             followers,
         };
         // If that waiter was canceled, the new leader is dropped, which wakes the next one.
-        drop(next.send(Turn::Sync(leader)));
+        drop(next.send(Wakeup::Sync(leader)));
     }
 }

@@ -104,7 +104,7 @@ impl OwnedFiles {
     /// # Errors
     /// `Stale` if the area has another owner or none; `NotApplied` if the owner cannot be read.
     pub async fn attach(&self, area: Area, owner: CurrentOwner) -> Result<Claim, OwnedError> {
-        match self.present_owner(area).await? {
+        match self.current_owner(area).await? {
             Some(current) if current == owner => Ok(Claim::new(self.clone(), area, owner)),
             _ => Err(OwnedError::Stale),
         }
@@ -115,7 +115,7 @@ impl OwnedFiles {
     ///
     /// # Errors
     /// `NotApplied` if `current.json` cannot be read, `Damaged` if it is corrupt.
-    pub async fn present_owner(&self, area: Area) -> Result<Option<CurrentOwner>, OwnedError> {
+    pub async fn current_owner(&self, area: Area) -> Result<Option<CurrentOwner>, OwnedError> {
         let path = current_path(area);
         let bytes = match self.volume.read(&path, CURRENT_MAX).await {
             Ok(bytes) => bytes,
@@ -124,10 +124,15 @@ impl OwnedFiles {
         };
         CurrentOwner::decode(&bytes)
             .map(Some)
-            .map_err(|why| OwnedError::Damaged {
+            .map_err(|reason| OwnedError::Damaged {
                 path: path.to_string(),
-                why,
+                why: reason,
             })
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn present_owner(&self, area: Area) -> Result<Option<CurrentOwner>, OwnedError> {
+        self.current_owner(area).await
     }
 }
 

@@ -34,7 +34,7 @@ impl Claim {
         if is_uncertain {
             self.condemn(target).await?;
         }
-        let condemned = self.condemned.lock();
+        let condemned = self.condemned_names.lock();
         Ok(!condemned.is_empty() && condemned.contains(&target_name(target)))
     }
 
@@ -75,7 +75,7 @@ impl Claim {
 
     /// Removes the mark before the target, so that a crash never makes the target look lost.
     pub(super) async fn unlink(&self, target: &VolumePath) -> Result<(), VolumeError> {
-        self.marked.lock().remove(target);
+        self.marked_targets.lock().remove(target);
         // Also remove the target's previous version, if it was kept for reuse.
         if let Some(spare) = self.take_spare(target) {
             self.discard(&spare).await;
@@ -97,7 +97,7 @@ impl Claim {
     async fn record_condemned(&self, target: &str, content: Bytes) -> Result<(), OwnedError> {
         let record = self.area().dir().join(&condemned_name(target));
         self.put(&record, content).await?;
-        self.condemned.lock().insert(target.to_owned());
+        self.condemned_names.lock().insert(target.to_owned());
         Ok(())
     }
 
@@ -107,12 +107,14 @@ impl Claim {
         let condemned = names
             .iter()
             .filter_map(|entry| condemned_target(&entry.name));
-        self.condemned.lock().extend(condemned.map(str::to_owned));
+        self.condemned_names
+            .lock()
+            .extend(condemned.map(str::to_owned));
         for entry in names {
             let Some(target) = intent_target(&entry.name) else {
                 continue;
             };
-            if self.condemned.lock().contains(target) {
+            if self.condemned_names.lock().contains(target) {
                 continue;
             }
             let intent = self.area().dir().join(&entry.name);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::claim::Ticket;
+use super::claim::TempFile;
 use super::{Claim, OwnedError};
 use crate::volume::{VolumeFile, VolumePath};
 
@@ -29,16 +29,16 @@ impl Claim {
         bytes: Bytes,
     ) -> Result<(), OwnedError> {
         self.remove_leftover().await?;
-        let (ticket, file) = self.ticket_for(target, bytes.len() as u64).await?;
-        let published = match self.fill(file, bytes).await {
-            Ok(()) => self.publish(&ticket, target).await,
+        let (temp, file) = self.temp_file_for(target, bytes.len() as u64).await?;
+        let published = match self.check_and_write(file, bytes).await {
+            Ok(()) => self.publish(&temp, target).await,
             Err(error) => Err(error),
         };
         match published {
-            Ok(true) => self.keep_spare(target, ticket).await,
+            Ok(true) => self.keep_spare(target, temp).await,
             Ok(false) => {}
             Err(error) => {
-                self.discard(&ticket).await;
+                self.discard(&temp).await;
                 return Err(error);
             }
         }
@@ -47,25 +47,25 @@ impl Claim {
     }
 
     /// The target's spare if it can be overwritten with `len` bytes, or else a new temp file.
-    async fn ticket_for(
+    async fn temp_file_for(
         &self,
         target: &VolumePath,
         len: u64,
-    ) -> Result<(Ticket, Arc<dyn VolumeFile>), OwnedError> {
+    ) -> Result<(TempFile, Arc<dyn VolumeFile>), OwnedError> {
         if let Some(spare) = self.take_spare(target) {
             match self.volume().recycle(&spare.path, len).await {
                 Ok(Some(file)) => return Ok((spare, file)),
                 Ok(None) | Err(_) => self.discard(&spare).await,
             }
         }
-        self.new_ticket(false).await
+        self.new_temp_file(false).await
     }
 
     /// Makes the temp file the target, durably. Returns whether its name now holds the replaced
     /// file.
-    async fn publish(&self, ticket: &Ticket, target: &VolumePath) -> Result<bool, OwnedError> {
-        let kept = match self.volume().swap(&ticket.path, target).await {
-            Ok(kept) => kept,
+    async fn publish(&self, temp: &TempFile, target: &VolumePath) -> Result<bool, OwnedError> {
+        let has_spare = match self.volume().swap(&temp.path, target).await {
+            Ok(has_spare) => has_spare,
             Err(error) if error.is_not_found() && self.check().await == Err(OwnedError::Stale) => {
                 return Err(OwnedError::Stale);
             }
@@ -73,16 +73,16 @@ impl Claim {
             Err(error) => return Err(OwnedError::MaybeApplied(error)),
         };
         let synced = self.files.sync_dir(&target.parent()).await;
-        synced.map(|()| kept).map_err(OwnedError::MaybeApplied)
+        synced.map(|()| has_spare).map_err(OwnedError::MaybeApplied)
     }
 
-    pub(super) fn take_spare(&self, target: &VolumePath) -> Option<Ticket> {
+    pub(super) fn take_spare(&self, target: &VolumePath) -> Option<TempFile> {
         let mut spares = self.spares.lock();
-        let index = spares.iter().position(|(of, _)| of == target)?;
+        let index = spares.iter().position(|(path, _)| path == target)?;
         spares.remove(index).map(|(_, spare)| spare)
     }
 
-    async fn keep_spare(&self, target: &VolumePath, spare: Ticket) {
+    async fn keep_spare(&self, target: &VolumePath, spare: TempFile) {
         let evicted = {
             let mut spares = self.spares.lock();
             spares.push_back((target.clone(), spare));

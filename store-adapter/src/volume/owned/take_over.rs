@@ -5,8 +5,8 @@
 //! record `current.json`, and stops if it sees a higher claim. It then sweeps, renames its record
 //! into place, and sweeps again for the writes that began under the old record.
 
-use super::area::{claim_epoch, ticket_epoch};
-use super::claim::{Claim, Ticket};
+use super::area::{claim_epoch, temp_file_epoch};
+use super::claim::{Claim, TempFile};
 use super::{Area, CurrentOwner, OwnedError, OwnedFiles, current_path, remove_if_exists};
 use crate::fault::{Fault, planted};
 use crate::ids::{BrokerId, OwnerEpoch};
@@ -27,9 +27,9 @@ impl OwnedFiles {
     /// `Stale` if a higher epoch claimed the area or, where the epoch is a counter, this number is
     /// taken. After `NotApplied` or `MaybeApplied`, the takeover may be incomplete: retry.
     pub async fn take_over(&self, area: Area, owner: CurrentOwner) -> Result<Claim, OwnedError> {
-        self.make_area(area).await?;
-        match self.make_claim(area, owner.epoch).await {
-            Err(VolumeError::AlreadyExists { .. }) if !area.counts_claims() => {}
+        self.create_area_dir(area).await?;
+        match self.create_claim_file(area, owner.epoch).await {
+            Err(VolumeError::AlreadyExists { .. }) if !area.has_counter_epoch() => {}
             Err(VolumeError::AlreadyExists { .. }) => return Err(OwnedError::Stale),
             outcome => outcome.map_err(OwnedError::NotApplied)?,
         }
@@ -48,7 +48,7 @@ impl OwnedFiles {
         broker: BrokerId,
         instance: Option<u64>,
     ) -> Result<Claim, OwnedError> {
-        self.make_area(area).await?;
+        self.create_area_dir(area).await?;
         let mut highest = self.highest_claim(area).await?;
         for _ in 0..CLAIM_TRIES {
             let number = highest.saturating_add(1);
@@ -57,7 +57,7 @@ impl OwnedFiles {
                 broker,
                 instance: instance.unwrap_or(number),
             };
-            match self.make_claim(area, owner.epoch).await {
+            match self.create_claim_file(area, owner.epoch).await {
                 Err(VolumeError::AlreadyExists { .. }) => highest = number,
                 Err(error) => return Err(OwnedError::NotApplied(error)),
                 Ok(()) => match self.complete_takeover(area, owner).await {
@@ -72,9 +72,9 @@ impl OwnedFiles {
         Err(OwnedError::Stale)
     }
 
-    async fn make_area(&self, area: Area) -> Result<(), OwnedError> {
-        let made = self.volume().create_dir_all(&area.dir()).await;
-        made.map_err(OwnedError::NotApplied)
+    async fn create_area_dir(&self, area: Area) -> Result<(), OwnedError> {
+        let created = self.volume().create_dir_all(&area.dir()).await;
+        created.map_err(OwnedError::NotApplied)
     }
 
     /// The highest number that was claimed in an area, or 0. The listing may be stale.
@@ -93,10 +93,10 @@ impl OwnedFiles {
     }
 
     /// Creates `own-<epoch>` exclusively. A counter is also synced, so that it is never reused.
-    async fn make_claim(&self, area: Area, epoch: OwnerEpoch) -> Result<(), VolumeError> {
+    async fn create_claim_file(&self, area: Area, epoch: OwnerEpoch) -> Result<(), VolumeError> {
         let name = format!("own-{}", area.epoch_text(epoch));
         let file = self.volume().create_new(&area.dir().join(&name)).await?;
-        if area.counts_claims() {
+        if area.has_counter_epoch() {
             file.sync_data().await?;
             self.sync_dir(&area.dir()).await?;
         }
@@ -110,7 +110,7 @@ impl OwnedFiles {
         owner: CurrentOwner,
     ) -> Result<Claim, OwnedError> {
         let claim = Claim::new(self.clone(), area, owner);
-        let (ticket, file) = claim.new_ticket(false).await?;
+        let (temp, file) = claim.new_temp_file(false).await?;
         let current = owner.encode(area).map_err(|error| OwnedError::Damaged {
             path: current_path(area).to_string(),
             why: error.to_string(),
@@ -119,28 +119,24 @@ impl OwnedFiles {
         // NFS shows the content to other hosts only after the file is closed.
         drop(file);
         let swept = match wrote {
-            Ok(()) => self.first_sweep(&claim, &ticket).await,
+            Ok(()) => self.first_sweep(&claim, &temp).await,
             Err(error) => Err(OwnedError::NotApplied(error)),
         };
         let mut names = match swept {
             Ok(names) => names,
             Err(error) => {
-                claim.discard(&ticket).await;
+                claim.discard(&temp).await;
                 return Err(error);
             }
         };
-        match self
-            .volume()
-            .rename(&ticket.path, &current_path(area))
-            .await
-        {
+        match self.volume().rename(&temp.path, &current_path(area)).await {
             Ok(()) => {}
             // A higher epoch swept the temp file, or a restarted NFS server got the request twice.
             Err(error) if error.is_not_found() => {
                 self.list_unless_superseded(&claim).await?;
                 return Err(OwnedError::MaybeApplied(error));
             }
-            Err(error) => return Err(claim.rename_failed(&ticket, error).await),
+            Err(error) => return Err(claim.rename_failed(&temp, error).await),
         }
         // Only tests skip the second sweep, as a deliberate bug.
         if !planted(Fault::NoSecondSweep) {
@@ -157,9 +153,13 @@ impl OwnedFiles {
     }
 
     /// Fails with `Stale` if there is a higher claim. Otherwise runs the first sweep.
-    async fn first_sweep(&self, claim: &Claim, own: &Ticket) -> Result<Vec<DirEntry>, OwnedError> {
+    async fn first_sweep(
+        &self,
+        claim: &Claim,
+        own_temp: &TempFile,
+    ) -> Result<Vec<DirEntry>, OwnedError> {
         let names = self.list_unless_superseded(claim).await?;
-        self.sweep(claim, &names, Some(own)).await?;
+        self.sweep(claim, &names, Some(own_temp)).await?;
         Ok(names)
     }
 
@@ -183,12 +183,12 @@ impl OwnedFiles {
         &self,
         claim: &Claim,
         names: &[DirEntry],
-        own: Option<&Ticket>,
+        own_temp: Option<&TempFile>,
     ) -> Result<bool, OwnedError> {
         let mut found = false;
         for entry in names {
-            let lower = ticket_epoch(&entry.name).is_some_and(|epoch| epoch <= claim.epoch());
-            if lower && own.is_none_or(|own| own.name != entry.name) {
+            let lower = temp_file_epoch(&entry.name).is_some_and(|epoch| epoch <= claim.epoch());
+            if lower && own_temp.is_none_or(|own_temp| own_temp.name != entry.name) {
                 found = true;
                 let path = claim.area().dir().join(&entry.name);
                 let removed = remove_if_exists(self.volume(), &path).await;

@@ -67,15 +67,15 @@ impl PosixFile {
 
     fn write_all(&self, mut offset: u64, parts: &[Bytes]) -> Result<(), VolumeError> {
         // The next byte to write: the index of its part, and its position in that part.
-        let (mut part, mut within) = (0, 0);
+        let (mut part, mut position) = (0, 0);
         loop {
-            while parts.get(part).is_some_and(|bytes| within == bytes.len()) {
-                (part, within) = (part + 1, 0);
+            while parts.get(part).is_some_and(|bytes| position == bytes.len()) {
+                (part, position) = (part + 1, 0);
             }
             if part == parts.len() {
                 return Ok(());
             }
-            let slices = next_call(&parts[part..], within);
+            let slices = next_call(&parts[part..], position);
             let mut written = match rustix::io::pwritev(&self.file.fd, &slices, offset) {
                 Ok(0) => return Err(error(&self.path, "write", Errno::IO)),
                 Ok(written) => written,
@@ -84,10 +84,10 @@ impl PosixFile {
             };
             offset += written as u64;
             while written > 0 {
-                let step = written.min(parts[part].len() - within);
-                (within, written) = (within + step, written - step);
-                if within == parts[part].len() {
-                    (part, within) = (part + 1, 0);
+                let step = written.min(parts[part].len() - position);
+                (position, written) = (position + step, written - step);
+                if position == parts[part].len() {
+                    (part, position) = (part + 1, 0);
                 }
             }
         }
@@ -95,19 +95,19 @@ impl PosixFile {
 }
 
 /// The buffers for the next write call, starting at byte `position` of the first part.
-fn next_call(parts: &[Bytes], mut within: usize) -> SmallVec<[IoSlice<'_>; 64]> {
+fn next_call(parts: &[Bytes], mut position: usize) -> SmallVec<[IoSlice<'_>; 64]> {
     let mut slices = SmallVec::new();
     let mut budget = WRITE_CALL_BYTES;
     for bytes in parts {
         if budget == 0 || slices.len() == WRITE_CALL_PARTS {
             break;
         }
-        let take = budget.min(bytes.len() - within);
+        let take = budget.min(bytes.len() - position);
         if take > 0 {
-            slices.push(IoSlice::new(&bytes[within..within + take]));
+            slices.push(IoSlice::new(&bytes[position..position + take]));
         }
         budget -= take;
-        within = 0;
+        position = 0;
     }
     slices
 }

@@ -33,7 +33,7 @@ pub struct PosixVolume {
     root: PathBuf,
     /// Whether replaced files are overwritten by later writes, which is faster than creating files.
     #[cfg(target_os = "linux")]
-    reuses: bool,
+    reuses_files: bool,
     #[cfg(target_os = "linux")]
     nfs: Option<nfs::Directories>,
 }
@@ -90,7 +90,7 @@ impl PosixVolume {
         }
         Ok(Self {
             #[cfg(target_os = "linux")]
-            reuses: reuse::is_supported(&root),
+            reuses_files: reuse::is_supported(&root),
             #[cfg(target_os = "linux")]
             nfs: nfs::Directories::new(&root)?,
             root,
@@ -139,7 +139,7 @@ impl PosixVolume {
     ) -> Result<T, Errno> {
         #[cfg(target_os = "linux")]
         if let Some(directories) = &self.nfs {
-            return directories.at(path, call);
+            return directories.resolve(path, call);
         }
         call(CWD, &self.full_path(path))
     }
@@ -148,16 +148,16 @@ impl PosixVolume {
         &self,
         path: &VolumePath,
         flags: OFlags,
-        what: &'static str,
+        operation: &'static str,
     ) -> Result<OwnedFd, VolumeError> {
-        self.open_with_mode(path, (flags, Mode::from_raw_mode(0o644)), what)
+        self.open_with_mode(path, (flags, Mode::from_raw_mode(0o644)), operation)
     }
 
     fn open_with_mode(
         &self,
         path: &VolumePath,
         (flags, mode): (OFlags, Mode),
-        what: &'static str,
+        operation: &'static str,
     ) -> Result<OwnedFd, VolumeError> {
         let flags = flags | OFlags::CLOEXEC;
         let open = |dir: BorrowedFd<'_>, name: &Path| {
@@ -167,16 +167,16 @@ impl PosixVolume {
             }
             openat(dir, name, flags, mode)
         };
-        retry_on_intr(|| self.resolve(path, open)).map_err(|errno| error(path, what, errno))
+        retry_on_intr(|| self.resolve(path, open)).map_err(|errno| error(path, operation, errno))
     }
 
     fn open_file(
         &self,
         path: &VolumePath,
         flags: OFlags,
-        what: &'static str,
+        operation: &'static str,
     ) -> Result<PosixFile, VolumeError> {
-        Ok(file_of(self.open_fd(path, flags, what)?, path))
+        Ok(file_of(self.open_fd(path, flags, operation)?, path))
     }
 
     fn read_whole(&self, path: &VolumePath, max: u64) -> Result<Bytes, VolumeError> {
@@ -266,7 +266,7 @@ impl Volume for PosixVolume {
     }
 
     fn read<'a>(&'a self, path: &'a VolumePath, max: u64) -> VolumeFuture<'a, Bytes> {
-        blocking(move || reread(|| self.read_whole(path, max)))
+        blocking(move || read_with_retries(|| self.read_whole(path, max)))
     }
 
     fn rename<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, ()> {
@@ -289,7 +289,7 @@ impl Volume for PosixVolume {
         blocking(move || {
             let (old, new) = (self.full_path(from), self.full_path(to));
             let failed = |errno| error(from, "rename", errno);
-            if self.reuses && reuse::exchange(&old, &new).map_err(failed)? {
+            if self.reuses_files && reuse::exchange(&old, &new).map_err(failed)? {
                 return Ok(true);
             }
             self.rename_once(from, to).map(|()| false)
@@ -306,9 +306,9 @@ impl Volume for PosixVolume {
             // Without NONBLOCK, the call would wait for another process's lease to end.
             let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK;
             let file = self.open_file(path, flags, "open")?;
-            let seized = reuse::lease_and_truncate(&file.file.fd, len);
-            let seized = seized.map_err(|errno| error(path, "truncate", errno))?;
-            Ok(seized.then(|| shared(file)))
+            let is_leased = reuse::lease_and_truncate(&file.file.fd, len);
+            let is_leased = is_leased.map_err(|errno| error(path, "truncate", errno))?;
+            Ok(is_leased.then(|| shared(file)))
         })
     }
 
@@ -359,8 +359,8 @@ fn restrict_if_new(root: &Path, is_created: bool) -> std::io::Result<()> {
     // Exception: the container image's directory has the mode of /tmp, but belongs to this user.
     let is_image_dir = mode & 0o1000 != 0 && metadata.uid() == user.as_raw() && !user.is_root();
     let is_data = |entry: std::fs::DirEntry| entry.file_name() != "lost+found";
-    let is_open = mode & 0o007 != 0 && (is_created || is_image_dir || mode & 0o002 == 0);
-    if is_open && !root.read_dir()?.flatten().any(is_data) {
+    let should_restrict = mode & 0o007 != 0 && (is_created || is_image_dir || mode & 0o002 == 0);
+    if should_restrict && !root.read_dir()?.flatten().any(is_data) {
         std::fs::set_permissions(root, std::fs::Permissions::from_mode(mode & !0o007))?;
     }
     Ok(())
@@ -390,7 +390,9 @@ fn blocking<'a, T: 'a>(
 
 /// Retries the read of a file that another host replaced after it was opened. NFS then fails with
 /// ESTALE, and GlusterFS may return no data.
-fn reread(mut read: impl FnMut() -> Result<Bytes, VolumeError>) -> Result<Bytes, VolumeError> {
+fn read_with_retries(
+    mut read: impl FnMut() -> Result<Bytes, VolumeError>,
+) -> Result<Bytes, VolumeError> {
     for _ in 1..READ_ATTEMPTS {
         match read() {
             Ok(bytes) if bytes.is_empty() => {}
@@ -410,12 +412,12 @@ fn unusable(root: &Path, cause: &std::io::Error) -> VolumeError {
     }
 }
 
-fn io_error(path: &VolumePath, what: &'static str, cause: &std::io::Error) -> VolumeError {
+fn io_error(path: &VolumePath, operation: &'static str, cause: &std::io::Error) -> VolumeError {
     match Errno::from_io_error(cause) {
-        Some(errno) => error(path, what, errno),
+        Some(errno) => error(path, operation, errno),
         None => VolumeError::Io {
             path: display_path(path),
-            what,
+            what: operation,
             cause: cause.to_string(),
         },
     }
@@ -429,7 +431,7 @@ fn display_path(path: &VolumePath) -> String {
     }
 }
 
-fn error(path: &VolumePath, what: &'static str, errno: Errno) -> VolumeError {
+fn error(path: &VolumePath, operation: &'static str, errno: Errno) -> VolumeError {
     let path = display_path(path);
     match errno {
         Errno::NOENT => VolumeError::NotFound { path },
@@ -439,7 +441,7 @@ fn error(path: &VolumePath, what: &'static str, errno: Errno) -> VolumeError {
         Errno::MFILE | Errno::NFILE => VolumeError::TooManyOpenFiles { path },
         errno => VolumeError::Io {
             path,
-            what,
+            what: operation,
             cause: errno.to_string(),
         },
     }
@@ -480,7 +482,7 @@ mod tests {
         let (empty, whole) = (Ok(Bytes::new()), Ok(Bytes::from("{}")));
         let after = |first: &[Result<Bytes, VolumeError>]| {
             let mut reads = first.iter();
-            reread(|| reads.next().unwrap_or(&whole).clone())
+            read_with_retries(|| reads.next().unwrap_or(&whole).clone())
         };
         assert_eq!(after(&[failed(Errno::STALE), empty.clone()]), whole);
         assert_eq!(after(&[failed(Errno::IO)]), failed(Errno::IO));

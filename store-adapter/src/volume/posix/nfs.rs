@@ -23,7 +23,7 @@ const DIRECTORY: OFlags = OFlags::RDONLY
 #[derive(Debug)]
 pub(super) struct Directories {
     root: OwnedFd,
-    cached: Mutex<BTreeMap<VolumePath, Arc<OwnedFd>>>,
+    open_dirs: Mutex<BTreeMap<VolumePath, Arc<OwnedFd>>>,
 }
 
 impl Directories {
@@ -34,7 +34,10 @@ impl Directories {
         }
         let root = rustix::fs::open(root, DIRECTORY, Mode::empty())?;
         let cached = Mutex::default();
-        Ok(Some(Self { root, cached }))
+        Ok(Some(Self {
+            root,
+            open_dirs: cached,
+        }))
     }
 
     /// Returns `false` if another broker uses this directory through the same mount. NFS keeps a
@@ -45,7 +48,7 @@ impl Directories {
     }
 
     /// Calls `call` with a directory, and with `path` relative to it.
-    pub(super) fn at<T>(
+    pub(super) fn resolve<T>(
         &self,
         path: &VolumePath,
         call: impl FnOnce(BorrowedFd<'_>, &Path) -> Result<T>,
@@ -54,20 +57,20 @@ impl Directories {
             return call(self.root.as_fd(), &Path::new(".").join(path.as_str()));
         }
         let parent = path.parent();
-        let cached = self.cached.lock().get(&parent).cloned();
+        let cached = self.open_dirs.lock().get(&parent).cloned();
         let dir = if let Some(dir) = cached {
             dir
         } else {
             let dir = rustix::fs::openat(&self.root, parent.as_str(), DIRECTORY, Mode::empty());
             let dir = Arc::new(dir?);
-            self.cached.lock().insert(parent.clone(), dir.clone());
+            self.open_dirs.lock().insert(parent.clone(), dir.clone());
             dir
         };
         call(dir.as_fd(), Path::new(path.file_name())).inspect_err(|errno| {
             // An operator may have removed the directory.
             let exists = || rustix::fs::fstat(&dir).is_ok_and(|stat| stat.st_nlink > 0);
             if *errno == Errno::STALE || (*errno == Errno::NOENT && !exists()) {
-                self.cached.lock().remove(&parent);
+                self.open_dirs.lock().remove(&parent);
             }
         })
     }

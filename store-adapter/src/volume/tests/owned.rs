@@ -42,9 +42,9 @@ async fn with_target(volume: &Arc<dyn Volume>) -> (OwnedFiles, VolumePath) {
 fn the_owner_reads_what_it_wrote() {
     on_each_volume(async |volume| {
         let (files, target) = with_target(&volume).await;
-        assert_eq!(files.present_owner(SLOT).await, Ok(None));
+        assert_eq!(files.current_owner(SLOT).await, Ok(None));
         let claim = files.take_over(SLOT, owner(1, 5)).await.unwrap();
-        assert_eq!(files.present_owner(SLOT).await, Ok(Some(owner(1, 5))));
+        assert_eq!(files.current_owner(SLOT).await, Ok(Some(owner(1, 5))));
         assert_eq!(claim.read(&target, 100).await, Ok(None));
         claim
             .replace(&target, Bytes::from_static(b"{}"))

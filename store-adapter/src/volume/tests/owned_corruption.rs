@@ -128,11 +128,11 @@ fn corrupt_mark_lists_no_target_but_still_detects_loss() {
             volume.create_dir_all(&path("g")).await.unwrap();
             let claim = take_over(volume.clone(), 1).await;
             claim.replace(&target, Bytes::from("text")).await.unwrap();
-            assert_eq!(claim.written().await, Ok(vec![target.clone()]));
+            assert_eq!(claim.written_targets().await, Ok(vec![target.clone()]));
             let mark = file_of(&volume, "w-").await;
             overwrite(&volume, &mark, corrupt).await;
             let claim = take_over(volume.clone(), 2).await;
-            assert_eq!(claim.written().await, Ok(Vec::new()));
+            assert_eq!(claim.written_targets().await, Ok(Vec::new()));
             volume.remove(&target).await.unwrap();
             let missing = claim.read(&target, 9).await;
             assert!(matches!(missing, Err(OwnedError::Damaged { .. })));

@@ -250,8 +250,8 @@ fn delayed_rename_has_no_effect() {
         if step.is_multiple_of(2) {
             world.run_healthy_instance();
         }
-        for step in world.volume.late() {
-            let executed = world.volume.run_late(0);
+        for step in world.volume.delayed_steps() {
+            let executed = world.volume.run_delayed(0);
             if step.op == StepOp::Rename {
                 // The ticket was unlinked, so the delayed rename has no source.
                 assert!(executed.unwrap_err().is_not_found());

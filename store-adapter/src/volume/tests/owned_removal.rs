@@ -245,9 +245,9 @@ fn delay_each_step() {
     for outcomes in [&[late][..], &[late, StepOutcome::Stop]] {
         each_step(outcomes, |world, _| {
             world.run_healthy_instance();
-            while !world.volume.late().is_empty() {
+            while !world.volume.delayed_steps().is_empty() {
                 // The operation fails harmlessly if its source is gone.
-                drop(world.volume.run_late(0));
+                drop(world.volume.run_delayed(0));
             }
             world.run_healthy_instance();
             world.run_healthy_instance();

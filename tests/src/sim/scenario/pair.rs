@@ -436,11 +436,15 @@ fn undecided(up: &Instance, target: &Target) -> Vec<String> {
     let (broker, mut open) = (&up.running.broker, Vec::new());
     let txns = broker.txns();
     open.extend(
-        txns.unfinished()
+        txns.prepared_ids()
             .iter()
             .map(|id| format!("{id} is decided")),
     );
-    open.extend(txns.owed().iter().map(|id| format!("{id} is owed")));
+    open.extend(
+        txns.ids_with_pending_markers()
+            .iter()
+            .map(|id| format!("{id} is owed")),
+    );
     for partition in 0..target.partitions {
         let hosted = broker.topic_by_id(target.id);
         if let Some(Ok(led)) = hosted.and_then(|topic| topic.partition(partition)) {

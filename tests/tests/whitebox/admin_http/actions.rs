@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator::machine::group::classic::Caller;
 use coordinator::machine::group::offsets::{NewOffset, NewTxn};
-use coordinator::machine::txn::{AddClass, EndTxn};
+use coordinator::machine::txn::{AddKind, EndTxn};
 use gateway::Gateway;
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, ListTransactionsRequest, TransactionalId,
@@ -25,7 +25,7 @@ async fn abort_advances_the_last_stable_offset_and_is_audited() {
     let session = site.open("tx", "orders").await;
     let group: Arc<str> = "readers".into();
     let txns = site.0.broker().txns();
-    let added = txns.add_groups("tx", session, &group, AddClass::Client(3), None);
+    let added = txns.add_groups("tx", session, &group, AddKind::Client(3), None);
     added.await.unwrap();
     let txn = NewTxn {
         producer_id: session.pid,

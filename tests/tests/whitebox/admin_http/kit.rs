@@ -4,9 +4,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use blackbox::http::{self, Response};
-use coordinator::machine::txn::{AddClass, InitProducerId, RequestedPartition, Session};
+use coordinator::machine::txn::{AddKind, InitProducerId, RequestedPartition, Session};
 use gateway::Gateway;
-use gateway::admitted::Admitted;
+use gateway::admitted::RequestMemory;
 use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
 use gateway::broker::NewTopic;
 use gateway::turns::Turns;
@@ -120,7 +120,7 @@ impl TestBroker {
             topic_id: Some(broker.topic_by_name(&name).unwrap().id),
             partition: 0,
         };
-        let (class, named) = (AddClass::Client(3), [named]);
+        let (class, named) = (AddKind::Client(3), [named]);
         let txns = broker.txns();
         let added = txns.add_partitions(id, session, &named, class, None).await;
         added.unwrap();
@@ -167,7 +167,7 @@ impl TestBroker {
             version: 9,
             client_id: None,
             received: Duration::ZERO,
-            admitted: Admitted::default(),
+            admitted: RequestMemory::default(),
         };
         let request = ApiRequest::Produce(Box::new(request));
         let staged = broker.call(&context, request).await;

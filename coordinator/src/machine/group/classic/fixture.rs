@@ -10,7 +10,7 @@ pub(super) struct Fixture {
     pub(super) group: ClassicGroup,
     pub(super) config: ClassicConfig,
     pub(super) now: Now,
-    ids: u64,
+    last_id: u64,
 }
 
 impl Fixture {
@@ -23,7 +23,7 @@ impl Fixture {
             group: ClassicGroup::new(now),
             config: ClassicConfig::default(),
             now,
-            ids: 0,
+            last_id: 0,
         }
     }
 
@@ -48,12 +48,12 @@ impl Fixture {
     }
 
     pub(super) fn join(&mut self, join: Join) -> (Outcome<JoinReply>, Effects) {
-        let ids = &mut self.ids;
-        let mut unique = || {
+        let ids = &mut self.last_id;
+        let mut new_id = || {
             *ids += 1;
             ids.to_string()
         };
-        self.group.join(&self.config, join, &mut unique, self.now)
+        self.group.join(&self.config, join, &mut new_id, self.now)
     }
 
     /// Joins without the `MEMBER_ID_REQUIRED (79)` round trip. Panics unless the request waits for
@@ -93,7 +93,10 @@ impl Fixture {
             .heartbeat(caller(member, None), generation, self.now)
     }
 
-    pub(super) fn leave(&mut self, leaving: &[Leaving]) -> (Vec<Result<(), GroupError>>, Effects) {
+    pub(super) fn leave(
+        &mut self,
+        leaving: &[LeavingMember],
+    ) -> (Vec<Result<(), GroupError>>, Effects) {
         let (outcomes, effects) = self.group.leave(&self.config, leaving, self.now);
         (outcomes.unwrap(), effects)
     }
@@ -140,8 +143,8 @@ pub(super) fn protocols(names: &[&str]) -> Vec<Protocol> {
     protocols.collect()
 }
 
-pub(super) fn leaving(member_id: &str, instance_id: Option<&str>) -> Leaving {
-    Leaving {
+pub(super) fn leaving(member_id: &str, instance_id: Option<&str>) -> LeavingMember {
+    LeavingMember {
         member_id: member_id.into(),
         instance_id: instance_id.map(Into::into),
         reason: None,

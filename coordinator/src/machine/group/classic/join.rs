@@ -10,7 +10,7 @@ use super::member::Member;
 use super::protocol::reason_for_log;
 use super::{
     CallContext, Caller, ClassicConfig, ClassicGroup, ClassicState, DelayedResponse, Effects,
-    GroupEvent, Join, JoinRejected, JoinReply, Joined, JoinedMember, MemberId,
+    GroupEvent, Join, JoinRejected, JoinReply, JoinSuccess, JoinedMember, MemberId,
     NEW_MEMBER_JOIN_TIMEOUT_MS, Outcome, Protocol,
 };
 use crate::machine::group::{GroupError, Now};
@@ -22,19 +22,19 @@ impl ClassicGroup {
         &mut self,
         config: &ClassicConfig,
         mut join: Join,
-        unique: &mut dyn FnMut() -> String,
+        new_id: &mut dyn FnMut() -> String,
         now: Now,
     ) -> (Outcome<JoinReply>, Effects) {
         dedup_protocols(&mut join.protocols);
         let mut ctx = CallContext::new(config, now);
-        let outcome = self.handle_join(&join, unique, &mut ctx);
+        let outcome = self.handle_join(&join, new_id, &mut ctx);
         (outcome, ctx.effects)
     }
 
     fn handle_join(
         &mut self,
         join: &Join,
-        unique: &mut dyn FnMut() -> String,
+        new_id: &mut dyn FnMut() -> String,
         ctx: &mut CallContext<'_>,
     ) -> Outcome<JoinReply> {
         let is_new = join.member_id.is_empty();
@@ -55,7 +55,7 @@ impl ClassicGroup {
             return reject(GroupError::GroupMaxSizeReached, "");
         }
         if is_new {
-            self.join_new(join, unique, ctx)
+            self.join_new(join, new_id, ctx)
         } else {
             self.join_existing(join, ctx)
         }
@@ -69,7 +69,7 @@ impl ClassicGroup {
             ClassicState::PreparingRebalance => {
                 let member = self.members.get(member_id);
                 member.is_some_and(Member::is_awaiting_join)
-                    || self.members.parked_join() < config.max_size
+                    || self.members.parked_join_count() < config.max_size
             }
             ClassicState::CompletingRebalance | ClassicState::Stable => {
                 self.members.contains(member_id) || self.members.len() < config.max_size
@@ -79,8 +79,8 @@ impl ClassicGroup {
 
     /// Whether the group stays within its memory limit after this join.
     fn fits(&self, join: &Join, config: &ClassicConfig) -> bool {
-        let grows = self.join_growth(join);
-        grows == 0 || self.members.bytes().saturating_add(grows) <= config.bytes_max
+        let growth = self.join_growth(join);
+        growth == 0 || self.members.bytes().saturating_add(growth) <= config.bytes_max
     }
 
     /// The approximate number of bytes that this join adds.
@@ -105,14 +105,14 @@ impl ClassicGroup {
     fn join_new(
         &mut self,
         join: &Join,
-        unique: &mut dyn FnMut() -> String,
+        new_id: &mut dyn FnMut() -> String,
         ctx: &mut CallContext<'_>,
     ) -> Outcome<JoinReply> {
         let prefix = join.instance_id.as_ref().unwrap_or(&join.client_id);
-        let id = MemberId(format!("{prefix}-{}", unique()).into());
-        let known = join.instance_id.as_ref();
-        let known = known.and_then(|instance| self.members.by_instance(instance).cloned());
-        if let Some(old) = known {
+        let id = MemberId(format!("{prefix}-{}", new_id()).into());
+        let old_id = join.instance_id.as_ref();
+        let old_id = old_id.and_then(|instance| self.members.by_instance(instance).cloned());
+        if let Some(old) = old_id {
             return self.replace_static(join, &old, &id, ctx);
         }
         if join.instance_id.is_none() && join.requires_member_id {
@@ -147,17 +147,19 @@ impl ClassicGroup {
             return reject(error, id.as_str());
         }
         let member = self.members.get(id.as_str());
-        let same = member.is_some_and(|member| member.matches(&join.protocols));
+        let is_unchanged = member.is_some_and(|member| member.matches(&join.protocols));
         let is_leader = self.leader.as_ref() == Some(&id);
         match self.state {
             ClassicState::PreparingRebalance => self.rejoin(&id, join, "a member rejoined", ctx),
             // The member missed the response, so send it again.
-            ClassicState::CompletingRebalance if same => {
-                Outcome::Now(Ok(self.joined(&id, is_leader)))
+            ClassicState::CompletingRebalance if is_unchanged => {
+                Outcome::Now(Ok(self.join_response(&id, is_leader)))
             }
             // The leader may need a rebalance for a change that is not in any member's metadata.
             ClassicState::Stable if is_leader => self.rejoin(&id, join, "the leader rejoined", ctx),
-            ClassicState::Stable if same => Outcome::Now(Ok(self.joined(&id, false))),
+            ClassicState::Stable if is_unchanged => {
+                Outcome::Now(Ok(self.join_response(&id, false)))
+            }
             ClassicState::CompletingRebalance | ClassicState::Stable => {
                 self.rejoin(&id, join, "a member's metadata changed", ctx)
             }
@@ -177,7 +179,7 @@ impl ClassicGroup {
         self.pending.remove(&id);
         self.leader.get_or_insert_with(|| id.clone());
         self.members.insert(Member::new(id.clone(), join));
-        let token = self.token();
+        let token = self.new_token();
         self.members.set_parked_join(id.as_str(), Some(token));
         let key = TimerKey::Session(id);
         self.timers
@@ -191,25 +193,25 @@ impl ClassicGroup {
         &mut self,
         id: &MemberId,
         join: &Join,
-        why: &str,
+        trigger: &str,
         ctx: &mut CallContext<'_>,
     ) -> Outcome<JoinReply> {
         let token = self.park_join(id, join, ctx);
         let reason = reason_for_log(join.reason.as_deref());
-        self.rebalance_or_complete(format!("{why}: {reason}"), ctx);
+        self.rebalance_or_complete(format!("{trigger}: {reason}"), ctx);
         Outcome::Parked(token)
     }
 
     /// Parks a member's JoinGroup, and rejects any earlier one that is still pending (INV-G1).
     fn park_join(&mut self, id: &MemberId, join: &Join, ctx: &mut CallContext<'_>) -> super::Token {
         self.members.update(id.as_str(), join);
-        let token = self.token();
+        let token = self.new_token();
         if let Some(old) = self.members.set_parked_join(id.as_str(), Some(token)) {
             let rejection = JoinRejected {
                 error: GroupError::RebalanceInProgress,
                 member_id: Arc::clone(&id.0),
             };
-            ctx.respond(DelayedResponse::Join(old, Err(rejection)));
+            ctx.response(DelayedResponse::Join(old, Err(rejection)));
         }
         token
     }
@@ -237,7 +239,7 @@ impl ClassicGroup {
             // It receives its ID immediately, or from a rebalance that waits for it.
             member.is_new = false;
         }
-        ctx.emit(GroupEvent::Replaced {
+        ctx.event(GroupEvent::Replaced {
             instance_id: join.instance_id.clone().unwrap_or_default(),
             old: old.clone(),
             new: new.clone(),
@@ -248,7 +250,7 @@ impl ClassicGroup {
             if self.protocol_name == elected {
                 self.restart_session(new.as_str(), ctx.now);
                 self.record_completed();
-                return Outcome::Now(Ok(self.rejoined_static(join, new, old_leader)));
+                return Outcome::Now(Ok(self.static_rejoin_response(join, new, old_leader)));
             }
         }
         let token = self.park_join(new, join, ctx);
@@ -259,30 +261,35 @@ impl ClassicGroup {
 
     /// The response to a static member that rejoined without causing a rebalance. Clients before v9
     /// cannot be told to skip the assignment, so they get the old leader ID and do not assign.
-    fn rejoined_static(&self, join: &Join, id: &MemberId, old_leader: Option<MemberId>) -> Joined {
+    fn static_rejoin_response(
+        &self,
+        join: &Join,
+        id: &MemberId,
+        old_leader: Option<MemberId>,
+    ) -> JoinSuccess {
         let is_leader = self.leader.as_ref() == Some(id);
         if join.supports_skip_assignment {
-            return Joined {
+            return JoinSuccess {
                 skip_assignment: is_leader,
-                ..self.joined(id, is_leader)
+                ..self.join_response(id, is_leader)
             };
         }
-        let joined = self.joined(id, false);
-        Joined {
+        let response = self.join_response(id, false);
+        JoinSuccess {
             leader: old_leader.unwrap_or_else(|| "".into()),
-            ..joined
+            ..response
         }
     }
 
     /// The JoinGroup response for the current generation.
-    pub(super) fn joined(&self, id: &MemberId, with_members: bool) -> Joined {
+    pub(super) fn join_response(&self, id: &MemberId, with_members: bool) -> JoinSuccess {
         let protocol = self.protocol_name.as_deref();
         let members = self.members.iter().map(|member| JoinedMember {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             metadata: member.metadata(protocol),
         });
-        Joined {
+        JoinSuccess {
             member_id: id.clone(),
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),

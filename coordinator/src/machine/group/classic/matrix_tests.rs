@@ -70,7 +70,7 @@ fn states() -> Vec<(&'static str, Fixture)> {
     full.config.max_size = 3;
 
     let mut dead = stable.clone();
-    drop(dead.group.die(GroupError::NotCoordinator, dead.now));
+    drop(dead.group.mark_dead(GroupError::NotCoordinator, dead.now));
 
     vec![
         ("Empty, new", empty),
@@ -129,7 +129,7 @@ fn check_case(
     request(name, rule, act)
 }
 
-fn leave_case(name: &'static str, rule: &'static str, leaving: Leaving) -> Request {
+fn leave_case(name: &'static str, rule: &'static str, leaving: LeavingMember) -> Request {
     let act = move |fixture: &mut Fixture| {
         let leaving = std::slice::from_ref(&leaving);
         let (reply, effects) = fixture.group.leave(&fixture.config, leaving, fixture.now);

@@ -23,7 +23,7 @@ pub(super) struct Member {
     /// This process has replaced the static member's ID.
     pub(super) is_renamed: bool,
     /// The member's previous ID. It survives a restart.
-    pub(super) replaced: Option<MemberId>,
+    pub(super) replaced_id: Option<MemberId>,
     assignment: Bytes,
     parked_join: Option<Token>,
     pub(super) protocols: Vec<Protocol>,
@@ -44,7 +44,7 @@ impl Member {
             is_new: true,
             parked_sync: None,
             is_renamed: false,
-            replaced: None,
+            replaced_id: None,
             parked_join: None,
             protocols: join.protocols.clone(),
             order: 0,
@@ -105,9 +105,9 @@ const MEMBER_OVERHEAD: usize = 1024;
 const PROTOCOL_OVERHEAD: usize = 256;
 
 fn bytes_of_protocols(protocols: &[Protocol]) -> usize {
-    let one =
+    let entry_bytes =
         |protocol: &Protocol| PROTOCOL_OVERHEAD + protocol.name.len() + protocol.metadata.len();
-    protocols.iter().map(one).sum()
+    protocols.iter().map(entry_bytes).sum()
 }
 
 /// The members of a group.
@@ -117,7 +117,7 @@ pub(super) struct Members {
     by_instance: BTreeMap<Arc<str>, MemberId>,
     /// How many members support a protocol; never 0.
     supported: BTreeMap<Arc<str>, usize>,
-    parked_join: usize,
+    parked_join_count: usize,
     next_order: u64,
     /// Memory used by the members' JoinGroup data.
     joined_bytes: usize,
@@ -134,8 +134,8 @@ impl Members {
         self.by_id.is_empty()
     }
 
-    pub(super) fn parked_join(&self) -> usize {
-        self.parked_join
+    pub(super) fn parked_join_count(&self) -> usize {
+        self.parked_join_count
     }
 
     /// The approximate memory used by all members.
@@ -183,8 +183,8 @@ impl Members {
     }
 
     /// The member that joined first, among those that `wanted` accepts.
-    pub(super) fn oldest(&self, wanted: impl Fn(&Member) -> bool) -> Option<&MemberId> {
-        let members = self.by_id.values().filter(|member| wanted(member));
+    pub(super) fn oldest(&self, predicate: impl Fn(&Member) -> bool) -> Option<&MemberId> {
+        let members = self.by_id.values().filter(|member| predicate(member));
         members.min_by_key(|member| member.order).map(|m| &m.id)
     }
 
@@ -198,7 +198,7 @@ impl Members {
         self.count_protocols(&member.protocols, true);
         self.joined_bytes += member.joined_bytes();
         self.assigned_bytes += member.assignment.len();
-        self.parked_join += usize::from(member.is_awaiting_join());
+        self.parked_join_count += usize::from(member.is_awaiting_join());
         self.by_id.insert(member.id.clone(), member);
     }
 
@@ -207,7 +207,7 @@ impl Members {
         self.count_protocols(&member.protocols, false);
         self.joined_bytes -= member.joined_bytes();
         self.assigned_bytes -= member.assignment.len();
-        self.parked_join -= usize::from(member.is_awaiting_join());
+        self.parked_join_count -= usize::from(member.is_awaiting_join());
         if let Some(instance) = &member.instance_id {
             self.by_instance.remove(instance);
         }
@@ -217,7 +217,7 @@ impl Members {
     /// Changes a static member's ID to `new`, keeping its join order.
     pub(super) fn rename(&mut self, old: &str, new: &MemberId) {
         if let Some(mut member) = self.by_id.remove(old) {
-            member.replaced = Some(std::mem::replace(&mut member.id, new.clone()));
+            member.replaced_id = Some(std::mem::replace(&mut member.id, new.clone()));
             member.is_renamed = true;
             if let Some(instance) = &member.instance_id {
                 self.by_instance.insert(Arc::clone(instance), new.clone());
@@ -243,9 +243,9 @@ impl Members {
     /// Sets or clears a member's parked JoinGroup, and returns the previous one.
     pub(super) fn set_parked_join(&mut self, id: &str, token: Option<Token>) -> Option<Token> {
         let member = self.by_id.get_mut(id)?;
-        self.parked_join -= usize::from(member.is_awaiting_join());
+        self.parked_join_count -= usize::from(member.is_awaiting_join());
         let old = std::mem::replace(&mut member.parked_join, token);
-        self.parked_join += usize::from(member.is_awaiting_join());
+        self.parked_join_count += usize::from(member.is_awaiting_join());
         old
     }
 
@@ -284,10 +284,10 @@ impl Members {
                 .find(|p| self.all_support(&p.name))?;
             *votes.entry(&vote.name).or_default() += 1;
         }
-        let most = votes.values().copied().max()?;
+        let max_votes = votes.values().copied().max()?;
         let winners: BTreeSet<&Arc<str>> = votes
             .iter()
-            .filter(|(_, votes)| **votes == most)
+            .filter(|(_, votes)| **votes == max_votes)
             .map(|(name, _)| *name)
             .collect();
         let leader = leader.and_then(|id| self.by_id.get(id));

@@ -42,12 +42,13 @@ use std::sync::Arc;
 
 pub use protocol::{
     Caller, ClassicConfig, DelayedResponse, Effects, GroupEvent, Join, JoinRejected, JoinReply,
-    Joined, JoinedMember, Leaving, MemberId, Outcome, Protocol, Sync, SyncReply, Synced, Token,
+    JoinSuccess, JoinedMember, LeavingMember, MemberId, Outcome, Protocol, Sync, SyncReply,
+    SyncSuccess, Token,
 };
-pub use query::{Described, DescribedMember};
+pub use query::{ClassicDescription, DescribedMember};
 
 use self::member::Members;
-use self::pending::Pending;
+use self::pending::PendingMembers;
 pub use self::pending::{PENDING_BYTES_MAX, PENDING_MAX};
 pub(crate) use self::stored::{Generation, StoredMember};
 use super::timers::Timers;
@@ -56,7 +57,9 @@ use super::{GroupError, Now};
 // Released names.
 #[doc(hidden)]
 pub use self::{
-    DelayedResponse as Answer, GroupEvent as Fact, JoinRejected as JoinRefused, Outcome as Staged,
+    ClassicDescription as Described, DelayedResponse as Answer, GroupEvent as Fact,
+    JoinRejected as JoinRefused, JoinSuccess as Joined, LeavingMember as Leaving,
+    Outcome as Staged, SyncSuccess as Synced,
 };
 
 /// How long a new member may wait for its first generation. It does not know its ID yet, so it
@@ -138,7 +141,7 @@ pub struct ClassicGroup {
     leader: Option<MemberId>,
     members: Members,
     /// Members that received an ID and have not yet rejoined with it (KIP-394).
-    pending: Pending,
+    pending: PendingMembers,
     /// Members of this generation that have not sent SyncGroup yet.
     pending_sync: BTreeSet<MemberId>,
     join_phase: JoinPhase,
@@ -147,9 +150,9 @@ pub struct ClassicGroup {
     /// The group had members when it was loaded. Some of their IDs may never have been stored.
     had_members: bool,
     /// Topics that the members of the generation consume; `None` if that is not known.
-    subscribed: Option<BTreeSet<String>>,
+    subscribed_topics: Option<BTreeSet<String>>,
     /// The last generation that became Stable or Empty.
-    completed: Option<Arc<Generation>>,
+    completed_generation: Option<Arc<Generation>>,
     timers: Timers<TimerKey>,
     next_token: u64,
 }
@@ -170,12 +173,12 @@ impl<'a> CallContext<'a> {
         }
     }
 
-    fn emit(&mut self, emit: GroupEvent) {
-        self.effects.facts.push(emit);
+    fn event(&mut self, event: GroupEvent) {
+        self.effects.facts.push(event);
     }
 
-    fn respond(&mut self, respond: DelayedResponse) {
-        self.effects.answers.push(respond);
+    fn response(&mut self, response: DelayedResponse) {
+        self.effects.answers.push(response);
     }
 }
 
@@ -190,13 +193,13 @@ impl ClassicGroup {
             protocol_name: None,
             leader: None,
             members: Members::default(),
-            pending: Pending::default(),
+            pending: PendingMembers::default(),
             pending_sync: BTreeSet::new(),
             join_phase: JoinPhase::Rebalance,
             new_member_added: false,
             had_members: false,
-            subscribed: None,
-            completed: None,
+            subscribed_topics: None,
+            completed_generation: None,
             timers: Timers::new(),
             next_token: 0,
         }
@@ -213,7 +216,7 @@ impl ClassicGroup {
     }
 
     /// Moves the group to Dead: rejects all pending requests with `error` and cancels all timers.
-    pub fn die(&mut self, error: GroupError, now: Now) -> Effects {
+    pub fn mark_dead(&mut self, error: GroupError, now: Now) -> Effects {
         let config = ClassicConfig::default();
         let mut ctx = CallContext::new(&config, now);
         for id in self.members.ids() {
@@ -226,6 +229,11 @@ impl ClassicGroup {
         self.timers.clear();
         self.transition_to(ClassicState::Dead, now);
         ctx.effects
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn die(&mut self, error: GroupError, now: Now) -> Effects {
+        self.mark_dead(error, now)
     }
 
     /// Drops a member that has not rejoined with its new ID. `None` if it is no longer pending.
@@ -255,7 +263,7 @@ impl ClassicGroup {
         self.since_ms = now.wall_ms;
     }
 
-    fn token(&mut self) -> Token {
+    fn new_token(&mut self) -> Token {
         let token = Token(self.next_token);
         self.next_token += 1;
         token

@@ -16,14 +16,14 @@ const ENTRY_OVERHEAD: usize = 256;
 
 /// Pending members, by ID and by age. Each `u64` is an insertion sequence number.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Pending {
+pub(super) struct PendingMembers {
     by_id: BTreeMap<MemberId, u64>,
     by_age: BTreeMap<u64, MemberId>,
-    next: u64,
+    next_seq: u64,
     bytes: usize,
 }
 
-impl Pending {
+impl PendingMembers {
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.by_id.len()
@@ -40,9 +40,9 @@ impl Pending {
     /// Adds a pending member. Its ID must be new.
     pub(super) fn insert(&mut self, id: MemberId) {
         self.bytes += ENTRY_OVERHEAD + id.as_str().len();
-        self.by_age.insert(self.next, id.clone());
-        self.by_id.insert(id, self.next);
-        self.next += 1;
+        self.by_age.insert(self.next_seq, id.clone());
+        self.by_id.insert(id, self.next_seq);
+        self.next_seq += 1;
     }
 
     /// Removes and returns the oldest entry if a limit is exceeded.
@@ -57,10 +57,10 @@ impl Pending {
     }
 
     pub(super) fn remove(&mut self, id: &MemberId) -> bool {
-        let Some(age) = self.by_id.remove(id) else {
+        let Some(seq) = self.by_id.remove(id) else {
             return false;
         };
-        self.by_age.remove(&age);
+        self.by_age.remove(&seq);
         self.bytes -= ENTRY_OVERHEAD + id.as_str().len();
         true
     }

@@ -106,7 +106,7 @@ pub struct Sync<'a> {
 
 /// A member that leaves, or is removed by an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leaving {
+pub struct LeavingMember {
     /// Empty when an operator names the group instance id alone.
     pub member_id: Arc<str>,
     /// Group instance id.
@@ -137,7 +137,7 @@ pub(super) fn reason_for_log(reason: Option<&str>) -> String {
 
 /// A successful JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinSuccess {
     /// The member's id.
     pub member_id: MemberId,
     /// The generation.
@@ -164,11 +164,11 @@ pub struct JoinRejected {
 }
 
 /// A JoinGroup response.
-pub type JoinReply = Result<Joined, JoinRejected>;
+pub type JoinReply = Result<JoinSuccess, JoinRejected>;
 
 /// A successful SyncGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncSuccess {
     /// The group's protocol type.
     pub protocol_type: Option<Arc<str>>,
     /// The selected protocol.
@@ -178,7 +178,7 @@ pub struct Synced {
 }
 
 /// A SyncGroup response.
-pub type SyncReply = Result<Synced, GroupError>;
+pub type SyncReply = Result<SyncSuccess, GroupError>;
 
 /// The outcome of a request that may have to wait.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use crate::machine::group::{GroupError, Now, subscription};
 
 /// A group as DescribeGroups shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Described {
+pub struct ClassicDescription {
     /// Its state.
     pub state: ClassicState,
     /// `consumer`, `connect`, ...; none if it never had a member.
@@ -73,7 +73,7 @@ impl ClassicGroup {
 
     /// Whether a member subscribes to `topic`. True if the consumers' subscriptions are unknown.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        match &self.subscribed {
+        match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
             None => self.uses_consumer_protocol(),
         }
@@ -81,7 +81,7 @@ impl ClassicGroup {
 
     /// Whether the members' subscriptions are known, which offset retention requires.
     pub fn knows_subscriptions(&self) -> bool {
-        self.subscribed.is_some()
+        self.subscribed_topics.is_some()
     }
 
     /// Whether the group may be deleted.
@@ -110,8 +110,8 @@ impl ClassicGroup {
 
     /// Whether the group has no members or pending members, so only its generation would be lost.
     pub fn can_forget(&self) -> bool {
-        let gone = matches!(self.state, ClassicState::Empty | ClassicState::Dead);
-        gone && self.pending.is_empty()
+        let has_no_members = matches!(self.state, ClassicState::Empty | ClassicState::Dead);
+        has_no_members && self.pending.is_empty()
     }
 
     /// Checks that the caller may commit offsets. `generation` is negative for a consumer that uses
@@ -173,11 +173,11 @@ impl ClassicGroup {
             let id = id.ok_or(GroupError::UnknownMemberId)?;
             if id.as_str() != caller.member_id {
                 let member = self.members.get(id.as_str());
-                let replaced = member.and_then(|member| member.replaced.as_ref());
+                let replaced = member.and_then(|member| member.replaced_id.as_ref());
                 let fenced = replaced.is_some_and(|id| id.as_str() == caller.member_id)
                     || member.is_some_and(|member| member.is_renamed);
-                let former = self.had_members && !fenced;
-                return Err(if former {
+                let maybe_unstored = self.had_members && !fenced;
+                return Err(if maybe_unstored {
                     GroupError::UnknownMemberId
                 } else {
                     GroupError::FencedInstanceId
@@ -192,7 +192,7 @@ impl ClassicGroup {
     }
 
     /// Describes the group for DescribeGroups.
-    pub fn describe(&self) -> Described {
+    pub fn describe(&self) -> ClassicDescription {
         let stable = self.state == ClassicState::Stable;
         let protocol = self.protocol_name.as_deref().filter(|_| stable);
         let members = self.members.iter().map(|member| DescribedMember {
@@ -203,7 +203,7 @@ impl ClassicGroup {
             metadata: member.metadata(protocol),
             assignment: member.assignment().clone(),
         });
-        Described {
+        ClassicDescription {
             state: self.state,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone().filter(|_| stable),

@@ -41,7 +41,7 @@ impl ClassicGroup {
         }
         self.pending_sync.clear();
         self.timers.cancel(TimerKey::Sync);
-        ctx.emit(GroupEvent::Rebalancing {
+        ctx.event(GroupEvent::Rebalancing {
             generation: self.generation,
             reason,
         });
@@ -76,7 +76,7 @@ impl ClassicGroup {
     }
 
     fn has_all_joined(&self) -> bool {
-        self.members.len() == self.members.parked_join() && self.pending.is_empty()
+        self.members.len() == self.members.parked_join_count() && self.pending.is_empty()
     }
 
     /// Handles the join timer. An initial phase is extended while new members keep arriving.
@@ -109,7 +109,7 @@ impl ClassicGroup {
         let missing: Vec<MemberId> = missing.map(|member| member.id.clone()).collect();
         for id in missing {
             self.remove(id.as_str(), ctx);
-            ctx.emit(GroupEvent::Removed {
+            ctx.event(GroupEvent::Removed {
                 member: id,
                 reason: "no JoinGroup request within the rebalance timeout".to_owned(),
             });
@@ -134,10 +134,10 @@ impl ClassicGroup {
         if leader.is_some_and(Member::is_awaiting_join) {
             return true;
         }
-        let Some(joined) = self.members.oldest(Member::is_awaiting_join).cloned() else {
+        let Some(new_leader) = self.members.oldest(Member::is_awaiting_join).cloned() else {
             return false;
         };
-        self.leader = Some(joined);
+        self.leader = Some(new_leader);
         true
     }
 
@@ -145,25 +145,25 @@ impl ClassicGroup {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.pending_sync.clear();
         self.protocol_name = self.members.elect_protocol(self.leader.as_ref());
-        self.subscribed = self.subscribed_topics();
+        self.subscribed_topics = self.subscribed_topics();
         if self.members.is_empty() {
             self.transition_to(ClassicState::Empty, ctx.now);
             self.record_completed();
-            ctx.emit(GroupEvent::Empty {
+            ctx.event(GroupEvent::Empty {
                 generation: self.generation,
             });
             return;
         }
         self.transition_to(ClassicState::CompletingRebalance, ctx.now);
-        ctx.emit(GroupEvent::Generation {
+        ctx.event(GroupEvent::Generation {
             generation: self.generation,
             members: self.members.len(),
         });
         for id in self.members.ids() {
             let is_leader = self.leader.as_ref() == Some(&id);
             if let Some(token) = self.members.set_parked_join(id.as_str(), None) {
-                let joined = self.joined(&id, is_leader);
-                ctx.respond(DelayedResponse::Join(token, Ok(joined)));
+                let response = self.join_response(&id, is_leader);
+                ctx.response(DelayedResponse::Join(token, Ok(response)));
             }
             self.restart_session(id.as_str(), ctx.now);
             if let Some(member) = self.members.get_mut(id.as_str()) {
@@ -201,7 +201,7 @@ impl ClassicGroup {
         }
         for id in std::mem::take(&mut self.pending_sync) {
             self.remove(id.as_str(), ctx);
-            ctx.emit(GroupEvent::Removed {
+            ctx.event(GroupEvent::Removed {
                 member: id,
                 reason: "no SyncGroup request within the rebalance timeout".to_owned(),
             });
@@ -220,7 +220,7 @@ impl ClassicGroup {
             return;
         }
         self.remove(id.as_str(), ctx);
-        ctx.emit(GroupEvent::Removed {
+        ctx.event(GroupEvent::Removed {
             member: id.clone(),
             reason: "the member's session timed out".to_owned(),
         });
@@ -264,11 +264,11 @@ impl ClassicGroup {
                 error,
                 member_id: response_id,
             };
-            ctx.respond(DelayedResponse::Join(token, Err(rejection)));
+            ctx.response(DelayedResponse::Join(token, Err(rejection)));
         }
         let member = self.members.get_mut(id.as_str());
         if let Some(token) = member.and_then(|member| member.parked_sync.take()) {
-            ctx.respond(DelayedResponse::Sync(token, Err(error)));
+            ctx.response(DelayedResponse::Sync(token, Err(error)));
         }
     }
 
@@ -290,9 +290,9 @@ impl ClassicGroup {
             };
             let reply: SyncReply = match error {
                 Some(error) => Err(error),
-                None => Ok(self.synced(id.as_str())),
+                None => Ok(self.sync_response(id.as_str())),
             };
-            ctx.respond(DelayedResponse::Sync(token, reply));
+            ctx.response(DelayedResponse::Sync(token, reply));
             self.restart_session(id.as_str(), ctx.now);
         }
     }

@@ -10,7 +10,7 @@ use super::TimerKey;
 use super::protocol::reason_for_log;
 use super::{
     CallContext, Caller, ClassicConfig, ClassicGroup, ClassicState, DelayedResponse, Effects,
-    GroupEvent, Leaving, MemberId, Outcome, Sync, SyncReply, Synced,
+    GroupEvent, LeavingMember, MemberId, Outcome, Sync, SyncReply, SyncSuccess,
 };
 use crate::machine::group::{GroupError, Now};
 
@@ -63,12 +63,12 @@ impl ClassicGroup {
         let id = sync.caller.member_id;
         match self.state {
             ClassicState::CompletingRebalance => {
-                let token = self.token();
+                let token = self.new_token();
                 let member = self.members.get_mut(id);
                 let old = member.and_then(|member| member.parked_sync.replace(token));
                 // The member's earlier request still needs a response (INV-G1).
                 if let Some(old) = old {
-                    ctx.respond(DelayedResponse::Sync(
+                    ctx.response(DelayedResponse::Sync(
                         old,
                         Err(GroupError::RebalanceInProgress),
                     ));
@@ -82,7 +82,7 @@ impl ClassicGroup {
             }
             ClassicState::Stable => {
                 self.mark_synced(id);
-                Outcome::Now(Ok(self.synced(id)))
+                Outcome::Now(Ok(self.sync_response(id)))
             }
             ClassicState::PreparingRebalance => Outcome::Now(Err(GroupError::RebalanceInProgress)),
             ClassicState::Empty | ClassicState::Dead => {
@@ -108,7 +108,7 @@ impl ClassicGroup {
                 .assign(id.as_str(), assignment.unwrap_or_default());
         }
         if unassigned > 0 {
-            ctx.emit(GroupEvent::Unassigned {
+            ctx.event(GroupEvent::Unassigned {
                 generation: self.generation,
                 members: unassigned,
             });
@@ -116,14 +116,14 @@ impl ClassicGroup {
         self.propagate_assignment(None, ctx);
         self.transition_to(ClassicState::Stable, ctx.now);
         self.record_completed();
-        ctx.emit(GroupEvent::Stable {
+        ctx.event(GroupEvent::Stable {
             generation: self.generation,
         });
     }
 
-    pub(super) fn synced(&self, id: &str) -> Synced {
+    pub(super) fn sync_response(&self, id: &str) -> SyncSuccess {
         let member = self.members.get(id);
-        Synced {
+        SyncSuccess {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol_name.clone(),
             assignment: member.map(|m| m.assignment().clone()).unwrap_or_default(),
@@ -155,7 +155,7 @@ impl ClassicGroup {
     pub fn leave(
         &mut self,
         config: &ClassicConfig,
-        leaving: &[Leaving],
+        leaving: &[LeavingMember],
         now: Now,
     ) -> (Result<Vec<Result<(), GroupError>>, GroupError>, Effects) {
         if self.state == ClassicState::Dead {
@@ -181,7 +181,7 @@ impl ClassicGroup {
 
     fn leave_one(
         &mut self,
-        leaving: &Leaving,
+        leaving: &LeavingMember,
         ctx: &mut CallContext<'_>,
     ) -> Result<(), GroupError> {
         let instance = leaving.instance_id.as_deref();
@@ -200,7 +200,7 @@ impl ClassicGroup {
         };
         self.remove(id.as_str(), ctx);
         let reason = reason_for_log(leaving.reason.as_deref());
-        ctx.emit(GroupEvent::Removed {
+        ctx.event(GroupEvent::Removed {
             member: id,
             reason: format!("the member left the group: {reason}"),
         });

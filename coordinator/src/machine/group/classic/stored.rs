@@ -53,32 +53,36 @@ impl StoredMember {
 
 impl ClassicGroup {
     /// The generation to store; `None` before the first one completes.
-    pub(crate) fn completed(&self) -> Option<&Arc<Generation>> {
-        self.completed.as_ref()
+    pub(crate) fn completed_generation(&self) -> Option<&Arc<Generation>> {
+        self.completed_generation.as_ref()
     }
 
     /// Each member with all its protocols, for a group that changes its type.
     pub(crate) fn members(&self) -> impl Iterator<Item = (StoredMember, &[Protocol])> {
         let members = self.members.iter();
-        members.map(|member| (self.stored(member), &*member.protocols))
+        members.map(|member| (self.stored_member(member), &*member.protocols))
     }
 
     /// Builds a classic group from a downgraded consumer group, and starts a rebalance. The initial
     /// generation must not be stored, because some partitions have no owner in it.
-    pub(crate) fn resume(from: Generation, config: &ClassicConfig, now: Now) -> (Self, Effects) {
+    pub(crate) fn from_downgrade(
+        from: Generation,
+        config: &ClassicConfig,
+        now: Now,
+    ) -> (Self, Effects) {
         let (mut group, mut ctx) = (Self::new(now), CallContext::new(config, now));
         group.restore(&Arc::new(from), &"consumer".into(), None, now);
-        group.completed = None;
+        group.completed_generation = None;
         let reason = "only members with the classic protocol are left";
         group.rebalance_or_complete(reason.to_owned(), &mut ctx);
         (group, ctx.effects)
     }
 
-    fn stored(&self, member: &Member) -> StoredMember {
+    fn stored_member(&self, member: &Member) -> StoredMember {
         StoredMember {
             id: member.id.0.clone(),
             instance_id: member.instance_id.clone(),
-            replaced_id: member.replaced.clone().map(|id| id.0),
+            replaced_id: member.replaced_id.clone().map(|id| id.0),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             session_timeout_ms: member.session_timeout_ms,
@@ -90,12 +94,12 @@ impl ClassicGroup {
 
     /// Records the current generation as completed. The group must be Stable or Empty.
     pub(super) fn record_completed(&mut self) {
-        let members = self.members.iter().map(|member| self.stored(member));
+        let members = self.members.iter().map(|member| self.stored_member(member));
         let mut members: Vec<_> = members.collect();
         if members.iter().map(StoredMember::bytes).sum::<usize>() > STORED_BYTES_MAX {
             members = Vec::new();
         }
-        self.completed = Some(Arc::new(Generation {
+        self.completed_generation = Some(Arc::new(Generation {
             number: self.generation,
             protocol_name: self.protocol_name.clone(),
             leader: self.leader.clone().map(|id| id.0),
@@ -128,8 +132,8 @@ impl ClassicGroup {
         }
         self.generation = stored.number;
         self.protocol_type = Some(protocol_type.clone());
-        self.subscribed = self.subscribed_topics();
-        self.completed = Some(stored.clone());
+        self.subscribed_topics = self.subscribed_topics();
+        self.completed_generation = Some(stored.clone());
     }
 
     fn restore_member(&mut self, stored: &StoredMember, protocol_type: &Arc<str>, name: &Arc<str>) {
@@ -151,7 +155,7 @@ impl ClassicGroup {
         };
         let mut member = Member::new(MemberId(stored.id.clone()), &join);
         member.is_new = false;
-        member.replaced = stored.replaced_id.clone().map(MemberId);
+        member.replaced_id = stored.replaced_id.clone().map(MemberId);
         self.members.insert(member);
         self.members.assign(&stored.id, stored.assignment.clone());
     }

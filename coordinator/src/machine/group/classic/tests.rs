@@ -382,7 +382,9 @@ fn dead_group_rejects_pending_and_new_requests() {
         protocols: protocols(&["range"]),
         ..member("c-2")
     });
-    let effects = fixture.group.die(GroupError::NotCoordinator, fixture.now);
+    let effects = fixture
+        .group
+        .mark_dead(GroupError::NotCoordinator, fixture.now);
     let rejection = joined(&effects, pending).clone().unwrap_err();
     assert_eq!(rejection.error, GroupError::NotCoordinator);
     assert_eq!(&*rejection.member_id, "c-2");

@@ -46,7 +46,7 @@ type Topic = (Uuid, u32);
 #[derive(Debug, Default)]
 pub(super) struct Input<'a> {
     /// The present target of each member.
-    before: Vec<&'a Partitions>,
+    old_targets: Vec<&'a Partitions>,
     /// The members of each subscription.
     members: Vec<Vec<usize>>,
     /// The subscriptions of each topic.
@@ -59,12 +59,12 @@ struct Pool<'a> {
     members: Vec<&'a [usize]>,
     topics: Vec<Topic>,
     /// Each member's partitions from this pool. The last in a list is the first to move.
-    shares: BTreeMap<usize, Vec<Partition>>,
+    assignments: BTreeMap<usize, Vec<Partition>>,
 }
 
 impl<'a> Input<'a> {
     /// Adds a subscription, and returns its index.
-    pub(super) fn subscription(&mut self, topics: impl Iterator<Item = Topic>) -> usize {
+    pub(super) fn add_subscription(&mut self, topics: impl Iterator<Item = Topic>) -> usize {
         let index = self.members.len();
         self.members.push(Vec::new());
         for topic in topics {
@@ -76,9 +76,9 @@ impl<'a> Input<'a> {
         index
     }
 
-    pub(super) fn member(&mut self, subscription: usize, target: &'a Partitions) {
-        self.members[subscription].push(self.before.len());
-        self.before.push(target);
+    pub(super) fn add_member(&mut self, subscription: usize, target: &'a Partitions) {
+        self.members[subscription].push(self.old_targets.len());
+        self.old_targets.push(target);
     }
 
     /// The new target of each member.
@@ -90,37 +90,41 @@ impl<'a> Input<'a> {
         let pools = topics.into_iter().map(|(subscriptions, topics)| Pool {
             members: subscriptions.iter().map(|it| &*self.members[*it]).collect(),
             topics,
-            shares: BTreeMap::new(),
+            assignments: BTreeMap::new(),
         });
         let mut pools: Vec<_> = pools.collect();
         match assignor {
-            Assignor::Uniform => uniform(&mut pools, &self.before),
-            Assignor::Range => pools.iter_mut().for_each(Pool::split),
+            Assignor::Uniform => uniform(&mut pools, &self.old_targets),
+            Assignor::Range => pools.iter_mut().for_each(Pool::assign_ranges),
         }
-        let mut targets = vec![Vec::new(); self.before.len()];
-        for (member, share) in pools.into_iter().flat_map(|it| it.shares) {
-            targets[member].extend(share);
+        let mut targets = vec![Vec::new(); self.old_targets.len()];
+        for (member, assignment) in pools.into_iter().flat_map(|it| it.assignments) {
+            targets[member].extend(assignment);
         }
         targets.into_iter().map(Partitions::from_iter).collect()
     }
 }
 
 /// Keeps the existing assignments, assigns the remaining partitions, then evens out the loads.
-fn uniform(pools: &mut [Pool<'_>], before: &[&Partitions]) {
-    let owners = before.iter().enumerate();
+fn uniform(pools: &mut [Pool<'_>], old_targets: &[&Partitions]) {
+    let owners = old_targets.iter().enumerate();
     let owners = owners.flat_map(|(member, target)| target.iter().map(move |it| (*it, member)));
     let owners: BTreeMap<Partition, usize> = owners.collect();
-    let mut loads = vec![0; before.len()];
+    let mut loads = vec![0; old_targets.len()];
     // Assign the pools with the fewest subscribers first, because they have the least choice.
     pools.sort_by_cached_key(|it| it.members.iter().map(|it| it.len()).sum::<usize>());
-    let free: Vec<_> = pools
+    let unassigned: Vec<_> = pools
         .iter_mut()
-        .map(|it| it.keep(&owners, &mut loads))
+        .map(|it| it.keep_owners(&owners, &mut loads))
         .collect();
-    for (pool, free) in pools.iter_mut().zip(free).filter(|it| !it.1.is_empty()) {
+    for (pool, unassigned) in pools
+        .iter_mut()
+        .zip(unassigned)
+        .filter(|it| !it.1.is_empty())
+    {
         let mut recipients = pool.load_heap(&loads);
-        for partition in free {
-            pool.give(partition, &mut recipients, &mut loads);
+        for partition in unassigned {
+            pool.assign_least_loaded(partition, &mut recipients, &mut loads);
         }
     }
     for _ in 0..PASSES_MAX {
@@ -146,22 +150,26 @@ impl Pool<'_> {
     }
 
     /// Range assignment. Earlier members take the remainder.
-    fn split(&mut self) {
+    fn assign_ranges(&mut self) {
         let members = self.sorted_subscribers();
         for (topic, count) in &self.topics {
             let mut partitions = (0..).map(|number| (*topic, number));
             let count = *count as usize;
             for (index, member) in members.iter().enumerate().take(count) {
                 let size = count / members.len() + usize::from(index < count % members.len());
-                let share = self.shares.entry(*member).or_default();
-                share.extend(partitions.by_ref().take(size));
+                let assignment = self.assignments.entry(*member).or_default();
+                assignment.extend(partitions.by_ref().take(size));
             }
         }
     }
 
     /// Leaves each partition with its owner, if still subscribed. Returns the other partitions.
-    fn keep(&mut self, owners: &BTreeMap<Partition, usize>, loads: &mut [usize]) -> Vec<Partition> {
-        let (members, mut free) = (self.sorted_subscribers(), Vec::new());
+    fn keep_owners(
+        &mut self,
+        owners: &BTreeMap<Partition, usize>,
+        loads: &mut [usize],
+    ) -> Vec<Partition> {
+        let (members, mut unassigned) = (self.sorted_subscribers(), Vec::new());
         for (topic, count) in &self.topics {
             for partition in (0..).map(|number| (*topic, number)).take(*count as usize) {
                 match owners
@@ -169,18 +177,18 @@ impl Pool<'_> {
                     .filter(|it| members.binary_search(it).is_ok())
                 {
                     Some(owner) => {
-                        self.shares.entry(*owner).or_default().push(partition);
+                        self.assignments.entry(*owner).or_default().push(partition);
                         loads[*owner] += 1;
                     }
-                    None => free.push(partition),
+                    None => unassigned.push(partition),
                 }
             }
         }
         // Interleave topics, so that a member gives up some partitions of each.
-        for share in self.shares.values_mut() {
-            share.sort_by_key(|(_, number)| *number);
+        for assignment in self.assignments.values_mut() {
+            assignment.sort_by_key(|(_, number)| *number);
         }
-        free
+        unassigned
     }
 
     fn load_heap(&self, loads: &[usize]) -> LoadHeap {
@@ -189,29 +197,38 @@ impl Pool<'_> {
             .collect()
     }
 
-    fn give(&mut self, partition: Partition, recipients: &mut LoadHeap, loads: &mut [usize]) {
-        if let Some(mut least) = recipients.peek_mut() {
-            let Reverse((load, member)) = &mut *least;
+    fn assign_least_loaded(
+        &mut self,
+        partition: Partition,
+        recipients: &mut LoadHeap,
+        loads: &mut [usize],
+    ) {
+        if let Some(mut least_loaded) = recipients.peek_mut() {
+            let Reverse((load, member)) = &mut *least_loaded;
             *load += 1;
             loads[*member] += 1;
-            self.shares.entry(*member).or_default().push(partition);
+            self.assignments.entry(*member).or_default().push(partition);
         }
     }
 
     /// Moves partitions from the most loaded holder to the least loaded subscriber, while the two
     /// differ by more than one. Returns how many it moved.
     fn balance(&mut self, loads: &mut [usize]) -> usize {
-        let mut donors: BinaryHeap<_> = self.shares.keys().map(|it| (loads[*it], *it)).collect();
+        let mut donors: BinaryHeap<_> = self
+            .assignments
+            .keys()
+            .map(|it| (loads[*it], *it))
+            .collect();
         let (mut recipients, mut moves) = (self.load_heap(loads), 0);
-        while let Some((most, donor)) = donors.pop()
+        while let Some((max_load, donor)) = donors.pop()
             && recipients
                 .peek()
-                .is_some_and(|Reverse((least, _))| most > least + 1)
+                .is_some_and(|Reverse((min_load, _))| max_load > min_load + 1)
         {
-            if let Some(partition) = self.shares.get_mut(&donor).and_then(Vec::pop) {
+            if let Some(partition) = self.assignments.get_mut(&donor).and_then(Vec::pop) {
                 loads[donor] -= 1;
-                donors.push((most - 1, donor));
-                self.give(partition, &mut recipients, loads);
+                donors.push((max_load - 1, donor));
+                self.assign_least_loaded(partition, &mut recipients, loads);
                 moves += 1;
             }
         }

@@ -12,8 +12,8 @@ use super::{
 };
 use crate::machine::group::GroupError;
 use crate::machine::group::classic::{
-    Caller, Join, JoinRejected, JoinReply, Joined, Leaving, MemberId, Protocol, Sync, SyncReply,
-    Synced,
+    Caller, Join, JoinRejected, JoinReply, JoinSuccess, LeavingMember, MemberId, Protocol, Sync,
+    SyncReply, SyncSuccess,
 };
 use crate::machine::group::subscription::{self, ByTopic};
 
@@ -22,15 +22,17 @@ impl ConsumerGroup {
     pub(crate) fn classic_join(
         &mut self,
         join: &Join,
-        unique: impl FnOnce() -> String,
+        new_id: impl FnOnce() -> String,
         ctx: &mut CallContext<'_>,
     ) -> JoinReply {
         let id = if join.member_id.is_empty() {
-            unique().into()
+            new_id().into()
         } else {
             join.member_id.clone()
         };
-        let joined = self.join_as(&id, join, ctx).map_err(ConsumerError::classic);
+        let joined = self
+            .join_as(&id, join, ctx)
+            .map_err(ConsumerError::into_classic);
         let member = joined.map_err(|error| JoinRejected {
             error,
             member_id: match error {
@@ -38,7 +40,7 @@ impl ConsumerGroup {
                 _ => join.member_id.clone(),
             },
         })?;
-        Ok(Joined {
+        Ok(JoinSuccess {
             member_id: MemberId(id),
             generation: member.epoch,
             protocol_type: Some(join.protocol_type.clone()),
@@ -69,8 +71,8 @@ impl ConsumerGroup {
             session_timeout_ms: join.session_timeout_ms,
             protocols: join.protocols.clone(),
         };
-        let described = classic.into_member(ctx).filter(|_| is_supported);
-        let (described, owned) = described.ok_or(GroupError::InconsistentGroupProtocol)?;
+        let parsed = classic.into_member(ctx).filter(|_| is_supported);
+        let (parsed, owned) = parsed.ok_or(GroupError::InconsistentGroupProtocol)?;
         let old = match (join.member_id.is_empty(), caller.instance_id) {
             (true, None) if join.requires_member_id => Err(GroupError::MemberIdRequired)?,
             (false, Some(_)) => Some(self.find(caller)?.clone()),
@@ -79,13 +81,13 @@ impl ConsumerGroup {
         let member = Member {
             id: id.clone(),
             instance_id: join.instance_id.clone(),
-            rack_id: described.rack_id,
+            rack_id: parsed.rack_id,
             client_id: join.client_id.clone(),
             client_host: join.client_host.clone(),
-            subscription: described.subscription,
+            subscription: parsed.subscription,
             rebalance_timeout_ms: join.rebalance_timeout_ms,
             assignor: None,
-            classic: described.classic,
+            classic: parsed.classic,
             ..old.as_deref().cloned().unwrap_or_default()
         };
         // A JoinGroup counts as a heartbeat with the joining epoch, 0, and no regex.
@@ -98,11 +100,11 @@ impl ConsumerGroup {
     }
 
     /// The first protocol in `candidates` that every classic member supports.
-    pub(super) fn common_protocol<'a>(&self, among: &'a [Protocol]) -> Option<&'a Arc<str>> {
+    pub(super) fn common_protocol<'a>(&self, candidates: &'a [Protocol]) -> Option<&'a Arc<str>> {
         let members = self.roster.members.values().filter(|it| it.is_classic());
         let supports =
             |member: &Member, name: &Arc<str>| member.protocols().iter().any(|it| it.name == *name);
-        let mut names = among.iter().map(|it| &it.name);
+        let mut names = candidates.iter().map(|it| &it.name);
         names.find(|name| members.clone().all(|it| supports(it, name)))
     }
 
@@ -123,7 +125,7 @@ impl ConsumerGroup {
         }
         self.stop_rebalance_timeout(&member.id);
         self.restart_session(&member, ctx);
-        Ok(Synced {
+        Ok(SyncSuccess {
             protocol_type: Some("consumer".into()),
             protocol_name: name,
             assignment: member.classic_assignment(ctx),
@@ -145,7 +147,7 @@ impl ConsumerGroup {
         let mut missing = (member.target.iter()).filter(|it| !member.assigned.contains_key(it));
         let is_waiting = member.epoch == self.roster.assignment_epoch
             && member.revoking.is_empty()
-            && missing.any(|it| self.held.contains(it));
+            && missing.any(|it| self.owned_partitions.contains(it));
         if self.roster.is_reconciled(&member) || is_waiting {
             return Ok(());
         }
@@ -156,7 +158,7 @@ impl ConsumerGroup {
     /// Handles LeaveGroup. Operators also remove members of the consumer protocol this way.
     pub(crate) fn classic_leave(
         &mut self,
-        leaving: &Leaving,
+        leaving: &LeavingMember,
         ctx: &mut CallContext<'_>,
     ) -> Result<(), GroupError> {
         let (member_id, instance_id) = (&*leaving.member_id, leaving.instance_id.as_deref());
@@ -190,22 +192,22 @@ impl ClassicMember {
     /// Builds a member and its owned partitions from the protocol metadata. Returns `None` if the
     /// metadata is not a consumer subscription.
     pub(super) fn into_member(self, ctx: &CallContext<'_>) -> Option<(Member, Partitions)> {
-        let subscribed = subscription::subscribed(&self.protocols.first()?.metadata)?;
-        let names = subscribed.topics.into_iter().map(Arc::from).collect();
+        let parsed = subscription::parse_subscription(&self.protocols.first()?.metadata)?;
+        let names = parsed.topics.into_iter().map(Arc::from).collect();
         let member = Member {
-            rack_id: subscribed.rack.filter(|it| !it.is_empty()).map(Arc::from),
+            rack_id: parsed.rack.filter(|it| !it.is_empty()).map(Arc::from),
             subscription: Arc::new(Subscription { names, regex: None }),
             classic: Some(self),
             ..Member::default()
         };
-        Some((member, existing_partitions(subscribed.owned, ctx)))
+        Some((member, existing_partitions(parsed.owned, ctx)))
     }
 }
 
 impl Member {
     pub(super) fn classic_assignment(&self, ctx: &CallContext<'_>) -> Bytes {
         let metadata = self.protocols().first().map_or(&[][..], |it| &it.metadata);
-        subscription::assignment(
+        subscription::encode_assignment(
             metadata,
             &by_name(self.assigned.keys().copied(), ctx.topics),
         )
@@ -213,8 +215,8 @@ impl Member {
 }
 
 /// Converts topic names to IDs, dropping partitions that do not exist.
-pub(super) fn existing_partitions(named: ByTopic, ctx: &CallContext<'_>) -> Partitions {
-    let topics = named.into_iter().filter_map(|(name, numbers)| {
+pub(super) fn existing_partitions(by_topic: ByTopic, ctx: &CallContext<'_>) -> Partitions {
+    let topics = by_topic.into_iter().filter_map(|(name, numbers)| {
         let (id, count) = ctx.topics.find(&name)?;
         let exists = move |number: &i32| u32::try_from(*number).is_ok_and(|it| it < count);
         Some(numbers.into_iter().filter(exists).map(move |it| (id, it)))

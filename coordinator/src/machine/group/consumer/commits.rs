@@ -24,14 +24,15 @@ impl ConsumerGroup {
         }
         // A heartbeat can overtake a commit, so an older epoch is valid for the partitions that the
         // member has held since that epoch (KIP-1251).
-        let has_kept = |it: &NewOffset| {
-            let since = member.holds_since(&(it.topic_id, it.partition));
+        let owned_since_epoch = |it: &NewOffset| {
+            let since = member.owned_since(&(it.topic_id, it.partition));
             since.is_some_and(|since| since <= epoch)
         };
-        if epoch == member.epoch || (epoch < member.epoch && offsets.iter().all(has_kept)) {
+        if epoch == member.epoch || (epoch < member.epoch && offsets.iter().all(owned_since_epoch))
+        {
             return Ok(());
         }
-        Err(stale(member))
+        Err(stale_epoch_error(member))
     }
 
     /// Validates a TxnOffsetCommit. A producer that names no member is not checked.
@@ -45,7 +46,7 @@ impl ConsumerGroup {
             return Ok(());
         }
         (self.check_commit((caller.member_id, epoch), true, offsets))
-            .map_err(ConsumerError::classic)
+            .map_err(ConsumerError::into_classic)
     }
 
     /// Validates an OffsetFetch.
@@ -53,7 +54,7 @@ impl ConsumerGroup {
         let member = self.member(member_id)?;
         (epoch == member.epoch)
             .then_some(())
-            .ok_or_else(|| stale(member))
+            .ok_or_else(|| stale_epoch_error(member))
     }
 
     fn member(&self, id: &str) -> Result<&Member, GroupError> {
@@ -65,7 +66,7 @@ impl ConsumerGroup {
     }
 }
 
-fn stale(member: &Member) -> ConsumerError {
+fn stale_epoch_error(member: &Member) -> ConsumerError {
     if member.is_classic() {
         GroupError::IllegalGeneration.into()
     } else {

@@ -45,11 +45,11 @@ impl ConsumerConfig {
     pub fn timing_of(&self, configs: &BTreeMap<String, String>) -> Timing {
         let mut values = self.timing.values();
         for ((value, name), bounds) in values.iter_mut().zip(Timing::CONFIGS).zip(&self.bounds) {
-            if let Some(set) = configs
+            if let Some(configured) = configs
                 .get(name)
                 .and_then(|it| it.trim().parse::<u32>().ok())
             {
-                *value = set.max(*bounds.start()).min(*bounds.end());
+                *value = configured.max(*bounds.start()).min(*bounds.end());
             }
         }
         values.into()

@@ -10,7 +10,7 @@ use crate::machine::group::subscription;
 
 impl ConsumerGroup {
     /// Upgrades a classic group. Its generation becomes the group, assignment and member epochs.
-    pub(crate) fn upgraded(
+    pub(crate) fn from_classic(
         from: &ClassicGroup,
         ctx: &CallContext<'_>,
     ) -> Result<Self, ConsumerError> {
@@ -24,8 +24,8 @@ impl ConsumerGroup {
             return Err(reject("its members are not consumers"));
         }
         let epoch = from.generation().max(1);
-        group.roster = Arc::new(Roster::at(epoch));
-        let (mut members, mut claims, mut owned) = (Vec::new(), Vec::new(), Vec::new());
+        group.roster = Arc::new(Roster::with_epoch(epoch));
+        let (mut members, mut assignments, mut owned) = (Vec::new(), Vec::new(), Vec::new());
         for (stored, protocols) in from.members() {
             let classic = ClassicMember {
                 session_timeout_ms: stored.session_timeout_ms,
@@ -34,12 +34,12 @@ impl ConsumerGroup {
             // librdkafka copies a sticky member's own user data into its assignment, and never
             // reads it there.
             let is_sticky = protocols.iter().any(|it| &*it.name == "cooperative-sticky");
-            let assigned = subscription::plain_partitions(&stored.assignment)
+            let assigned = subscription::partitions_without_user_data(&stored.assignment)
                 .or_else(|| subscription::partitions(&stored.assignment).filter(|_| is_sticky));
             let unknown = reject("its assignor uses user data or an unknown format");
             let ((member, owns), assigned) =
                 classic.into_member(ctx).zip(assigned).ok_or(unknown)?;
-            claims.push((members.len(), existing_partitions(assigned, ctx)));
+            assignments.push((members.len(), existing_partitions(assigned, ctx)));
             owned.push((members.len(), owns));
             members.push(Member {
                 id: stored.id,
@@ -54,8 +54,11 @@ impl ConsumerGroup {
         }
         // During a cooperative rebalance, a member may still own partitions that are unassigned.
         // Each partition goes to the first member that lists it, so assignments take precedence.
-        for (index, partitions) in claims.into_iter().chain(owned) {
-            for partition in partitions.into_iter().filter(|it| group.held.insert(*it)) {
+        for (index, partitions) in assignments.into_iter().chain(owned) {
+            for partition in partitions
+                .into_iter()
+                .filter(|it| group.owned_partitions.insert(*it))
+            {
                 members[index].target.insert(partition);
                 members[index].assigned.insert(partition, epoch);
             }
@@ -71,7 +74,11 @@ impl ConsumerGroup {
     }
 
     /// The generation for a downgrade to a classic group, once only classic members are left.
-    pub(crate) fn downgraded(&self, max_size: usize, ctx: &CallContext<'_>) -> Option<Generation> {
+    pub(crate) fn to_classic_generation(
+        &self,
+        max_size: usize,
+        ctx: &CallContext<'_>,
+    ) -> Option<Generation> {
         let members = &self.roster.members;
         if !ctx.config.may_downgrade
             || self.classic_members < members.len()

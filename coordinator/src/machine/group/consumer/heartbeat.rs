@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::roster::{STATIC_LEAVE_EPOCH, bytes_of};
 use super::{
     BYTES_MAX, CallContext, ConsumerError, ConsumerGroup, Heartbeat, HeartbeatReply, Member,
-    Resolved, Subscription,
+    ResolvedRegex, Subscription,
 };
 use crate::machine::group::GroupError;
 use crate::machine::group::classic::{Caller, GroupEvent, MemberId};
@@ -79,7 +79,7 @@ impl ConsumerGroup {
         if !member.revoking.is_empty() {
             self.start_rebalance_timeout(&member, ctx);
         }
-        let is_known = old.is_some_and(|old| {
+        let knows_assignment = old.is_some_and(|old| {
             old.epoch == request.epoch && old.assigned.keys().eq(member.assigned.keys())
         });
         let is_waiting = self.roster.epoch > self.roster.assignment_epoch
@@ -92,7 +92,7 @@ impl ConsumerGroup {
             } else {
                 interval_ms
             },
-            assignment: (!is_known || request.is_full())
+            assignment: (!knows_assignment || request.is_full())
                 .then(|| member.assigned.keys().copied().collect()),
         })
     }
@@ -126,9 +126,9 @@ impl ConsumerGroup {
         ctx: &CallContext<'_>,
     ) -> Result<(), ConsumerError> {
         let members = &self.roster.members;
-        let is_known = members.contains_key(caller.member_id)
+        let is_member = members.contains_key(caller.member_id)
             || self.static_member(caller.instance_id).is_some();
-        if !is_known && members.len() >= ctx.config.max_size {
+        if !is_member && members.len() >= ctx.config.max_size {
             return Err(ConsumerError::Full("group.consumer.max.size"));
         }
         Ok(())
@@ -151,7 +151,7 @@ impl ConsumerGroup {
         let missed_a_response = request.epoch < member.epoch
             && request.epoch == member.previous_epoch
             && request.owned.is_some()
-            && owned.all(|it| member.holds_since(it).is_some());
+            && owned.all(|it| member.owned_since(it).is_some());
         if request.epoch != member.epoch && !missed_a_response {
             return Err(ConsumerError::FencedMemberEpoch);
         }
@@ -165,8 +165,10 @@ impl ConsumerGroup {
     ) -> Result<Option<Arc<Member>>, GroupError> {
         let same_id = self.roster.members.get(caller.member_id);
         match (self.static_member(caller.instance_id), same_id) {
-            (Some(one), Some(other)) if one.id != other.id => Err(GroupError::FencedInstanceId),
-            (one, other) => Ok(one.or(other).cloned()),
+            (Some(by_instance), Some(by_id)) if by_instance.id != by_id.id => {
+                Err(GroupError::FencedInstanceId)
+            }
+            (by_instance, by_id) => Ok(by_instance.or(by_id).cloned()),
         }
     }
 
@@ -177,16 +179,19 @@ impl ConsumerGroup {
         member: &Member,
         request: &'a Heartbeat,
         ctx: &CallContext<'_>,
-    ) -> Result<Option<&'a Resolved>, ConsumerError> {
+    ) -> Result<Option<&'a ResolvedRegex>, ConsumerError> {
         let Some(regex) = &member.subscription.regex else {
             return Ok(None);
         };
         let supplied = request.resolved.as_ref().filter(|it| it.regex == *regex);
-        let is_fresh = self.resolved.get(regex).is_some_and(|(revision, at)| {
-            let age = ctx.now.mono_ms.saturating_sub(*at);
-            age < ctx.config.regex_refresh_ms
-                && (*revision == ctx.topics.revision() || age < RESOLVE_INTERVAL_MS)
-        });
+        let is_fresh = self
+            .regex_resolved_at
+            .get(regex)
+            .is_some_and(|(revision, at)| {
+                let age = ctx.now.mono_ms.saturating_sub(*at);
+                age < ctx.config.regex_refresh_ms
+                    && (*revision == ctx.topics.revision() || age < RESOLVE_INTERVAL_MS)
+            });
         if supplied.is_none() && !is_fresh {
             return Err(ConsumerError::Unresolved(regex.clone()));
         }
@@ -198,20 +203,25 @@ impl ConsumerGroup {
         &mut self,
         old: Option<&Member>,
         mut member: Member,
-        (epoch, resolved): (i32, Option<&Resolved>),
+        (epoch, resolved): (i32, Option<&ResolvedRegex>),
         ctx: &mut CallContext<'_>,
     ) -> Result<(), ConsumerError> {
-        let matches = resolved.filter(|it| self.roster.regexes.get(&it.regex) != Some(&it.names));
-        if old != Some(&member) || matches.is_some() {
-            self.check_memory_limits(old, &member, matches, ctx)?;
+        let changed_regex =
+            resolved.filter(|it| self.roster.regexes.get(&it.regex) != Some(&it.names));
+        if old != Some(&member) || changed_regex.is_some() {
+            self.check_memory_limits(old, &member, changed_regex, ctx)?;
         }
-        if let Some(it) = resolved {
-            (self.resolved).insert(it.regex.clone(), (it.revision, ctx.now.mono_ms));
+        if let Some(resolution) = resolved {
+            (self.regex_resolved_at).insert(
+                resolution.regex.clone(),
+                (resolution.revision, ctx.now.mono_ms),
+            );
         }
-        if let Some(it) = matches {
+        if let Some(changed) = changed_regex {
             let regexes = &mut Arc::make_mut(&mut self.roster).regexes;
-            let before = regexes.insert(it.regex.clone(), it.names.clone());
-            self.bytes = self.bytes + bytes_of(&it.names) - before.map_or(0, |it| bytes_of(&it));
+            let before = regexes.insert(changed.regex.clone(), changed.names.clone());
+            self.bytes =
+                self.bytes + bytes_of(&changed.names) - before.map_or(0, |it| bytes_of(&it));
         }
         let subscription_changed = old.is_some_and(|old| old.subscription != member.subscription);
         if subscription_changed {
@@ -233,7 +243,7 @@ impl ConsumerGroup {
         }
         if old.is_none() {
             self.bump_epoch("a member joined", ctx);
-        } else if subscription_changed || matches.is_some() {
+        } else if subscription_changed || changed_regex.is_some() {
             self.bump_epoch("a subscription changed", ctx);
         } else if assignor_changed && self.preferred_assignor(ctx) != self.roster.assignor {
             self.bump_epoch("the preferred assignor changed", ctx);
@@ -246,23 +256,23 @@ impl ConsumerGroup {
         &self,
         old: Option<&Member>,
         member: &Member,
-        matches: Option<&Resolved>,
+        changed_regex: Option<&ResolvedRegex>,
         ctx: &CallContext<'_>,
     ) -> Result<(), ConsumerError> {
         let (mut added, mut freed) = (member.bytes(), old.map_or(0, Member::bytes));
         if !self.subscriptions.contains_key(&member.subscription) {
             added += member.subscription.bytes();
         }
-        if let Some(it) = matches {
-            added += bytes_of(&it.names);
-            freed += (self.roster.regexes.get(&it.regex)).map_or(0, |it| bytes_of(it));
+        if let Some(changed) = changed_regex {
+            added += bytes_of(&changed.names);
+            freed += (self.roster.regexes.get(&changed.regex)).map_or(0, |it| bytes_of(it));
         }
         match added.saturating_sub(freed) {
             0 => Ok(()),
-            grows if self.bytes + grows > BYTES_MAX => Err(ConsumerError::Full(
+            growth if self.bytes + growth > BYTES_MAX => Err(ConsumerError::Full(
                 "its limit of 16 MiB for members and subscriptions",
             )),
-            grows if grows > ctx.budget_left => Err(GroupError::CoordinatorNotAvailable.into()),
+            growth if growth > ctx.budget_left => Err(GroupError::CoordinatorNotAvailable.into()),
             _ => Ok(()),
         }
     }

@@ -31,10 +31,10 @@ use std::sync::Arc;
 pub use assignors::Assignor;
 pub use config::{ConsumerConfig, Timing};
 pub use protocol::{
-    CallContext, ConsumerError, Heartbeat, HeartbeatReply, Resolved, Revision, Topics,
+    CallContext, ConsumerError, Heartbeat, HeartbeatReply, ResolvedRegex, Revision, Topics,
 };
-pub(crate) use roster::{ClassicMember, Held, by_name};
-pub use roster::{Member, Names, Partition, Partitions, Roster, Subscription, by_topic};
+pub(crate) use roster::{ClassicMember, PartitionEpochs, by_name};
+pub use roster::{Member, Partition, Partitions, Roster, Subscription, TopicNames, by_topic};
 
 use super::classic::{Caller, GroupEvent, MemberId};
 use super::timers::Timers;
@@ -42,7 +42,9 @@ use super::{GroupError, Now};
 
 // Released names.
 #[doc(hidden)]
-pub use self::{CallContext as Turn, HeartbeatReply as Beat};
+pub use self::{
+    CallContext as Turn, HeartbeatReply as Beat, ResolvedRegex as Resolved, TopicNames as Names,
+};
 
 /// Maximum bytes of a group's members, subscriptions and resolved regexes in its file.
 const BYTES_MAX: usize = 16 << 20;
@@ -61,17 +63,17 @@ enum Timeout {
 pub struct ConsumerGroup {
     roster: Arc<Roster>,
     /// When the last member left, in ms since the Unix epoch.
-    emptied_ms: i64,
+    empty_since_ms: i64,
     timers: Timers<(Timeout, Arc<str>)>,
     /// When the target was computed, in monotonic milliseconds.
     assigned_at: Option<u64>,
     /// The revision of the cluster's topics that the roster was last compared with.
     revision: Option<Revision>,
     /// For each regex, the topics revision and monotonic time in ms of its last resolution.
-    resolved: BTreeMap<Arc<str>, (Revision, u64)>,
+    regex_resolved_at: BTreeMap<Arc<str>, (Revision, u64)>,
     // The rest is derived from the roster.
     /// The partitions that any member is assigned or is still revoking.
-    held: Partitions,
+    owned_partitions: Partitions,
     /// Member IDs by group instance ID.
     by_instance: BTreeMap<Arc<str>, Arc<str>>,
     /// Equal subscriptions are shared. This counts the members of each.
@@ -84,13 +86,13 @@ impl ConsumerGroup {
     /// A group without members.
     pub fn new(now: Now) -> Self {
         Self {
-            roster: Arc::new(Roster::at(1)),
-            emptied_ms: now.wall_ms,
+            roster: Arc::new(Roster::with_epoch(1)),
+            empty_since_ms: now.wall_ms,
             timers: Timers::new(),
             assigned_at: None,
             revision: None,
-            resolved: BTreeMap::new(),
-            held: Partitions::new(),
+            regex_resolved_at: BTreeMap::new(),
+            owned_partitions: Partitions::new(),
             by_instance: BTreeMap::new(),
             subscriptions: BTreeMap::new(),
             classic_members: 0,
@@ -101,11 +103,11 @@ impl ConsumerGroup {
     /// Restores a stored group, and restarts every timeout.
     pub(crate) fn restore(
         roster: Arc<Roster>,
-        emptied_ms: Option<i64>,
+        empty_since_ms: Option<i64>,
         ctx: &CallContext<'_>,
     ) -> Self {
         let mut group = Self::new(ctx.now);
-        group.emptied_ms = emptied_ms.unwrap_or(ctx.now.wall_ms);
+        group.empty_since_ms = empty_since_ms.unwrap_or(ctx.now.wall_ms);
         for member in roster.members.values() {
             group.index(member);
             group.restart_session(member, ctx);
@@ -126,12 +128,15 @@ impl ConsumerGroup {
 
     /// When the group became empty, in ms since the Unix epoch. `None` if it has members.
     pub(crate) fn empty_since(&self) -> Option<i64> {
-        self.roster.members.is_empty().then_some(self.emptied_ms)
+        self.roster
+            .members
+            .is_empty()
+            .then_some(self.empty_since_ms)
     }
 
     /// The approximate memory that the group uses, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes + self.held.len() * PARTITION_BYTES
+        self.bytes + self.owned_partitions.len() * PARTITION_BYTES
     }
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
@@ -180,7 +185,7 @@ impl ConsumerGroup {
             reason: reason.to_owned(),
         });
         self.bump_epoch("a member left", ctx);
-        self.emptied_ms = ctx.now.wall_ms;
+        self.empty_since_ms = ctx.now.wall_ms;
     }
 
     /// Inserts a member, replacing the one with the ID `old` if it exists.
@@ -199,13 +204,13 @@ impl ConsumerGroup {
 
     /// Adds a member to the fields that are derived from the roster.
     fn index(&mut self, member: &Member) {
-        self.held.extend(member.holds());
+        self.owned_partitions.extend(member.owned_partitions());
         let instance = member.instance_id.clone();
         (self.by_instance).extend(instance.map(|it| (it, member.id.clone())));
         self.classic_members += usize::from(member.is_classic());
         self.bytes += member.bytes();
-        let users = self.subscriptions.entry(member.subscription.clone());
-        *users.or_insert_with(|| {
+        let ref_count = self.subscriptions.entry(member.subscription.clone());
+        *ref_count.or_insert_with(|| {
             self.bytes += member.subscription.bytes();
             0
         }) += 1;
@@ -215,8 +220,8 @@ impl ConsumerGroup {
     fn take(&mut self, id: &str) -> Option<Arc<Member>> {
         self.roster.members.get(id)?;
         let member = Arc::make_mut(&mut self.roster).members.remove(id)?;
-        for partition in member.holds() {
-            self.held.remove(&partition);
+        for partition in member.owned_partitions() {
+            self.owned_partitions.remove(&partition);
         }
         if let Some(instance) = &member.instance_id {
             self.by_instance.remove(instance);
@@ -229,8 +234,8 @@ impl ConsumerGroup {
     /// Drops one reference to a subscription. The last one removes it, along with its regex's
     /// topics unless another subscription has the same regex.
     fn release(&mut self, subscription: &Subscription) {
-        if let Some(users @ 2..) = self.subscriptions.get_mut(subscription) {
-            *users -= 1;
+        if let Some(ref_count @ 2..) = self.subscriptions.get_mut(subscription) {
+            *ref_count -= 1;
             return;
         }
         self.subscriptions.remove(subscription);
@@ -240,7 +245,7 @@ impl ConsumerGroup {
         {
             let names = Arc::make_mut(&mut self.roster).regexes.remove(regex);
             self.bytes -= names.map_or(0, |it| roster::bytes_of(&it));
-            self.resolved.remove(regex);
+            self.regex_resolved_at.remove(regex);
         }
     }
 

@@ -49,7 +49,7 @@ struct Client {
 }
 
 impl Client {
-    fn names(&self) -> Names {
+    fn names(&self) -> TopicNames {
         let wanted = (0..).zip(TOPICS).filter(|(n, _)| self.skips >> n & 1 == 0);
         wanted.map(|(_, name)| name.into()).collect()
     }
@@ -141,7 +141,7 @@ impl Client {
                 assignments,
             };
             let assignment = group.classic_sync(&sync, ctx).unwrap().assignment;
-            let named = subscription::plain_partitions(&assignment).unwrap();
+            let named = subscription::partitions_without_user_data(&assignment).unwrap();
             self.owned = classic_members::existing_partitions(named, ctx);
         }
     }
@@ -154,7 +154,7 @@ impl Client {
             bytes.extend([0, 1, name.as_bytes()[0]]);
         }
         bytes.put_i32(-1);
-        let owned = subscription::assignment(&[], &by_name(self.owned.clone(), ctx.topics));
+        let owned = subscription::encode_assignment(&[], &by_name(self.owned.clone(), ctx.topics));
         bytes.extend(&owned[2..owned.len() - 4]);
         bytes.into()
     }
@@ -209,15 +209,23 @@ impl Model {
         let again = ConsumerGroup::restore(group.roster.clone(), None, ctx);
         let derived = |it: &ConsumerGroup| {
             let maps = (
-                it.held.clone(),
+                it.owned_partitions.clone(),
                 it.by_instance.clone(),
                 it.subscriptions.clone(),
             );
             (maps, it.classic_members, it.bytes)
         };
         assert_eq!(derived(group), derived(&again));
-        let held = group.roster.members.values().flat_map(|it| it.holds());
-        assert_eq!(held.count(), group.held.len(), "a partition has two owners");
+        let held = group
+            .roster
+            .members
+            .values()
+            .flat_map(|it| it.owned_partitions());
+        assert_eq!(
+            held.count(),
+            group.owned_partitions.len(),
+            "a partition has two owners"
+        );
         for (n, client) in self.clients.iter().enumerate() {
             // A client uses no partition that the coordinator could assign to another member.
             if let Some(member) = group.roster.members.get(&client.id(n)) {
@@ -226,7 +234,7 @@ impl Model {
                     .iter()
                     .filter(|it| self.cluster.name(it.0).is_some());
                 assert!(
-                    used.all(|it| member.holds_since(it).is_some()),
+                    used.all(|it| member.owned_since(it).is_some()),
                     "{client:?} {member:?}"
                 );
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::{Assignor, ConsumerConfig, Names, Partitions, Timing};
+use super::{Assignor, ConsumerConfig, Partitions, Timing, TopicNames};
 use crate::machine::group::classic::GroupEvent;
 use crate::machine::group::{GroupError, Now};
 
@@ -72,7 +72,7 @@ pub struct Heartbeat {
     /// How long the member may take to revoke partitions.
     pub rebalance_timeout_ms: Option<u32>,
     /// The subscribed topics.
-    pub names: Option<Names>,
+    pub names: Option<TopicNames>,
     /// The subscribed regex. An empty one clears it.
     pub regex: Option<Arc<str>>,
     /// The preferred assignor.
@@ -80,15 +80,15 @@ pub struct Heartbeat {
     /// The partitions that the member currently owns.
     pub owned: Option<Partitions>,
     /// Set when the request is retried after [`ConsumerError::Unresolved`].
-    pub resolved: Option<Resolved>,
+    pub resolved: Option<ResolvedRegex>,
 }
 
 /// The topics that a regex matches.
 #[derive(Debug, Clone)]
-pub struct Resolved {
+pub struct ResolvedRegex {
     pub(crate) regex: Arc<str>,
     pub(crate) revision: Revision,
-    pub(crate) names: Arc<Names>,
+    pub(crate) names: Arc<TopicNames>,
 }
 
 /// A successful ConsumerGroupHeartbeat response.
@@ -135,7 +135,7 @@ pub enum ConsumerError {
 
 impl ConsumerError {
     /// The closest error of the classic protocol.
-    pub(crate) fn classic(self) -> GroupError {
+    pub(crate) fn into_classic(self) -> GroupError {
         match self {
             Self::Group(error) => error,
             Self::Full(_) => GroupError::GroupMaxSizeReached,

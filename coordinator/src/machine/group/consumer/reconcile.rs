@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::{CallContext, ConsumerGroup, Held, Member, Partition, Partitions};
+use super::{CallContext, ConsumerGroup, Member, Partition, PartitionEpochs, Partitions};
 use crate::machine::group::GroupError;
 
 impl ConsumerGroup {
@@ -19,8 +19,9 @@ impl ConsumerGroup {
         let old = self.roster.members.get(id).cloned();
         let old = old.ok_or(GroupError::UnknownMemberId)?;
         // A request that omits its owned partitions acknowledges no revocation.
-        let owns_any = |held: &Held| {
-            held.keys()
+        let owns_any = |partitions: &PartitionEpochs| {
+            partitions
+                .keys()
                 .any(|it| owned.is_none_or(|all| all.contains(it)))
         };
         if self.roster.is_reconciled(&old) || owns_any(&old.revoking) {
@@ -28,13 +29,15 @@ impl ConsumerGroup {
         }
         self.stop_rebalance_timeout(&old.id);
         let mut member = Member::clone(&old);
-        let unwanted = (member.assigned).extract_if(.., |it, _| !old.target.contains(it));
-        member.revoking = unwanted.collect();
+        let to_revoke = (member.assigned).extract_if(.., |it, _| !old.target.contains(it));
+        member.revoking = to_revoke.collect();
         if !owns_any(&member.revoking) {
             member.revoking.clear();
             member.epoch = self.roster.assignment_epoch;
             for partition in &old.target {
-                if !self.held.contains(partition) || old.revoking.contains_key(partition) {
+                if !self.owned_partitions.contains(partition)
+                    || old.revoking.contains_key(partition)
+                {
                     member.assigned.insert(*partition, member.epoch);
                 }
             }
@@ -55,7 +58,7 @@ impl ConsumerGroup {
             name.is_some_and(|name| self.roster.covers(&member.subscription, &name))
         };
         member.target.retain(is_subscribed);
-        let unwanted = member.assigned.extract_if(.., |it, _| !is_subscribed(it));
-        member.revoking.extend(unwanted);
+        let to_revoke = member.assigned.extract_if(.., |it, _| !is_subscribed(it));
+        member.revoking.extend(to_revoke);
     }
 }

@@ -16,9 +16,9 @@ pub type Partition = (Uuid, i32);
 /// A set of partitions.
 pub type Partitions = BTreeSet<Partition>;
 /// Topic names.
-pub type Names = BTreeSet<Arc<str>>;
+pub type TopicNames = BTreeSet<Arc<str>>;
 /// Partitions, each with the member epoch at which the member received it.
-pub(crate) type Held = BTreeMap<Partition, i32>;
+pub(crate) type PartitionEpochs = BTreeMap<Partition, i32>;
 
 /// The epoch of a static member that has left, and whose assignment waits for its replacement.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
@@ -47,11 +47,11 @@ pub struct Roster {
     /// The id and partition count of each subscribed topic that exists.
     pub(crate) topics: Arc<BTreeMap<Arc<str>, (Uuid, u32)>>,
     /// The topics that each subscribed regex matches.
-    pub(crate) regexes: BTreeMap<Arc<str>, Arc<Names>>,
+    pub(crate) regexes: BTreeMap<Arc<str>, Arc<TopicNames>>,
 }
 
 impl Roster {
-    pub(super) fn at(epoch: i32) -> Self {
+    pub(super) fn with_epoch(epoch: i32) -> Self {
         Self {
             epoch,
             assignment_epoch: epoch,
@@ -82,18 +82,22 @@ impl Roster {
     }
 
     /// The topics of a subscription. A name may appear twice.
-    pub(super) fn names<'a>(&'a self, of: &'a Subscription) -> impl Iterator<Item = &'a Arc<str>> {
-        of.names
+    pub(super) fn topic_names<'a>(
+        &'a self,
+        subscription: &'a Subscription,
+    ) -> impl Iterator<Item = &'a Arc<str>> {
+        subscription
+            .names
             .iter()
-            .chain(self.matched(of).into_iter().flatten())
+            .chain(self.regex_topics(subscription).into_iter().flatten())
     }
 
     pub(super) fn covers(&self, subscription: &Subscription, topic: &str) -> bool {
         subscription.names.contains(topic)
-            || (self.matched(subscription)).is_some_and(|it| it.contains(topic))
+            || (self.regex_topics(subscription)).is_some_and(|it| it.contains(topic))
     }
 
-    fn matched(&self, subscription: &Subscription) -> Option<&Names> {
+    fn regex_topics(&self, subscription: &Subscription) -> Option<&TopicNames> {
         Some(self.regexes.get(subscription.regex.as_ref()?)?)
     }
 }
@@ -103,7 +107,7 @@ impl Roster {
 #[non_exhaustive]
 pub struct Subscription {
     /// By name.
-    pub names: Names,
+    pub names: TopicNames,
     /// By an RE2 pattern.
     pub regex: Option<Arc<str>>,
 }
@@ -115,7 +119,7 @@ impl Subscription {
     }
 }
 
-pub(super) fn bytes_of(names: &Names) -> usize {
+pub(super) fn bytes_of(names: &TopicNames) -> usize {
     names.iter().map(|name| json_len(name) + 32).sum()
 }
 
@@ -144,8 +148,8 @@ pub struct Member {
     pub(crate) previous_epoch: i32,
     pub(crate) rebalance_timeout_ms: u32,
     pub(crate) assignor: Option<Assignor>,
-    pub(crate) assigned: Held,
-    pub(crate) revoking: Held,
+    pub(crate) assigned: PartitionEpochs,
+    pub(crate) revoking: PartitionEpochs,
     pub(crate) classic: Option<ClassicMember>,
 }
 
@@ -163,12 +167,17 @@ impl Member {
     }
 
     /// Its assigned partitions, followed by those that it has yet to revoke.
-    pub fn holds(&self) -> impl Iterator<Item = Partition> {
+    pub fn owned_partitions(&self) -> impl Iterator<Item = Partition> {
         self.assigned.keys().chain(self.revoking.keys()).copied()
     }
 
+    #[doc(hidden)] // Released name.
+    pub fn holds(&self) -> impl Iterator<Item = Partition> {
+        self.owned_partitions()
+    }
+
     /// The epoch at which it received a partition that it holds.
-    pub(super) fn holds_since(&self, partition: &Partition) -> Option<i32> {
+    pub(super) fn owned_since(&self, partition: &Partition) -> Option<i32> {
         let found = self.assigned.get(partition);
         found.or_else(|| self.revoking.get(partition)).copied()
     }

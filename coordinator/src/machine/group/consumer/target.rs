@@ -15,24 +15,24 @@ impl ConsumerGroup {
     pub(super) fn update_targets(&mut self, ctx: &mut CallContext<'_>) {
         let is_current = |group: &Self| group.roster.epoch == group.roster.assignment_epoch;
         let revision = Some(ctx.topics.revision());
-        if is_current(self) && self.revision != revision && self.read_topics(ctx) {
+        if is_current(self) && self.revision != revision && self.refresh_topics(ctx) {
             self.bump_epoch("the subscribed topics changed", ctx);
         }
         let interval_ms = u64::from(ctx.timing.assignment_interval_ms);
         let is_early = (self.assigned_at).is_some_and(|at| ctx.now.mono_ms < at + interval_ms);
         if !is_current(self) && !is_early {
-            self.read_topics(ctx);
+            self.refresh_topics(ctx);
             self.assign(ctx);
         }
     }
 
     /// Refreshes the subscribed topics. Returns whether any was created, deleted or expanded.
-    fn read_topics(&mut self, ctx: &CallContext<'_>) -> bool {
+    fn refresh_topics(&mut self, ctx: &CallContext<'_>) -> bool {
         self.revision = Some(ctx.topics.revision());
         let names = self
             .subscriptions
             .keys()
-            .flat_map(|it| self.roster.names(it));
+            .flat_map(|it| self.roster.topic_names(it));
         let names: BTreeSet<_> = names.collect();
         let found = names
             .into_iter()
@@ -54,8 +54,8 @@ impl ConsumerGroup {
     }
 
     fn assign(&mut self, ctx: &mut CallContext<'_>) {
-        let (assignor, before) = (self.preferred_assignor(ctx), self.roster.clone());
-        let mut members: Vec<&Member> = before.members.values().map(Arc::as_ref).collect();
+        let (assignor, old_roster) = (self.preferred_assignor(ctx), self.roster.clone());
+        let mut members: Vec<&Member> = old_roster.members.values().map(Arc::as_ref).collect();
         // Static members come first, by instance ID, so that a replacement keeps its index.
         members.sort_by_key(|it| (it.instance_id.is_none(), &it.instance_id));
         let (mut input, mut indexes) = (Input::default(), BTreeMap::new());
@@ -63,10 +63,10 @@ impl ConsumerGroup {
             // Equal subscriptions share one `Arc`, so the pointer identifies them.
             let index = indexes.entry(Arc::as_ptr(&member.subscription));
             let index = index.or_insert_with(|| {
-                let names = before.names(&member.subscription);
-                input.subscription(names.filter_map(|it| before.topics.get(it).copied()))
+                let names = old_roster.topic_names(&member.subscription);
+                input.add_subscription(names.filter_map(|it| old_roster.topics.get(it).copied()))
             });
-            input.member(*index, &member.target);
+            input.add_member(*index, &member.target);
         }
         let targets = input.assign(assignor);
         let roster = Arc::make_mut(&mut self.roster);

@@ -66,8 +66,8 @@ fn assign(by: Assignor, counts: &[u32], members: &[(u8, Partitions)]) -> Vec<Par
         let topics = topics.map(|(n, count)| (Uuid::from_u128(n), *count));
         let place = *places
             .entry(wants)
-            .or_insert_with(|| input.subscription(topics));
-        input.member(place, target);
+            .or_insert_with(|| input.add_subscription(topics));
+        input.add_member(place, target);
     }
     input.assign(by)
 }
@@ -205,7 +205,7 @@ fn a_regex_is_resolved_again_after_a_change_or_the_refresh_interval() {
             return false;
         };
         let (revision, names) = (cluster.revision(), Arc::default());
-        request.resolved = Some(Resolved {
+        request.resolved = Some(ResolvedRegex {
             regex,
             revision,
             names,

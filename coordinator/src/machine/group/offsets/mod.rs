@@ -9,6 +9,7 @@
 //! outcome, no change is accepted until the file has been read and rewritten. The rewrite is needed
 //! because after one failed fsync, a later successful one does not prove durability.
 
+mod released;
 mod retention;
 mod size;
 mod table;
@@ -29,12 +30,17 @@ use crate::machine::group::consumer::Roster;
 pub use retention::{Membership, Retention};
 pub use size::BYTES_MAX;
 pub(crate) use size::text as json_len;
-pub use table::{Applied, Committed, NewOffset, OffsetTable, StagedOffset, StagedTxn, TableParts};
-pub use txn::{Decided, NewTxn, StageError, TxnEnd, TxnNumber};
+pub use table::{
+    CommittedOffset, LastDecision, NewOffset, OffsetTable, StagedOffset, StagedTxn, TableParts,
+};
+pub use txn::{DecisionOutcome, NewTxn, StageError, TxnEnd, TxnNumber};
 
 // Released names.
 #[doc(hidden)]
-pub use self::CommitContext as CommitFacts;
+pub use self::{
+    CommitContext as CommitFacts, CommittedOffset as Committed, DecisionOutcome as Decided,
+    LastDecision as Applied, OffsetLookup as Fetched,
+};
 
 /// The sequence number of a prepared change, starting at 1. It is not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -57,7 +63,7 @@ enum FileState {
     /// It was not read yet.
     Unread,
     /// It holds the durable table.
-    Settled,
+    InSync,
     /// A write had an unknown outcome, so the file must be read.
     MustRead,
     /// The file was reread, and must be rewritten before offsets are changed or served.
@@ -77,9 +83,9 @@ pub struct CommitContext {
 
 /// The result of fetching one partition's offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fetched<'a> {
+pub enum OffsetLookup<'a> {
     /// A committed offset.
-    Committed(&'a Committed),
+    Committed(&'a CommittedOffset),
     /// No offset is committed.
     None,
     /// An open transaction has staged an offset for it, and the client requires stable offsets.
@@ -99,10 +105,10 @@ pub struct Image {
 #[derive(Debug, Clone)]
 pub struct OffsetBook {
     durable: Arc<OffsetTable>,
-    ahead: Arc<OffsetTable>,
+    working: Arc<OffsetTable>,
     /// The last prepared change, and the last that is durable or dropped.
-    prepared: Change,
-    concluded: Change,
+    last_prepared: Change,
+    last_completed: Change,
     file_state: FileState,
 }
 
@@ -118,10 +124,10 @@ impl OffsetBook {
         let table = Arc::new(table);
         Self {
             durable: table.clone(),
-            ahead: table,
-            prepared: Change(0),
-            concluded: Change(0),
-            file_state: FileState::Settled,
+            working: table,
+            last_prepared: Change(0),
+            last_completed: Change(0),
+            file_state: FileState::InSync,
         }
     }
 
@@ -144,26 +150,26 @@ impl OffsetBook {
     }
 
     /// The durable table with all prepared changes applied.
-    pub fn ahead(&self) -> &OffsetTable {
-        &self.ahead
+    pub fn working(&self) -> &OffsetTable {
+        &self.working
     }
 
     /// An upper bound on the group's size in bytes: the larger of the two tables.
     pub fn bytes(&self) -> usize {
-        self.durable.bytes.max(self.ahead.bytes)
+        self.durable.bytes.max(self.working.bytes)
     }
 
     /// An upper bound on the bytes that committing these offsets adds.
     pub fn growth(&self, offsets: &[NewOffset]) -> usize {
         size::growth(offsets, |new| {
-            let known = self.ahead.get(&new.topic, new.partition)?;
-            Some(&known.metadata)
+            let existing = self.working.get(&new.topic, new.partition)?;
+            Some(&existing.metadata)
         })
     }
 
     /// Whether the file is known to match the durable table, so offsets can be changed and served.
-    pub fn is_settled(&self) -> bool {
-        self.file_state == FileState::Settled
+    pub fn is_in_sync(&self) -> bool {
+        self.file_state == FileState::InSync
     }
 
     /// Whether the group's file has never been read.
@@ -179,42 +185,42 @@ impl OffsetBook {
     /// Whether there is something to write.
     pub fn must_write(&self) -> bool {
         match self.file_state {
-            FileState::Settled => self.prepared > self.concluded,
+            FileState::InSync => self.last_prepared > self.last_completed,
             FileState::MustWrite => true,
             FileState::MustRead | FileState::Unread => false,
         }
     }
 
     /// Whether `change` is durable or was discarded. Only its waiters learn which.
-    pub fn is_concluded(&self, change: Change) -> bool {
-        self.is_settled() && change <= self.concluded
+    pub fn is_completed(&self, change: Change) -> bool {
+        self.is_in_sync() && change <= self.last_completed
     }
 
     /// Prepares a change that adds at most `growth` bytes. If that fits, no rollback copy is
     /// needed, so the working table is copied only once per write, while it is shared.
     fn prepare_bounded(
         &mut self,
-        grows: usize,
+        growth: usize,
         apply: impl FnOnce(&mut OffsetTable),
     ) -> Result<Change, PrepareError> {
-        if self.ahead.bytes.saturating_add(grows) > BYTES_MAX {
+        if self.working.bytes.saturating_add(growth) > BYTES_MAX {
             return self.prepare(|table| {
                 apply(table);
                 Ok(())
             });
         }
-        if !self.is_settled() {
+        if !self.is_in_sync() {
             return Err(PrepareError::Unsettled);
         }
-        let table = Arc::make_mut(&mut self.ahead);
+        let table = Arc::make_mut(&mut self.working);
         let before = table.bytes;
         apply(table);
         debug_assert!(
-            table.bytes <= before + grows,
-            "the offset table grew by more than {grows} bytes"
+            table.bytes <= before + growth,
+            "the offset table grew by more than {growth} bytes"
         );
-        self.prepared.0 += 1;
-        Ok(self.prepared)
+        self.last_prepared.0 += 1;
+        Ok(self.last_prepared)
     }
 
     /// Prepares a change, and rolls it back if it exceeds the size limit.
@@ -230,30 +236,30 @@ impl OffsetBook {
         bytes_max: usize,
         apply: impl FnOnce(&mut OffsetTable) -> Result<(), PrepareError>,
     ) -> Result<Change, PrepareError> {
-        if !self.is_settled() {
+        if !self.is_in_sync() {
             return Err(PrepareError::Unsettled);
         }
-        let before = self.ahead.clone();
-        let table = Arc::make_mut(&mut self.ahead);
-        let applied = apply(table).and_then(|()| {
+        let before = self.working.clone();
+        let table = Arc::make_mut(&mut self.working);
+        let result = apply(table).and_then(|()| {
             let fits = table.bytes <= bytes_max || table.bytes <= before.bytes;
             fits.then_some(()).ok_or(PrepareError::TooLarge)
         });
-        if let Err(error) = applied {
-            self.ahead = before;
+        if let Err(error) = result {
+            self.working = before;
             return Err(error);
         }
-        self.prepared.0 += 1;
-        Ok(self.prepared)
+        self.last_prepared.0 += 1;
+        Ok(self.last_prepared)
     }
 
     /// The change that a duplicate or no-op request must wait for: the last one it could observe.
     ///
     /// # Errors
     /// [`PrepareError::Unsettled`].
-    pub fn unchanged(&self) -> Result<Change, PrepareError> {
-        if self.is_settled() {
-            Ok(self.prepared)
+    pub fn last_change(&self) -> Result<Change, PrepareError> {
+        if self.is_in_sync() {
+            Ok(self.last_prepared)
         } else {
             Err(PrepareError::Unsettled)
         }
@@ -265,14 +271,14 @@ impl OffsetBook {
         offsets: Vec<NewOffset>,
         context: &CommitContext,
     ) -> Result<Change, PrepareError> {
-        let grows = size::of_new(&offsets) + context.membership.bytes();
-        self.prepare_bounded(grows, |table| {
+        let growth = size::of_new(&offsets) + context.membership.bytes();
+        self.prepare_bounded(growth, |table| {
             table.deleted = false;
             context.membership.record_in(table);
             let seq = table.take_seq();
             for new in offsets {
                 table.bind(&new.topic, new.topic_id);
-                let committed = Committed {
+                let committed = CommittedOffset {
                     offset: new.offset,
                     leader_epoch: new.leader_epoch,
                     metadata: new.metadata,
@@ -290,10 +296,11 @@ impl OffsetBook {
     /// Prepares the removal of offsets, staged ones too.
     pub fn delete(&mut self, keys: &[(Arc<str>, i32)]) -> Result<Change, PrepareError> {
         let exists = |(topic, partition): &&(Arc<str>, i32)| {
-            self.ahead.get(topic, *partition).is_some() || self.ahead.is_staged(topic, *partition)
+            self.working.get(topic, *partition).is_some()
+                || self.working.is_staged(topic, *partition)
         };
         if !keys.iter().any(|key| exists(&key)) {
-            return self.unchanged();
+            return self.last_change();
         }
         self.prepare_bounded(0, |table| {
             for (topic, partition) in keys {
@@ -307,18 +314,23 @@ impl OffsetBook {
     /// name and its ID at commit time, if known.
     pub fn purge(
         &mut self,
-        gone: impl Fn(&str, Option<Uuid>) -> bool,
+        is_deleted: impl Fn(&str, Option<Uuid>) -> bool,
     ) -> Result<Change, PrepareError> {
         let staged = self
-            .ahead
+            .working
             .staged
             .values()
             .flat_map(|txn| txn.offsets.keys());
-        let mut topics: Vec<Arc<str>> =
-            self.ahead.committed.keys().chain(staged).cloned().collect();
-        topics.retain(|topic| gone(topic, self.ahead.topic_ids.get(topic).copied()));
+        let mut topics: Vec<Arc<str>> = self
+            .working
+            .committed
+            .keys()
+            .chain(staged)
+            .cloned()
+            .collect();
+        topics.retain(|topic| is_deleted(topic, self.working.topic_ids.get(topic).copied()));
         if topics.is_empty() {
-            return self.unchanged();
+            return self.last_change();
         }
         self.prepare_bounded(0, |table| {
             for topic in &topics {
@@ -330,14 +342,14 @@ impl OffsetBook {
     /// Prepares the deletion of the group, including staged offsets. Transaction decisions are
     /// kept, because a TxnOffsetCommit of an ended transaction may still be in flight.
     pub fn delete_group(&mut self) -> Result<Change, PrepareError> {
-        if self.ahead.is_nothing() {
-            return self.unchanged();
+        if self.working.is_group_absent() {
+            return self.last_change();
         }
         self.prepare(|table| {
-            let applied = std::mem::take(&mut table.applied);
+            let last_decisions = std::mem::take(&mut table.last_decisions);
             *table = OffsetTable::from(TableParts {
-                deleted: applied.is_empty(),
-                applied,
+                deleted: last_decisions.is_empty(),
+                applied: last_decisions,
                 ..TableParts::default()
             });
             Ok(())
@@ -347,45 +359,45 @@ impl OffsetBook {
     /// Prepares a record that the group exists, even without offsets, so that after a restart its
     /// members are unknown members of an existing group. Returns `None` if that is already recorded
     /// or cannot be recorded now.
-    pub fn begin(&mut self, membership: &Membership) -> Option<Change> {
-        if !self.ahead.deleted && membership.is_recorded_in(&self.ahead) {
+    pub fn record_existence(&mut self, membership: &Membership) -> Option<Change> {
+        if !self.working.deleted && membership.is_recorded_in(&self.working) {
             return None;
         }
-        let begun = self.prepare(|table| {
+        let change = self.prepare(|table| {
             table.deleted = false;
             membership.record_in(table);
             Ok(())
         });
-        begun.ok()
+        change.ok()
     }
 
     /// Prepares a write of the membership summary, so that the time when the group became empty
     /// survives a restart. Returns `None` if it is unchanged, the group has no offsets, or it
     /// cannot be recorded now.
-    pub fn note_membership(&mut self, membership: &Membership) -> Option<Change> {
-        let nothing = self.ahead.deleted || self.ahead.has_no_offsets();
-        if nothing || membership.is_recorded_in(&self.ahead) {
+    pub fn record_membership(&mut self, membership: &Membership) -> Option<Change> {
+        let is_empty = self.working.deleted || self.working.has_no_offsets();
+        if is_empty || membership.is_recorded_in(&self.working) {
             return None;
         }
-        let noted = self.prepare(|table| {
+        let change = self.prepare(|table| {
             membership.record_in(table);
             Ok(())
         });
-        noted.ok()
+        change.ok()
     }
 
     /// Prepares a write of a completed generation, unless it is already stored or the group does
     /// not exist.
     pub(crate) fn record_generation(&mut self, generation: &Arc<Generation>, members: &Membership) {
-        if self.ahead.is_nothing() || self.ahead.generation.as_ref() == Some(generation) {
+        if self.working.is_group_absent() || self.working.generation.as_ref() == Some(generation) {
             return;
         }
-        let noted = self.prepare_bounded(members.bytes(), |table| {
+        let change = self.prepare_bounded(members.bytes(), |table| {
             members.record_in(table);
             (table.generation, table.roster) = (Some(generation.clone()), None);
         });
         // While the file is out of sync no SyncGroup succeeds, and the next one retries this.
-        noted.map(drop).unwrap_or_default();
+        change.map(drop).unwrap_or_default();
     }
 
     /// Prepares a write of a consumer group's epochs and members, its `roster`. Returns the change
@@ -396,11 +408,11 @@ impl OffsetBook {
         members: &Membership,
     ) -> Result<Change, PrepareError> {
         let has = |it: &OffsetTable| it.roster.as_ref().is_some_and(|it| Arc::ptr_eq(it, roster));
-        if self.is_settled() && has(&self.durable) {
-            return Ok(self.concluded);
+        if self.is_in_sync() && has(&self.durable) {
+            return Ok(self.last_completed);
         }
-        if has(&self.ahead) || (roster.members.is_empty() && self.ahead.is_nothing()) {
-            return self.unchanged();
+        if has(&self.working) || (roster.members.is_empty() && self.working.is_group_absent()) {
+            return self.last_change();
         }
         self.prepare_bounded(members.bytes(), |table| {
             table.deleted = false;
@@ -416,73 +428,73 @@ impl OffsetBook {
         partition: i32,
         require_stable: bool,
         topic_exists: impl Fn(&str, Option<Uuid>) -> bool,
-    ) -> Fetched<'_> {
+    ) -> OffsetLookup<'_> {
         if !topic_exists(topic, self.durable.topic_ids.get(topic).copied()) {
-            return Fetched::None;
+            return OffsetLookup::None;
         }
         if require_stable && self.durable.is_staged(topic, partition) {
-            return Fetched::Unstable;
+            return OffsetLookup::Unstable;
         }
         self.durable
             .get(topic, partition)
-            .map_or(Fetched::None, Fetched::Committed)
+            .map_or(OffsetLookup::None, OffsetLookup::Committed)
     }
 
     /// The image of the next write; `None` when there is nothing to write.
     pub fn image(&self) -> Option<Image> {
         self.must_write().then(|| Image {
-            table: self.ahead.clone(),
-            change: self.prepared,
+            table: self.working.clone(),
+            change: self.last_prepared,
         })
     }
 
     /// Records that the image is durable.
-    pub fn written(&mut self, image: &Image) {
+    pub fn on_write_succeeded(&mut self, image: &Image) {
         self.durable = image.table.clone();
-        self.concluded = self.concluded.max(image.change);
-        self.file_state = FileState::Settled;
+        self.last_completed = self.last_completed.max(image.change);
+        self.file_state = FileState::InSync;
     }
 
     /// Records a write that definitely failed, and discards all prepared changes, including those
     /// after the image. Returns the last completed change.
-    pub fn not_written(&mut self) -> Change {
-        if self.file_state == FileState::Settled {
+    pub fn on_write_failed(&mut self) -> Change {
+        if self.file_state == FileState::InSync {
             self.drop_prepared();
         }
-        self.concluded
+        self.last_completed
     }
 
     /// Records a write with an unknown outcome. Every change up to the returned one may or may not
     /// be durable.
-    pub fn maybe_written(&mut self) -> Change {
+    pub fn on_write_uncertain(&mut self) -> Change {
         self.drop_prepared();
         self.file_state = FileState::MustRead;
-        self.concluded
+        self.last_completed
     }
 
     fn drop_prepared(&mut self) {
-        self.ahead = self.durable.clone();
-        self.concluded = self.prepared;
+        self.working = self.durable.clone();
+        self.last_completed = self.last_prepared;
     }
 
     /// Installs the table that was read from the file.
-    pub fn reloaded(&mut self, table: OffsetTable) {
+    pub fn on_read(&mut self, table: OffsetTable) {
         self.file_state = match self.file_state {
-            FileState::Unread => FileState::Settled,
+            FileState::Unread => FileState::InSync,
             FileState::MustRead => FileState::MustWrite,
-            FileState::Settled | FileState::MustWrite => return,
+            FileState::InSync | FileState::MustWrite => return,
         };
         self.durable = Arc::new(table);
-        self.ahead = self.durable.clone();
+        self.working = self.durable.clone();
     }
 
     /// Whether the group has no stored state and nothing to write.
     pub fn is_blank(&self) -> bool {
-        self.durable.is_nothing() && self.is_settled() && !self.must_write()
+        self.durable.is_group_absent() && self.is_in_sync() && !self.must_write()
     }
 
     /// Whether any transaction decisions are recorded. They are needed to reject late commits.
-    pub fn remembers(&self) -> bool {
-        !self.durable.applied.is_empty() || !self.ahead.applied.is_empty()
+    pub fn has_decisions(&self) -> bool {
+        !self.durable.last_decisions.is_empty() || !self.working.last_decisions.is_empty()
     }
 }

@@ -120,7 +120,7 @@ impl Model {
             }
             model.staged.insert(id.0, (open.txn_seq, offsets));
         }
-        let applied = table.applied().iter();
+        let applied = table.last_decisions().iter();
         model.applied = applied.map(|(id, last)| (id.0, last.txn_seq)).collect();
         model
     }
@@ -175,7 +175,7 @@ impl Harness {
                 let end = end(n.into(), 0, txn_seq, commit);
                 let decided = self.book.decide(end, 0).unwrap();
                 self.ahead.decide(n.into(), txn_seq, commit);
-                assert!(matches!(decided, Decided::With(_)));
+                assert!(matches!(decided, DecisionOutcome::With(_)));
             }
             Step::Late(n, t, p) => self.late(n, t, p),
             Step::Delete(t, p) => {
@@ -234,20 +234,20 @@ impl Harness {
                 let image = self.book.image();
                 self.write(true);
                 if let Some(image) = image {
-                    self.book.written(&image);
+                    self.book.on_write_succeeded(&image);
                 }
             }
             Step::Fail => {
-                self.book.not_written();
+                self.book.on_write_failed();
                 self.ahead = self.durable.clone();
             }
             Step::Unknown(happened) => {
                 self.write(happened);
-                self.book.maybe_written();
+                self.book.on_write_uncertain();
                 self.ahead = self.durable.clone();
-                self.book.reloaded(self.file.clone());
+                self.book.on_read(self.file.clone());
                 let image = self.book.image().unwrap();
-                self.book.written(&image);
+                self.book.on_write_succeeded(&image);
             }
             Step::Crash(happened) => {
                 self.write(happened);
@@ -266,10 +266,10 @@ impl Harness {
 
     fn check(&self) {
         assert_eq!(Model::of(self.book.durable()), self.durable);
-        assert_eq!(Model::of(self.book.ahead()), self.ahead);
+        assert_eq!(Model::of(self.book.working()), self.ahead);
         assert_eq!(self.book.durable(), &self.file);
-        let recounted = size::of_table(self.book.ahead());
-        assert_eq!(self.book.ahead().bytes(), recounted);
+        let recounted = size::of_table(self.book.working());
+        assert_eq!(self.book.working().bytes(), recounted);
         for t in 0..3 {
             for p in 0..2 {
                 self.check_key(&(topic(t), p));
@@ -286,9 +286,9 @@ impl Harness {
             .any(|(_, offsets)| offsets.contains_key(key));
         let plain = self.durable.committed.get(key).map(|(offset, _)| *offset);
         let fetch = |stable| match self.book.fetch(name, partition, stable, |_, _| true) {
-            Fetched::Committed(committed) => Ok(Some(committed.offset)),
-            Fetched::None => Ok(None),
-            Fetched::Unstable => Err(88),
+            OffsetLookup::Committed(committed) => Ok(Some(committed.offset)),
+            OffsetLookup::None => Ok(None),
+            OffsetLookup::Unstable => Err(88),
         };
         assert_eq!(fetch(false), Ok(plain));
         assert_eq!(fetch(true), if open { Err(88) } else { Ok(plain) });

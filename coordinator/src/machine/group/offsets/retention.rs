@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::table::{Committed, OffsetTable};
+use super::table::{CommittedOffset, OffsetTable};
 use super::{Change, OffsetBook, PrepareError, size};
 
 /// The membership summary that is stored in the group's file.
@@ -63,8 +63,8 @@ impl OffsetBook {
         group: Retention<'_>,
     ) -> Vec<(Arc<str>, i32)> {
         let mut keys = Vec::new();
-        for (topic, partitions) in self.ahead.committed() {
-            let base = |committed: &Committed| match group {
+        for (topic, partitions) in self.working.committed() {
+            let base = |committed: &CommittedOffset| match group {
                 Retention::EmptySince(since) => Some(since),
                 Retention::Simple => committed.commit_ms,
                 Retention::Stable(Some(subscribed)) if !subscribed.contains(topic) => {
@@ -76,10 +76,10 @@ impl OffsetBook {
                 let Some(base) = base(committed) else {
                     continue;
                 };
-                let at = committed
+                let expire_ms = committed
                     .expire_ms
                     .unwrap_or_else(|| base.saturating_add(period_ms));
-                if at <= now_ms && !self.ahead.is_staged(topic, *partition) {
+                if expire_ms <= now_ms && !self.working.is_staged(topic, *partition) {
                     keys.push((topic.clone(), *partition));
                 }
             }
@@ -102,7 +102,7 @@ impl OffsetBook {
             return should_delete.then(|| self.delete_group()).transpose();
         }
         let change = self.delete(&keys)?;
-        if memberless && self.ahead.has_no_offsets() {
+        if memberless && self.working.has_no_offsets() {
             return self.delete_group().map(Some);
         }
         Ok(Some(change))
@@ -110,9 +110,9 @@ impl OffsetBook {
 
     /// Whether the group exists but has no offsets and no recorded transaction decisions.
     fn exists_without_offsets(&self) -> bool {
-        let table = self.ahead();
-        let nothing = table.has_no_offsets() && table.applied().is_empty();
+        let table = self.working();
+        let is_empty = table.has_no_offsets() && table.last_decisions().is_empty();
         let existed = table.next_seq() > 0 || table.protocol_type().is_some();
-        nothing && existed && !table.is_deleted()
+        is_empty && existed && !table.is_deleted()
     }
 }

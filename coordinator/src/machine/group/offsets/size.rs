@@ -10,23 +10,23 @@ use super::table::{NewOffset, OffsetTable, StagedTxn};
 pub const BYTES_MAX: usize = 64 << 20;
 /// The size limit for transaction decisions, in bytes. It is higher because a transaction that
 /// staged nothing must still record its decision in a full table.
-pub(super) const DECIDED_BYTES_MAX: usize = BYTES_MAX + BYTES_MAX / 4;
+pub(super) const DECISION_BYTES_MAX: usize = BYTES_MAX + BYTES_MAX / 4;
 
 /// Digits, quotes, separators and field names of one entry, in all maps together.
 const ENTRY: usize = 192;
 /// The braces and field names of a file without entries.
 pub(super) const EMPTY: usize = 512;
 /// The record of a producer's last ended transaction: its `appliedTxn` and `appliedEpoch` entries.
-pub(super) const APPLIED: usize = 80;
+pub(super) const DECISION: usize = 80;
 
 /// Bytes of a JSON string without its quotes, as it is written.
 pub(crate) fn text(text: &str) -> usize {
-    let one = |c: char| match c {
+    let size = |c: char| match c {
         '"' | '\\' => 2,
         c if (c as u32) < 0x20 => 6,
         c => c.len_utf8(),
     };
-    text.chars().map(one).sum()
+    text.chars().map(size).sum()
 }
 
 /// The size of a committed offset: its key in up to six maps, plus its metadata.
@@ -36,23 +36,23 @@ pub(super) fn of_committed(topic: &str, metadata: &str) -> usize {
 
 /// The size of new committed or staged offsets, including their topic IDs.
 pub(super) fn of_new(offsets: &[NewOffset]) -> usize {
-    let one = |new: &NewOffset| of_committed(&new.topic, &new.metadata) + of_topic_id(&new.topic);
-    offsets.iter().map(one).sum()
+    let size = |new: &NewOffset| of_committed(&new.topic, &new.metadata) + of_topic_id(&new.topic);
+    offsets.iter().map(size).sum()
 }
 
 /// The bytes that `offsets` add. `old_metadata` looks up the offset that each replaces.
 pub(super) fn growth<'a>(
     offsets: &[NewOffset],
-    before: impl Fn(&NewOffset) -> Option<&'a Arc<str>>,
+    old_metadata: impl Fn(&NewOffset) -> Option<&'a Arc<str>>,
 ) -> usize {
-    let one = |new: &NewOffset| {
-        let takes = of_committed(&new.topic, &new.metadata);
-        before(new).map_or_else(
-            || takes + of_topic_id(&new.topic),
-            |before| takes.saturating_sub(of_committed(&new.topic, before)),
+    let size = |new: &NewOffset| {
+        let bytes = of_committed(&new.topic, &new.metadata);
+        old_metadata(new).map_or_else(
+            || bytes + of_topic_id(&new.topic),
+            |old_metadata| bytes.saturating_sub(of_committed(&new.topic, old_metadata)),
         )
     };
-    offsets.iter().map(one).sum()
+    offsets.iter().map(size).sum()
 }
 
 /// A staged offset counts at its committed size, so that the commit always fits in the file.
@@ -70,7 +70,7 @@ pub(super) fn of_protocol_type(protocol_type: Option<&str>) -> usize {
 
 /// The size of an open transaction without its offsets, including its future decision record.
 pub(super) fn of_txn_header(transactional_id: &str) -> usize {
-    ENTRY + APPLIED + text(transactional_id)
+    ENTRY + DECISION + text(transactional_id)
 }
 
 /// The size of an open transaction, including its offsets and future decision record.
@@ -93,7 +93,7 @@ pub(super) fn of_table(table: &OffsetTable) -> usize {
     EMPTY
         + committed.sum::<usize>()
         + table.staged.values().map(of_txn).sum::<usize>()
-        + table.applied.len() * APPLIED
+        + table.last_decisions.len() * DECISION
         + table
             .topic_ids
             .keys()

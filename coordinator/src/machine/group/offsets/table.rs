@@ -14,7 +14,7 @@ use crate::machine::group::consumer::Roster;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedOffset {
     /// The offset, as the client gave it.
     pub offset: i64,
     /// Leader epoch of the record before it; `None` when the client gave none.
@@ -66,7 +66,7 @@ impl StagedTxn {
 
 /// A producer's last committed or aborted transaction, kept to detect late and duplicate requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Applied {
+pub struct LastDecision {
     /// The epoch of its records. `None` in older files, where only `txn_seq` is compared.
     pub epoch: Option<ProducerEpoch>,
     /// Number of the transaction.
@@ -75,12 +75,12 @@ pub struct Applied {
     pub touched_ms: i64,
 }
 
-impl Applied {
+impl LastDecision {
     /// Whether a transaction is decided: it is this one, or an earlier one.
     pub fn covers(&self, number: TxnNumber) -> bool {
         let txn_seq = self.txn_seq;
-        let of = |epoch| TxnNumber { epoch, txn_seq } >= number;
-        self.epoch.map_or(txn_seq >= number.txn_seq, of)
+        let with_epoch = |epoch| TxnNumber { epoch, txn_seq } >= number;
+        self.epoch.map_or(txn_seq >= number.txn_seq, with_epoch)
     }
 }
 
@@ -104,10 +104,10 @@ pub struct NewOffset {
 /// The offsets of a group at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetTable {
-    pub(super) committed: BTreeMap<Arc<str>, BTreeMap<i32, Committed>>,
+    pub(super) committed: BTreeMap<Arc<str>, BTreeMap<i32, CommittedOffset>>,
     /// At most one open transaction of a producer.
     pub(super) staged: BTreeMap<ProducerId, StagedTxn>,
-    pub(super) applied: BTreeMap<ProducerId, Applied>,
+    pub(super) last_decisions: BTreeMap<ProducerId, LastDecision>,
     pub(super) topic_ids: BTreeMap<Arc<str>, Uuid>,
     pub(super) next_seq: u64,
     pub(super) protocol_type: Option<Arc<str>>,
@@ -126,11 +126,11 @@ pub struct OffsetTable {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TableParts {
     /// Committed offsets by topic and partition.
-    pub committed: BTreeMap<Arc<str>, BTreeMap<i32, Committed>>,
+    pub committed: BTreeMap<Arc<str>, BTreeMap<i32, CommittedOffset>>,
     /// Open transactions by producer.
     pub staged: BTreeMap<ProducerId, StagedTxn>,
     /// The last decided transaction of each producer.
-    pub applied: BTreeMap<ProducerId, Applied>,
+    pub applied: BTreeMap<ProducerId, LastDecision>,
     /// The ids that topics had when offsets were committed to them.
     pub topic_ids: BTreeMap<Arc<str>, Uuid>,
     /// The next commit number.
@@ -154,7 +154,7 @@ impl From<TableParts> for OffsetTable {
         let mut table = Self {
             committed: parts.committed,
             staged: parts.staged,
-            applied: parts.applied,
+            last_decisions: parts.applied,
             topic_ids: parts.topic_ids,
             next_seq: parts.next_seq,
             protocol_type: parts.protocol_type,
@@ -171,7 +171,7 @@ impl From<TableParts> for OffsetTable {
 
 impl OffsetTable {
     /// Committed offsets by topic and partition.
-    pub fn committed(&self) -> &BTreeMap<Arc<str>, BTreeMap<i32, Committed>> {
+    pub fn committed(&self) -> &BTreeMap<Arc<str>, BTreeMap<i32, CommittedOffset>> {
         &self.committed
     }
 
@@ -181,8 +181,13 @@ impl OffsetTable {
     }
 
     /// The last decided transaction of each producer.
-    pub fn applied(&self) -> &BTreeMap<ProducerId, Applied> {
-        &self.applied
+    pub fn last_decisions(&self) -> &BTreeMap<ProducerId, LastDecision> {
+        &self.last_decisions
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn applied(&self) -> &BTreeMap<ProducerId, LastDecision> {
+        self.last_decisions()
     }
 
     /// The ids that topics had when offsets were committed to them.
@@ -217,9 +222,14 @@ impl OffsetTable {
 
     /// Whether the group never had an offset or a member, or was deleted. The table may still
     /// record transaction decisions.
+    pub fn is_group_absent(&self) -> bool {
+        let never_used = self.next_seq == 0 && self.protocol_type.is_none();
+        self.deleted || (self.has_no_offsets() && never_used)
+    }
+
+    #[doc(hidden)] // Released name.
     pub fn is_nothing(&self) -> bool {
-        let never = self.next_seq == 0 && self.protocol_type.is_none();
-        self.deleted || (self.has_no_offsets() && never)
+        self.is_group_absent()
     }
 
     /// Upper bound of the length of the group's file, bytes.
@@ -228,7 +238,7 @@ impl OffsetTable {
     }
 
     /// One committed offset.
-    pub fn get(&self, topic: &str, partition: i32) -> Option<&Committed> {
+    pub fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         self.committed.get(topic)?.get(&partition)
     }
 
@@ -260,7 +270,7 @@ impl OffsetTable {
         self.bytes += size::of_topic_id(topic);
     }
 
-    pub(super) fn put(&mut self, topic: &Arc<str>, partition: i32, committed: Committed) {
+    pub(super) fn put(&mut self, topic: &Arc<str>, partition: i32, committed: CommittedOffset) {
         self.bytes += size::of_committed(topic, &committed.metadata);
         let partitions = self.committed.entry(topic.clone()).or_default();
         if let Some(old) = partitions.insert(partition, committed) {
@@ -328,15 +338,15 @@ impl OffsetTable {
         self.staged.insert(id, txn);
     }
 
-    pub(super) fn set_applied(&mut self, id: ProducerId, applied: Applied) {
-        if self.applied.insert(id, applied).is_none() {
-            self.bytes += size::APPLIED;
+    pub(super) fn set_last_decision(&mut self, id: ProducerId, decision: LastDecision) {
+        if self.last_decisions.insert(id, decision).is_none() {
+            self.bytes += size::DECISION;
         }
     }
 
-    pub(super) fn remove_applied(&mut self, id: ProducerId) {
-        if self.applied.remove(&id).is_some() {
-            self.bytes -= size::APPLIED;
+    pub(super) fn remove_last_decision(&mut self, id: ProducerId) {
+        if self.last_decisions.remove(&id).is_some() {
+            self.bytes -= size::DECISION;
         }
     }
 

@@ -54,15 +54,15 @@ fn all(_: &str, _: Option<Uuid>) -> bool {
 
 pub(super) fn write(book: &mut OffsetBook) {
     if let Some(image) = book.image() {
-        book.written(&image);
+        book.on_write_succeeded(&image);
     }
 }
 
 fn committed(book: &OffsetBook, topic: &str, partition: i32, stable: bool) -> Option<i64> {
     match book.fetch(topic, partition, stable, all) {
-        Fetched::Committed(committed) => Some(committed.offset),
-        Fetched::None => None,
-        Fetched::Unstable => Some(-88),
+        OffsetLookup::Committed(committed) => Some(committed.offset),
+        OffsetLookup::None => None,
+        OffsetLookup::Unstable => Some(-88),
     }
 }
 
@@ -76,15 +76,15 @@ fn commit_is_visible_only_once_durable() {
     let mut book = OffsetBook::default();
     let change = book.commit(vec![new("t", 0, 5)], &context(9)).unwrap();
     assert_eq!(committed(&book, "t", 0, false), None);
-    assert!(!book.is_concluded(change));
+    assert!(!book.is_completed(change));
     let image = book.image().unwrap();
     let later = book.commit(vec![new("t", 0, 6)], &context(9)).unwrap();
-    book.written(&image);
-    assert!(book.is_concluded(change) && !book.is_concluded(later));
+    book.on_write_succeeded(&image);
+    assert!(book.is_completed(change) && !book.is_completed(later));
     assert_eq!(committed(&book, "t", 0, false), Some(5));
     write(&mut book);
-    assert!(book.is_concluded(later) && book.image().is_none());
-    let Fetched::Committed(found) = book.fetch("t", 0, true, all) else {
+    assert!(book.is_completed(later) && book.image().is_none());
+    let OffsetLookup::Committed(found) = book.fetch("t", 0, true, all) else {
         panic!("nothing");
     };
     assert_eq!(
@@ -101,9 +101,9 @@ fn failed_write_discards_all_prepared_changes() {
     write(&mut book);
     book.commit(vec![new("t", 0, 6)], &context(9)).unwrap();
     let last = book.commit(vec![new("t", 1, 1)], &context(9)).unwrap();
-    assert_eq!(book.not_written(), last);
+    assert_eq!(book.on_write_failed(), last);
     assert_eq!(book.image().map(|image| image.change), None);
-    assert_eq!(book.ahead(), book.durable());
+    assert_eq!(book.working(), book.durable());
     assert_eq!(committed(&book, "t", 0, false), Some(5));
 }
 
@@ -112,18 +112,18 @@ fn after_a_write_of_unknown_outcome_the_file_is_read_and_written_again() {
     let mut book = OffsetBook::default();
     book.commit(vec![new("t", 0, 5)], &context(9)).unwrap();
     let image = book.image().unwrap();
-    book.maybe_written();
+    book.on_write_uncertain();
     assert!(book.must_read() && book.image().is_none());
     let rejected = book.commit(vec![new("t", 0, 6)], &context(9));
     assert_eq!(rejected, Err(PrepareError::Unsettled));
     // The file shows that the write was applied.
-    book.reloaded(OffsetTable::clone(&image.table));
-    assert!(!book.is_settled());
+    book.on_read(OffsetTable::clone(&image.table));
+    assert!(!book.is_in_sync());
     let again = book.image().unwrap();
-    book.not_written();
-    assert!(book.must_write() && !book.is_settled());
-    book.written(&again);
-    assert!(book.is_settled());
+    book.on_write_failed();
+    assert!(book.must_write() && !book.is_in_sync());
+    book.on_write_succeeded(&again);
+    assert!(book.is_in_sync());
     assert_eq!(committed(&book, "t", 0, false), Some(5));
 }
 
@@ -152,7 +152,7 @@ fn staged_offsets_are_unstable_and_win_only_over_earlier_commits() {
     let again = book.decide(end(7, 0, 1, true), 20).unwrap();
     assert!(matches!(
         (decided, again),
-        (Decided::With(_), Decided::With(_))
+        (DecisionOutcome::With(_), DecisionOutcome::With(_))
     ));
     assert!(book.image().is_none());
     assert_eq!(committed(&book, "t", 1, true), Some(2));
@@ -163,7 +163,7 @@ fn staged_offsets_are_unstable_and_win_only_over_earlier_commits() {
     assert_eq!(earlier, Err(StageError::EarlierOpen));
     assert_eq!(
         book.decide(end(7, 0, 3, true), 20),
-        Ok(Decided::EarlierOpen)
+        Ok(DecisionOutcome::EarlierOpen)
     );
     // An abort drops the staged offsets.
     book.decide(end(7, 0, 2, false), 20).unwrap();
@@ -214,7 +214,7 @@ fn offsets_staged_before_slot_repair_are_dropped_by_a_newer_epoch() {
     for number in [11, 8, 21] {
         let mut book = before();
         let decided = book.decide(end(7, 9, number, true), 20);
-        assert!(matches!(decided, Ok(Decided::With(_))), "{number}");
+        assert!(matches!(decided, Ok(DecisionOutcome::With(_))), "{number}");
         write(&mut book);
         assert_eq!(committed(&book, "t", 0, true), None, "{number}");
         assert!(book.durable().topic_ids().is_empty());
@@ -237,15 +237,15 @@ fn recreated_topic_inherits_no_offsets() {
     let alive = |of: Uuid| move |_: &str, known: Option<Uuid>| known.is_none_or(|id| id == of);
     assert!(matches!(
         book.fetch("t", 0, false, alive(id(2))),
-        Fetched::None
+        OffsetLookup::None
     ));
     assert!(matches!(
         book.fetch("t", 2, true, alive(id(2))),
-        Fetched::None
+        OffsetLookup::None
     ));
     assert!(matches!(
         book.fetch("t", 0, false, alive(id(1))),
-        Fetched::Committed(_)
+        OffsetLookup::Committed(_)
     ));
     let again = NewOffset {
         topic_id: id(2),
@@ -324,7 +324,7 @@ fn offset_expiry_depends_on_group_state() {
     assert!(book.expire(9000, 100, simple).unwrap().is_some());
     write(&mut book);
     // Only the transaction decision remains.
-    assert!(book.is_blank() && book.remembers());
+    assert!(book.is_blank() && book.has_decisions());
     assert_eq!(book.expire(9000, 100, simple), Ok(None));
 }
 
@@ -355,17 +355,20 @@ fn membership_summary_is_stored_with_the_offsets() {
         ..context(9)
     };
     book.commit(vec![new("t", 0, 5)], &committed).unwrap();
-    assert_eq!(book.note_membership(&members), None);
+    assert_eq!(book.record_membership(&members), None);
     let empty = Membership {
         empty_since_ms: Some(77),
         ..members
     };
-    assert!(book.note_membership(&empty).is_some());
-    assert_eq!(book.ahead().empty_since_ms(), Some(77));
+    assert!(book.record_membership(&empty).is_some());
+    assert_eq!(book.working().empty_since_ms(), Some(77));
     // A commit with unknown membership keeps the stored summary.
     book.commit(vec![new("t", 0, 6)], &context(80)).unwrap();
-    assert_eq!(book.ahead().empty_since_ms(), Some(77));
-    assert_eq!(book.ahead().protocol_type().map(|p| &**p), Some("consumer"));
+    assert_eq!(book.working().empty_since_ms(), Some(77));
+    assert_eq!(
+        book.working().protocol_type().map(|p| &**p),
+        Some("consumer")
+    );
 }
 
 #[test]
@@ -380,12 +383,12 @@ fn commit_over_the_file_size_limit_is_rejected() {
     for n in 0..63 {
         book.commit(vec![long(n)], &context(9)).unwrap();
     }
-    let before = book.ahead().clone();
+    let before = book.working().clone();
     assert_eq!(
         book.commit(vec![long(63)], &context(9)),
         Err(PrepareError::TooLarge)
     );
-    assert_eq!(book.ahead(), &before);
+    assert_eq!(book.working(), &before);
     assert!(book.delete(&[("t".into(), 0)]).is_ok());
     assert!(book.commit(vec![long(63)], &context(9)).is_ok());
 }
@@ -393,7 +396,7 @@ fn commit_over_the_file_size_limit_is_rejected() {
 #[test]
 fn commits_copy_the_table_once_per_write() {
     let mut book = OffsetBook::default();
-    let table = |book: &OffsetBook| std::ptr::from_ref(book.ahead());
+    let table = |book: &OffsetBook| std::ptr::from_ref(book.working());
     book.commit(vec![new("t", 0, 5)], &context(9)).unwrap();
     let first = table(&book);
     for partition in 1..100 {
@@ -409,7 +412,7 @@ fn commits_copy_the_table_once_per_write() {
     book.delete(&[("t".into(), 0)]).unwrap();
     book.purge(|_, _| true).unwrap();
     assert_eq!(table(&book), second);
-    assert_eq!(book.ahead().bytes(), OffsetTable::default().bytes());
+    assert_eq!(book.working().bytes(), OffsetTable::default().bytes());
 }
 
 #[test]
@@ -420,11 +423,11 @@ fn group_with_members_exists_without_offsets() {
     };
     let mut book = OffsetBook::default();
     assert!(book.is_blank());
-    assert!(book.begin(&members).is_some());
-    assert!(book.begin(&members).is_none(), "prepared once");
+    assert!(book.record_existence(&members).is_some());
+    assert!(book.record_existence(&members).is_none(), "prepared once");
     write(&mut book);
     assert!(!book.is_blank());
-    assert!(book.begin(&members).is_none(), "written once");
+    assert!(book.record_existence(&members).is_none(), "written once");
     // The first retention check after the last member leaves deletes the group.
     assert_eq!(book.expire(9, 1_000, Retention::Changing), Ok(None));
     assert_eq!(book.expire(9, 1_000, Retention::Stable(None)), Ok(None));
@@ -435,7 +438,7 @@ fn group_with_members_exists_without_offsets() {
     let empty = book.expire(9, 1_000, Retention::EmptySince(9));
     assert_eq!(empty, Ok(None), "deleted once");
     // A deleted group can be recreated.
-    assert!(book.begin(&members).is_some());
+    assert!(book.record_existence(&members).is_some());
     write(&mut book);
     assert!(!book.durable().is_deleted() && !book.is_blank());
 }
@@ -486,23 +489,23 @@ fn transaction_decision_is_recorded_for_a_missing_group() {
     staged.delete_group().unwrap();
     for mut book in [OffsetBook::default(), deleted, staged] {
         write(&mut book);
-        assert!(book.is_blank() && !book.remembers());
+        assert!(book.is_blank() && !book.has_decisions());
         book.decide(end(7, 0, 1, false), 100).unwrap();
         write(&mut book);
         // The group still appears not to exist.
-        assert!(book.is_blank() && book.remembers());
+        assert!(book.is_blank() && book.has_decisions());
         let late = book.stage(&txn(7, 0, 1), vec![new("t", 0, 5)], &NO_MEMBERS);
         assert_eq!(late, Err(StageError::Decided));
         // The decision also survives recreating and deleting the group.
         book.commit(vec![new("t", 0, 6)], &facts).unwrap();
         book.delete_group().unwrap();
         write(&mut book);
-        assert!(book.is_blank() && book.remembers());
+        assert!(book.is_blank() && book.has_decisions());
         let late = book.stage(&txn(7, 0, 1), vec![new("t", 0, 5)], &NO_MEMBERS);
         assert_eq!(late, Err(StageError::Decided));
         assert!(book.forget_decisions(100).is_none());
         assert!(book.forget_decisions(101).is_some());
         write(&mut book);
-        assert!(book.durable().is_deleted() && !book.remembers());
+        assert!(book.durable().is_deleted() && !book.has_decisions());
     }
 }

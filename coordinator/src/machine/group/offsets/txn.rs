@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
-use super::table::{Applied, Committed, NewOffset, OffsetTable, StagedOffset, StagedTxn};
+use super::table::{
+    CommittedOffset, LastDecision, NewOffset, OffsetTable, StagedOffset, StagedTxn,
+};
 use super::{Change, Membership, OffsetBook, PrepareError, size};
 
 /// The transaction that offsets are staged for.
@@ -84,7 +86,7 @@ pub enum StageError {
 
 /// The result of applying a transaction's decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Decided {
+pub enum DecisionOutcome {
     /// It takes effect with this change, which may be an earlier one.
     With(Change),
     /// An earlier transaction of the producer is not decided yet: nothing was done.
@@ -95,14 +97,14 @@ impl OffsetBook {
     /// An upper bound on the bytes that staging these offsets adds. They are stored in addition to
     /// committed offsets, and replace those that the same transaction has already staged.
     pub fn staged_growth(&self, txn: &NewTxn, offsets: &[NewOffset]) -> usize {
-        let open = self.ahead.staged.get(&txn.producer_id);
+        let open = self.working.staged.get(&txn.producer_id);
         let open = open.filter(|open| open.number() == txn.number());
         let header = open.map_or_else(|| size::of_txn_header(&txn.transactional_id), |_| 0);
-        let grows = size::growth(offsets, |new| {
-            let known = open?.offsets.get(&new.topic)?.get(&new.partition)?;
-            Some(&known.metadata)
+        let growth = size::growth(offsets, |new| {
+            let existing = open?.offsets.get(&new.topic)?.get(&new.partition)?;
+            Some(&existing.metadata)
         });
-        header + grows
+        header + growth
     }
 
     /// Stages offsets for an open transaction, dropping any staged under a lower epoch. A
@@ -115,10 +117,10 @@ impl OffsetBook {
         membership: &Membership,
     ) -> Result<Change, StageError> {
         let (id, number) = (txn.producer_id, txn.number());
-        if self.has_applied(id, number) {
+        if self.is_decided(id, number) {
             return Err(StageError::Decided);
         }
-        match self.ahead.staged.get(&id).map(StagedTxn::number) {
+        match self.working.staged.get(&id).map(StagedTxn::number) {
             Some(open) if open > number && open.txn_seq > number.txn_seq => {
                 return Err(StageError::Decided);
             }
@@ -127,7 +129,7 @@ impl OffsetBook {
             _ => {}
         }
         if offsets.is_empty() {
-            return Ok(self.unchanged()?);
+            return Ok(self.last_change()?);
         }
         let change = self.prepare(|table| {
             table.deleted = false;
@@ -141,54 +143,54 @@ impl OffsetBook {
     /// Prepares the end of a transaction: commits or drops its staged offsets, and drops any of a
     /// lower epoch. A duplicate changes nothing. The decision is recorded even if nothing is staged
     /// or the group does not exist, so that a late TxnOffsetCommit is rejected.
-    pub fn decide(&mut self, end: TxnEnd, now_ms: i64) -> Result<Decided, PrepareError> {
+    pub fn decide(&mut self, end: TxnEnd, now_ms: i64) -> Result<DecisionOutcome, PrepareError> {
         let (id, number) = (end.producer_id, end.number);
-        if self.has_applied(id, number) {
-            return self.unchanged().map(Decided::With);
+        if self.is_decided(id, number) {
+            return self.last_change().map(DecisionOutcome::With);
         }
-        let open = self.ahead.staged.get(&id).map(StagedTxn::number);
+        let open = self.working.staged.get(&id).map(StagedTxn::number);
         if open.is_some_and(|open| open.precedes(number)) {
-            return Ok(Decided::EarlierOpen);
+            return Ok(DecisionOutcome::EarlierOpen);
         }
-        let change = self.prepare_with_limit(size::DECIDED_BYTES_MAX, |table| {
+        let change = self.prepare_with_limit(size::DECISION_BYTES_MAX, |table| {
             table.deleted = false;
             let ended = open.filter(|open| *open <= number);
             if let Some(open) = ended.and_then(|_| table.take_staged(id)) {
                 let commit = end.commit && open.number() == number;
                 finish(table, open, commit, now_ms);
             }
-            let applied = Applied {
+            let decision = LastDecision {
                 epoch: Some(number.epoch),
                 txn_seq: number.txn_seq,
                 touched_ms: now_ms,
             };
-            table.set_applied(id, applied);
+            table.set_last_decision(id, decision);
             Ok(())
         });
-        change.map(Decided::With)
+        change.map(DecisionOutcome::With)
     }
 
-    fn has_applied(&self, id: ProducerId, number: TxnNumber) -> bool {
-        let last = self.ahead.applied.get(&id);
+    fn is_decided(&self, id: ProducerId, number: TxnNumber) -> bool {
+        let last = self.working.last_decisions.get(&id);
         last.is_some_and(|last| last.covers(number))
     }
 
     /// Prepares the removal of decisions from before `before_ms`, the cutoff for producer ID
     /// expiration. Returns `None` if no change was prepared.
     pub fn forget_decisions(&mut self, before_ms: i64) -> Option<Change> {
-        let old = |(id, last): (&ProducerId, &Applied)| {
-            let open = self.ahead.staged.contains_key(id);
+        let old = |(id, last): (&ProducerId, &LastDecision)| {
+            let open = self.working.staged.contains_key(id);
             (last.touched_ms < before_ms && !open).then_some(*id)
         };
-        let old: Vec<ProducerId> = self.ahead.applied.iter().filter_map(old).collect();
+        let old: Vec<ProducerId> = self.working.last_decisions.iter().filter_map(old).collect();
         if old.is_empty() {
             return None;
         }
-        let forgotten = self.prepare(|table| {
+        let change = self.prepare(|table| {
             for id in old {
-                table.remove_applied(id);
+                table.remove_last_decision(id);
             }
-            if table.applied.is_empty() && table.is_nothing() {
+            if table.last_decisions.is_empty() && table.is_group_absent() {
                 *table = OffsetTable {
                     deleted: true,
                     ..OffsetTable::default()
@@ -196,7 +198,7 @@ impl OffsetBook {
             }
             Ok(())
         });
-        forgotten.ok()
+        change.ok()
     }
 }
 
@@ -242,11 +244,13 @@ fn stage_in(table: &mut OffsetTable, txn: &NewTxn, offsets: Vec<NewOffset>) {
 fn finish(table: &mut OffsetTable, open: StagedTxn, commit: bool, now_ms: i64) {
     for (topic, partitions) in open.offsets {
         for (partition, staged) in partitions {
-            let committed = table.get(&topic, partition).and_then(|known| known.seq);
-            if !commit || committed.is_some_and(|seq| seq >= staged.seq) {
+            let committed_seq = table
+                .get(&topic, partition)
+                .and_then(|existing| existing.seq);
+            if !commit || committed_seq.is_some_and(|seq| seq >= staged.seq) {
                 continue;
             }
-            let won = Committed {
+            let offset = CommittedOffset {
                 offset: staged.offset,
                 leader_epoch: staged.leader_epoch,
                 metadata: staged.metadata,
@@ -254,7 +258,7 @@ fn finish(table: &mut OffsetTable, open: StagedTxn, commit: bool, now_ms: i64) {
                 expire_ms: None,
                 seq: Some(staged.seq),
             };
-            table.put(&topic, partition, won);
+            table.put(&topic, partition, offset);
         }
         table.drop_unused_topic_id(&topic);
     }

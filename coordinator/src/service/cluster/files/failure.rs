@@ -7,7 +7,7 @@ use store_adapter::volume::VolumePath;
 use store_adapter::volume::owned::OwnedError;
 
 use super::Files;
-use crate::service::cluster::corruption::Failure;
+use crate::service::cluster::corruption::WriteFailure;
 use crate::service::cluster::error::is_disk_full;
 
 /// How long a failure is reported if nothing writes its file again.
@@ -17,13 +17,13 @@ impl Files {
     /// Records the outcome of a write. A takeover, corruption and a full disk are reported
     /// elsewhere.
     pub(super) fn record_write(&self, path: &VolumePath, outcome: &Result<(), OwnedError>) {
-        let mut latest = self.corruption_log.failure.lock();
+        let mut latest = self.corruption_log.write_failure.lock();
         match outcome {
             Ok(()) => drop(latest.take_if(|failure| failure.path == *path)),
             Err(OwnedError::Stale | OwnedError::Damaged { .. }) => {}
             Err(error) if is_disk_full(error) => {}
             Err(error) => {
-                *latest = Some(Failure {
+                *latest = Some(WriteFailure {
                     path: path.clone(),
                     cause: error.to_string(),
                     at: self.clock.monotonic(),
@@ -34,8 +34,8 @@ impl Files {
 
     /// The file and the cause of a recent failure.
     pub(in crate::service::cluster) fn failed_write(&self) -> Option<String> {
-        let failure = self.corruption_log.failure.lock();
-        let Failure { path, cause, at } = failure.as_ref()?;
+        let failure = self.corruption_log.write_failure.lock();
+        let WriteFailure { path, cause, at } = failure.as_ref()?;
         (self.clock.monotonic() < *at + REPORTED_FOR).then(|| format!("{path}: {cause}"))
     }
 }

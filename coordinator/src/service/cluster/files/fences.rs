@@ -26,7 +26,7 @@ pub struct VolumeFenceFiles {
     claim: Arc<Claim>,
     view: watch::Receiver<Arc<ClusterView>>,
     /// For each other broker: the bytes last read, and the last content that parsed.
-    seen: Mutex<BTreeMap<BrokerId, (Bytes, Arc<FencesFile>)>>,
+    cache: Mutex<BTreeMap<BrokerId, (Bytes, Arc<FencesFile>)>>,
 }
 
 impl VolumeFenceFiles {
@@ -39,7 +39,7 @@ impl VolumeFenceFiles {
             files,
             claim,
             view,
-            seen: Mutex::default(),
+            cache: Mutex::default(),
         }
     }
 
@@ -49,7 +49,7 @@ impl VolumeFenceFiles {
 
     /// The other brokers that may have a file. Includes every broker in the assignment, because a
     /// directory listing may be stale while opening a file is not.
-    async fn brokers(&self) -> BTreeSet<BrokerId> {
+    async fn other_brokers(&self) -> BTreeSet<BrokerId> {
         let view = self.view.borrow().clone();
         let listed = view.assignment.brokers.iter().map(|broker| broker.id);
         let mut brokers: BTreeSet<BrokerId> = listed.collect();
@@ -81,26 +81,29 @@ impl VolumeFenceFiles {
                 return;
             }
         };
-        let before = self.seen.lock().get(&broker).cloned();
-        if before.as_ref().is_some_and(|(seen, _)| *seen == bytes) {
+        let cached = self.cache.lock().get(&broker).cloned();
+        if cached
+            .as_ref()
+            .is_some_and(|(old_bytes, _)| *old_bytes == bytes)
+        {
             return;
         }
         let file = match format::decode::<FencesFile>(&bytes) {
             Ok(file) => Arc::new(file),
             Err(error) => {
-                let why = error.to_string();
+                let reason = error.to_string();
                 let reported = self
                     .files
-                    .report_corrupt(&path, why, Some(bytes.clone()))
+                    .report_corrupt(&path, reason, Some(bytes.clone()))
                     .await;
                 tracing::debug!(
                     error = %reported,
                     "keeping the broker's last known producer fences"
                 );
-                before.map(|(_, file)| file).unwrap_or_default()
+                cached.map(|(_, file)| file).unwrap_or_default()
             }
         };
-        self.seen.lock().insert(broker, (bytes, file));
+        self.cache.lock().insert(broker, (bytes, file));
     }
 }
 
@@ -123,11 +126,11 @@ impl FenceFiles for VolumeFenceFiles {
 
     fn others(&self) -> BoxFuture<'_, Vec<(BrokerId, Arc<FencesFile>)>> {
         Box::pin(async move {
-            for broker in self.brokers().await {
+            for broker in self.other_brokers().await {
                 self.reload(broker).await;
             }
-            let seen = self.seen.lock();
-            let known = seen.iter();
+            let cache = self.cache.lock();
+            let known = cache.iter();
             known
                 .map(|(broker, (_, file))| (*broker, file.clone()))
                 .collect()

@@ -14,10 +14,10 @@ pub(super) struct GroupNames {
     /// Pairs of (lowercase name, actual name).
     names: BTreeSet<(String, String)>,
     /// Whether the directory has been listed. A later listing may be older than `names`.
-    pub(super) listed: bool,
+    pub(super) is_listed: bool,
     /// Hash slots of group IDs that this broker has taken over since the last listing. Their
     /// previous owners may have changed the files.
-    pub(super) claimed: BTreeSet<u32>,
+    pub(super) new_slots: BTreeSet<u32>,
 }
 
 fn key(name: &str) -> (String, String) {

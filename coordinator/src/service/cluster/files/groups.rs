@@ -21,7 +21,7 @@ use crate::volume::layout::{self, OffsetsName};
 #[derive(Debug)]
 pub struct VolumeGroupFiles {
     files: Files,
-    owned: OwnedFiles,
+    owned_files: OwnedFiles,
     /// Distinguishes this process from earlier ones with the same broker ID.
     instance: u64,
     /// At most one claim per slot.
@@ -30,17 +30,21 @@ pub struct VolumeGroupFiles {
 }
 
 impl VolumeGroupFiles {
-    pub(in crate::service::cluster) fn new(files: Files, owned: OwnedFiles, instance: u64) -> Self {
+    pub(in crate::service::cluster) fn new(
+        files: Files,
+        owned_files: OwnedFiles,
+        instance: u64,
+    ) -> Self {
         Self {
             files,
-            owned,
+            owned_files,
             instance,
             claims: Mutex::default(),
             names: Mutex::default(),
         }
     }
 
-    fn claimed(&self, slot: u32) -> Result<Arc<Claim>, GroupFileError> {
+    fn require_claim(&self, slot: u32) -> Result<Arc<Claim>, GroupFileError> {
         let claims = self.claims.lock();
         claims.get(&slot).cloned().ok_or(GroupFileError::Stale)
     }
@@ -51,17 +55,20 @@ impl VolumeGroupFiles {
             broker: self.files.broker,
             instance: self.instance,
         };
-        let claim = self.owned.take_over(Area::GroupSlot(slot), owner).await?;
-        let written = claim.written().await?;
+        let claim = self
+            .owned_files
+            .take_over(Area::GroupSlot(slot), owner)
+            .await?;
+        let written = claim.written_targets().await?;
         self.claims.lock().insert(slot, Arc::new(claim));
         let dir = layout::offsets_dir();
         let written = written.iter().filter(|path| path.parent() == dir);
         let written = written.map(VolumePath::file_name);
         let mut names = self.names.lock();
-        if names.listed {
+        if names.is_listed {
             // Another broker may have changed this slot's files, so the cached names are stale.
             names.retain(|name| slot_of(name) != Some(slot));
-            names.claimed.insert(slot);
+            names.new_slots.insert(slot);
         }
         Ok(written
             .inspect(|name| names.insert(name))
@@ -90,8 +97,8 @@ impl VolumeGroupFiles {
                 return Ok((layout::offsets_path(group, number), number));
             }
         }
-        let why = "every possible name for the group's offsets file is marked for deletion";
-        Err(GroupFileError::NotApplied(why.to_owned()))
+        let reason = "every possible name for the group's offsets file is marked for deletion";
+        Err(GroupFileError::NotApplied(reason.to_owned()))
     }
 
     async fn load(
@@ -107,15 +114,15 @@ impl VolumeGroupFiles {
         slot: u32,
         group: &str,
     ) -> Result<Option<GroupOffsetsFile>, GroupFileError> {
-        let claim = self.claimed(slot)?;
+        let claim = self.require_claim(slot)?;
         let (path, _) = self.path_of(&claim, group).await?;
         let Some(file) = self.load(&claim, &path).await.map_err(file_error)? else {
             return Ok(None);
         };
         match &file.group {
             Some(stored_id) if stored_id != group => {
-                let why = format!("the file belongs to group {stored_id:?}");
-                let error = self.files.report_corrupt(&path, why, None).await;
+                let reason = format!("the file belongs to group {stored_id:?}");
+                let error = self.files.report_corrupt(&path, reason, None).await;
                 Err(file_error(error))
             }
             _ => Ok(Some(file)),
@@ -136,13 +143,13 @@ impl GroupFiles for VolumeGroupFiles {
         Box::pin(async move {
             let names = self.files.list_uncached(&layout::offsets_dir()).await;
             let names = names.map_err(|error| GroupFileError::NotApplied(error.to_string()))?;
-            let mut known = self.names.lock();
-            let is_first = !std::mem::replace(&mut known.listed, true);
-            let claimed = std::mem::take(&mut known.claimed);
+            let mut cache = self.names.lock();
+            let is_first = !std::mem::replace(&mut cache.is_listed, true);
+            let new_slots = std::mem::take(&mut cache.new_slots);
             // For other slots, the cached names may be newer than this listing.
             for entry in &names {
-                if is_first || slot_of(&entry.name).is_some_and(|slot| claimed.contains(&slot)) {
-                    known.insert(&entry.name);
+                if is_first || slot_of(&entry.name).is_some_and(|slot| new_slots.contains(&slot)) {
+                    cache.insert(&entry.name);
                 }
             }
             Ok(names
@@ -158,7 +165,7 @@ impl GroupFiles for VolumeGroupFiles {
         name: &'a str,
     ) -> BoxFuture<'a, Result<Option<String>, GroupFileError>> {
         Box::pin(async move {
-            let claim = self.claimed(slot)?;
+            let claim = self.require_claim(slot)?;
             let path = layout::offsets_dir().join(name);
             if claim.is_condemned(&path).await.map_err(file_error)? {
                 return Ok(None);
@@ -172,9 +179,9 @@ impl GroupFiles for VolumeGroupFiles {
             {
                 return Ok(Some(group));
             }
-            let why = "the file name does not match the group id in the file".to_owned();
+            let reason = "the file name does not match the group id in the file".to_owned();
             Err(file_error(
-                self.files.report_corrupt(&path, why, None).await,
+                self.files.report_corrupt(&path, reason, None).await,
             ))
         })
     }
@@ -193,7 +200,7 @@ impl GroupFiles for VolumeGroupFiles {
         group: &'a str,
     ) -> BoxFuture<'a, Result<(), GroupFileError>> {
         Box::pin(async move {
-            let claim = self.claimed(slot)?;
+            let claim = self.require_claim(slot)?;
             let (path, number) = self.path_of(&claim, group).await?;
             if number + 1 == layout::OFFSETS_NAMES {
                 // Never condemn the last name: the group would have none left.
@@ -212,7 +219,7 @@ impl GroupFiles for VolumeGroupFiles {
         file: GroupOffsetsFile,
     ) -> BoxFuture<'a, Result<(), GroupFileError>> {
         Box::pin(async move {
-            let claim = self.claimed(slot)?;
+            let claim = self.require_claim(slot)?;
             let (path, _) = self.path_of(&claim, group).await?;
             let bytes = super::encode(&path, &file).map_err(file_error)?;
             let replaced = claim.replace_reusing(&path, bytes).await;

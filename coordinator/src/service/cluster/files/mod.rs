@@ -49,9 +49,15 @@ impl Files {
         let bytes = match claim.read(path, T::LEN_MAX).await {
             Ok(None) => return Ok(None),
             Ok(Some(bytes)) => bytes,
-            Err(OwnedError::Damaged { path: at, why }) => {
-                self.report(at.clone(), why.clone(), None);
-                return Err(OwnedError::Damaged { path: at, why });
+            Err(OwnedError::Damaged {
+                path: corrupt_path,
+                why: reason,
+            }) => {
+                self.report(corrupt_path.clone(), reason.clone(), None);
+                return Err(OwnedError::Damaged {
+                    path: corrupt_path,
+                    why: reason,
+                });
             }
             Err(error) => return Err(error),
         };
@@ -67,7 +73,7 @@ impl Files {
     pub(super) async fn report_corrupt(
         &self,
         path: &VolumePath,
-        why: String,
+        reason: String,
         bytes: Option<bytes::Bytes>,
     ) -> OwnedError {
         let copy = match bytes {
@@ -80,14 +86,14 @@ impl Files {
                 }
             },
         };
-        self.report(path.to_string(), why.clone(), copy);
+        self.report(path.to_string(), reason.clone(), copy);
         let path = path.to_string();
-        OwnedError::Damaged { path, why }
+        OwnedError::Damaged { path, why: reason }
     }
 
     /// Reports a corrupt file that belongs to the log store. Only JSON files are copied to
     /// quarantine, because journals are too large.
-    pub(super) async fn report_corrupt_store_file(&self, path: &str, why: String) {
+    pub(super) async fn report_corrupt_store_file(&self, path: &str, reason: String) {
         let root = VolumePath::root();
         let path = path.split('/').fold(root, |dir, name| dir.join(name));
         let bytes = if path.file_name().strip_suffix(".json").is_some() {
@@ -102,7 +108,7 @@ impl Files {
             None
         };
         // The caller already has this error from the store.
-        let _reported: OwnedError = self.report_corrupt(&path, why, bytes).await;
+        let _reported: OwnedError = self.report_corrupt(&path, reason, bytes).await;
     }
 
     async fn quarantine(
@@ -118,10 +124,10 @@ impl Files {
         quarantine.copy(&self.corruption_log, path, bytes).await
     }
 
-    fn report(&self, path: String, why: String, copy: Option<String>) {
+    fn report(&self, path: String, reason: String, copy: Option<String>) {
         self.corruption_log.report(CorruptFile {
             path,
-            why,
+            why: reason,
             copy,
             found_ms: self.clock.wall_ms(),
         });
@@ -171,9 +177,9 @@ impl Files {
 
 /// Encodes `value` for the file at `path` and appends the checksum.
 fn encode<T: Format>(path: &VolumePath, value: &T) -> Result<bytes::Bytes, OwnedError> {
-    let invalid = |why| OwnedError::Damaged {
+    let invalid = |reason| OwnedError::Damaged {
         path: path.to_string(),
-        why,
+        why: reason,
     };
     let bytes = with_checksum(&format::encode(value).map_err(|error| invalid(error.to_string()))?);
     if bytes.len() as u64 > T::LEN_MAX {

@@ -44,7 +44,7 @@ pub enum PartitionFile {
 /// Reads and writes the files of the partitions that this broker leads.
 #[derive(Debug)]
 pub(in crate::service::cluster) struct PartitionStore {
-    owned: OwnedFiles,
+    owned_files: OwnedFiles,
     broker: BrokerId,
     instance: u64,
     /// At most one claim per shard.
@@ -53,10 +53,10 @@ pub(in crate::service::cluster) struct PartitionStore {
 
 /// A partition that this broker leads.
 #[derive(Debug)]
-struct LedPartition {
+struct LocalPartition {
     /// The directory of its topic.
     dir: String,
-    id: Uuid,
+    topic_id: Uuid,
     partition: u32,
     shard: ShardId,
     epoch: OwnerEpoch,
@@ -64,28 +64,28 @@ struct LedPartition {
 
 impl PartitionStore {
     pub(in crate::service::cluster) fn new(
-        owned: OwnedFiles,
+        owned_files: OwnedFiles,
         broker: BrokerId,
         instance: u64,
     ) -> Self {
         Self {
-            owned,
+            owned_files,
             broker,
             instance,
             claims: BTreeMap::new(),
         }
     }
 
-    fn led_partition(&self, view: &ClusterView, log: LogId) -> Result<LedPartition, NodeError> {
+    fn local_partition(&self, view: &ClusterView, log: LogId) -> Result<LocalPartition, NodeError> {
         let topic = view.topics.by_id(log.topic).ok_or(NodeError::NotLeader)?;
         let shard = topic.shard(log.partition).ok_or(NodeError::NotLeader)?;
         let owner = view.assignment.shard(shard).ok_or(NodeError::NotLeader)?;
         if owner.broker != self.broker {
             return Err(NodeError::NotLeader);
         }
-        Ok(LedPartition {
+        Ok(LocalPartition {
             dir: view.topics.dirs.dir(&topic.name).to_owned(),
-            id: topic.id,
+            topic_id: topic.id,
             partition: log.partition,
             shard,
             epoch: OwnerEpoch {
@@ -97,20 +97,22 @@ impl PartitionStore {
 
     /// Returns the claim on a shard's files. Reuses the store's claim if it has one.
     async fn claim(&mut self, shard: ShardId, epoch: OwnerEpoch) -> Result<&Claim, OwnedError> {
-        let known = self.claims.get(&shard).map(Claim::epoch);
-        if known != Some(epoch) {
+        let claimed_epoch = self.claims.get(&shard).map(Claim::epoch);
+        if claimed_epoch != Some(epoch) {
             let area = Area::Shard(shard);
             let owner = CurrentOwner {
                 epoch,
                 broker: self.broker,
                 instance: self.instance,
             };
-            let claim = match self.owned.present_owner(area).await {
-                Ok(Some(present)) if present == owner => self.owned.attach(area, owner).await?,
+            let claim = match self.owned_files.current_owner(area).await {
+                Ok(Some(current_owner)) if current_owner == owner => {
+                    self.owned_files.attach(area, owner).await?
+                }
                 // Shard owner files are not synced, so a power cut may have torn the previous
                 // owner's. A takeover relies only on the claim files.
                 Ok(_) | Err(OwnedError::Damaged { .. }) => {
-                    self.owned.take_over(area, owner).await?
+                    self.owned_files.take_over(area, owner).await?
                 }
                 Err(error) => return Err(error),
             };
@@ -126,26 +128,26 @@ impl PartitionStore {
         view: &ClusterView,
         log: LogId,
     ) -> Result<PartitionContent, NodeError> {
-        let led = self.led_partition(view, log)?;
-        let claim = self.claim(led.shard, led.epoch).await?;
-        let paths = PartitionPaths::of(&led);
+        let local = self.local_partition(view, log)?;
+        let claim = self.claim(local.shard, local.epoch).await?;
+        let paths = PartitionPaths::of(&local);
         Ok(PartitionContent {
             manifest: read(files, claim, &paths.manifest, |found: &Manifest| {
-                found.topic_id.is_none_or(|id| id == led.id)
+                found.topic_id.is_none_or(|id| id == local.topic_id)
             })
             .await?,
             producer_state: read(
                 files,
                 claim,
                 &paths.producer_state,
-                |found: &ProducerSnapshot| found.topic_id.is_none_or(|id| id == led.id),
+                |found: &ProducerSnapshot| found.topic_id.is_none_or(|id| id == local.topic_id),
             )
             .await?,
             txn_index: read(
                 files,
                 claim,
                 &paths.txn_index,
-                |found: &TxnIndexSnapshot| found.topic_id.is_none_or(|id| id == led.id),
+                |found: &TxnIndexSnapshot| found.topic_id.is_none_or(|id| id == local.topic_id),
             )
             .await?,
         })
@@ -159,18 +161,18 @@ impl PartitionStore {
         log: LogId,
         file: PartitionFile,
     ) -> Result<(), NodeError> {
-        let led = self.led_partition(view, log)?;
-        let claim = self.claim(led.shard, led.epoch).await?;
-        let paths = PartitionPaths::of(&led);
-        let dir = layout::partition_dir(&led.dir, led.partition);
+        let local = self.local_partition(view, log)?;
+        let claim = self.claim(local.shard, local.epoch).await?;
+        let paths = PartitionPaths::of(&local);
+        let dir = layout::partition_dir(&local.dir, local.partition);
         let created = files.volume.create_dir_all(&dir).await;
         created.map_err(OwnedError::NotApplied)?;
         match file {
             PartitionFile::Manifest(mut next) => {
-                next.topic_id = Some(led.id);
+                next.topic_id = Some(local.topic_id);
                 let old: Option<Manifest> =
                     read(files, claim, &paths.manifest, |found: &Manifest| {
-                        found.topic_id.is_none_or(|id| id == led.id)
+                        found.topic_id.is_none_or(|id| id == local.topic_id)
                     })
                     .await?;
                 if let Some(old) = old {
@@ -183,12 +185,12 @@ impl PartitionStore {
                 files.replace(claim, &paths.manifest, &next).await?;
             }
             PartitionFile::ProducerState(mut snapshot) => {
-                snapshot.topic_id = Some(led.id);
+                snapshot.topic_id = Some(local.topic_id);
                 let path = &paths.producer_state;
                 files.replace(claim, path, &snapshot).await?;
             }
             PartitionFile::TxnIndex(mut snapshot) => {
-                snapshot.topic_id = Some(led.id);
+                snapshot.topic_id = Some(local.topic_id);
                 files.replace(claim, &paths.txn_index, &snapshot).await?;
             }
         }
@@ -203,12 +205,12 @@ struct PartitionPaths {
 }
 
 impl PartitionPaths {
-    fn of(led: &LedPartition) -> Self {
-        let topic = || led.dir.clone();
+    fn of(local: &LocalPartition) -> Self {
+        let topic = || local.dir.clone();
         Self {
-            manifest: StateFile::Manifest(topic(), led.partition).path(),
-            producer_state: StateFile::ProducerState(topic(), led.partition).path(),
-            txn_index: StateFile::TxnIndex(topic(), led.partition).path(),
+            manifest: StateFile::Manifest(topic(), local.partition).path(),
+            producer_state: StateFile::ProducerState(topic(), local.partition).path(),
+            txn_index: StateFile::TxnIndex(topic(), local.partition).path(),
         }
     }
 }
@@ -219,7 +221,7 @@ async fn read<T: Format>(
     files: &Files,
     claim: &Claim,
     path: &VolumePath,
-    current: impl Fn(&T) -> bool,
+    is_same_topic: impl Fn(&T) -> bool,
 ) -> Result<Option<T>, OwnedError> {
     match files.volume.open(path).await {
         Ok(file) if file.size().await.map_err(OwnedError::NotApplied)? == 0 => return Ok(None),
@@ -227,7 +229,7 @@ async fn read<T: Format>(
         Err(error) => return Err(OwnedError::NotApplied(error)),
     }
     match files.read(claim, path).await {
-        Ok(found) => Ok(found.filter(current)),
+        Ok(found) => Ok(found.filter(is_same_topic)),
         Err(OwnedError::Damaged { .. }) => Ok(None),
         Err(error) => Err(error),
     }

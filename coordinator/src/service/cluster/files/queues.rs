@@ -43,9 +43,9 @@ pub struct VolumeQueueFiles {
     /// Brokers whose queue directory is known to exist.
     created_dirs: Mutex<BTreeSet<BrokerId>>,
     /// Entries that this process has written durably, with their transaction sequence numbers.
-    written: Mutex<BTreeSet<(QueueName, u64)>>,
+    written_entries: Mutex<BTreeSet<(QueueName, u64)>>,
     /// The last entry selected from this broker's queue. The next poll resumes after it.
-    last: Mutex<Option<VolumePath>>,
+    poll_cursor: Mutex<Option<VolumePath>>,
     /// Polls since this broker's queue last held a file.
     empty_polls: AtomicU64,
 }
@@ -68,8 +68,8 @@ impl VolumeQueueFiles {
             slots,
             view,
             created_dirs: Mutex::default(),
-            written: Mutex::default(),
-            last: Mutex::default(),
+            written_entries: Mutex::default(),
+            poll_cursor: Mutex::default(),
             empty_polls: AtomicU64::new(0),
         }
     }
@@ -87,12 +87,12 @@ impl VolumeQueueFiles {
             Err(error) => return Err(error),
         };
         let decoded = format::decode::<MarkerQueueFile>(&bytes);
-        let why = match decoded {
+        let reason = match decoded {
             Ok(file) if file.producer_id == pid.0 => return Ok(ReadOutcome::File(file)),
             Ok(file) => format!("the file belongs to producer {}", file.producer_id),
             Err(error) => error.to_string(),
         };
-        self.files.report_corrupt(path, why, Some(bytes)).await;
+        self.files.report_corrupt(path, reason, Some(bytes)).await;
         Ok(ReadOutcome::Corrupt)
     }
 
@@ -104,7 +104,7 @@ impl VolumeQueueFiles {
         entry: &MarkerQueueFile,
     ) -> Result<(), QueueFileError> {
         let key = entry.txn_seq.map(|txn_seq| (name, txn_seq));
-        let known = key.filter(|key| self.written.lock().contains(key));
+        let known = key.filter(|key| self.written_entries.lock().contains(key));
         if let Some((_, txn_seq)) = known {
             let is_intact = self.is_queued_or_done(name, txn_seq, entry).await;
             if is_intact.map_err(unavailable)? {
@@ -112,7 +112,7 @@ impl VolumeQueueFiles {
             }
         }
         self.write_entry(name, entry).await?;
-        let mut known = self.written.lock();
+        let mut known = self.written_entries.lock();
         if known.len() >= WRITTEN_MAX {
             known.clear();
         }
@@ -193,13 +193,13 @@ impl VolumeQueueFiles {
 
     async fn own_entries(&self) -> Result<Vec<ReceivedEntry>, VolumeError> {
         let dir = layout::marker_queue_dir(self.files.broker);
-        let looks_empty = match self.files.volume.list(&dir).await {
+        let cached_empty = match self.files.volume.list(&dir).await {
             // No entry was ever queued for this broker. If that is stale, the next poll finds it.
             Err(VolumeError::NotFound { .. }) => return Ok(Vec::new()),
             listed => listed?.is_empty(),
         };
         let polls = self.empty_polls.fetch_add(1, Ordering::Relaxed);
-        if looks_empty && polls > IDLE_POLLS && !polls.is_multiple_of(IDLE_POLLS) {
+        if cached_empty && polls > IDLE_POLLS && !polls.is_multiple_of(IDLE_POLLS) {
             return Ok(Vec::new());
         }
         let listed = self.files.list_uncached(&dir).await?;
@@ -232,7 +232,7 @@ impl VolumeQueueFiles {
             |path: &VolumePath| matches!(StateFile::parse(path), Some(StateFile::MarkerQueue(..)));
         let mut paths: Vec<VolumePath> = paths.filter(is_entry).collect();
         paths.sort();
-        let mut last = self.last.lock();
+        let mut last = self.poll_cursor.lock();
         let seen = |path: &VolumePath| last.as_ref().is_some_and(|last| path <= last);
         let first = paths.partition_point(seen);
         paths.rotate_left(first);
@@ -242,7 +242,7 @@ impl VolumeQueueFiles {
     }
 
     /// Acknowledges an entry, unless its file now holds work that `received` did not include.
-    async fn set_done(&self, received: &ReceivedEntry) -> Result<(), VolumeError> {
+    async fn acknowledge(&self, received: &ReceivedEntry) -> Result<(), VolumeError> {
         let own = self.files.broker;
         let entry = StateFile::MarkerQueue(own, received.pid, received.record_epoch).path();
         match self.read(&entry, received.pid).await? {
@@ -253,7 +253,7 @@ impl VolumeQueueFiles {
                 }
             }
             // The entry is gone, so a rename could only affect the producer's next entry.
-            ReadOutcome::Missing => return self.slots.owned.sync_dir(&entry.parent()).await,
+            ReadOutcome::Missing => return self.slots.owned_files.sync_dir(&entry.parent()).await,
             ReadOutcome::Corrupt => {}
         }
         match received.file.txn_seq {
@@ -269,7 +269,7 @@ impl VolumeQueueFiles {
                 }
             }
         }
-        self.slots.owned.sync_dir(&entry.parent()).await
+        self.slots.owned_files.sync_dir(&entry.parent()).await
     }
 
     async fn entry_status(
@@ -284,7 +284,7 @@ impl VolumeQueueFiles {
         match self.read(&done, name.pid).await? {
             ReadOutcome::File(file) if file.is_same_decision(wanted) => {
                 // The caller drops state based on this file, so it must survive a power cut.
-                self.slots.owned.sync_dir(&done.parent()).await?;
+                self.slots.owned_files.sync_dir(&done.parent()).await?;
                 return Ok(QueueEntryStatus::Done(Box::new(file)));
             }
             ReadOutcome::File(file) => {
@@ -313,7 +313,7 @@ impl VolumeQueueFiles {
             Err(VolumeError::NotFound { .. }) => return Ok(Vec::new()),
             queues => queues?,
         };
-        let mut found = Vec::new();
+        let mut files = Vec::new();
         for queue in queues.iter().filter(|queue| queue.is_dir) {
             let dir = root.join(&queue.name);
             for entry in self.files.volume.list(&dir).await? {
@@ -337,16 +337,16 @@ impl VolumeQueueFiles {
                     pid,
                     record_epoch,
                 };
-                found.push(ListedFile { name, done, file });
+                files.push(ListedFile { name, done, file });
             }
         }
-        Ok(found)
+        Ok(files)
     }
 
     async fn unlink(&self, path: &VolumePath) -> Result<(), QueueFileError> {
         let removed = self.files.remove_if_exists(path).await;
         removed.map_err(unavailable)?;
-        let synced = self.slots.owned.sync_dir(&path.parent()).await;
+        let synced = self.slots.owned_files.sync_dir(&path.parent()).await;
         synced.map_err(unavailable)
     }
 }
@@ -415,7 +415,7 @@ impl QueueFiles for VolumeQueueFiles {
         &'a self,
         received: &'a ReceivedEntry,
     ) -> BoxFuture<'a, Result<(), QueueFileError>> {
-        Box::pin(async move { self.set_done(received).await.map_err(unavailable) })
+        Box::pin(async move { self.acknowledge(received).await.map_err(unavailable) })
     }
 
     /// Returns the entry's status.
@@ -437,7 +437,7 @@ impl QueueFiles for VolumeQueueFiles {
         txn_seq: u64,
     ) -> BoxFuture<'_, Result<(), QueueFileError>> {
         Box::pin(async move {
-            self.written.lock().remove(&(name, txn_seq));
+            self.written_entries.lock().remove(&(name, txn_seq));
             self.unlink(&done_path(name, txn_seq)).await
         })
     }

@@ -104,8 +104,8 @@ impl TopicFiles {
             why: error.to_string(),
         })?;
         let draft = self.claim.begin_private().await?;
-        let filled = draft.file().write_at(0, &[with_checksum(&bytes)]).await;
-        if let Err(error) = filled {
+        let outcome = draft.file().write_at(0, &[with_checksum(&bytes)]).await;
+        if let Err(error) = outcome {
             self.claim.abandon(draft).await;
             return Err(OwnedError::NotApplied(error));
         }
@@ -143,7 +143,7 @@ impl TopicFiles {
             };
             let age_ms = now_ms.saturating_sub(tombstone.deleted_ms);
             if age_ms > TOMBSTONE_RETENTION_MS && self.is_tombstone_redundant(&tombstone).await? {
-                self.claim.forget(&path).await?;
+                self.claim.remove_unfenced(&path).await?;
             }
         }
         Ok(deleted)
@@ -192,9 +192,9 @@ impl TopicFiles {
         let file: TopicIdFile = match self.files.read(&self.claim, &path).await {
             Ok(Some(file)) => file,
             Ok(None) if known.is_assigned(name) => {
-                let why =
+                let reason =
                     "the file is missing, but the topic is in the cluster assignment".to_owned();
-                self.files.report_corrupt(&path, why, None).await;
+                self.files.report_corrupt(&path, reason, None).await;
                 return Ok(LoadedTopic::Corrupt);
             }
             Ok(None) => return Ok(LoadedTopic::Absent),
@@ -211,14 +211,14 @@ impl TopicFiles {
         }
         let same_id = known.topics.by_id(file.topic_id);
         let same_id = same_id.filter(|same_id| *same_id.name != *name);
-        let why = match (&file.name, same_id) {
+        let reason = match (&file.name, same_id) {
             (Some(stored_name), _) if stored_name != name => {
                 format!("the file belongs to topic {stored_name:?}")
             }
             (_, Some(same_id)) => format!("topic {:?} has the same topic id", same_id.name),
             _ => return self.build_topic(name, file).await,
         };
-        self.files.report_corrupt(&path, why, None).await;
+        self.files.report_corrupt(&path, reason, None).await;
         Ok(LoadedTopic::Corrupt)
     }
 
@@ -245,12 +245,12 @@ impl TopicFiles {
             None => self.count_partitions(name).await?,
         };
         if !(1..=TOPIC_PARTITIONS_MAX).contains(&partitions) {
-            let why = format!(
+            let reason = format!(
                 "the number of partitions must be between 1 and {TOPIC_PARTITIONS_MAX}, but is \
                  {partitions}"
             );
             let path = StateFile::TopicId(self.dir(name)).path();
-            self.files.report_corrupt(&path, why, None).await;
+            self.files.report_corrupt(&path, reason, None).await;
             return Ok(LoadedTopic::Corrupt);
         }
         let shards = match file.shards {
@@ -324,8 +324,8 @@ impl TopicFiles {
     ) -> Result<(), OwnedError> {
         let path = StateFile::TopicId(self.dir(name)).path();
         let Some(mut file) = self.files.read::<TopicIdFile>(&self.claim, &path).await? else {
-            let why = "the file is missing, but the topic exists".to_owned();
-            return Err(self.files.report_corrupt(&path, why, None).await);
+            let reason = "the file is missing, but the topic exists".to_owned();
+            return Err(self.files.report_corrupt(&path, reason, None).await);
         };
         file.partitions = Some(u32::try_from(shards.len()).unwrap_or(u32::MAX));
         file.shards = Some(shards.iter().map(|shard| shard.0).collect());
@@ -360,7 +360,7 @@ impl TopicFiles {
     }
 
     /// Checks that this process is still the controller.
-    pub(in crate::service::cluster) async fn check(&self) -> Result<(), OwnedError> {
+    pub(in crate::service::cluster) async fn check_ownership(&self) -> Result<(), OwnedError> {
         self.claim.check().await
     }
 

@@ -20,7 +20,7 @@ use crate::volume::layout::StateFile;
 #[derive(Debug)]
 pub struct VolumeSlotFiles {
     files: Files,
-    pub(super) owned: OwnedFiles,
+    pub(super) owned_files: OwnedFiles,
     /// Distinguishes this process from earlier ones with the same broker ID.
     instance: u64,
     /// At most one claim per slot.
@@ -28,10 +28,14 @@ pub struct VolumeSlotFiles {
 }
 
 impl VolumeSlotFiles {
-    pub(in crate::service::cluster) fn new(files: Files, owned: OwnedFiles, instance: u64) -> Self {
+    pub(in crate::service::cluster) fn new(
+        files: Files,
+        owned_files: OwnedFiles,
+        instance: u64,
+    ) -> Self {
         Self {
             files,
-            owned,
+            owned_files,
             instance,
             claims: Mutex::default(),
         }
@@ -42,7 +46,7 @@ impl VolumeSlotFiles {
         self.claims.lock().get(&slot).cloned()
     }
 
-    fn claimed(&self, slot: u32) -> Result<Arc<Claim>, SlotFileError> {
+    fn require_claim(&self, slot: u32) -> Result<Arc<Claim>, SlotFileError> {
         self.claim_of(slot).ok_or(SlotFileError::Stale)
     }
 
@@ -53,26 +57,30 @@ impl VolumeSlotFiles {
             broker: self.files.broker,
             instance: self.instance,
         };
-        let claim = self.owned.take_over(Area::TxnSlot(slot), owner).await?;
+        let claim = self
+            .owned_files
+            .take_over(Area::TxnSlot(slot), owner)
+            .await?;
         let found: Option<TxnSlotFile> = self
             .files
             .read(&claim, &StateFile::TxnSlot(slot).path())
             .await?;
-        let previous = StateFile::TxnSlotPrevious(slot).path();
+        let backup_path = StateFile::TxnSlotPrevious(slot).path();
         if let Some(file) = &found {
             if let Some(id) = file.ids.keys().find(|id| !belongs_to_slot(id, slot)) {
                 // Fail before this file overwrites the previous generation, which a repair needs.
                 let path = StateFile::TxnSlot(slot).path();
-                let why = format!("transactional id {id:?} belongs to another slot");
-                return Err(self.files.report_corrupt(&path, why, None).await);
+                let reason = format!("transactional id {id:?} belongs to another slot");
+                return Err(self.files.report_corrupt(&path, reason, None).await);
             }
-            self.files.replace(&claim, &previous, file).await?;
+            self.files.replace(&claim, &backup_path, file).await?;
         } else {
-            let before: Option<TxnSlotFile> = self.files.read(&claim, &previous).await?;
-            if before.is_some() {
-                let why = "the file is missing, but a previous generation of it exists".to_owned();
+            let backup: Option<TxnSlotFile> = self.files.read(&claim, &backup_path).await?;
+            if backup.is_some() {
+                let reason =
+                    "the file is missing, but a previous generation of it exists".to_owned();
                 let path = StateFile::TxnSlot(slot).path();
-                return Err(self.files.report_corrupt(&path, why, None).await);
+                return Err(self.files.report_corrupt(&path, reason, None).await);
             }
         }
         self.claims.lock().insert(slot, Arc::new(claim));
@@ -91,7 +99,7 @@ impl SlotFiles for VolumeSlotFiles {
 
     fn load(&self, slot: u32) -> BoxFuture<'_, Result<TxnSlotFile, SlotFileError>> {
         Box::pin(async move {
-            let claim = self.claimed(slot)?;
+            let claim = self.require_claim(slot)?;
             let found = self
                 .files
                 .read(&claim, &StateFile::TxnSlot(slot).path())
@@ -102,14 +110,14 @@ impl SlotFiles for VolumeSlotFiles {
 
     fn check(&self, slot: u32) -> BoxFuture<'_, Result<(), SlotFileError>> {
         Box::pin(async move {
-            let claim = self.claimed(slot)?;
+            let claim = self.require_claim(slot)?;
             claim.check().await.map_err(file_error)
         })
     }
 
     fn replace(&self, slot: u32, text: SlotText) -> BoxFuture<'_, Result<(), SlotFileError>> {
         Box::pin(async move {
-            let claim = self.claimed(slot)?;
+            let claim = self.require_claim(slot)?;
             let path = StateFile::TxnSlot(slot).path();
             let replaced = claim.replace_reusing(&path, text.bytes().clone()).await;
             self.files.record_write(&path, &replaced);

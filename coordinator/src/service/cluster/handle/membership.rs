@@ -42,7 +42,7 @@ impl ClusterNode {
     pub fn set_peer_address(&self, address: String) {
         // A stopped broker needs no address.
         self.watcher_commands
-            .send(WatcherCommand::Peer(address))
+            .send(WatcherCommand::SetPeerAddress(address))
             .unwrap_or_default();
     }
 
@@ -63,9 +63,9 @@ impl ClusterNode {
     /// # Errors
     /// [`NodeError::NotLeader`] after a takeover; any other error if the owner is unknown.
     pub async fn confirm_owner(&self, area: Area, epoch: OwnerEpoch) -> Result<(), NodeError> {
-        let present = self.owners.read(area).await?;
-        let is_newer = present.is_some_and(|present| {
-            present.epoch > epoch || (present.epoch == epoch && present.broker != self.broker)
+        let owner = self.owners.read(area).await?;
+        let is_newer = owner.is_some_and(|owner| {
+            owner.epoch > epoch || (owner.epoch == epoch && owner.broker != self.broker)
         });
         if is_newer {
             return Err(NodeError::NotLeader);

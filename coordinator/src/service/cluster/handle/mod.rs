@@ -191,9 +191,14 @@ impl ClusterNode {
     }
 
     /// The partition's leader epoch; `None` if this broker is not its leader.
-    pub fn leads(&self, log: LogId) -> Option<LeaderEpoch> {
+    pub fn leader_epoch(&self, log: LogId) -> Option<LeaderEpoch> {
         let owner = self.view.borrow().leader(log)?;
         (owner.broker == self.broker).then(|| owner.leader_epoch())
+    }
+
+    #[doc(hidden)] // Released name.
+    pub fn leads(&self, log: LogId) -> Option<LeaderEpoch> {
+        self.leader_epoch(log)
     }
 
     /// The corrupt files found so far.
@@ -207,15 +212,20 @@ impl ClusterNode {
     }
 
     /// Reports a corrupt file found by the store. A JSON file is also copied to quarantine.
-    pub async fn report_damage(&self, path: &str, why: &str) {
-        let (path, why) = (path.to_owned(), why.to_owned());
+    pub async fn report_corruption(&self, path: &str, reason: &str) {
+        let (path, reason) = (path.to_owned(), reason.to_owned());
         if self
-            .request(|reply| Command::ReportCorrupt(path, why, reply))
+            .request(|reply| Command::ReportCorrupt(path, reason, reply))
             .await
             .is_none()
         {
             tracing::debug!("corruption not reported because the node has stopped");
         }
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn report_damage(&self, path: &str, reason: &str) {
+        self.report_corruption(path, reason).await;
     }
 
     /// The file in which this broker reserves blocks of producer IDs.
@@ -268,7 +278,7 @@ impl ClusterNode {
     /// Deletes a topic. On success the deletion is durable and visible in [`ClusterNode::view`].
     /// After `Unavailable` the outcome is unknown.
     pub async fn delete_topic(&self, id: Uuid) -> Result<(), TopicError> {
-        let result = self.request(|reply| Command::Delete(id, reply)).await;
+        let result = self.request(|reply| Command::DeleteTopic(id, reply)).await;
         result.unwrap_or(Err(TopicError::Stopped))
     }
 
@@ -297,9 +307,16 @@ impl ClusterNode {
 
     /// Finalizes feature levels; the caller validates them. On success they are durable and visible
     /// in [`ClusterNode::view`]. After `Unavailable` either the old or the new levels apply.
-    pub async fn finalize(&self, levels: Levels) -> Result<(), NodeError> {
-        let result = self.request(|reply| Command::Finalize(levels, reply)).await;
+    pub async fn finalize_features(&self, levels: Levels) -> Result<(), NodeError> {
+        let result = self
+            .request(|reply| Command::FinalizeFeatures(levels, reply))
+            .await;
         result.unwrap_or(Err(NodeError::Stopped))
+    }
+
+    #[doc(hidden)] // Released name.
+    pub async fn finalize(&self, levels: Levels) -> Result<(), NodeError> {
+        self.finalize_features(levels).await
     }
 
     /// Replaces the dynamic configs of the broker with ID `broker`, or the cluster-wide defaults if
@@ -364,7 +381,7 @@ async fn serve(context: NodeContext, started: oneshot::Sender<Result<ClusterNode
     };
     let (commands, queue) = mpsc::channel(COMMANDS_MAX);
     let (shared, claim) = (booted.shared, booted.claim);
-    let (files, owned, view) = (shared.files, shared.owned, shared.view.subscribe());
+    let (files, owned, view) = (shared.files, shared.owned_files, shared.view.subscribe());
     let instance = claim.epoch().instance;
     let txn_files = VolumeSlotFiles::new(files.clone(), owned.clone(), instance);
     let txn_files = Arc::new(txn_files);

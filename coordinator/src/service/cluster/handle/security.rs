@@ -9,7 +9,7 @@ use super::ClusterNode;
 use crate::machine::acl::Acl;
 use crate::service::cluster::error::NodeError;
 use crate::service::cluster::node::Command;
-use crate::service::cluster::security::{Change, Edit, SecurityView};
+use crate::service::cluster::security::{Edit, SecurityChange, SecurityView};
 use crate::service::cluster::watcher::WatcherCommand;
 use crate::volume::format::Credential;
 
@@ -38,7 +38,7 @@ impl ClusterNode {
         &self,
         edit: impl FnOnce(&mut BTreeSet<Acl>) -> R + Send + 'static,
     ) -> Result<R, NodeError> {
-        self.change_security(Change::Acls, edit).await
+        self.change_security(SecurityChange::Acls, edit).await
     }
 
     /// Like [`ClusterNode::change_acls`], for SCRAM credentials.
@@ -46,12 +46,13 @@ impl ClusterNode {
         &self,
         edit: impl FnOnce(&mut BTreeSet<Credential>) -> R + Send + 'static,
     ) -> Result<R, NodeError> {
-        self.change_security(Change::Credentials, edit).await
+        self.change_security(SecurityChange::Credentials, edit)
+            .await
     }
 
     async fn change_security<T, R: Send + 'static>(
         &self,
-        kind: fn(Edit<T>) -> Change,
+        kind: fn(Edit<T>) -> SecurityChange,
         edit: impl FnOnce(&mut BTreeSet<T>) -> R + Send + 'static,
     ) -> Result<R, NodeError> {
         let (reply, result) = oneshot::channel();

@@ -62,7 +62,7 @@ fn run_workload(world: &World, node: &ClusterNode, acked: &mut Acknowledged) -> 
     }
     for level in [1, 2] {
         let (caller, levels) = (node.clone(), Levels::from([("f".to_owned(), level)]));
-        let finalized = world.run(async move { caller.finalize(levels).await })?;
+        let finalized = world.run(async move { caller.finalize_features(levels).await })?;
         finalized.unwrap();
         acked.features = level.into();
     }

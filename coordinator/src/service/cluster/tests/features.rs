@@ -17,7 +17,7 @@ fn levels_are_durable_and_visible() {
     assert_eq!(*node.view().features, FinalizedFeatures::default());
     for (wanted, epoch) in [(2, 1), (2, 1), (0, 2), (1, 3)] {
         let caller = node.clone();
-        let done = world.run(async move { caller.finalize(level(wanted)).await });
+        let done = world.run(async move { caller.finalize_features(level(wanted)).await });
         assert_eq!(done, Some(Ok(())));
         let levels = level(wanted);
         let seen = FinalizedFeatures { levels, epoch };
@@ -39,6 +39,6 @@ fn a_stopped_node_finalizes_nothing() {
     let stopped = world.run(async move { caller.stop().await });
     assert_eq!(stopped, Some(Ok(())));
     let caller = node.clone();
-    let rejected = world.run(async move { caller.finalize(level(1)).await });
+    let rejected = world.run(async move { caller.finalize_features(level(1)).await });
     assert_eq!(rejected, Some(Err(NodeError::Stopped)));
 }

@@ -13,12 +13,14 @@ use tokio::sync::oneshot;
 use super::groups::{GroupBroker, file, site};
 use super::world::{Interrupt, InterruptMode, Site, host};
 use crate::machine::group::GroupError;
-use crate::machine::group::classic::{Caller, Join, Joined, Leaving, Protocol, Sync, SyncReply};
+use crate::machine::group::classic::{
+    Caller, Join, JoinSuccess, LeavingMember, Protocol, Sync, SyncReply,
+};
 use crate::service::groups::{GroupConfig, Reply};
 
 type SyncReceiver = oneshot::Receiver<SyncReply>;
 
-pub(super) fn caller(joined: &Joined) -> Caller<'_> {
+pub(super) fn caller(joined: &JoinSuccess) -> Caller<'_> {
     Caller {
         member_id: joined.member_id.as_str(),
         instance_id: None,
@@ -46,11 +48,11 @@ pub(super) fn new_member() -> Join {
 
 impl GroupBroker {
     /// Joins and syncs as the only member, which makes the group stable.
-    pub(super) fn join_alone(&self, group: &str) -> Joined {
+    pub(super) fn join_alone(&self, group: &str) -> JoinSuccess {
         self.join_as(group, new_member())
     }
 
-    fn join_as(&self, group: &str, join: Join) -> Joined {
+    fn join_as(&self, group: &str, join: Join) -> JoinSuccess {
         let joined = self.join(group, join);
         self.world
             .run(self.sync(group, &joined))
@@ -60,7 +62,7 @@ impl GroupBroker {
         joined
     }
 
-    fn join(&self, group: &str, join: Join) -> Joined {
+    fn join(&self, group: &str, join: Join) -> JoinSuccess {
         match self.groups.join(group, join) {
             Reply::Now(reply) => reply.unwrap(),
             Reply::Later(reply) => self.world.run(reply).unwrap().unwrap().unwrap(),
@@ -68,7 +70,7 @@ impl GroupBroker {
     }
 
     /// Sends SyncGroup. A leader assigns only to itself.
-    fn sync(&self, group: &str, joined: &Joined) -> SyncReceiver {
+    fn sync(&self, group: &str, joined: &JoinSuccess) -> SyncReceiver {
         let leads = joined.leader == joined.member_id;
         let own = (joined.member_id.0.clone(), Bytes::from_static(b"a"));
         let sync = Sync {
@@ -88,8 +90,8 @@ impl GroupBroker {
         }
     }
 
-    pub(super) fn leave(&self, group: &str, joined: &Joined) {
-        let leaving = Leaving {
+    pub(super) fn leave(&self, group: &str, joined: &JoinSuccess) {
+        let leaving = LeavingMember {
             member_id: joined.member_id.0.clone(),
             instance_id: None,
             reason: None,
@@ -101,7 +103,7 @@ impl GroupBroker {
     pub(super) fn commit_as(
         &self,
         group: &str,
-        joined: &Joined,
+        joined: &JoinSuccess,
         offset: i64,
     ) -> Result<(), GroupError> {
         let identity = (caller(joined), joined.generation);
@@ -157,7 +159,7 @@ fn only_a_replaced_static_member_is_fenced_after_a_crash() {
     site.world.kill(1);
     let second = GroupBroker::start(&site, 2);
     assert_eq!(second.fetch("g"), BTreeMap::new());
-    let commit = |joined: &Joined| {
+    let commit = |joined: &JoinSuccess| {
         let caller = Caller {
             instance_id: Some("i"),
             ..caller(joined)
@@ -301,7 +303,7 @@ fn group_deletion_completes_after_the_client_disconnects() {
 }
 
 /// Starts a broker with a stable group `g`. The broker pauses at step `at`.
-fn start_paused_at(site: &Site, at: u64) -> (GroupBroker, Arc<Interrupt>, Joined) {
+fn start_paused_at(site: &Site, at: u64) -> (GroupBroker, Arc<Interrupt>, JoinSuccess) {
     let hook = Interrupt::new(at, InterruptMode::Hold);
     let old = GroupBroker::try_start(site, 1, hook.clone()).unwrap();
     let joined = old.join_alone("g");
@@ -337,7 +339,7 @@ fn pending_request_is_rejected_after_group_takeover() {
 }
 
 /// Two members of the next generation of `g`, the leader first.
-fn next_generation(running: &GroupBroker) -> [Joined; 2] {
+fn next_generation(running: &GroupBroker) -> [JoinSuccess; 2] {
     let pending = [(); 2].map(|()| match running.groups.join("g", new_member()) {
         Reply::Later(pending) => pending,
         Reply::Now(reply) => panic!("{reply:?}"),
@@ -420,7 +422,7 @@ fn new_group_is_durable_before_the_sync_group_response() {
     assert!(rejections > 0, "no step failed");
 }
 
-fn assert_member_survives_crash(site: &Site, joined: &Joined) {
+fn assert_member_survives_crash(site: &Site, joined: &JoinSuccess) {
     site.world.kill(1);
     site.volume.power_cut(29);
     let second = GroupBroker::start(site, 2);

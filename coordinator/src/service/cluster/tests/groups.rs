@@ -17,7 +17,8 @@ use crate::machine::group::GroupError;
 use crate::machine::group::classic::Caller;
 use crate::machine::group::offsets::{NewOffset, NewTxn, StageError, TxnEnd, TxnNumber};
 use crate::service::groups::{
-    FetchedOffset, GroupConfig, GroupFiles, Groups, OffsetCommit, Offsets, Pending, TopicPartitions,
+    FetchedOffset, GroupConfig, GroupFiles, Groups, OffsetCommit, Offsets, PendingWrite,
+    TopicPartitions,
 };
 use crate::service::txns::GroupDecisions;
 use crate::volume::format::{GroupOffsetsFile, decode};
@@ -104,7 +105,7 @@ impl GroupBroker {
         topic: &str,
         partition: i32,
         offset: i64,
-    ) -> Result<Pending, GroupError> {
+    ) -> Result<PendingWrite, GroupError> {
         self.prepare_as(group, (SIMPLE_CONSUMER, -1), (topic, partition, offset))
     }
 
@@ -113,7 +114,7 @@ impl GroupBroker {
         group: &str,
         (caller, generation): (Caller<'_>, i32),
         (topic, partition, offset): (&str, i32, i64),
-    ) -> Result<Pending, GroupError> {
+    ) -> Result<PendingWrite, GroupError> {
         let view = self.node.view();
         let new = NewOffset {
             topic: topic.into(),
@@ -550,7 +551,7 @@ fn concurrent_commits_share_a_write() {
     };
     let one = steps(&|| assert_eq!(running.commit("g", 0, 1), Some(Ok(()))));
     let many = steps(&|| {
-        let all: Vec<Pending> = (0..64)
+        let all: Vec<PendingWrite> = (0..64)
             .map(|n| running.prepare("g", "a", 0, n).unwrap())
             .collect();
         for pending in all {
@@ -709,9 +710,9 @@ fn recreated_group_survives_any_fault_during_its_deletion() {
             );
             again.commit_until_done("g", 0, 100).unwrap();
             allowed_offsets = vec![100];
-            while !site.volume.late().is_empty() {
+            while !site.volume.delayed_steps().is_empty() {
                 // The target of the delayed operation is already removed or marked for removal.
-                drop(site.volume.run_late(0));
+                drop(site.volume.run_delayed(0));
             }
         }
     }

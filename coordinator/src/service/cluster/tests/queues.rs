@@ -13,14 +13,14 @@ use store_adapter::volume::memory::Staleness;
 
 use super::txns::{FakePorts, TxnBroker, ids, session, site};
 use super::world::{Interrupt, ProcessId, Site, config, host};
-use crate::machine::txn::{Added, Session, TxnError};
+use crate::machine::txn::{AddResult, Session, TxnError};
 use crate::service::cluster::ClusterNode;
 use crate::service::marker_queue::{MarkerQueues, QueueName, ReceivedEntry};
 use crate::service::txns::Txns;
 use crate::volume::format::{MarkerQueueFile, decode};
 use crate::volume::layout::StateFile;
 
-const GATED: Result<Added, TxnError> = Err(TxnError::ConcurrentTransactions);
+const GATED: Result<AddResult, TxnError> = Err(TxnError::ConcurrentTransactions);
 
 /// Broker 0, running as process 1, queues its markers for broker 1.
 struct Pair {
@@ -67,7 +67,7 @@ impl Pair {
         let received = self
             .site
             .world
-            .run(async move { receiver.received().await });
+            .run(async move { receiver.received_entries().await });
         received.unwrap().unwrap()
     }
 
@@ -76,7 +76,7 @@ impl Pair {
         let done = self
             .site
             .world
-            .run(async move { receiver.done(&one).await });
+            .run(async move { receiver.acknowledge(&one).await });
         done.unwrap().unwrap();
     }
 
@@ -89,7 +89,7 @@ impl Pair {
         let swept = self
             .site
             .world
-            .run(async move { queues.sweep(&txns).await });
+            .run(async move { queues.remove_obsolete(&txns).await });
         swept.unwrap().unwrap();
     }
 
@@ -116,8 +116,8 @@ impl Pair {
 fn settle(site: &Site, queues: &MarkerQueues, txns: &Txns) {
     let (queues, txns) = (queues.clone(), txns.clone());
     let settled = site.world.run(async move {
-        for id in txns.owed() {
-            queues.settle(&txns, &id, BrokerId(0), |_| false).await;
+        for id in txns.ids_with_pending_markers() {
+            queues.reconcile(&txns, &id, BrokerId(0), |_| false).await;
         }
     });
     settled.unwrap();
@@ -184,7 +184,7 @@ fn an_entry_is_confirmed_by_its_done_file() {
     assert_eq!(pair.names(), [""; 0]);
     assert_eq!(
         pair.running.add(&pair.id, next).unwrap(),
-        Ok(Added::InTxn(2))
+        Ok(AddResult::InTxn(2))
     );
     // Another broker renames queue entries, so they have no `w-` file to report them missing.
     let files = pair.site.files();
@@ -246,7 +246,7 @@ fn new_coordinator_resumes_pending_confirmations() {
         let again = TxnBroker::start(&pair.site, &pair.fakes, 3);
         let queues = queues(&pair.site, 3, &again);
         *pair.fakes.queue.lock() = Some(queues.clone());
-        for id in again.txns.unfinished() {
+        for id in again.txns.prepared_ids() {
             let txns = again.txns.clone();
             let reconciled = pair
                 .site
@@ -256,7 +256,7 @@ fn new_coordinator_resumes_pending_confirmations() {
         }
         assert_eq!(again.add(&pair.id, next).unwrap(), GATED);
         settle(&pair.site, &queues, &again.txns);
-        assert_eq!(again.add(&pair.id, next).unwrap(), Ok(Added::InTxn(2)));
+        assert_eq!(again.add(&pair.id, next).unwrap(), Ok(AddResult::InTxn(2)));
     }
 }
 
@@ -320,14 +320,14 @@ fn rerouted_entry_is_written_before_the_old_one_is_removed() {
     assert_eq!(pair.received(), []);
     let receiver = receiver(&pair.site, 2, 3);
     let done = pair.site.world.run(async move {
-        let received = receiver.received().await.unwrap();
-        receiver.done(&received[0]).await
+        let received = receiver.received_entries().await.unwrap();
+        receiver.acknowledge(&received[0]).await
     });
     done.unwrap().unwrap();
     pair.settle();
     assert_eq!(
         pair.running.add(&pair.id, next).unwrap(),
-        Ok(Added::InTxn(2))
+        Ok(AddResult::InTxn(2))
     );
 }
 

@@ -10,7 +10,7 @@ use store_adapter::volume::Volume as _;
 use super::queues::{queues, receiver};
 use super::txns::{FakePorts, TxnBroker, ids, site};
 use super::world::{ProcessId, Site, host};
-use crate::machine::txn::{Added, Session, TxnError};
+use crate::machine::txn::{AddResult, Session, TxnError};
 use crate::service::marker_queue::{MarkerQueues, ReceivedEntry};
 use crate::volume::format::{MarkerQueueFile, decode};
 use crate::volume::layout::StateFile;
@@ -45,8 +45,8 @@ impl Coordinator {
     fn settle(&self, site: &Site) {
         let (queues, txns) = (self.queues.clone(), self.running.txns.clone());
         let settled = site.world.run(async move {
-            for id in txns.owed() {
-                queues.settle(&txns, &id, BrokerId(0), |_| false).await;
+            for id in txns.ids_with_pending_markers() {
+                queues.reconcile(&txns, &id, BrokerId(0), |_| false).await;
             }
         });
         settled.unwrap();
@@ -54,7 +54,9 @@ impl Coordinator {
 
     fn sweep(&self, site: &Site) {
         let (queues, txns) = (self.queues.clone(), self.running.txns.clone());
-        let swept = site.world.run(async move { queues.sweep(&txns).await });
+        let swept = site
+            .world
+            .run(async move { queues.remove_obsolete(&txns).await });
         swept.unwrap().unwrap();
     }
 }
@@ -129,7 +131,7 @@ impl Scenario {
     fn finish(&self) {
         let txns = self.current.running.txns.clone();
         let finished = self.site.world.run(async move {
-            for id in txns.unfinished() {
+            for id in txns.prepared_ids() {
                 // Its first entry may have to wait for a leader.
                 txns.reconcile(&id).await.unwrap_or_default();
             }
@@ -147,7 +149,7 @@ impl Scenario {
         let received = self
             .site
             .world
-            .run(async move { receiver.received().await });
+            .run(async move { receiver.received_entries().await });
         for one in received.unwrap().unwrap() {
             let targets = one.file.pending_work();
             let mut numbers: Vec<i32> = targets.partitions.values().flatten().copied().collect();
@@ -174,20 +176,20 @@ impl Scenario {
         let confirmed = self
             .site
             .world
-            .run(async move { receiver.done(&one).await });
+            .run(async move { receiver.acknowledge(&one).await });
         confirmed.unwrap().unwrap();
     }
 
     fn has_pending_markers(&self) -> bool {
         let txns = &self.current.running.txns;
-        !txns.owed().is_empty() || !txns.unfinished().is_empty()
+        !txns.ids_with_pending_markers().is_empty() || !txns.prepared_ids().is_empty()
     }
 
     /// Commits a transaction on `partitions`. Returns its number and the next session.
     fn commit(&self, session: Session, partitions: &[i32]) -> (u64, Session) {
         let running = &self.current.running;
         let added = running.add_all(&self.id, session, partitions).unwrap();
-        let Ok(Added::InTxn(txn_seq)) = added else {
+        let Ok(AddResult::InTxn(txn_seq)) = added else {
             panic!("seed {}: {added:?}", self.seed);
         };
         let ended = running.end(&self.id, session, true).unwrap();
@@ -345,7 +347,7 @@ fn waiting_entry_never_gains_partitions() {
     scenario.check(txn_seq, &[0, 1, 2]);
     assert_eq!(
         scenario.current.running.add(&scenario.id, next).unwrap(),
-        Ok(Added::InTxn(2))
+        Ok(AddResult::InTxn(2))
     );
 }
 
@@ -377,7 +379,7 @@ fn unwritable_queue_blocks_no_other_queue() {
         .current
         .running
         .txns
-        .owed_entries(&scenario.id)
+        .pending_entries(&scenario.id)
         .unwrap();
     let left: Vec<BrokerId> = left.iter().map(|pending| pending.broker).collect();
     assert_eq!(left, [one]);

@@ -43,12 +43,12 @@ fn configs_and_partitions_are_durable_and_visible() {
         topic: id,
         partition: 4,
     };
-    assert_eq!(node.leads(last), Some(LeaderEpoch(0)));
+    assert_eq!(node.leader_epoch(last), Some(LeaderEpoch(0)));
 
     world.kill(0);
     let node = site.start(1);
     assert_eq!(node.view().topics.get("orders"), Some(&grown));
-    assert_eq!(node.leads(last), Some(LeaderEpoch(0)));
+    assert_eq!(node.leader_epoch(last), Some(LeaderEpoch(0)));
 }
 
 #[test]

@@ -38,18 +38,18 @@ fn topics_are_created_and_deleted() {
         topic: topic.id,
         partition: 1,
     };
-    assert_eq!(node.leads(log), Some(LeaderEpoch(0)));
+    assert_eq!(node.leader_epoch(log), Some(LeaderEpoch(0)));
     assert_eq!(node.view().leader(log).unwrap().broker, BrokerId(0));
     let beyond = LogId {
         partition: 2,
         ..log
     };
-    assert_eq!(node.leads(beyond), None);
+    assert_eq!(node.leader_epoch(beyond), None);
     let old = node.view();
 
     delete(&world, &node, topic.id).unwrap();
     assert!(node.view().topics.is_empty() && node.view().topics.is_deleted(topic.id));
-    assert_eq!(node.leads(log), None);
+    assert_eq!(node.leader_epoch(log), None);
     // An earlier view does not change.
     assert_eq!(names(&old.topics), ["orders"]);
     let id = topic.id;
@@ -249,7 +249,7 @@ fn corrupt_topic_is_reported_and_other_topics_work() {
         let node = site.start(1);
         let view = node.view();
         assert_eq!(names(&view.topics), ["good"]);
-        assert!(view.topics.is_damaged("bad") && !view.topics.is_damaged("good"));
+        assert!(view.topics.is_corrupt("bad") && !view.topics.is_corrupt("good"));
         // The assignment is kept, so that no leader epoch decreases after a repair.
         assert!(view.assignment.leader("bad", 1).is_some());
         let corruption = node.corrupt_files();
@@ -281,7 +281,7 @@ fn missing_id_file_of_an_assigned_topic_is_corruption() {
         })
         .unwrap();
     let node = site.start(1);
-    assert!(node.view().topics.is_damaged("bad"));
+    assert!(node.view().topics.is_corrupt("bad"));
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn copied_topic_directory_is_corruption() {
     site.put(&StateFile::TopicId("b".into()).path(), bytes);
     let node = site.start(1);
     assert_eq!(names(&node.view().topics), ["a"]);
-    assert!(node.view().topics.is_damaged("b"));
+    assert!(node.view().topics.is_corrupt("b"));
 }
 
 #[test]
@@ -366,8 +366,8 @@ fn a_failed_step_leaves_all_or_nothing_and_is_recovered_from() {
             let next = create_with_retry(&world, &node, "t");
             assert_ne!(next.id, id);
             // Operations that the file server delayed must have no effect now.
-            while !site.volume.late().is_empty() {
-                drop(site.volume.run_late(0));
+            while !site.volume.delayed_steps().is_empty() {
+                drop(site.volume.run_delayed(0));
             }
             world.kill(0);
             let again = site.start(1);

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::txns::{FakePorts, TxnBroker, ids, path, session, site, slot_of};
 use super::world::{Interrupt, InterruptMode, Site};
-use crate::machine::txn::{AddClass, Added, RequestedPartition, Session, TxnError, TxnState};
+use crate::machine::txn::{AddKind, AddResult, RequestedPartition, Session, TxnError, TxnState};
 use crate::service::txns::{SlotState, Txns};
 use crate::volume::layout::StateFile;
 
@@ -64,7 +64,7 @@ fn nothing_is_aborted_while_fencing_is_unavailable() {
     let (txns, txn_id) = (running.txns.clone(), id.clone());
     let tried = async move {
         (
-            txns.reap(&txn_id).await,
+            txns.abort_if_timed_out(&txn_id).await,
             txns.abort(&txn_id, None, None).await,
         )
     };
@@ -86,10 +86,10 @@ fn stuck_reason_is_reported_until_the_transaction_completes() {
     let running = TxnBroker::start(&site, &fakes, 1);
     let begun = running.init(&id).unwrap().unwrap();
     running.add(&id, begun).unwrap().unwrap();
-    assert_eq!(running.txns.why_stuck(&id), None);
+    assert_eq!(running.txns.finish_error(&id), None);
     fakes.markers_fail.store(true, Ordering::Relaxed);
     running.end(&id, begun, true).unwrap().unwrap_err();
-    let why = || running.txns.why_stuck(&id);
+    let why = || running.txns.finish_error(&id);
     assert_eq!(why().as_deref(), Some("no marker can be written"));
     // The reason follows the latest failure.
     fakes.remote.store(true, Ordering::Relaxed);
@@ -107,7 +107,7 @@ fn committed(site: &Site, fakes: &Arc<FakePorts>, hook: &Arc<Interrupt>) -> (Txn
     let [id, ..] = ids();
     let running = TxnBroker::try_start(site, fakes, 1, hook.clone()).unwrap();
     let begun = running.init(&id).unwrap().unwrap();
-    assert_eq!(running.add(&id, begun), Some(Ok(Added::InTxn(1))));
+    assert_eq!(running.add(&id, begun), Some(Ok(AddResult::InTxn(1))));
     let ended = running.end(&id, begun, true).unwrap();
     (running, ended.unwrap().unwrap())
 }
@@ -126,16 +126,19 @@ fn reconcile_finishes_transactions_of_a_reloaded_slot() {
     let outcome = running.init(&same_slot_id).unwrap();
     assert_eq!(outcome, Err(TxnError::CoordinatorNotAvailable));
     let txns = running.txns.clone();
-    assert_eq!(site.world.run(async move { txns.reread().await }), Some(()));
+    assert_eq!(
+        site.world.run(async move { txns.wait_for_reload().await }),
+        Some(())
+    );
     // Whichever state the file has, a reconcile pass completes the transaction.
     let txns = running.txns.clone();
     let passed = async move {
-        for id in txns.unfinished() {
+        for id in txns.prepared_ids() {
             assert_eq!(txns.reconcile(&id).await, Ok(true));
         }
     };
     assert_eq!(site.world.run(passed), Some(()));
-    assert_eq!(running.add(&id, next), Some(Ok(Added::InTxn(2))));
+    assert_eq!(running.add(&id, next), Some(Ok(AddResult::InTxn(2))));
 }
 
 #[test]
@@ -230,17 +233,17 @@ fn partitions_of_a_deleted_topic_do_not_replace_the_new_ones() {
     let add = |named: RequestedPartition| {
         let (txns, id) = (running.txns.clone(), id.clone());
         let added = async move {
-            let class = AddClass::Implicit;
+            let class = AddKind::Implicit;
             txns.add_partitions(&id, begun, &[named], class, None).await
         };
         site.world.run(added).unwrap()
     };
-    assert_eq!(add(named(7, 0)), Ok(Added::InTxn(1)));
+    assert_eq!(add(named(7, 0)), Ok(AddResult::InTxn(1)));
     *fakes.deleted_topic.lock() = Some(Uuid::from_u128(7));
-    assert_eq!(add(named(8, 0)), Ok(Added::InTxn(1)));
+    assert_eq!(add(named(8, 0)), Ok(AddResult::InTxn(1)));
     // This request was sent before the topic was deleted.
     let missing = [("a".into(), [1].into())].into();
-    assert_eq!(add(named(7, 1)), Ok(Added::Missing(missing)));
+    assert_eq!(add(named(7, 1)), Ok(AddResult::Missing(missing)));
     let entry = running.txns.describe(&id).unwrap().unwrap();
     assert_eq!(entry.topic_ids["a"], Uuid::from_u128(8));
     assert_eq!(entry.partitions["a"], [0].into());
@@ -305,7 +308,7 @@ fn txn_verifies_but_rejects_adds_while_its_end_is_written() {
         let added = async move { txns.add_partitions(&id, begun, &named, class, None).await };
         site.world.run(added).unwrap()
     };
-    for class in [AddClass::Implicit, AddClass::Client(3)] {
+    for class in [AddKind::Implicit, AddKind::Client(3)] {
         assert_eq!(add(class), Err(TxnError::ConcurrentTransactions));
     }
     hook.release();
@@ -316,8 +319,8 @@ fn txn_verifies_but_rejects_adds_while_its_end_is_written() {
     );
     // The session has the next epoch now.
     assert_eq!(verify(0), Err(TxnError::InvalidProducerEpoch));
-    assert_eq!(add(AddClass::Implicit), Err(TxnError::InvalidProducerEpoch));
-    assert_eq!(add(AddClass::Client(3)), Err(TxnError::ProducerFenced));
+    assert_eq!(add(AddKind::Implicit), Err(TxnError::InvalidProducerEpoch));
+    assert_eq!(add(AddKind::Client(3)), Err(TxnError::ProducerFenced));
 }
 
 #[test]
@@ -327,7 +330,7 @@ fn complete_state_is_flushed_at_shutdown() {
     let (first, _) = committed(&site, &fakes, &Interrupt::none());
     let [id, ..] = ids();
     let txns = first.txns.clone();
-    let flushed = async move { txns.flushed(Duration::from_secs(30)).await };
+    let flushed = async move { txns.flush_and_wait(Duration::from_secs(30)).await };
     site.world.run(flushed).unwrap();
     site.world.kill(1);
     let second = TxnBroker::start(&site, &fakes, 2);

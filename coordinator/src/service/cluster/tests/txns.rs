@@ -18,14 +18,14 @@ use super::super::ClusterNode;
 use super::world::{Interrupt, InterruptMode, ProcessId, Site, World, host};
 use crate::machine::group::offsets::TxnEnd;
 use crate::machine::txn::{
-    AddClass, Added, Destination, Dispatch, EndReply, EndTxn, EntryName, Fence, Groups,
-    InitProducerId, RequestedPartition, Session, Transition, TxnError, TxnState,
+    AddKind, AddResult, Destination, Dispatch, EndReply, EndTxn, Fence, Groups, InitProducerId,
+    QueueEntryName, RequestedPartition, Session, Transition, TxnError, TxnState,
 };
 use crate::service::marker_queue::MarkerQueues;
 use crate::service::producer_ids::ProducerIdError;
 use crate::service::txns::{
-    Done, FenceSink, GroupDecisions, HistorySink, MarkerQueue, MarkerSink, OwnerLookup, PortError,
-    ProducerIdSource, SlotFiles, SlotState, TxnConfig, TxnPorts, Txns,
+    FenceSink, GroupDecisions, HistorySink, MarkerQueue, MarkerSink, OwnerLookup, PortError,
+    PortFuture, ProducerIdSource, SlotFiles, SlotState, TxnConfig, TxnPorts, Txns,
 };
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{MarkerQueueFile, TxnSlotFile, decode};
@@ -97,7 +97,7 @@ impl OwnerLookup for FakePorts {
 }
 
 impl MarkerSink for FakePorts {
-    fn write(&self, order: Dispatch, _: i32) -> Done<'_> {
+    fn write(&self, order: Dispatch, _: i32) -> PortFuture<'_> {
         if self.markers_hang.load(Ordering::Relaxed) {
             return Box::pin(std::future::pending());
         }
@@ -116,7 +116,7 @@ impl MarkerSink for FakePorts {
 }
 
 impl GroupDecisions for FakePorts {
-    fn decide(&self, _: Groups, end: TxnEnd) -> Done<'_> {
+    fn decide(&self, _: Groups, end: TxnEnd) -> PortFuture<'_> {
         let mut groups = self.groups.lock();
         let number = (end.producer_id.0, end.number.txn_seq);
         groups.entry(number).or_default().insert(end.commit);
@@ -125,7 +125,7 @@ impl GroupDecisions for FakePorts {
 }
 
 impl FenceSink for FakePorts {
-    fn ready(&self) -> Done<'_> {
+    fn ready(&self) -> PortFuture<'_> {
         let ready = if self.fencing_unavailable.load(Ordering::Relaxed) {
             Err(PortError("no fence can be published".to_owned()))
         } else {
@@ -134,7 +134,7 @@ impl FenceSink for FakePorts {
         Box::pin(std::future::ready(ready))
     }
 
-    fn publish(&self, fences: Vec<Fence>) -> Done<'_> {
+    fn publish(&self, fences: Vec<Fence>) -> PortFuture<'_> {
         let left = self.fence_failures.load(Ordering::Relaxed);
         if left > 0 {
             self.fence_failures.store(left - 1, Ordering::Relaxed);
@@ -156,7 +156,7 @@ impl MarkerQueue for FakePorts {
         to: BrokerId,
         record_epoch: ProducerEpoch,
         entry: MarkerQueueFile,
-    ) -> Done<'_> {
+    ) -> PortFuture<'_> {
         if *self.failing_queue.lock() == Some(to) {
             let error = PortError("its queue takes nothing".to_owned());
             return Box::pin(std::future::ready(Err(error)));
@@ -273,7 +273,7 @@ impl TxnBroker {
         })
     }
 
-    pub(super) fn add(&self, id: &str, session: Session) -> Option<Result<Added, TxnError>> {
+    pub(super) fn add(&self, id: &str, session: Session) -> Option<Result<AddResult, TxnError>> {
         self.add_all(id, session, &[0])
     }
 
@@ -282,7 +282,7 @@ impl TxnBroker {
         id: &str,
         session: Session,
         partitions: &[i32],
-    ) -> Option<Result<Added, TxnError>> {
+    ) -> Option<Result<AddResult, TxnError>> {
         let (txns, id) = (self.txns.clone(), id.to_owned());
         let named = partitions.iter().map(|partition| RequestedPartition {
             topic: "a".into(),
@@ -292,7 +292,7 @@ impl TxnBroker {
         let named: Vec<RequestedPartition> = named.collect();
         self.world.run(async move {
             let group: Arc<str> = "g".into();
-            let class = AddClass::Client(3);
+            let class = AddKind::Client(3);
             txns.add_groups(&id, session, &group, class, None).await?;
             txns.add_partitions(&id, session, &named, class, None).await
         })
@@ -319,7 +319,7 @@ impl TxnBroker {
     fn reconcile(&self) {
         let txns = self.txns.clone();
         let done = self.world.run(async move {
-            for id in txns.unfinished() {
+            for id in txns.prepared_ids() {
                 assert_eq!(txns.reconcile(&id).await, Ok(true));
             }
             txns.flush();
@@ -366,7 +366,7 @@ fn transaction_survives_restarts() {
     let first = TxnBroker::start(&site, &fakes, 1);
     let begun = first.init(&id).unwrap().unwrap();
     assert_eq!(begun, session(1_000, 0));
-    assert_eq!(first.add(&id, begun), Some(Ok(Added::InTxn(1))));
+    assert_eq!(first.add(&id, begun), Some(Ok(AddResult::InTxn(1))));
     site.world.kill(1);
     site.volume.power_cut(3);
     let second = TxnBroker::start(&site, &fakes, 2);
@@ -512,7 +512,7 @@ fn timed_out_end_txn_keeps_its_decision_and_completes_later() {
         assert_eq!(late, Err(TxnError::CoordinatorNotAvailable));
     }
     assert_eq!(running.state(&id).0, TxnState::PrepareCommit);
-    assert_eq!(running.txns.unfinished(), [Arc::from(id.as_str())]);
+    assert_eq!(running.txns.prepared_ids(), [Arc::from(id.as_str())]);
     fakes.markers_fail.store(false, Ordering::Relaxed);
     running.reconcile();
     let ended = running.end(&id, begun, true).unwrap();
@@ -559,12 +559,12 @@ fn transaction_can_end_in_a_full_slot() {
         partition: 0,
     });
     let (txns, named): (_, Vec<RequestedPartition>) = (running.txns.clone(), named.collect());
-    let (txn_id, class) = (id.clone(), AddClass::Client(3));
+    let (txn_id, class) = (id.clone(), AddKind::Client(3));
     let added = site.world.run(async move {
         txns.add_partitions(&txn_id, begun, &named, class, None)
             .await
     });
-    assert_eq!(added, Some(Ok(Added::InTxn(1))));
+    assert_eq!(added, Some(Ok(AddResult::InTxn(1))));
     // Nothing more fits.
     let full = Some(Err(TxnError::CoordinatorNotAvailable));
     assert_eq!(running.add(&id, begun), full);
@@ -574,7 +574,7 @@ fn transaction_can_end_in_a_full_slot() {
     running.reconcile();
     running.init(&same_slot_id).unwrap().unwrap();
     let next = running.init(&id).unwrap().unwrap();
-    assert_eq!(running.add(&id, next), Some(Ok(Added::InTxn(2))));
+    assert_eq!(running.add(&id, next), Some(Ok(AddResult::InTxn(2))));
 }
 
 #[test]
@@ -642,21 +642,25 @@ fn transactions_time_out_and_ids_expire() {
     let begun = running.init(&id).unwrap().unwrap();
     running.add(&id, begun).unwrap().unwrap();
     let now = || running.world.env(0).clock.wall_ms();
-    assert!(running.txns.overdue(now()).is_empty());
+    assert!(running.txns.timed_out_ids(now()).is_empty());
     site.world.advance(Duration::from_secs(61));
-    assert_eq!(running.txns.overdue(now()), [Arc::from(id.as_str())]);
+    assert_eq!(running.txns.timed_out_ids(now()), [Arc::from(id.as_str())]);
     let (txns, reaped) = (running.txns.clone(), id.clone());
-    let reaped = site.world.run(async move { txns.reap(&reaped).await });
+    let reaped = site
+        .world
+        .run(async move { txns.abort_if_timed_out(&reaped).await });
     assert_eq!(reaped, Some(Ok(true)));
     // There is nothing to abort any more.
     let (txns, ended) = (running.txns.clone(), id.clone());
-    let reaped = site.world.run(async move { txns.reap(&ended).await });
+    let reaped = site
+        .world
+        .run(async move { txns.abort_if_timed_out(&ended).await });
     assert_eq!(reaped, Some(Ok(false)));
     assert_eq!(running.state(&id).0, TxnState::CompleteAbort);
     assert_eq!(fakes.fences.lock()[&1_000], 1);
     let week = 7 * 24 * 3_600_000;
-    assert!(running.txns.expired(now()).is_empty());
-    assert_eq!(running.txns.expired(now() + week).len(), 1);
+    assert!(running.txns.expired_ids(now()).is_empty());
+    assert_eq!(running.txns.expired_ids(now() + week).len(), 1);
 }
 
 #[test]
@@ -685,11 +689,11 @@ fn unconfirmed_queue_entry_blocks_the_next_transaction() {
     // A new coordinator reads the pending entry from the slot's file.
     let again = TxnBroker::start(&site, &fakes, 2);
     assert_eq!(again.add(&id, next).unwrap(), gated);
-    assert_eq!(again.txns.owed().len(), 1);
+    assert_eq!(again.txns.ids_with_pending_markers().len(), 1);
     let (txns, txn_id) = (again.txns.clone(), id.clone());
     let targets = entry.pending_work();
     let confirmed = site.world.run(async move {
-        let done = EntryName {
+        let done = QueueEntryName {
             broker: BrokerId(1),
             pid: ProducerId(1_000),
             record_epoch: ProducerEpoch(0),
@@ -698,7 +702,7 @@ fn unconfirmed_queue_entry_blocks_the_next_transaction() {
         (other, txns.confirm(&txn_id, &done, 1, &targets).await)
     });
     assert_eq!(confirmed, Some((Ok(false), Ok(true))));
-    assert_eq!(again.add(&id, next).unwrap(), Ok(Added::InTxn(2)));
+    assert_eq!(again.add(&id, next).unwrap(), Ok(AddResult::InTxn(2)));
 }
 
 /// A client's knowledge of its transactional ID.
@@ -766,7 +770,7 @@ fn check(
         }
     }
     running.reconcile();
-    assert!(running.txns.unfinished().is_empty());
+    assert!(running.txns.prepared_ids().is_empty());
 }
 
 #[test]
@@ -965,7 +969,7 @@ fn corrupt_slot_blocks_only_its_ids() {
     site.world.kill(1);
     site.put(&path(&bad), b"{\"tx-commit\":{");
     let second = TxnBroker::start(&site, &fakes, 2);
-    assert_eq!(second.add(&good, begun).unwrap(), Ok(Added::InTxn(1)));
+    assert_eq!(second.add(&good, begun).unwrap(), Ok(AddResult::InTxn(1)));
     let rejected = second.init(&bad).unwrap();
     assert_eq!(rejected, Err(TxnError::CoordinatorNotAvailable));
     let corruption = second.node.corrupt_files();
@@ -1073,7 +1077,7 @@ fn replaced_owner_does_not_respond_from_memory() {
     let new = TxnBroker::start(&site, &fakes, 2);
     new.reconcile();
     let next = new.state(&id).1;
-    assert_eq!(new.add(&id, next), Some(Ok(Added::InTxn(2))));
+    assert_eq!(new.add(&id, next), Some(Ok(AddResult::InTxn(2))));
     assert!(old.txns.coordinates(&id));
     hook.release();
     let lost = TxnError::NotCoordinator;

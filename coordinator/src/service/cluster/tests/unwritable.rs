@@ -21,7 +21,7 @@ struct RejectWrites(AtomicBool, StepFault);
 
 impl StepHook for RejectWrites {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
-        let rejects = step.op.changes() && self.0.load(Ordering::Relaxed);
+        let rejects = step.op.is_mutation() && self.0.load(Ordering::Relaxed);
         let outcome = if rejects {
             StepOutcome::Fail(self.1)
         } else {
@@ -63,7 +63,8 @@ struct ReadOnlyDirectory(AtomicBool, &'static str);
 impl StepHook for ReadOnlyDirectory {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let path = step.to.as_ref().unwrap_or(&step.path).to_string();
-        let rejects = step.op.changes() && path.contains(self.1) && self.0.load(Ordering::Relaxed);
+        let rejects =
+            step.op.is_mutation() && path.contains(self.1) && self.0.load(Ordering::Relaxed);
         Box::pin(std::future::ready(if rejects {
             StepOutcome::Fail(StepFault::ReadOnly)
         } else {

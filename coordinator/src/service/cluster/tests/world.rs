@@ -276,7 +276,7 @@ impl Interrupt {
 
 impl StepHook for Interrupt {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
-        let step = if step.op.changes() {
+        let step = if step.op.is_mutation() {
             self.steps.fetch_add(1, Ordering::Relaxed)
         } else {
             let next = self.steps();

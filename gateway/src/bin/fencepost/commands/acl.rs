@@ -163,17 +163,17 @@ impl Row for AclRow {
 }
 
 fn to_row(acl: &AclCreation) -> AclRow {
-    fn named<T: Debug>(code: i8, find: fn(i8) -> Option<T>) -> String {
+    fn code_name<T: Debug>(code: i8, find: fn(i8) -> Option<T>) -> String {
         find(code).map_or(code.to_string(), |it| format!("{it:?}"))
     }
     AclRow {
-        resource_type: named(acl.resource_type, Resource::from_code),
+        resource_type: code_name(acl.resource_type, Resource::from_code),
         name: acl.resource_name.to_string(),
-        pattern_type: named(acl.resource_pattern_type, Pattern::from_code),
+        pattern_type: code_name(acl.resource_pattern_type, Pattern::from_code),
         principal: acl.principal.to_string(),
         host: acl.host.to_string(),
-        operation: named(acl.operation, Operation::from_code),
-        permission: named(acl.permission_type, Permission::from_code),
+        operation: code_name(acl.operation, Operation::from_code),
+        permission: code_name(acl.permission_type, Permission::from_code),
     }
 }
 
@@ -222,8 +222,8 @@ impl Resources {
     }
 
     fn required(&self) -> Result<Vec<AclCreation>, Failure> {
-        let why = "name a resource with --topic, --group, --transactional-id or --cluster";
-        (Some(self.all()).filter(|it| !it.is_empty())).ok_or(Failure::Usage(why.to_owned()))
+        let reason = "name a resource with --topic, --group, --transactional-id or --cluster";
+        (Some(self.all()).filter(|it| !it.is_empty())).ok_or(Failure::Usage(reason.to_owned()))
     }
 }
 
@@ -251,8 +251,8 @@ impl Grants {
     /// One ACL for each combination of resource, principal, host and operation.
     fn acls(&self) -> Result<Vec<AclCreation>, Failure> {
         if !self.has_principal() {
-            let why = "name a principal with --allow-principal or --deny-principal";
-            return Err(Failure::Usage(why.to_owned()));
+            let reason = "name a principal with --allow-principal or --deny-principal";
+            return Err(Failure::Usage(reason.to_owned()));
         }
         let mut all = Vec::new();
         for resource in self.resources.required()? {
@@ -311,8 +311,8 @@ async fn delete(
         || grants.producer
         || grants.consumer;
     if !is_exact && !force {
-        let why = "name a principal, or pass --force to delete all ACLs of the resources";
-        return Err(Failure::Usage(why.to_owned()));
+        let reason = "name a principal, or pass --force to delete all ACLs of the resources";
+        return Err(Failure::Usage(reason.to_owned()));
     }
     let acls = if is_exact {
         grants.acls()?
@@ -332,24 +332,26 @@ async fn delete(
     let request = DeleteAclsRequest::default().with_filters(filters.collect());
     let mut deleted = Vec::new();
     for result in client.call(None, |_| request).await?.filter_results {
-        let what = || "DeleteAcls".to_owned();
-        check_with_message(result.error_code, result.error_message.as_ref(), what)?;
-        for it in result.matching_acls {
-            check_with_message(it.error_code, it.error_message.as_ref(), what)?;
-            let acl = AclCreation::default().with_resource_type(it.resource_type);
+        let context = || "DeleteAcls".to_owned();
+        check_with_message(result.error_code, result.error_message.as_ref(), context)?;
+        for matched in result.matching_acls {
+            check_with_message(matched.error_code, matched.error_message.as_ref(), context)?;
+            let acl = AclCreation::default().with_resource_type(matched.resource_type);
             let acl = acl
-                .with_resource_name(it.resource_name)
-                .with_resource_pattern_type(it.pattern_type);
-            let acl = acl.with_principal(it.principal).with_host(it.host);
+                .with_resource_name(matched.resource_name)
+                .with_resource_pattern_type(matched.pattern_type);
+            let acl = acl
+                .with_principal(matched.principal)
+                .with_host(matched.host);
             deleted.push(
-                acl.with_operation(it.operation)
-                    .with_permission_type(it.permission_type),
+                acl.with_operation(matched.operation)
+                    .with_permission_type(matched.permission_type),
             );
         }
     }
     if deleted.is_empty() {
-        let why = "no ACL matches these options; see 'fencepost acl list'";
-        return Err(Failure::Rejected(why.to_owned()));
+        let reason = "no ACL matches these options; see 'fencepost acl list'";
+        return Err(Failure::Rejected(reason.to_owned()));
     }
     Ok(deleted)
 }

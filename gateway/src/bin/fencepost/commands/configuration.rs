@@ -108,12 +108,12 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
     if format == Format::Help {
         return help::<ExplicitKeyRow>();
     }
-    let settings = read(sources)?;
+    let settings = read_settings(sources)?;
     let used = settings
         .all_given()
         .map(|(key, setting)| (key, setting.clone()));
     let used = used
-        .chain(settings.of_listeners())
+        .chain(settings.listener_settings())
         .map(|(key, setting)| ExplicitKeyRow {
             key: key.to_owned(),
             value: Some(setting.value),
@@ -133,7 +133,7 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
         effect: format!("is overridden by {}", settings.get(key).origin),
     });
     let rows: Vec<ExplicitKeyRow> = used.chain(shadowed).chain(unused).collect();
-    let shown = match format {
+    let output = match format {
         Format::Table | Format::Wide if rows.is_empty() => NO_KEYS_SET.to_owned(),
         format => render(&rows, format)?,
     };
@@ -147,22 +147,22 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
             warnings
                 .skip(settings.warnings().len())
                 .for_each(|it| print_diagnostic(&it));
-            Ok(shown)
+            Ok(output)
         }
-        errors => Err(Failure::Usage(errors.join(MESSAGE_SEPARATOR)).with_output(shown)),
+        errors => Err(Failure::Usage(errors.join(MESSAGE_SEPARATOR)).with_output(output)),
     }
 }
 
-fn read(sources: &Sources) -> Result<Settings, Failure> {
+fn read_settings(sources: &Sources) -> Result<Settings, Failure> {
     let settings = sources.settings(environment());
     settings.map_err(|error| Failure::Usage(error.to_string()))
 }
 
 /// Returns the errors that prevent a broker from starting with these settings.
 fn startup_errors(sources: &Sources, settings: &Settings) -> Vec<String> {
-    let mut errors: Vec<ConfigError> = settings.wrong().collect();
+    let mut errors: Vec<ConfigError> = settings.errors().collect();
     if errors.is_empty() {
-        errors = Config::wrong_listeners(settings);
+        errors = Config::listener_errors(settings);
         let filter = |config| logging::filter(&config, settings).map(drop);
         let first = sources.config(settings).and_then(filter).err();
         // The first startup error may duplicate a listener error.
@@ -209,10 +209,10 @@ impl Dump {
         if format == Format::Help {
             return help::<SettingRow>();
         }
-        let settings = read(&self.sources)?;
-        let shown = keys::all().filter(|key| key.effect == Effect::Used);
-        let shown = shown.filter(|key| !self.given || settings.given(key.name).is_some());
-        let rows = shown.map(|key| {
+        let settings = read_settings(&self.sources)?;
+        let selected = keys::all().filter(|key| key.effect == Effect::Used);
+        let selected = selected.filter(|key| !self.given || settings.given(key.name).is_some());
+        let rows = selected.map(|key| {
             let setting = settings.get(key.name);
             SettingRow {
                 key: key.name.to_owned(),
@@ -222,12 +222,14 @@ impl Dump {
                 allowed: key.kind.allowed(),
             }
         });
-        let listener_rows = settings.of_listeners().map(|(key, setting)| SettingRow {
-            key: key.to_owned(),
-            value: setting.value,
-            origin: setting.origin.to_string(),
-            ..SettingRow::default()
-        });
+        let listener_rows = settings
+            .listener_settings()
+            .map(|(key, setting)| SettingRow {
+                key: key.to_owned(),
+                value: setting.value,
+                origin: setting.origin.to_string(),
+                ..SettingRow::default()
+            });
         let rows: Vec<SettingRow> = rows.chain(listener_rows).collect();
         let text = render(&rows, format)?;
         match startup_errors(&self.sources, &settings).as_slice() {
@@ -264,25 +266,25 @@ impl Explain {
         if format == Format::Help {
             return help::<Explanation>();
         }
-        let settings = read(&self.sources)?;
+        let settings = read_settings(&self.sources)?;
         let name = self.key.as_str();
-        let explained = match (keys::find(name), keys::ignored_because(name)) {
-            (_, Some(why)) => ignored(name, why),
-            (Some(key), None) => used(key, &settings),
-            (None, None) => return Err(unknown(name)),
+        let explanation = match (keys::find(name), keys::ignored_because(name)) {
+            (_, Some(reason)) => explain_ignored(name, reason),
+            (Some(key), None) => explain_used(key, &settings),
+            (None, None) => return Err(unknown_key_error(name)),
         };
         match format {
-            Format::Table | Format::Wide => Ok(explained.text()),
-            format => render(&[explained], format),
+            Format::Table | Format::Wide => Ok(explanation.text()),
+            format => render(&[explanation], format),
         }
     }
 }
 
-fn ignored(name: &str, why: &'static str) -> Explanation {
+fn explain_ignored(name: &str, reason: &'static str) -> Explanation {
     Explanation {
         key: name.to_owned(),
         aliases: Vec::new(),
-        effect: UnusedReason::Ignored(why).to_string(),
+        effect: UnusedReason::Ignored(reason).to_string(),
         allowed: None,
         default: None,
         value: None,
@@ -291,7 +293,7 @@ fn ignored(name: &str, why: &'static str) -> Explanation {
     }
 }
 
-fn used(key: &Key, settings: &Settings) -> Explanation {
+fn explain_used(key: &Key, settings: &Settings) -> Explanation {
     let setting = settings.get(key.name);
     Explanation {
         key: key.name.to_owned(),
@@ -305,14 +307,14 @@ fn used(key: &Key, settings: &Settings) -> Explanation {
     }
 }
 
-fn unknown(name: &str) -> Failure {
+fn unknown_key_error(name: &str) -> Failure {
     let hint = if topic_config::keys::find(name).is_some() {
         " (it is a topic config; see `fencepost topic configs`)".to_owned()
     } else {
         String::new()
     };
-    let why = UnusedReason::Unknown(keys::closest(name));
-    Failure::Usage(format!("{name} {why}{hint}"))
+    let reason = UnusedReason::Unknown(keys::closest(name));
+    Failure::Usage(format!("{name} {reason}{hint}"))
 }
 
 impl Explanation {

@@ -7,7 +7,7 @@ use clap::Args;
 use gateway::client::admin::Admin;
 use gateway::client::security::Security;
 use gateway::client::topics::Cluster;
-use gateway::client::{Client, Connect};
+use gateway::client::{Client, ConnectOptions};
 use gateway::config::read_text;
 
 use crate::output::Failure;
@@ -30,7 +30,7 @@ pub(crate) struct ConnectArgs {
 impl ConnectArgs {
     /// A client that has not connected yet. Must be called on a tokio runtime.
     pub(crate) fn client(&self) -> Client {
-        Client::new(&Connect {
+        Client::new(&ConnectOptions {
             bootstrap: self.bootstrap_server.clone(),
             security: self.command_config.clone(),
             timeout: self.timeout(),
@@ -38,7 +38,7 @@ impl ConnectArgs {
     }
 
     /// Whether `-b` or `--command-config` is given.
-    fn names_cluster(&self) -> bool {
+    fn selects_cluster(&self) -> bool {
         self.bootstrap_server.is_some() || self.command_config.is_some()
     }
 
@@ -78,12 +78,12 @@ impl AdminArgs {
     pub(crate) async fn open_for(&self, connect: &ConnectArgs) -> Result<Admin, Failure> {
         let mut admin = self.open()?;
         admin.timeout = connect.timeout().unwrap_or(admin.timeout);
-        if connect.names_cluster() {
-            let named = Cluster::load(&mut connect.client(), Some(&[]), false).await?;
-            if let Some(why) = admin.cluster().await?.differs_from(&named) {
+        if connect.selects_cluster() {
+            let cluster = Cluster::load(&mut connect.client(), Some(&[]), false).await?;
+            if let Some(reason) = admin.cluster().await?.differs_from(&cluster) {
                 return Err(Failure::Usage(format!(
                     "this command uses the admin port {}, which does not belong to the cluster of \
-                     -b or --command-config: {why}. Pass that cluster's admin port with --admin",
+                     -b or --command-config: {reason}. Pass that cluster's admin port with --admin",
                     admin.address
                 )));
             }
@@ -95,14 +95,14 @@ impl AdminArgs {
 /// The admin address that a broker would take from this process's environment.
 pub(crate) fn default_address() -> String {
     let settings = crate::arguments::environment_settings();
-    let bound = settings.get("admin.listen").value;
+    let bind_address = settings.get("admin.listen").value;
     let is_https = (settings.get("admin.tls.enable").value).eq_ignore_ascii_case("true");
     let scheme = if is_https { "https://" } else { "" };
     // Replace a wildcard bind address with the loopback address.
     for (any, loopback) in [("0.0.0.0:", "127.0.0.1:"), ("[::]:", "[::1]:")] {
-        if let Some(port) = bound.strip_prefix(any) {
+        if let Some(port) = bind_address.strip_prefix(any) {
             return format!("{scheme}{loopback}{port}");
         }
     }
-    format!("{scheme}{bound}")
+    format!("{scheme}{bind_address}")
 }

@@ -10,7 +10,7 @@ use gateway::client::admin::Admin;
 use gateway::client::http;
 use gateway::client::security::Security;
 use gateway::client::topics::Cluster;
-use gateway::client::{Client, Connect};
+use gateway::client::{Client, ConnectOptions};
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use serde::Serialize;
 use store_adapter::runtime::Env;
@@ -80,7 +80,7 @@ impl Row for Finding {
 struct Findings(Vec<Finding>);
 
 impl Findings {
-    fn put(&mut self, check: &str, state: State, found: impl Into<String>, advice: Option<&str>) {
+    fn add(&mut self, check: &str, state: State, found: impl Into<String>, advice: Option<&str>) {
         self.0.push(Finding {
             check: check.to_owned(),
             state,
@@ -90,19 +90,19 @@ impl Findings {
     }
 
     fn ok(&mut self, check: &str, found: impl Into<String>) {
-        self.put(check, State::Ok, found, None);
+        self.add(check, State::Ok, found, None);
     }
 }
 
 impl Doctor {
     fn address(&self) -> &str {
-        let listed = self
+        let configured = self
             .command_config
             .as_ref()
             .and_then(Security::first_address);
         self.address
             .as_deref()
-            .or(listed)
+            .or(configured)
             .unwrap_or("127.0.0.1:9092")
     }
 
@@ -112,24 +112,24 @@ impl Doctor {
             return help::<Finding>();
         }
         let mut findings = Findings::default();
-        let reached = self.check_cluster(&mut findings).await;
+        let cluster_result = self.check_cluster(&mut findings).await;
         if let Some(admin) = &self.admin {
             let mut admin = Admin::new(admin);
             admin.timeout = self.timeout();
             let responds = self.check_admin(&admin.address, &mut findings).await;
-            if let (true, Ok(cluster)) = (responds, &reached) {
+            if let (true, Ok(cluster)) = (responds, &cluster_result) {
                 compare_admin(&admin, cluster, &mut findings).await;
             }
         }
-        let shown = render(&findings.0, self.format)?;
-        if let Err(failure) = reached {
-            return Err(failure.with_output(shown));
+        let output = render(&findings.0, self.format)?;
+        if let Err(failure) = cluster_result {
+            return Err(failure.with_output(output));
         }
         let failed = findings.0.iter().filter(|f| f.state == State::Failed);
         match failed.count() {
-            0 => Ok(shown),
-            1 => Err(Failure::Rejected("1 check failed".to_owned()).with_output(shown)),
-            n => Err(Failure::Rejected(format!("{n} checks failed")).with_output(shown)),
+            0 => Ok(output),
+            1 => Err(Failure::Rejected("1 check failed".to_owned()).with_output(output)),
+            n => Err(Failure::Rejected(format!("{n} checks failed")).with_output(output)),
         }
     }
 
@@ -144,7 +144,7 @@ impl Doctor {
     async fn check_cluster(&self, findings: &mut Findings) -> Result<Cluster, Failure> {
         let address = self.address();
         check_connectivity(address, self.timeout(), findings).await?;
-        let mut client = Client::new(&Connect::to(
+        let mut client = Client::new(&ConnectOptions::to(
             address,
             self.command_config.as_ref(),
             self.timeout,
@@ -154,7 +154,7 @@ impl Doctor {
             Err(failure) => {
                 let advice =
                     "check that this is a Kafka listener; for TLS or SASL, use --command-config";
-                findings.put(
+                findings.add(
                     "api versions",
                     State::Failed,
                     failure.to_string(),
@@ -173,12 +173,12 @@ impl Doctor {
         } else {
             let found = format!("{found}; missing {}", missing.join(", "));
             let advice = "check that this is a client listener, not a controller listener";
-            findings.put("api versions", State::Failed, found, Some(advice));
+            findings.add("api versions", State::Failed, found, Some(advice));
         }
         let metadata = match metadata(&mut client).await {
             Ok(metadata) => metadata,
             Err(failure) => {
-                findings.put("metadata", State::Failed, failure.to_string(), None);
+                findings.add("metadata", State::Failed, failure.to_string(), None);
                 return Err(failure);
             }
         };
@@ -193,11 +193,11 @@ impl Doctor {
     /// Clients use any address of `bootstrap.servers`, not only the first.
     async fn check_bootstrap_list(&self, cluster: &Cluster, findings: &mut Findings) {
         let security = self.command_config.as_ref();
-        let Some(listed) = security.filter(|_| self.address.is_none()) else {
+        let Some(config) = security.filter(|_| self.address.is_none()) else {
             return;
         };
-        for address in Client::addresses(listed).iter().skip(1) {
-            let client = &mut Client::new(&Connect::to(address, security, self.timeout));
+        for address in Client::addresses(config).iter().skip(1) {
+            let client = &mut Client::new(&ConnectOptions::to(address, security, self.timeout));
             let (state, found) = match Cluster::load(client, Some(&[]), false).await {
                 Ok(remote) if remote.id == cluster.id => (State::Ok, format!("{address} responds")),
                 Ok(remote) => (
@@ -207,13 +207,13 @@ impl Doctor {
                 Err(failure) => (State::Degraded, failure.to_string()),
             };
             let advice = (state != State::Ok).then_some("correct bootstrap.servers");
-            findings.put("bootstrap", state, found, advice);
+            findings.add("bootstrap", state, found, advice);
         }
     }
 
     /// Checks that each advertised address is reachable and belongs to the expected broker.
     async fn check_brokers(&self, metadata: &MetadataResponse, findings: &mut Findings) {
-        let named_loopback = is_loopback(self.address()).await;
+        let is_local_bootstrap = is_loopback(self.address()).await;
         let mut advertised: BTreeMap<String, i32> = BTreeMap::new();
         for broker in &metadata.brokers {
             let id = broker.node_id.0;
@@ -221,10 +221,10 @@ impl Doctor {
             let address = format!("{}:{}", broker.host.as_str(), broker.port);
             if let Some(other) = advertised.insert(address.clone(), id) {
                 let found = format!("{address} is also advertised by broker {other}");
-                findings.put(&check, State::Failed, found, Some(ADVERTISED_HINT));
+                findings.add(&check, State::Failed, found, Some(ADVERTISED_HINT));
                 continue;
             }
-            let mut client = Client::new(&Connect::to(
+            let mut client = Client::new(&ConnectOptions::to(
                 &address,
                 self.command_config.as_ref(),
                 self.timeout,
@@ -240,14 +240,14 @@ impl Doctor {
                     let found = format!("{address} belongs to another cluster, {}", or_dash(other));
                     (State::Failed, found, Some(ADVERTISED_HINT))
                 }
-                Ok(_) if !named_loopback && is_loopback(&address).await => (
+                Ok(_) if !is_local_bootstrap && is_loopback(&address).await => (
                     State::Failed,
                     format!("advertises {address}, which only local clients can reach"),
                     Some(ADVERTISED_HINT),
                 ),
                 Ok(_) => (State::Ok, format!("responds at {address}"), None),
             };
-            findings.put(&check, state, found, advice);
+            findings.add(&check, state, found, advice);
         }
     }
 
@@ -255,14 +255,19 @@ impl Doctor {
     async fn check_admin(&self, admin: &str, findings: &mut Findings) -> bool {
         match health::ready(admin, self.timeout()).await {
             Ok(checks) => {
-                for one in checks {
-                    let found = one.reason.unwrap_or_else(|| "ok".to_owned());
-                    findings.put(&format!("ready: {}", one.check), one.state, found, None);
+                for result in checks {
+                    let found = result.reason.unwrap_or_else(|| "ok".to_owned());
+                    findings.add(
+                        &format!("ready: {}", result.check),
+                        result.state,
+                        found,
+                        None,
+                    );
                 }
             }
             Err(failure) => {
                 let advice = "check that the admin.listen address is reachable from this host";
-                findings.put("admin", State::Failed, failure.to_string(), Some(advice));
+                findings.add("admin", State::Failed, failure.to_string(), Some(advice));
                 return false;
             }
         }
@@ -275,7 +280,7 @@ impl Doctor {
             Some(parsed.timestamp().as_millisecond())
         });
         let Some(date_ms) = date else {
-            findings.put(
+            findings.add(
                 "clock",
                 State::Degraded,
                 "failed to read the broker's time",
@@ -287,7 +292,7 @@ impl Doctor {
         let found = format!("differs from this host's by about {} s", skew_ms / 1_000);
         if skew_ms.abs() > SKEW_MAX_MS {
             let advice = "synchronize the clocks; timestamps and retention depend on them";
-            findings.put("clock", State::Degraded, found, Some(advice));
+            findings.add("clock", State::Degraded, found, Some(advice));
         } else {
             findings.ok("clock", found);
         }
@@ -300,13 +305,13 @@ async fn compare_admin(admin: &Admin, cluster: &Cluster, findings: &mut Findings
     let address = &admin.address;
     match admin.cluster().await.map(|it| it.differs_from(cluster)) {
         Ok(None) => findings.ok("admin", format!("{address} belongs to this cluster")),
-        Ok(Some(why)) => {
-            let found = format!("{address} belongs to another cluster: {why}");
-            findings.put("admin", State::Failed, found, Some("correct --admin"));
+        Ok(Some(reason)) => {
+            let found = format!("{address} belongs to another cluster: {reason}");
+            findings.add("admin", State::Failed, found, Some("correct --admin"));
         }
         Err(_) => {
             let found = format!("failed to read the cluster ID of {address}; it may need a token");
-            findings.put("admin", State::Degraded, found, None);
+            findings.add("admin", State::Degraded, found, None);
         }
     }
 }
@@ -338,31 +343,31 @@ async fn check_connectivity(
         Err(error) => {
             let found = format!("failed to resolve {address}: {error}");
             let advice = "use HOST:PORT, with a host name that resolves on this host";
-            findings.put("resolve", State::Failed, &found, Some(advice));
+            findings.add("resolve", State::Failed, &found, Some(advice));
             return Err(Failure::Unreachable(found));
         }
     };
-    let shown: Vec<String> = resolved.iter().map(ToString::to_string).collect();
-    let shown = shown.join(", ");
-    findings.ok("resolve", format!("{address} resolves to {shown}"));
-    let mut last = format!("{address} resolves to no IP address");
-    for at in &resolved {
+    let addresses: Vec<String> = resolved.iter().map(ToString::to_string).collect();
+    let addresses = addresses.join(", ");
+    findings.ok("resolve", format!("{address} resolves to {addresses}"));
+    let mut last_error = format!("{address} resolves to no IP address");
+    for addr in &resolved {
         let connected = tokio::select! {
             biased;
-            stream = TcpStream::connect(at) => stream.map_err(|error| error.to_string()),
+            stream = TcpStream::connect(addr) => stream.map_err(|error| error.to_string()),
             () = clock.sleep(timeout) => Err(format!("no response within {timeout:?}")),
         };
         match connected {
             Ok(_) => {
-                findings.ok("connect", format!("connected to {at}"));
+                findings.ok("connect", format!("connected to {addr}"));
                 return Ok(());
             }
-            Err(error) => last = format!("cannot connect to {at}: {error}"),
+            Err(error) => last_error = format!("cannot connect to {addr}: {error}"),
         }
     }
     let advice = "check that the broker is running and that no firewall blocks the port";
-    findings.put("connect", State::Failed, &last, Some(advice));
-    Err(Failure::Unreachable(last))
+    findings.add("connect", State::Failed, &last_error, Some(advice));
+    Err(Failure::Unreachable(last_error))
 }
 
 async fn metadata(client: &mut Client) -> Result<MetadataResponse, Failure> {
@@ -384,7 +389,7 @@ fn check_metadata(metadata: &MetadataResponse, findings: &mut Findings) {
     );
     if metadata.brokers.is_empty() {
         let advice = "the metadata lists no brokers; the broker may still be starting";
-        findings.put("metadata", State::Failed, found, Some(advice));
+        findings.add("metadata", State::Failed, found, Some(advice));
     } else {
         findings.ok("metadata", found);
     }
@@ -411,13 +416,13 @@ fn check_topics(metadata: &MetadataResponse, findings: &mut Findings) {
             unhealthy.join(", ")
         );
         let advice = "run `fencepost topic partitions` and `fencepost health --ready`";
-        findings.put("topics", State::Degraded, found, Some(advice));
+        findings.add("topics", State::Degraded, found, Some(advice));
     }
 }
 
 async fn is_loopback(address: &str) -> bool {
     match lookup_host(address).await {
-        Ok(mut found) => found.all(|at| at.ip().to_canonical().is_loopback()),
+        Ok(mut found) => found.all(|addr| addr.ip().to_canonical().is_loopback()),
         Err(_) => false,
     }
 }

@@ -82,12 +82,12 @@ impl Health {
         } else {
             live(&address, timeout).await?
         };
-        let shown = render(&checks, self.format)?;
+        let output = render(&checks, self.format)?;
         if checks.iter().any(|check| check.state == State::Failed) {
-            let what = if self.ready { "ready" } else { "live" };
-            return Err(Failure::Rejected(format!("{address} is not {what}")).with_output(shown));
+            let probe = if self.ready { "ready" } else { "live" };
+            return Err(Failure::Rejected(format!("{address} is not {probe}")).with_output(output));
         }
-        Ok(shown)
+        Ok(output)
     }
 }
 
@@ -116,8 +116,8 @@ pub(crate) async fn ready(address: &str, timeout: Duration) -> Result<Vec<CheckR
 }
 
 /// Parses a line such as `[-]store failed: disk full`.
-fn parse_line(parse_line: &str) -> Option<CheckResult> {
-    let (state, rest) = match parse_line.split_at_checked(3)? {
+fn parse_line(line: &str) -> Option<CheckResult> {
+    let (state, rest) = match line.split_at_checked(3)? {
         ("[+]", rest) => (State::Ok, rest),
         ("[~]", rest) => (State::Degraded, rest),
         ("[-]", rest) => (State::Failed, rest),

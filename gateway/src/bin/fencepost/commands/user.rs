@@ -83,7 +83,7 @@ impl User {
         if self.format == Format::Help {
             return help::<Credential>();
         }
-        let (client, blank) = (
+        let (client, new_request) = (
             &mut self.connect.client(),
             AlterUserScramCredentialsRequest::default,
         );
@@ -95,10 +95,10 @@ impl User {
                 password_file,
                 iterations,
             } => {
-                let password = password(password_file)?;
+                let password = read_password(password_file)?;
                 for scram in named.mechanisms() {
                     let upsertion = scram.upsertion(&named.name, &password, *iterations);
-                    alter(client, blank().with_upsertions(vec![upsertion])).await?;
+                    alter(client, new_request().with_upsertions(vec![upsertion])).await?;
                     rows.push(Credential {
                         user: named.name.clone(),
                         mechanism: scram.name(),
@@ -114,7 +114,7 @@ impl User {
                     let deletion =
                         ScramCredentialDeletion::default().with_name(str_bytes(&named.name));
                     let deletion = deletion.with_mechanism(scram.code());
-                    alter(client, blank().with_deletions(vec![deletion])).await?;
+                    alter(client, new_request().with_deletions(vec![deletion])).await?;
                 }
             }
         }
@@ -129,9 +129,10 @@ impl UserArgs {
 }
 
 /// Reads the password from a file of at most 1 MiB.
-fn password(path: &std::path::Path) -> Result<String, Failure> {
-    let invalid =
-        |why: &dyn ToString| Failure::Usage(format!("{}: {}", path.display(), why.to_string()));
+fn read_password(path: &std::path::Path) -> Result<String, Failure> {
+    let invalid = |reason: &dyn ToString| {
+        Failure::Usage(format!("{}: {}", path.display(), reason.to_string()))
+    };
     let text = read_text(path, 1).map_err(|error| invalid(&error))?;
     let password = text.trim_end_matches(['\r', '\n']);
     if password.is_empty() || password.contains(char::is_control) {
@@ -144,12 +145,16 @@ async fn list(client: &mut Client, user: Option<&str>) -> Result<Vec<Credential>
     let users = user.map(|it| vec![UserName::default().with_name(str_bytes(it))]);
     let request = DescribeUserScramCredentialsRequest::default().with_users(users);
     let response = client.call(None, |_| request).await?;
-    let what = || "DescribeUserScramCredentials".to_owned();
-    check_with_message(response.error_code, response.error_message.as_ref(), what)?;
+    let context = || "DescribeUserScramCredentials".to_owned();
+    check_with_message(
+        response.error_code,
+        response.error_message.as_ref(),
+        context,
+    )?;
     let mut rows = Vec::new();
     for result in response.results {
-        let what = || format!("user {}", result.user);
-        check_with_message(result.error_code, result.error_message.as_ref(), what)?;
+        let context = || format!("user {}", result.user);
+        check_with_message(result.error_code, result.error_message.as_ref(), context)?;
         rows.extend(result.credential_infos.iter().map(|it| Credential {
             user: result.user.to_string(),
             mechanism: Scram::from_code(it.mechanism).map_or("unknown", Scram::name),
@@ -166,7 +171,7 @@ async fn alter(
 ) -> Result<(), Failure> {
     let response = client.call(None, |_| request).await?;
     response.results.iter().try_for_each(|it| {
-        let what = || format!("user {}", it.user);
-        check_with_message(it.error_code, it.error_message.as_ref(), what)
+        let context = || format!("user {}", it.user);
+        check_with_message(it.error_code, it.error_message.as_ref(), context)
     })
 }

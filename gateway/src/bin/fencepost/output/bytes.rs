@@ -51,9 +51,9 @@ pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
                 byte.ok_or_else(|| "\\x must be followed by two hexadecimal digits".to_owned())?
             }
             other => {
-                let what = other.map_or_else(String::new, String::from);
+                let escape = other.map_or_else(String::new, String::from);
                 return Err(format!(
-                    "unknown escape \\{what}; use one of \\n \\r \\t \\0 \\\\ \\xNN"
+                    "unknown escape \\{escape}; use one of \\n \\r \\t \\0 \\\\ \\xNN"
                 ));
             }
         };

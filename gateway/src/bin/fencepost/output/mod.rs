@@ -56,12 +56,12 @@ pub(crate) enum Failure {
     #[error("{0}")]
     Inconclusive(String),
     /// The command failed, but has output to print.
-    #[error("{why}")]
+    #[error("{reason}")]
     WithOutput {
         /// The output.
         output: String,
         /// What went wrong.
-        why: Box<Failure>,
+        reason: Box<Failure>,
     },
 }
 
@@ -70,7 +70,7 @@ impl Failure {
     pub(crate) fn with_output(self, output: String) -> Self {
         Self::WithOutput {
             output,
-            why: Box::new(self),
+            reason: Box::new(self),
         }
     }
 
@@ -86,7 +86,7 @@ impl Failure {
 
     fn print(&self) {
         match self {
-            Self::WithOutput { why, .. } => why.print(),
+            Self::WithOutput { reason, .. } => reason.print(),
             Self::Report(lines) => print_error(&escape_except(lines, &['\n'])),
             other => print_diagnostic(other),
         }
@@ -94,7 +94,7 @@ impl Failure {
 
     fn code(&self) -> u8 {
         match self {
-            Self::WithOutput { why, .. } => why.code(),
+            Self::WithOutput { reason, .. } => reason.code(),
             Self::Rejected(_) | Self::Report(_) => 1,
             Self::Usage(_) => 2,
             Self::Unreachable(_) => 3,
@@ -106,26 +106,26 @@ impl Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Rejected(why) => Self::Rejected(why),
-            ClientError::Usage(why) => Self::Usage(why),
-            ClientError::Unreachable(why) => Self::Unreachable(why),
-            ClientError::TimedOut(why) => Self::TimedOut(why),
+            ClientError::Rejected(reason) => Self::Rejected(reason),
+            ClientError::Usage(reason) => Self::Usage(reason),
+            ClientError::Unreachable(reason) => Self::Unreachable(reason),
+            ClientError::TimedOut(reason) => Self::TimedOut(reason),
         }
     }
 }
 
 /// Converts a Kafka error code to a failure. `context` describes the request.
-pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Failure> {
-    Ok(error::check(code, what)?)
+pub(crate) fn check(code: i16, context: impl FnOnce() -> String) -> Result<(), Failure> {
+    Ok(error::check(code, context)?)
 }
 
 /// Like [`check`], but includes the broker's error message.
 pub(crate) fn check_with_message(
     code: i16,
     message: Option<&StrBytes>,
-    what: impl FnOnce() -> String,
+    context: impl FnOnce() -> String,
 ) -> Result<(), Failure> {
-    Ok(error::check_with_message(code, message, what)?)
+    Ok(error::check_with_message(code, message, context)?)
 }
 
 /// Spaces between two columns.
@@ -155,8 +155,8 @@ pub(crate) fn render<R: Row>(rows: &[R], format: Format) -> Result<String, Failu
         Format::Jsonl => {
             let lines = rows.iter().map(|row| serde_json::to_string(row));
             let lines: Result<Vec<String>, _> = lines.collect();
-            let ended = lines.map_err(failed)?.into_iter().map(|line| line + "\n");
-            Ok(ended.collect())
+            let terminated = lines.map_err(failed)?.into_iter().map(|line| line + "\n");
+            Ok(terminated.collect())
         }
         Format::Yaml => yaml(&serde_json::to_value(rows).map_err(failed)?),
         Format::Help => help::<R>(),
@@ -168,18 +168,18 @@ pub(crate) fn help<R: Row>() -> Result<String, Failure> {
     let row = serde_json::to_value(R::default());
     let row = row.map_err(|error| Failure::Rejected(error.to_string()))?;
     let mut text = schema("json, yaml: a list of rows; jsonl: one row per line", &row);
-    let (columns, more) = (R::HEADINGS.join(" "), R::WIDE.join(" "));
+    let (columns, extra) = (R::HEADINGS.join(" "), R::WIDE.join(" "));
     text.extend(["table: ", &columns, "\n"]);
-    if !more.is_empty() {
-        text.extend(["wide: ", &columns, " ", &more, "\n"]);
+    if !extra.is_empty() {
+        text.extend(["wide: ", &columns, " ", &extra, "\n"]);
     }
     Ok(text)
 }
 
 /// Lists the fields of a JSON object and their types, one per line.
-pub(crate) fn schema(what: &str, of: &Value) -> String {
-    let mut text = format!("{what}\n");
-    let fields = of.as_object().into_iter().flatten();
+pub(crate) fn schema(title: &str, object: &Value) -> String {
+    let mut text = format!("{title}\n");
+    let fields = object.as_object().into_iter().flatten();
     for (name, value) in fields {
         let kind = match value {
             Value::Null => "may be null",
@@ -205,8 +205,8 @@ pub(crate) fn document(value: &Value, format: Format) -> Result<String, Failure>
 }
 
 fn table<R: Row>(rows: &[R], wide: bool) -> String {
-    let more = if wide { R::WIDE } else { &[] };
-    let headings = R::HEADINGS.iter().chain(more);
+    let extra = if wide { R::WIDE } else { &[] };
+    let headings = R::HEADINGS.iter().chain(extra);
     let mut lines: Vec<Vec<String>> = vec![headings.map(|cell| (*cell).to_owned()).collect()];
     lines.extend(rows.iter().map(|row| {
         let mut cells = row.cells();
@@ -215,7 +215,7 @@ fn table<R: Row>(rows: &[R], wide: bool) -> String {
         }
         cells.iter().map(|cell| printable(cell)).collect()
     }));
-    let widths: Vec<usize> = (0..R::HEADINGS.len() + more.len())
+    let widths: Vec<usize> = (0..R::HEADINGS.len() + extra.len())
         .map(|column| {
             let cells = lines.iter().filter_map(|line| line.get(column));
             cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
@@ -240,12 +240,12 @@ pub(crate) fn printable(text: &str) -> String {
     escape_except(text, &[])
 }
 
-fn escape_except(text: &str, kept: &[char]) -> String {
+fn escape_except(text: &str, allowed: &[char]) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
         // Line separators, and controls of the writing direction.
         let moves_text = matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        if (c.is_control() || moves_text) && !kept.contains(&c) {
+        if (c.is_control() || moves_text) && !allowed.contains(&c) {
             out.extend(c.escape_default());
         } else {
             out.push(c);
@@ -286,7 +286,7 @@ impl Serialize for QuotedStrings<'_> {
 pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
     let (output, failure) = match outcome {
         Ok(output) => (output, None),
-        Err(Failure::WithOutput { output, why }) => (output, Some(*why)),
+        Err(Failure::WithOutput { output, reason }) => (output, Some(*reason)),
         Err(failure) => (String::new(), Some(failure)),
     };
     if let Some(failure) = failure.as_ref().filter(|_| output.is_empty()) {
@@ -322,8 +322,8 @@ pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
 pub(crate) const MESSAGE_SEPARATOR: &str = "\nfencepost: ";
 
 /// Prints an error, warning or progress message on standard error.
-pub(crate) fn print_diagnostic(what: &dyn std::fmt::Display) {
-    let lines: Vec<String> = what
+pub(crate) fn print_diagnostic(message: &dyn std::fmt::Display) {
+    let lines: Vec<String> = message
         .to_string()
         .split(MESSAGE_SEPARATOR)
         .map(printable)

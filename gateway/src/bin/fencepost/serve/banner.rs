@@ -62,7 +62,7 @@ fn text(config: &Config, addresses: &Addresses) -> String {
     let first = config.listeners.first().map(|listener| &listener.name);
     let bootstrap = first.and_then(|name| addresses.listeners.get(name));
     let bootstrap = bootstrap.unwrap_or(&addresses.kafka);
-    let has_tls = config.broker.settings.is("admin.tls.enable");
+    let has_tls = config.broker.settings.is_true("admin.tls.enable");
     let admin = format!(
         "http{}://{}",
         if has_tls { "s" } else { "" },

@@ -46,16 +46,16 @@ struct Fields<'a> {
 
 impl Visit for Fields<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        self.put(field, &format!("{value:?}"));
+        self.write_field(field, &format!("{value:?}"));
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.put(field, value);
+        self.write_field(field, value);
     }
 }
 
 impl Fields<'_> {
-    fn put(&mut self, field: &Field, value: &str) {
+    fn write_field(&mut self, field: &Field, value: &str) {
         let name = match field.name() {
             "message" => "msg",
             name => name,

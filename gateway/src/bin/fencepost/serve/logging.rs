@@ -28,7 +28,7 @@ pub(crate) fn is_machine_readable(config: &Config) -> bool {
 /// # Errors
 /// If the filter is invalid.
 pub(crate) fn filter(config: &Config, settings: &Settings) -> Result<EnvFilter, ConfigError> {
-    let invalid = |why: String| settings.invalid_value("logging.filter", why);
+    let invalid = |reason: String| settings.invalid_value("logging.filter", reason);
     // The parser accepts any word as a target name, so a misspelled level would silence all other
     // targets.
     let words = config.log_filter.split(',').map(str::trim);
@@ -84,10 +84,10 @@ pub(crate) fn start(config: &Config, settings: &Settings) -> Result<(), ConfigEr
             .map(|text| (*text).to_owned())
             .or_else(|| payload.downcast_ref::<String>().cloned())
             .unwrap_or_default();
-        let place = panic.location().map(ToString::to_string);
+        let location = panic.location().map(ToString::to_string);
         let thread = std::thread::current();
         let thread = thread.name().unwrap_or("unnamed");
-        tracing::error!(place, thread, "panic: {text}");
+        tracing::error!(place = location, thread, "panic: {text}");
     }));
     Ok(())
 }

@@ -23,8 +23,8 @@ use crate::commands::configuration;
 use crate::output::{self, Format, print_diagnostic};
 use crate::signals::Signals;
 
-const FAILED: u8 = 1;
-const USAGE: u8 = 2;
+const EXIT_FAILURE: u8 = 1;
+const EXIT_USAGE: u8 = 2;
 
 /// Runs the broker until it stops.
 pub(crate) fn run(arguments: &Serve) -> ExitCode {
@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: &Serve) -> ExitCode {
         Ok(config) => serve(config, arguments.print_addresses),
         Err(error) => {
             print_diagnostic(&error);
-            ExitCode::from(USAGE)
+            ExitCode::from(EXIT_USAGE)
         }
     }
 }
@@ -67,7 +67,7 @@ fn serve(config: Config, print_addresses: bool) -> ExitCode {
         }
         Err(error) => {
             tracing::error!(%error, "failed to start the async runtime");
-            ExitCode::from(FAILED)
+            ExitCode::from(EXIT_FAILURE)
         }
     }
 }
@@ -91,12 +91,12 @@ async fn run_gateway(config: Config, print_addresses: bool) -> ExitCode {
         Ok(signals) => signals,
         Err(error) => {
             tracing::error!(%error, "failed to install signal handlers");
-            return ExitCode::from(FAILED);
+            return ExitCode::from(EXIT_FAILURE);
         }
     };
     let started = tokio::select! {
         started = Gateway::start(config) => started,
-        name = signals.stop(None) => {
+        name = signals.wait_for_stop(None) => {
             tracing::info!(signal = name, "stopped during startup");
             return ExitCode::SUCCESS;
         }
@@ -105,22 +105,22 @@ async fn run_gateway(config: Config, print_addresses: bool) -> ExitCode {
         Ok(gateway) => gateway,
         Err(error) => {
             tracing::error!(%error, "failed to start the broker");
-            return ExitCode::from(FAILED);
+            return ExitCode::from(EXIT_FAILURE);
         }
     };
     banner::show(gateway.config(), gateway.addresses());
     if print_addresses && let Err(error) = print(gateway.addresses()) {
         tracing::error!(%error, "failed to print the addresses");
-        return ExitCode::from(FAILED);
+        return ExitCode::from(EXIT_FAILURE);
     }
     let code = tokio::select! {
-        name = signals.stop(Some(&gateway)) => {
+        name = signals.wait_for_stop(Some(&gateway)) => {
             tracing::info!(signal = name, "shutting down; signal again to exit immediately");
             ExitCode::SUCCESS
         }
         () = gateway.fenced() => {
             tracing::error!("another process with this broker ID has taken over; shutting down");
-            ExitCode::from(FAILED)
+            ExitCode::from(EXIT_FAILURE)
         }
     };
     tokio::select! {
@@ -128,9 +128,9 @@ async fn run_gateway(config: Config, print_addresses: bool) -> ExitCode {
             tracing::info!("stopped");
             code
         }
-        name = signals.stop(None) => {
+        name = signals.wait_for_stop(None) => {
             tracing::warn!(signal = name, "exiting without completing the shutdown");
-            ExitCode::from(FAILED)
+            ExitCode::from(EXIT_FAILURE)
         }
     }
 }
@@ -153,27 +153,27 @@ impl BrokerSignals {
 
     /// Waits for a termination signal and returns its name. SIGHUP and SIGUSR1 only write to the
     /// log.
-    async fn stop(&mut self, gateway: Option<&Gateway>) -> &'static str {
+    async fn wait_for_stop(&mut self, gateway: Option<&Gateway>) -> &'static str {
         loop {
             tokio::select! {
                 name = self.termination.next() => return name,
                 _ = self.hang_up.recv() => {
-                    let why = "restart the broker to apply configuration changes";
-                    tracing::warn!(signal = "SIGHUP", "reloading is not supported; {why}");
+                    let reason = "restart the broker to apply configuration changes";
+                    tracing::warn!(signal = "SIGHUP", "reloading is not supported; {reason}");
                 }
-                _ = self.user1.recv() => summarize(gateway),
+                _ = self.user1.recv() => log_status(gateway),
             }
         }
     }
 }
 
 /// Logs a one-line status summary.
-fn summarize(gateway: Option<&Gateway>) {
+fn log_status(gateway: Option<&Gateway>) {
     let Some(gateway) = gateway else {
         tracing::info!("state: the broker is starting or shutting down");
         return;
     };
-    let condition = gateway.broker().condition();
+    let condition = gateway.broker().storage_health();
     tracing::info!(
         connections = gateway.metrics().connections.get(),
         topics = gateway.broker().topics().len(),

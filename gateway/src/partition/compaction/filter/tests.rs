@@ -7,7 +7,7 @@ use crate::partition::compaction::samples::{
 fn filter() -> CleanerFilter {
     let mut newest = NewestOffsets::default();
     for (key, offset) in [("a", 5), ("a", 11), ("c", 12), ("b", 20)] {
-        newest.note(key.as_bytes(), offset);
+        newest.insert(key.as_bytes(), offset);
     }
     let aborted = AbortedTxn {
         producer_id: ProducerId(8),
@@ -22,14 +22,14 @@ fn filter() -> CleanerFilter {
         producers: BTreeMap::from([
             (
                 ProducerId(5),
-                LastWritten {
+                LastProducerBatch {
                     last_offset: Some(12),
                     epoch: ProducerEpoch(0),
                 },
             ),
             (
                 ProducerId(6),
-                LastWritten {
+                LastProducerBatch {
                     last_offset: None,
                     epoch: ProducerEpoch(0),
                 },
@@ -42,7 +42,7 @@ fn filter() -> CleanerFilter {
 }
 
 fn filtered(filter: &CleanerFilter, batch: &Bytes) -> String {
-    match filter.judge(batch) {
+    match filter.apply(batch) {
         Retained::Whole => "whole".to_owned(),
         Retained::Nothing => "nothing".to_owned(),
         Retained::Batch(batch) => describe(&batch),
@@ -114,7 +114,7 @@ fn filter_keeps_the_expected_records_of_each_batch() {
 #[test]
 fn tombstones_and_markers_are_removed_at_the_delete_horizon() {
     let mut survivors = filter();
-    let with = |filter: &CleanerFilter, batch: &Bytes| match filter.judge(batch) {
+    let with = |filter: &CleanerFilter, batch: &Bytes| match filter.apply(batch) {
         Retained::Batch(batch) => batch,
         other => panic!("{other:?}"),
     };
@@ -167,9 +167,9 @@ fn filtering_is_idempotent() {
         from_producer(11, 5, "b=1 b=2"),
         marker(40, 7, true),
     ] {
-        let Retained::Batch(once) = survivors.judge(&batch) else {
+        let Retained::Batch(once) = survivors.apply(&batch) else {
             panic!("nothing changes");
         };
-        assert_eq!(survivors.judge(&once), Retained::Whole);
+        assert_eq!(survivors.apply(&once), Retained::Whole);
     }
 }

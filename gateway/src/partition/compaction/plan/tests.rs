@@ -2,10 +2,10 @@ use super::*;
 use crate::partition::testing::SeededRng;
 
 /// Builds pieces of ten offsets each, from their sizes and timestamps.
-fn pieces(bytes_and_times: &[(u64, i64)]) -> Vec<Piece> {
+fn pieces(bytes_and_times: &[(u64, i64)]) -> Vec<BatchRange> {
     let numbered = (0..).zip(bytes_and_times);
     numbered
-        .map(|(n, (bytes, max_timestamp))| Piece {
+        .map(|(n, (bytes, max_timestamp))| BatchRange {
             base: n * 10,
             last: n * 10 + 9,
             bytes: *bytes,
@@ -40,7 +40,7 @@ fn planned_with_clean(
         planner.push(&piece);
     }
     let plan = planner.finish(clean_bytes);
-    assert!(plan.is_none() || !planner.is_idle());
+    assert!(plan.is_none() || !planner.has_nothing_to_clean());
     plan.map(|plan| (plan.upto, plan.seal))
 }
 
@@ -108,9 +108,9 @@ fn planner_is_idle_if_the_first_piece_is_within_min_lag() {
         ..CompactionRules::default()
     };
     let mut planner = Planner::new(rules, INPUT);
-    assert!(!planner.is_idle());
+    assert!(!planner.has_nothing_to_clean());
     planner.push(&pieces(&FOUR_PIECES)[0]);
-    assert!(planner.is_idle());
+    assert!(planner.has_nothing_to_clean());
 }
 
 #[test]
@@ -207,10 +207,10 @@ fn precheck_on_parts_never_misses_a_due_pass() {
         for piece in &log[clean..] {
             planner.push(piece);
         }
-        let bytes = |pieces: &[Piece]| pieces.iter().map(|piece| piece.bytes).sum::<u64>();
+        let bytes = |pieces: &[BatchRange]| pieces.iter().map(|piece| piece.bytes).sum::<u64>();
         let is_due = planner.finish(bytes(&log[..clean])).is_some();
         // Merge pieces of sealed files into parts. In the active file, each piece is its own part.
-        let mut parts: Vec<Piece> = Vec::new();
+        let mut parts: Vec<BatchRange> = Vec::new();
         for (at, piece) in log.iter().enumerate() {
             match parts.last_mut() {
                 Some(last) if at < settled && rng.below(2) == 0 => {
@@ -223,7 +223,7 @@ fn precheck_on_parts_never_misses_a_due_pass() {
         }
         let mut planner = Planner::new(rules, input);
         if let Some(first) = log.get(clean) {
-            planner.begins(first.max_timestamp);
+            planner.set_first_dirty_timestamp(first.max_timestamp);
         }
         for part in &parts {
             planner.push_part(part);

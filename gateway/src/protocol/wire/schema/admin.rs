@@ -2,7 +2,7 @@
 //! `since`, `until` and `nullable_from` take API versions.
 
 use super::{
-    BOOLEAN, BYTES, ELEMENTS, Field, INT8, INT16, INT32, INT64, Kind, Message, STRING, Struct,
+    BOOLEAN, BYTES, ELEMENT_LIMIT, Field, INT8, INT16, INT32, INT64, Kind, Message, STRING, Struct,
     always, since, until,
 };
 
@@ -41,12 +41,12 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
 const fn request(flexible_from: i16, fields: &'static [Field]) -> Message {
     Message {
         flexible_from,
-        element_limit: ELEMENTS,
-        body: of(fields),
+        element_limit: ELEMENT_LIMIT,
+        body: untagged(fields),
     }
 }
 
-const fn of(fields: &'static [Field]) -> Struct {
+const fn untagged(fields: &'static [Field]) -> Struct {
     Struct { fields, tags: &[] }
 }
 
@@ -57,18 +57,18 @@ static DELETE_RECORDS: Message = request(
         always(INT32), // timeout_ms
     ],
 );
-pub(super) const DELETE_RECORDS_TOPIC: Struct = of(&[
+pub(super) const DELETE_RECORDS_TOPIC: Struct = untagged(&[
     always(STRING), // name
     always(Kind::Array(&Kind::Struct(&DELETE_RECORDS_PARTITION))),
 ]);
-pub(super) const DELETE_RECORDS_PARTITION: Struct = of(&[
+pub(super) const DELETE_RECORDS_PARTITION: Struct = untagged(&[
     always(INT32), // partition_index
     always(INT64), // offset
 ]);
 
 static DESCRIBE_ACLS: Message = request(2, ACL_FILTER.fields);
 static DELETE_ACLS: Message = request(2, &[always(Kind::Array(&Kind::Struct(&ACL_FILTER)))]);
-const ACL_FILTER: Struct = of(&[
+const ACL_FILTER: Struct = untagged(&[
     always(INT8),                    // resource_type_filter
     always(STRING).nullable_from(0), // resource_name_filter
     always(INT8),                    // pattern_type_filter
@@ -79,7 +79,7 @@ const ACL_FILTER: Struct = of(&[
 ]);
 
 static CREATE_ACLS: Message = request(2, &[always(Kind::Array(&Kind::Struct(&ACL_CREATION)))]);
-const ACL_CREATION: Struct = of(&[
+const ACL_CREATION: Struct = untagged(&[
     always(INT8),   // resource_type
     always(STRING), // resource_name
     always(INT8),   // resource_pattern_type
@@ -96,7 +96,7 @@ static DESCRIBE_CLIENT_QUOTAS: Message = request(
         always(BOOLEAN), // strict
     ],
 );
-const QUOTA_COMPONENT: Struct = of(&[
+const QUOTA_COMPONENT: Struct = untagged(&[
     always(STRING),                  // entity_type
     always(INT8),                    // match_type
     always(STRING).nullable_from(0), // match
@@ -106,7 +106,7 @@ static DESCRIBE_USER_SCRAM_CREDENTIALS: Message = request(
     0,
     &[always(Kind::Array(&Kind::Struct(&USER_NAME))).nullable_from(0)],
 );
-const USER_NAME: Struct = of(&[always(STRING)]);
+const USER_NAME: Struct = untagged(&[always(STRING)]);
 
 static ALTER_USER_SCRAM_CREDENTIALS: Message = request(
     0,
@@ -115,11 +115,11 @@ static ALTER_USER_SCRAM_CREDENTIALS: Message = request(
         always(Kind::Array(&Kind::Struct(&SCRAM_UPSERTION))),
     ],
 );
-const SCRAM_DELETION: Struct = of(&[
+const SCRAM_DELETION: Struct = untagged(&[
     always(STRING), // name
     always(INT8),   // mechanism
 ]);
-const SCRAM_UPSERTION: Struct = of(&[
+const SCRAM_UPSERTION: Struct = untagged(&[
     always(STRING), // name
     always(INT8),   // mechanism
     always(INT32),  // iterations
@@ -131,11 +131,11 @@ static SASL_HANDSHAKE: Message = request(i16::MAX, &[always(STRING)]);
 static SASL_AUTHENTICATE: Message = request(2, &[always(BYTES)]);
 
 static DESCRIBE_QUORUM: Message = request(0, &[always(Kind::Array(&Kind::Struct(&QUORUM_TOPIC)))]);
-const QUORUM_TOPIC: Struct = of(&[
+const QUORUM_TOPIC: Struct = untagged(&[
     always(STRING), // topic_name
     always(Kind::Array(&Kind::Struct(&QUORUM_PARTITION))),
 ]);
-const QUORUM_PARTITION: Struct = of(&[always(INT32)]);
+const QUORUM_PARTITION: Struct = untagged(&[always(INT32)]);
 
 static OFFSET_FOR_LEADER_EPOCH: Message = request(
     4,
@@ -144,11 +144,11 @@ static OFFSET_FOR_LEADER_EPOCH: Message = request(
         always(Kind::Array(&Kind::Struct(&EPOCH_TOPIC))),
     ],
 );
-pub(super) const EPOCH_TOPIC: Struct = of(&[
+pub(super) const EPOCH_TOPIC: Struct = untagged(&[
     always(STRING), // topic
     always(Kind::Array(&Kind::Struct(&EPOCH_PARTITION))),
 ]);
-pub(super) const EPOCH_PARTITION: Struct = of(&[
+pub(super) const EPOCH_PARTITION: Struct = untagged(&[
     always(INT32), // partition
     always(INT32), // current_leader_epoch
     always(INT32), // leader_epoch
@@ -162,7 +162,7 @@ static DESCRIBE_CONFIGS: Message = request(
         since(3, BOOLEAN), // include_documentation
     ],
 );
-pub(super) const DESCRIBE_CONFIGS_RESOURCE: Struct = of(&[
+pub(super) const DESCRIBE_CONFIGS_RESOURCE: Struct = untagged(&[
     always(INT8),                                  // resource_type
     always(STRING),                                // resource_name
     always(Kind::Array(&STRING)).nullable_from(0), // configuration_keys
@@ -175,12 +175,12 @@ static ALTER_CONFIGS: Message = request(
         always(BOOLEAN), // validate_only
     ],
 );
-pub(super) const ALTER_CONFIGS_RESOURCE: Struct = of(&[
+pub(super) const ALTER_CONFIGS_RESOURCE: Struct = untagged(&[
     always(INT8),   // resource_type
     always(STRING), // resource_name
     always(Kind::Array(&Kind::Struct(&ALTERABLE_CONFIG))),
 ]);
-pub(super) const ALTERABLE_CONFIG: Struct = of(&[
+pub(super) const ALTERABLE_CONFIG: Struct = untagged(&[
     always(STRING),                  // name
     always(STRING).nullable_from(0), // value
 ]);
@@ -192,12 +192,12 @@ static INCREMENTAL_ALTER_CONFIGS: Message = request(
         always(BOOLEAN), // validate_only
     ],
 );
-pub(super) const INCREMENTAL_RESOURCE: Struct = of(&[
+pub(super) const INCREMENTAL_RESOURCE: Struct = untagged(&[
     always(INT8),   // resource_type
     always(STRING), // resource_name
     always(Kind::Array(&Kind::Struct(&INCREMENTAL_CONFIG))),
 ]);
-pub(super) const INCREMENTAL_CONFIG: Struct = of(&[
+pub(super) const INCREMENTAL_CONFIG: Struct = untagged(&[
     always(STRING),                  // name
     always(INT8),                    // config_operation
     always(STRING).nullable_from(0), // value
@@ -205,14 +205,14 @@ pub(super) const INCREMENTAL_CONFIG: Struct = of(&[
 
 /// A topic with partition numbers, shared by DescribeLogDirs, ElectLeaders,
 /// ListPartitionReassignments and DescribeProducers.
-pub(super) const INT32_TOPIC: Struct = of(&[
+pub(super) const TOPIC_PARTITIONS: Struct = untagged(&[
     always(STRING), // name
     always(Kind::Array(&INT32)),
 ]);
 
 static DESCRIBE_LOG_DIRS: Message = request(
     2,
-    &[always(Kind::Array(&Kind::Struct(&INT32_TOPIC))).nullable_from(0)],
+    &[always(Kind::Array(&Kind::Struct(&TOPIC_PARTITIONS))).nullable_from(0)],
 );
 
 static CREATE_PARTITIONS: Message = request(
@@ -223,12 +223,12 @@ static CREATE_PARTITIONS: Message = request(
         always(BOOLEAN), // validate_only
     ],
 );
-pub(super) const CREATE_PARTITIONS_TOPIC: Struct = of(&[
+pub(super) const CREATE_PARTITIONS_TOPIC: Struct = untagged(&[
     always(STRING), // name
     always(INT32),  // count
     always(Kind::Array(&Kind::Struct(&CREATE_PARTITIONS_ASSIGNMENT))).nullable_from(0),
 ]);
-pub(super) const CREATE_PARTITIONS_ASSIGNMENT: Struct = of(&[
+pub(super) const CREATE_PARTITIONS_ASSIGNMENT: Struct = untagged(&[
     always(Kind::Array(&INT32)), // broker_ids
 ]);
 
@@ -236,7 +236,7 @@ static ELECT_LEADERS: Message = request(
     2,
     &[
         since(1, INT8), // election_type
-        always(Kind::Array(&Kind::Struct(&INT32_TOPIC))).nullable_from(0),
+        always(Kind::Array(&Kind::Struct(&TOPIC_PARTITIONS))).nullable_from(0),
         always(INT32), // timeout_ms
     ],
 );
@@ -249,11 +249,11 @@ static ALTER_PARTITION_REASSIGNMENTS: Message = request(
         always(Kind::Array(&Kind::Struct(&REASSIGNABLE_TOPIC))),
     ],
 );
-pub(super) const REASSIGNABLE_TOPIC: Struct = of(&[
+pub(super) const REASSIGNABLE_TOPIC: Struct = untagged(&[
     always(STRING), // name
     always(Kind::Array(&Kind::Struct(&REASSIGNABLE_PARTITION))),
 ]);
-pub(super) const REASSIGNABLE_PARTITION: Struct = of(&[
+pub(super) const REASSIGNABLE_PARTITION: Struct = untagged(&[
     always(INT32),                                // partition_index
     always(Kind::Array(&INT32)).nullable_from(0), // replicas
 ]);
@@ -262,7 +262,7 @@ static LIST_PARTITION_REASSIGNMENTS: Message = request(
     0,
     &[
         always(INT32), // timeout_ms
-        always(Kind::Array(&Kind::Struct(&INT32_TOPIC))).nullable_from(0),
+        always(Kind::Array(&Kind::Struct(&TOPIC_PARTITIONS))).nullable_from(0),
     ],
 );
 
@@ -274,7 +274,7 @@ static UPDATE_FEATURES: Message = request(
         since(1, BOOLEAN), // validate_only
     ],
 );
-pub(super) const FEATURE_UPDATE: Struct = of(&[
+pub(super) const FEATURE_UPDATE: Struct = untagged(&[
     always(STRING),    // feature
     always(INT16),     // max_version_level
     until(0, BOOLEAN), // allow_downgrade
@@ -291,7 +291,7 @@ static DESCRIBE_CLUSTER: Message = request(
 );
 
 static DESCRIBE_PRODUCERS: Message =
-    request(0, &[always(Kind::Array(&Kind::Struct(&INT32_TOPIC)))]);
+    request(0, &[always(Kind::Array(&Kind::Struct(&TOPIC_PARTITIONS)))]);
 
 static LIST_CONFIG_RESOURCES: Message = request(
     0,
@@ -306,8 +306,8 @@ static DESCRIBE_TOPIC_PARTITIONS: Message = request(
         always(Kind::MaybeStruct(&CURSOR)),
     ],
 );
-pub(super) const TOPIC_REQUEST: Struct = of(&[always(STRING)]);
-const CURSOR: Struct = of(&[
+pub(super) const TOPIC_REQUEST: Struct = untagged(&[always(STRING)]);
+const CURSOR: Struct = untagged(&[
     always(STRING), // topic_name
     always(INT32),  // partition_index
 ]);
@@ -323,7 +323,7 @@ pub(super) fn elements() -> Vec<(i16, Kind, usize)> {
         delete_records_request as dr, describe_configs_request as dc,
         describe_topic_partitions_request as dt, incremental_alter_configs_request as ia,
     };
-    let topic = Kind::Struct(&INT32_TOPIC);
+    let topic = Kind::Struct(&TOPIC_PARTITIONS);
     let of = Kind::Struct;
     vec![
         (

@@ -2,13 +2,13 @@
 //! numbers are API versions.
 
 use super::{
-    BOOLEAN, BYTES, ELEMENTS, ELEMENTS_DATA, INT32, Kind, Message, STRING, Struct, UUID, always,
-    since, until,
+    BOOLEAN, BYTES, ELEMENT_LIMIT, INT32, Kind, LARGE_ELEMENT_LIMIT, Message, STRING, Struct, UUID,
+    always, since, until,
 };
 
 pub(super) static JOIN_GROUP: Message = Message {
     flexible_from: 6,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING),                    // group_id
@@ -33,7 +33,7 @@ pub(super) const JOIN_GROUP_PROTOCOL: Struct = Struct {
 
 pub(super) static HEARTBEAT: Message = Message {
     flexible_from: 4,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING),                    // group_id
@@ -47,7 +47,7 @@ pub(super) static HEARTBEAT: Message = Message {
 
 pub(super) static LEAVE_GROUP: Message = Message {
     flexible_from: 4,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING),   // group_id
@@ -68,7 +68,7 @@ pub(super) const MEMBER_IDENTITY: Struct = Struct {
 
 pub(super) static SYNC_GROUP: Message = Message {
     flexible_from: 4,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING),                    // group_id
@@ -92,7 +92,7 @@ pub(super) const ASSIGNMENT: Struct = Struct {
 
 pub(super) static DESCRIBE_GROUPS: Message = Message {
     flexible_from: 5,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(Kind::Array(&STRING)), // groups
@@ -104,7 +104,7 @@ pub(super) static DESCRIBE_GROUPS: Message = Message {
 
 pub(super) static LIST_GROUPS: Message = Message {
     flexible_from: 3,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             since(4, Kind::Array(&STRING)), // states_filter
@@ -116,7 +116,7 @@ pub(super) static LIST_GROUPS: Message = Message {
 
 pub(super) static DELETE_GROUPS: Message = Message {
     flexible_from: 2,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(Kind::Array(&STRING)), // groups_names
@@ -127,7 +127,7 @@ pub(super) static DELETE_GROUPS: Message = Message {
 
 pub(super) static CONSUMER_GROUP_HEARTBEAT: Message = Message {
     flexible_from: 0,
-    element_limit: ELEMENTS_DATA,
+    element_limit: LARGE_ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING),                                // group_id
@@ -154,7 +154,7 @@ pub(super) const OWNED_PARTITIONS: Struct = Struct {
 
 pub(super) static CONSUMER_GROUP_DESCRIBE: Message = Message {
     flexible_from: 0,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(Kind::Array(&STRING)), // group_ids

@@ -2,13 +2,13 @@
 //! decoding. All numbers are API versions, and `i16::MAX` means never.
 
 use super::{
-    BOOLEAN, ELEMENTS_DATA, INT32, INT64, Kind, Message, STRING, Struct, always, since, until,
-    within,
+    BOOLEAN, INT32, INT64, Kind, LARGE_ELEMENT_LIMIT, Message, STRING, Struct, always, since,
+    until, within,
 };
 
 pub(super) static OFFSET_COMMIT: Message = Message {
     flexible_from: 8,
-    element_limit: ELEMENTS_DATA,
+    element_limit: LARGE_ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING),                    // group_id
@@ -40,7 +40,7 @@ pub(super) const OFFSET_COMMIT_PARTITION: Struct = Struct {
 
 pub(super) static OFFSET_FETCH: Message = Message {
     flexible_from: 6,
-    element_limit: ELEMENTS_DATA,
+    element_limit: LARGE_ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             until(7, STRING), // group_id
@@ -71,7 +71,7 @@ pub(super) const OFFSET_FETCH_GROUP: Struct = Struct {
 
 pub(super) static OFFSET_DELETE: Message = Message {
     flexible_from: i16::MAX,
-    element_limit: ELEMENTS_DATA,
+    element_limit: LARGE_ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING), // group_id

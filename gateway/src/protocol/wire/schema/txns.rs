@@ -2,8 +2,8 @@
 //! `since`, `until` and `nullable_from` take API versions.
 
 use super::{
-    BOOLEAN, ELEMENTS, ELEMENTS_DATA, INT16, INT32, INT64, Kind, Message, STRING, Struct, always,
-    since, until,
+    BOOLEAN, ELEMENT_LIMIT, INT16, INT32, INT64, Kind, LARGE_ELEMENT_LIMIT, Message, STRING,
+    Struct, always, since, until,
 };
 
 /// The schema of API `key`, if it is a transaction API.
@@ -23,7 +23,7 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
 
 static INIT_PRODUCER_ID: Message = Message {
     flexible_from: 2,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING).nullable_from(0), // transactional_id
@@ -37,7 +37,7 @@ static INIT_PRODUCER_ID: Message = Message {
 
 static ADD_PARTITIONS_TO_TXN: Message = Message {
     flexible_from: 3,
-    element_limit: ELEMENTS_DATA,
+    element_limit: LARGE_ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             since(4, Kind::Array(&Kind::Struct(&ADD_PARTITIONS_TRANSACTION))),
@@ -70,7 +70,7 @@ pub(super) const ADD_PARTITIONS_TOPIC: Struct = Struct {
 
 static ADD_OFFSETS_TO_TXN: Message = Message {
     flexible_from: 3,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING), // transactional_id
@@ -84,7 +84,7 @@ static ADD_OFFSETS_TO_TXN: Message = Message {
 
 static END_TXN: Message = Message {
     flexible_from: 3,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING),  // transactional_id
@@ -98,7 +98,7 @@ static END_TXN: Message = Message {
 
 static WRITE_TXN_MARKERS: Message = Message {
     flexible_from: 1,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[always(Kind::Array(&Kind::Struct(&MARKER)))],
         tags: &[],
@@ -124,7 +124,7 @@ pub(super) const MARKER_TOPIC: Struct = Struct {
 
 static TXN_OFFSET_COMMIT: Message = Message {
     flexible_from: 3,
-    element_limit: ELEMENTS_DATA,
+    element_limit: LARGE_ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(STRING),                    // transactional_id
@@ -158,7 +158,7 @@ pub(super) const TXN_OFFSET_PARTITION: Struct = Struct {
 
 static DESCRIBE_TRANSACTIONS: Message = Message {
     flexible_from: 0,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[always(Kind::Array(&STRING))], // transactional_ids
         tags: &[],
@@ -167,7 +167,7 @@ static DESCRIBE_TRANSACTIONS: Message = Message {
 
 static LIST_TRANSACTIONS: Message = Message {
     flexible_from: 0,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENT_LIMIT,
     body: Struct {
         fields: &[
             always(Kind::Array(&STRING)),      // state_filters

@@ -28,7 +28,7 @@ use super::payload::{get_log, put_log};
 use crate::backends::journal::read::segment_list::Segments;
 use crate::backends::journal::recovery::scanner::ScannedCommit;
 use crate::ids::LogId;
-use crate::store::{Piece, Size};
+use crate::store::{BatchRange, Size};
 
 /// Maximum span of an extent with more than one frame, in bytes.
 pub(crate) const SPAN_MAX: u64 = 64 << 10;
@@ -85,16 +85,16 @@ impl Extent {
 
     /// Extends `range` to cover this extent, if the extent starts inside it or at most `gap` bytes
     /// after it. Returns the number of bytes added.
-    pub(crate) fn extend_range(&self, part: &mut Range<u64>, gap: u64) -> Option<u64> {
-        let near = (part.start..=part.end.saturating_add(gap)).contains(&self.position);
-        let more = near.then(|| self.end().saturating_sub(part.end))?;
-        part.end += more;
-        Some(more)
+    pub(crate) fn extend_range(&self, range: &mut Range<u64>, gap: u64) -> Option<u64> {
+        let near = (range.start..=range.end.saturating_add(gap)).contains(&self.position);
+        let added = near.then(|| self.end().saturating_sub(range.end))?;
+        range.end += added;
+        Some(added)
     }
 
     /// The extent's offsets, size and timestamp, for retention decisions.
-    pub(crate) fn piece(&self) -> Piece {
-        Piece {
+    pub(crate) fn batch_range(&self) -> BatchRange {
+        BatchRange {
             base: self.base,
             last: self.last,
             bytes: u64::from(self.bytes),
@@ -103,10 +103,10 @@ impl Extent {
     }
 
     /// Merges `next` into this extent if its offsets are consecutive and the limits allow it.
-    fn absorb(&mut self, next: &Self) -> bool {
+    fn try_merge(&mut self, next: &Self) -> bool {
         let span = next.end().saturating_sub(self.position);
-        let later = next.max_timestamp.saturating_sub(self.max_timestamp) > JUMP_MAX_MS;
-        if next.base != self.last.saturating_add(1) || span > SPAN_MAX || later {
+        let time_jumped = next.max_timestamp.saturating_sub(self.max_timestamp) > JUMP_MAX_MS;
+        if next.base != self.last.saturating_add(1) || span > SPAN_MAX || time_jumped {
             return false;
         }
         self.span = u32::try_from(span).unwrap_or(u32::MAX);
@@ -119,8 +119,10 @@ impl Extent {
 
 /// Appends `extent`, merging it with the last one if possible.
 pub(crate) fn push(extents: &mut Vec<Extent>, extent: Extent) {
-    let absorbed = extents.last_mut().is_some_and(|last| last.absorb(&extent));
-    if !absorbed {
+    let merged = extents
+        .last_mut()
+        .is_some_and(|last| last.try_merge(&extent));
+    if !merged {
         extents.push(extent);
     }
 }
@@ -141,10 +143,10 @@ impl FileIndex {
 
     /// Indexes a group commit. A delete frame drops the earlier extents of its log.
     pub(crate) fn add_commit(&mut self, commit: &ScannedCommit) {
-        for found in &commit.frames {
-            match found.frame.kind {
-                Kind::Append => self.add(&found.frame, found.position),
-                Kind::Delete => drop(self.logs.remove(&found.frame.log)),
+        for scanned in &commit.frames {
+            match scanned.frame.kind {
+                Kind::Append => self.add(&scanned.frame, scanned.position),
+                Kind::Delete => drop(self.logs.remove(&scanned.frame.log)),
                 _ => {}
             }
         }
@@ -186,17 +188,21 @@ impl FileIndex {
     /// Decodes a footer frame's payload. The caller must have verified the frame's checksum.
     pub(crate) fn decode_footer(payload: &[u8]) -> Option<Self> {
         let body = payload.len().checked_sub(TRAILER_LEN)?;
-        let old = payload.ends_with(OLD_FOOTER_MAGIC);
-        Self::decode_form(&payload[..body], old)
+        let old_format = payload.ends_with(OLD_FOOTER_MAGIC);
+        Self::decode_version(&payload[..body], old_format)
     }
 
     /// Decodes an index that fills `bytes` exactly. Allocation is bounded by the input's size.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        Self::decode_form(bytes, false)
+        Self::decode_version(bytes, false)
     }
 
-    fn decode_form(mut bytes: &[u8], old: bool) -> Option<Self> {
-        let len = if old { OLD_EXTENT_LEN } else { EXTENT_LEN };
+    fn decode_version(mut bytes: &[u8], old_format: bool) -> Option<Self> {
+        let len = if old_format {
+            OLD_EXTENT_LEN
+        } else {
+            EXTENT_LEN
+        };
         let mut logs = BTreeMap::new();
         for _ in 0..bytes.try_get_u32().ok()? {
             let log = get_log(&mut bytes)?;
@@ -204,20 +210,24 @@ impl FileIndex {
             if bytes.len() / len < count {
                 return None;
             }
-            let extents = (0..count).map(|_| get_extent(&mut bytes, old));
+            let extents = (0..count).map(|_| get_extent(&mut bytes, old_format));
             logs.insert(log, extents.collect::<Option<Vec<Extent>>>()?);
         }
         bytes.is_empty().then_some(Self { logs })
     }
 }
 
-fn get_extent(bytes: &mut &[u8], old: bool) -> Option<Extent> {
+fn get_extent(bytes: &mut &[u8], old_format: bool) -> Option<Extent> {
     let position = bytes.try_get_u64().ok()?;
     let span = bytes.try_get_u32().ok()?;
     Some(Extent {
         position,
         span,
-        bytes: if old { span } else { bytes.try_get_u32().ok()? },
+        bytes: if old_format {
+            span
+        } else {
+            bytes.try_get_u32().ok()?
+        },
         base: bytes.try_get_i64().ok()?,
         last: bytes.try_get_i64().ok()?,
         max_timestamp: bytes.try_get_i64().ok()?,
@@ -253,8 +263,8 @@ impl Segment {
             return self.bytes;
         }
         let count = |from: i64| u128::try_from(self.last.saturating_sub(from) + 1).unwrap_or(0);
-        let part = u128::from(self.bytes) * count(start) / count(self.base).max(1);
-        u64::try_from(part).unwrap_or(self.bytes)
+        let share = u128::from(self.bytes) * count(start) / count(self.base).max(1);
+        u64::try_from(share).unwrap_or(self.bytes)
     }
 
     /// The summary of `extents` of `file`; `None` when there are none.
@@ -273,7 +283,7 @@ impl Segment {
 #[derive(Debug, Default)]
 pub(crate) struct LogIndex {
     /// One summary per closed file, in offset order.
-    pub(crate) sealed: Segments,
+    pub(crate) segments: Segments,
     /// Extents in the active file, which is the one being written.
     pub(crate) active: Vec<Extent>,
     /// The active file, or `None` while it holds no batch of this log.
@@ -284,7 +294,7 @@ pub(crate) struct LogIndex {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Location {
     /// In a closed file.
-    Sealed(Segment),
+    Closed(Segment),
     /// In the active file, with the extents from the matching one on.
     Active(FileId, Vec<Extent>),
 }
@@ -293,8 +303,8 @@ impl LogIndex {
     /// Locates the batch that contains `offset`, or else the next one. Copies at most `max`
     /// extents.
     pub(crate) fn locate(&self, offset: i64, max: usize) -> Option<Location> {
-        if let Some(segment) = self.sealed.at_offset(offset).next() {
-            return Some(Location::Sealed(segment));
+        if let Some(segment) = self.segments.at_offset(offset).next() {
+            return Some(Location::Closed(segment));
         }
         let extents = from_offset(&self.active, offset);
         let limited = &extents[..extents.len().min(max)];
@@ -304,9 +314,9 @@ impl LogIndex {
 
     /// The first location at or after `offset` that may hold a timestamp of at least `time`.
     pub(crate) fn locate_time(&self, offset: i64, time: i64) -> Option<Location> {
-        let mut sealed = self.sealed.at_offset(offset);
-        if let Some(segment) = sealed.find(|s| s.max_timestamp >= time) {
-            return Some(Location::Sealed(segment));
+        let mut segments = self.segments.at_offset(offset);
+        if let Some(segment) = segments.find(|s| s.max_timestamp >= time) {
+            return Some(Location::Closed(segment));
         }
         let extents = from_offset(&self.active, offset);
         let found = extents.iter().find(|e| e.max_timestamp >= time)?;
@@ -320,12 +330,12 @@ impl LogIndex {
     }
 
     /// Summarizes the active file when it is closed. Returns whether it holds batches of this log.
-    pub(crate) fn seal(&mut self) -> bool {
+    pub(crate) fn close_active(&mut self) -> bool {
         let extents = std::mem::take(&mut self.active);
         let file = self.active_file.take();
         match file.and_then(|file| Segment::of(file, &extents)) {
             Some(segment) => {
-                self.sealed.push(segment);
+                self.segments.push(segment);
                 true
             }
             None => false,
@@ -335,9 +345,9 @@ impl LogIndex {
     /// Drops the entries that end before `start`. Returns the closed files that the log no longer
     /// needs.
     pub(crate) fn drop_below(&mut self, start: i64) -> Vec<FileId> {
-        let files = self.sealed.drop_below(start);
-        let dead = self.active.partition_point(|e| e.last < start);
-        self.active.drain(..dead);
+        let files = self.segments.drop_below(start);
+        let obsolete = self.active.partition_point(|e| e.last < start);
+        self.active.drain(..obsolete);
         files
     }
 
@@ -348,50 +358,53 @@ impl LogIndex {
 
     /// The log's segment in the closed file `id`. Relies on file order matching offset order.
     pub(crate) fn segment(&self, id: FileId) -> Option<Segment> {
-        self.sealed.in_file(id)
+        self.segments.in_file(id)
     }
 
     /// Records that the consecutive `files` were merged into the first, by replacing their segments
     /// with `merged`. Does nothing unless the last of those segments ends at the same offset as
     /// `merged`.
     pub(crate) fn merge(&mut self, files: &[FileId], merged: Segment) {
-        let at = |segment: &Segment| files.contains(&segment.file);
-        self.sealed.edit(|sealed| {
-            let last = sealed.iter().rev().find(|segment| at(segment));
+        let is_merged = |segment: &Segment| files.contains(&segment.file);
+        self.segments.edit(|segments| {
+            let last = segments.iter().rev().find(|segment| is_merged(segment));
             if last.is_some_and(|last| last.last == merged.last) {
-                let first = sealed.iter().position(at).unwrap_or(0);
-                sealed.retain(|segment| !at(segment));
-                sealed.insert(first, merged);
+                let first = segments.iter().position(is_merged).unwrap_or(0);
+                segments.retain(|segment| !is_merged(segment));
+                segments.insert(first, merged);
             }
         });
     }
 
     /// Lists the log from offset `from` on: one range per closed file, and one per extent of the
     /// active file.
-    pub(crate) fn parts(&self, from: i64) -> Vec<Piece> {
-        let sealed = self.sealed.at_offset(from).map(|segment| Piece {
+    pub(crate) fn coarse_ranges(&self, from: i64) -> Vec<BatchRange> {
+        let segments = self.segments.at_offset(from).map(|segment| BatchRange {
             base: segment.base,
             last: segment.last,
             bytes: segment.bytes,
             max_timestamp: segment.max_timestamp,
         });
         let active = from_offset(&self.active, from).iter();
-        sealed.chain(active.map(Extent::piece)).collect()
+        segments.chain(active.map(Extent::batch_range)).collect()
     }
 
     /// Estimates the log's size from offset `start` on.
     pub(crate) fn bytes_from(&self, start: i64) -> u64 {
-        let sealed = self.sealed.iter().map(|segment| segment.bytes_from(start));
+        let segments = self
+            .segments
+            .iter()
+            .map(|segment| segment.bytes_from(start));
         let active = from_offset(&self.active, start).iter();
-        sealed.sum::<u64>() + active.map(|extent| u64::from(extent.bytes)).sum::<u64>()
+        segments.sum::<u64>() + active.map(|extent| u64::from(extent.bytes)).sum::<u64>()
     }
 
     /// The log's size from `start` on, without I/O. If `start` is in the middle of a closed file,
     /// counting begins after that file, because only its index has the exact size.
     pub(crate) fn size_from(&self, start: i64) -> Size {
-        let cut = self.sealed.iter().take_while(|it| it.base < start).last();
-        let from = cut.map_or(start, |cut| start.max(cut.last.saturating_add(1)));
-        let whole = self.sealed.iter().filter(|segment| segment.base >= from);
+        let partial = self.segments.iter().take_while(|it| it.base < start).last();
+        let from = partial.map_or(start, |partial| start.max(partial.last.saturating_add(1)));
+        let whole = self.segments.iter().filter(|segment| segment.base >= from);
         let active = from_offset(&self.active, from).iter();
         let bytes = whole.map(|segment| segment.bytes).sum::<u64>()
             + active.map(|extent| u64::from(extent.bytes)).sum::<u64>();
@@ -403,19 +416,19 @@ impl LogIndex {
     pub(crate) fn drop_merged(&mut self) {
         let mut end = None;
         let is_new = |segment: &Segment| {
-            let more = end.is_none_or(|end| segment.last > end);
+            let extends = end.is_none_or(|end| segment.last > end);
             end = end.max(Some(segment.last));
-            more
+            extends
         };
-        self.sealed.edit(|sealed| sealed.retain(is_new));
+        self.segments.edit(|segments| segments.retain(is_new));
     }
 
     /// The first offset in `start..end` that the index does not cover, if any.
-    pub(crate) fn gap(&self, start: i64, end: i64) -> Option<i64> {
-        let sealed = self.sealed.iter().map(|s| (s.base, s.last));
+    pub(crate) fn first_gap(&self, start: i64, end: i64) -> Option<i64> {
+        let segments = self.segments.iter().map(|s| (s.base, s.last));
         let active = self.active.iter().map(|e| (e.base, e.last));
         let mut next = start;
-        for (base, last) in sealed.chain(active) {
+        for (base, last) in segments.chain(active) {
             if base > next {
                 break;
             }
@@ -502,7 +515,7 @@ mod tests {
             active_file: None,
             ..LogIndex::default()
         };
-        index.sealed.push(Segment {
+        index.segments.push(Segment {
             bytes: 1000,
             ..Segment::of(file(), &[extent(64, 10, 0, 9)]).unwrap()
         });
@@ -556,10 +569,10 @@ mod tests {
             ..Segment::of(file(), &[extent(64, 10, base, last)]).unwrap()
         };
         let files = [1, 2, 3].map(|seq| FileId { seq, ..file() });
-        let sealed = |index: &LogIndex| index.sealed.iter().collect::<Vec<_>>();
-        let index = |sealed: &[Segment]| {
+        let segments = |index: &LogIndex| index.segments.iter().collect::<Vec<_>>();
+        let index = |segments: &[Segment]| {
             let mut index = LogIndex::default();
-            index.sealed.edit(|all| all.extend(sealed));
+            index.segments.edit(|all| all.extend(segments));
             index
         };
         let all = [
@@ -571,22 +584,22 @@ mod tests {
         let merged = segment(1, 5, 14);
         let mut found = index(&all);
         found.merge(&files, merged);
-        assert_eq!(sealed(&found), [all[0], merged, all[3]]);
+        assert_eq!(segments(&found), [all[0], merged, all[3]]);
         // The log has no segment in the first file, or in any of them.
         let mut found = index(&all[2..]);
         found.merge(&files, segment(1, 10, 14));
-        assert_eq!(sealed(&found), [segment(1, 10, 14), all[3]]);
+        assert_eq!(segments(&found), [segment(1, 10, 14), all[3]]);
         let mut found = index(&all[3..]);
         found.merge(&files, merged);
-        assert_eq!(sealed(&found), [all[3]]);
+        assert_eq!(segments(&found), [all[3]]);
         // The files hold more batches than were merged.
         let mut found = index(&all);
         found.merge(&files, segment(1, 5, 13));
-        assert_eq!(sealed(&found), all);
+        assert_eq!(segments(&found), all);
         // The process stopped before it deleted the merged files.
         let mut found = index(&[all[0], merged, all[2], all[3]]);
         found.drop_merged();
-        assert_eq!(sealed(&found), [all[0], merged, all[3]]);
+        assert_eq!(segments(&found), [all[0], merged, all[3]]);
     }
 
     #[test]
@@ -595,10 +608,10 @@ mod tests {
             active: vec![extent(64, 10, 0, 9), extent(74, 10, 12, 19)],
             ..LogIndex::default()
         };
-        assert_eq!(index.gap(0, 20), Some(10));
-        assert_eq!(index.gap(12, 20), None);
-        assert_eq!(index.gap(5, 10), None);
-        assert_eq!(index.gap(15, 25), Some(20));
-        assert_eq!(index.gap(20, 20), None);
+        assert_eq!(index.first_gap(0, 20), Some(10));
+        assert_eq!(index.first_gap(12, 20), None);
+        assert_eq!(index.first_gap(5, 10), None);
+        assert_eq!(index.first_gap(15, 25), Some(20));
+        assert_eq!(index.first_gap(20, 20), None);
     }
 }

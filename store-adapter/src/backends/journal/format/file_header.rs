@@ -12,7 +12,7 @@ pub(crate) const FILE_HEADER_LEN: usize = 64;
 /// The newest format that this code reads.
 pub(crate) const FORMAT_VERSION: u32 = 2;
 /// The format of a file written by appending group commits.
-const VERSION_WRITTEN: u32 = 1;
+const VERSION_APPENDED: u32 = 1;
 /// The format of a file that was rewritten without its obsolete data.
 const VERSION_REWRITTEN: u32 = 2;
 
@@ -85,7 +85,7 @@ pub(crate) struct FileHeader {
     /// For a rewritten file, its original data length, or that of all files merged into it. This is
     /// the range of LSNs that it covers. Such a file is complete before it is renamed into place,
     /// and is never appended to.
-    pub(crate) rewritten: Option<u64>,
+    pub(crate) original_len: Option<u64>,
     /// For an appended file, whether group commits were not synced individually
     /// (`flush.policy=os`). A power loss may then have dropped one but kept a later one.
     pub(crate) unsynced: bool,
@@ -97,7 +97,7 @@ pub(crate) enum FileHeaderError {
     /// Written by a newer version.
     Newer(u32),
     /// Truncated, torn or corrupt.
-    Bad,
+    Invalid,
 }
 
 impl FileHeader {
@@ -105,8 +105,8 @@ impl FileHeader {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(FILE_HEADER_LEN);
         out.put_slice(MAGIC);
-        out.put_u32(match self.rewritten {
-            None => VERSION_WRITTEN,
+        out.put_u32(match self.original_len {
+            None => VERSION_APPENDED,
             Some(_) => VERSION_REWRITTEN,
         });
         out.put_u32(self.id.shard.0);
@@ -115,7 +115,7 @@ impl FileHeader {
         out.put_u64(self.id.seq);
         out.put_u64(self.first_lsn);
         out.put_u64(self.previous_len);
-        out.put_u64(self.rewritten.unwrap_or(u64::from(self.unsynced)));
+        out.put_u64(self.original_len.unwrap_or(u64::from(self.unsynced)));
         let crc = crc32c::crc32c(&out);
         out.put_u32(crc);
         out.freeze()
@@ -123,22 +123,24 @@ impl FileHeader {
 
     /// Reads the header of the file `id`.
     pub(crate) fn decode(id: FileId, bytes: &[u8]) -> Result<Self, FileHeaderError> {
-        let bytes = bytes.get(..FILE_HEADER_LEN).ok_or(FileHeaderError::Bad)?;
+        let bytes = bytes
+            .get(..FILE_HEADER_LEN)
+            .ok_or(FileHeaderError::Invalid)?;
         let (body, mut crc) = bytes.split_at(FILE_HEADER_LEN - 4);
-        let mut rest = body.strip_prefix(MAGIC).ok_or(FileHeaderError::Bad)?;
+        let mut rest = body.strip_prefix(MAGIC).ok_or(FileHeaderError::Invalid)?;
         // Check the CRC first; it has the same position in every format. A corrupt version must not
         // be mistaken for a newer one, which would take the whole shard offline.
         if crc.get_u32() != crc32c::crc32c(body) {
-            return Err(FileHeaderError::Bad);
+            return Err(FileHeaderError::Invalid);
         }
         let version = rest.get_u32();
         if version > FORMAT_VERSION {
             return Err(FileHeaderError::Newer(version));
         }
-        if version < VERSION_WRITTEN {
-            return Err(FileHeaderError::Bad);
+        if version < VERSION_APPENDED {
+            return Err(FileHeaderError::Invalid);
         }
-        let found = FileId {
+        let stored_id = FileId {
             shard: ShardId(rest.get_u32()),
             epoch: OwnerEpoch {
                 assignment: rest.get_u32(),
@@ -146,24 +148,24 @@ impl FileHeader {
             },
             seq: rest.get_u64(),
         };
-        if found != id {
-            return Err(FileHeaderError::Bad);
+        if stored_id != id {
+            return Err(FileHeaderError::Invalid);
         }
         let (first_lsn, previous_len) = (rest.get_u64(), rest.get_u64());
-        let written = rest.get_u64();
+        let len_or_flag = rest.get_u64();
         let rewritten = version == VERSION_REWRITTEN;
         Ok(Self {
             id,
             first_lsn,
             previous_len,
-            rewritten: rewritten.then_some(written),
-            unsynced: !rewritten && written == UNSYNCED,
+            original_len: rewritten.then_some(len_or_flag),
+            unsynced: !rewritten && len_or_flag == UNSYNCED,
         })
     }
 
     /// The first LSN after this file, whose data ends at `data_end`.
     pub(crate) fn end_lsn(&self, data_end: u64) -> u64 {
         self.first_lsn
-            .saturating_add(self.rewritten.unwrap_or(data_end))
+            .saturating_add(self.original_len.unwrap_or(data_end))
     }
 }

@@ -242,33 +242,33 @@ pub(crate) fn checksum(seed: Seed, position: u64, header: &[u8], covered: &[u8])
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
     /// The frame is valid, with this checksum.
-    Good(Frame, u32),
+    Valid(Frame, u32),
     /// The frame's checksum matches, but its batch is truncated or fails its own CRC.
-    BadBatch(Frame),
+    CorruptBatch(Frame),
     /// There is no valid frame at this position.
-    Bad,
+    Invalid,
 }
 
 /// Checks the frame at the start of `bytes`, which must hold all of it.
 pub(crate) fn check(seed: Seed, position: u64, bytes: &[u8]) -> Check {
     let Some((frame, crc)) = Frame::decode(bytes) else {
-        return Check::Bad;
+        return Check::Invalid;
     };
     let covered = FRAME_HEADER_LEN + frame.covered_len();
     let Some(covered) = bytes.get(FRAME_HEADER_LEN..covered) else {
-        return Check::Bad;
+        return Check::Invalid;
     };
     if checksum(seed, position, &bytes[4..FRAME_HEADER_LEN], covered) != crc {
-        return Check::Bad;
+        return Check::Invalid;
     }
     if frame.kind == Kind::Append {
         let end = FRAME_HEADER_LEN + frame.payload_len as usize;
         let batch = bytes.get(FRAME_HEADER_LEN..end);
         if !batch.is_some_and(batch_crc_matches) {
-            return Check::BadBatch(frame);
+            return Check::CorruptBatch(frame);
         }
     }
-    Check::Good(frame, crc)
+    Check::Valid(frame, crc)
 }
 
 /// Whether the CRC stored in `batch` matches its contents.
@@ -322,7 +322,7 @@ mod tests {
             append_ms: 1_700_000_000_123,
         };
         let mut out = BytesMut::new();
-        let prefix = &batch.head()[..BATCH_PREFIX_LEN];
+        let prefix = &batch.header_bytes()[..BATCH_PREFIX_LEN];
         frame.encode(file().seed(), 4096, prefix, &mut out);
         out.put_slice(&batch.to_bytes());
         (frame, out.to_vec())
@@ -337,7 +337,7 @@ mod tests {
             id: file(),
             first_lsn: 1 << 20,
             previous_len: 777,
-            rewritten: None,
+            original_len: None,
             unsynced: false,
         };
         for golden in [hex(&header.encode()), hex(&bytes)] {
@@ -355,10 +355,10 @@ mod tests {
     fn a_frame_is_valid_only_where_it_was_written() {
         let (frame, bytes) = append_frame();
         let seed = file().seed();
-        assert!(matches!(check(seed, 4096, &bytes), Check::Good(found, _) if found == frame));
-        assert_eq!(check(seed, 4097, &bytes), Check::Bad);
+        assert!(matches!(check(seed, 4096, &bytes), Check::Valid(found, _) if found == frame));
+        assert_eq!(check(seed, 4097, &bytes), Check::Invalid);
         let other = FileId { seq: 3, ..file() };
-        assert_eq!(check(other.seed(), 4096, &bytes), Check::Bad);
+        assert_eq!(check(other.seed(), 4096, &bytes), Check::Invalid);
     }
 
     #[test]
@@ -369,16 +369,16 @@ mod tests {
             corrupt[bit / 8] ^= 1 << (bit % 8);
             let found = check(file().seed(), 4096, &corrupt);
             let expected = if bit / 8 >= FRAME_HEADER_LEN + BATCH_PREFIX_LEN {
-                Check::BadBatch(frame)
+                Check::CorruptBatch(frame)
             } else {
-                Check::Bad
+                Check::Invalid
             };
             assert_eq!(found, expected, "bit {bit}");
         }
         for len in 0..bytes.len() {
             assert!(!matches!(
                 check(file().seed(), 4096, &bytes[..len]),
-                Check::Good(..)
+                Check::Valid(..)
             ));
         }
     }
@@ -389,13 +389,13 @@ mod tests {
             id: file(),
             first_lsn: 5,
             previous_len: 6,
-            rewritten: None,
+            original_len: None,
             unsynced: false,
         };
         let bytes = header.encode();
         assert_eq!(FileHeader::decode(file(), &bytes), Ok(header));
         let other = FileId { seq: 9, ..file() };
-        let bad = Err(FileHeaderError::Bad);
+        let bad = Err(FileHeaderError::Invalid);
         assert_eq!(FileHeader::decode(other, &bytes), bad);
         assert_eq!(FileHeader::decode(file(), &bytes[..63]), bad);
         let mut newer = bytes.to_vec();
@@ -410,7 +410,7 @@ mod tests {
         let found = FileHeader::decode(file(), &newer);
         assert_eq!(found, Err(FileHeaderError::Newer(3)));
         let rewritten = FileHeader {
-            rewritten: Some(777),
+            original_len: Some(777),
             ..header
         };
         assert_eq!(
@@ -465,7 +465,7 @@ mod tests {
         assert_eq!(CatalogueEntry::decode(&mut bytes), None);
         let commit = CommitPayload {
             crc: 7,
-            ends: vec![(entry.log, 5), (NO_LOG, 0)],
+            end_offsets: vec![(entry.log, 5), (NO_LOG, 0)],
         };
         let bytes = commit.encode();
         assert_eq!(CommitPayload::decode(&bytes), Some(commit));

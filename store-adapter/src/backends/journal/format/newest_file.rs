@@ -15,7 +15,7 @@ use super::file_header::FileId;
 use crate::backends::embedded::dirs::shard_dir;
 use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::backends::journal::files::path;
-use crate::backends::journal::recovery::source_files::Source;
+use crate::backends::journal::recovery::source_files::SourceFile;
 use crate::ids::ShardId;
 use crate::store::StoreError;
 use crate::volume::owned::{Claim, OwnedError};
@@ -55,42 +55,42 @@ pub(crate) async fn record(claim: &Claim, id: FileId) -> Result<(), OwnedError> 
 pub(crate) async fn reject_missing(
     claim: &Claim,
     shard: ShardId,
-    sources: &[Source],
-    base: Option<FileId>,
+    sources: &[SourceFile],
+    base_file: Option<FileId>,
 ) -> Result<Option<FileId>, StoreError> {
     let bytes = claim.read(&newest_path(shard), LEN_MAX).await;
     let bytes = bytes.map_err(|error| owned_error(&error))?;
-    validate(bytes, shard, sources, base).await
+    validate(bytes, shard, sources, base_file).await
 }
 
 /// Like [`reject_missing`], for a read-only caller that has no claim.
 pub(crate) async fn reject_missing_offline(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
-    sources: &[Source],
-    base: Option<FileId>,
+    sources: &[SourceFile],
+    base_file: Option<FileId>,
 ) -> Result<Option<FileId>, StoreError> {
     let bytes = match volume.read(&newest_path(shard), LEN_MAX).await {
         Err(error) if error.is_not_found() => None,
         bytes => Some(bytes.map_err(|error| volume_error(&error))?),
     };
-    validate(bytes, shard, sources, base).await
+    validate(bytes, shard, sources, base_file).await
 }
 
 async fn validate(
     bytes: Option<Bytes>,
     shard: ShardId,
-    sources: &[Source],
-    base: Option<FileId>,
+    sources: &[SourceFile],
+    base_file: Option<FileId>,
 ) -> Result<Option<FileId>, StoreError> {
     let target = newest_path(shard);
     let Some(bytes) = bytes else {
         // Older versions did not write this file.
         return Ok(None);
     };
-    let corrupt = |why: String| StoreError::Corrupt {
+    let corrupt = |reason: String| StoreError::Corrupt {
         path: target.to_string(),
-        why,
+        why: reason,
     };
     verify_checksum(&bytes).map_err(|error| corrupt(error.to_string()))?;
     let newest: Newest = serde_json::from_slice(&bytes).map_err(|e| corrupt(e.to_string()))?;
@@ -105,7 +105,7 @@ async fn validate(
     };
     let found = sources.iter().find(|source| source.id == id);
     let exists = found.is_some_and(|source| !source.is_unused());
-    if exists || base.is_some_and(|base| base > id) {
+    if exists || base_file.is_some_and(|base_file| base_file > id) {
         return Ok(Some(id));
     }
     if let Some(source) = found {

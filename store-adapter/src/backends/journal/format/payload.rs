@@ -13,15 +13,15 @@ pub(crate) struct CommitPayload {
     /// CRC-32C of the checksums of the group commit's frames.
     pub(crate) crc: u32,
     /// Each log in the group commit with its end offset, sorted by log ID.
-    pub(crate) ends: Vec<(LogId, i64)>,
+    pub(crate) end_offsets: Vec<(LogId, i64)>,
 }
 
 impl CommitPayload {
     /// Encodes the CRC (4 bytes), then each log's ID and end offset (28 bytes).
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(4 + self.ends.len() * 28);
+        let mut out = BytesMut::with_capacity(4 + self.end_offsets.len() * 28);
         out.put_u32(self.crc);
-        for (log, end) in &self.ends {
+        for (log, end) in &self.end_offsets {
             put_log(&mut out, *log);
             out.put_i64(*end);
         }
@@ -34,11 +34,11 @@ impl CommitPayload {
         if !bytes.len().is_multiple_of(28) {
             return None;
         }
-        let mut ends = Vec::with_capacity(bytes.len() / 28);
+        let mut end_offsets = Vec::with_capacity(bytes.len() / 28);
         while !bytes.is_empty() {
-            ends.push((get_log(&mut bytes)?, bytes.try_get_i64().ok()?));
+            end_offsets.push((get_log(&mut bytes)?, bytes.try_get_i64().ok()?));
         }
-        Some(Self { crc, ends })
+        Some(Self { crc, end_offsets })
     }
 }
 

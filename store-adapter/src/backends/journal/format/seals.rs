@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 
 use super::file_header::FileId;
-use crate::backends::journal::catalog::Table;
+use crate::backends::journal::catalog::Catalogue;
 use crate::backends::journal::recovery::file_scan::FileScan;
-use crate::backends::journal::recovery::source_files::Source;
+use crate::backends::journal::recovery::source_files::SourceFile;
 
 /// The lengths by file name that replace `old_seals`. `active` is the new writer's file, `sources`
 /// are the files found, `scans` the results of reading them, and `catalogue` the recovered logs.
@@ -19,27 +19,27 @@ use crate::backends::journal::recovery::source_files::Source;
 /// file is not sealed merely at the length that could be read: that length may miss truncated data,
 /// or include a failed group commit.
 pub(crate) fn compute(
-    before: &BTreeMap<String, u64>,
-    own: FileId,
-    (sources, scans): (&[Source], &[FileScan]),
-    table: &Table,
+    old_seals: &BTreeMap<String, u64>,
+    active: FileId,
+    (sources, scans): (&[SourceFile], &[FileScan]),
+    catalogue: &Catalogue,
 ) -> BTreeMap<String, u64> {
-    if table.values().all(|entry| entry.corruption.is_none()) {
+    if catalogue.values().all(|entry| entry.corruption.is_none()) {
         return scans
             .iter()
             .map(|scan| (scan.id.name(), scan.closed.len))
             .collect();
     }
-    let mut seals = before.clone();
+    let mut seals = old_seals.clone();
     // An abandoned file may have had the same name.
-    seals.remove(&own.name());
+    seals.remove(&active.name());
     for scan in scans {
-        let at = sources.binary_search_by_key(&scan.id, |source| source.id);
-        let Some(source) = at.ok().and_then(|at| sources.get(at)) else {
+        let index = sources.binary_search_by_key(&scan.id, |source| source.id);
+        let Some(source) = index.ok().and_then(|index| sources.get(index)) else {
             continue;
         };
         // A footer proves the length. A writer's last file has no next header to record it.
-        if scan.closed.footer || source.last_of_epoch {
+        if scan.closed.has_footer || source.last_of_epoch {
             seals.entry(scan.id.name()).or_insert(scan.closed.len);
         }
         let previous_len = source.header.map(|header| header.previous_len);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 
 use super::reader::bounds_for;
-use crate::backends::journal::files::Files;
+use crate::backends::journal::files::JournalFiles;
 use crate::backends::journal::format::extents::{Extent, from_offset};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::format::frame::Kind;
@@ -26,29 +26,29 @@ const BUFFERED_COMMITS: usize = 4;
 /// [`FileDemand::has_many_logs`] selects a file if at least this many logs need it.
 const LOGS_MIN: usize = 16;
 /// [`FileDemand::is_dense`] selects a file if a scan reads at most this many bytes per needed byte.
-const READ_PER_WANTED_MAX: u64 = 4;
+const READ_AMPLIFICATION_MAX: u64 = 4;
 
 /// How much of one file the requested logs need in total.
 #[derive(Debug, Default)]
-pub(crate) struct Demand {
+pub(crate) struct FileDemand {
     logs: usize,
     bytes: u64,
     /// The file's length. For the active file, the end of the needed data.
     len: u64,
 }
 
-impl Demand {
+impl FileDemand {
     pub(crate) fn has_many_logs(&self) -> bool {
         self.logs >= LOGS_MIN
     }
 
     pub(crate) fn is_dense(&self) -> bool {
-        self.logs > 1 && self.bytes.saturating_mul(READ_PER_WANTED_MAX) >= self.len
+        self.logs > 1 && self.bytes.saturating_mul(READ_AMPLIFICATION_MAX) >= self.len
     }
 }
 
 /// A file, one log's byte count in it, and the end position of those bytes (0 in a closed file).
-type Part = (FileId, u64, u64);
+type FileUsage = (FileId, u64, u64);
 
 /// The offset range still to be read from one log.
 #[derive(Debug)]
@@ -70,13 +70,13 @@ impl Plan {
     /// Plans to read the durable batches of each log, from its given offset up to its first file
     /// that is not worth reading whole.
     fn new(
-        files: &Files,
+        files: &JournalFiles,
         logs: impl Iterator<Item = (Arc<Log>, i64)>,
-        should_scan: fn(&Demand) -> bool,
+        should_scan: fn(&FileDemand) -> bool,
     ) -> Self {
         let logs: Vec<_> = logs.map(|(log, next)| locate_range(&log, next)).collect();
-        let mut demands: BTreeMap<FileId, Demand> = BTreeMap::new();
-        for (file, bytes, end) in logs.iter().flat_map(|(_, _, parts)| parts) {
+        let mut demands: BTreeMap<FileId, FileDemand> = BTreeMap::new();
+        for (file, bytes, end) in logs.iter().flat_map(|(_, _, usages)| usages) {
             let demand = demands.entry(*file).or_default();
             demand.logs += 1;
             demand.bytes = demand.bytes.saturating_add(*bytes);
@@ -104,44 +104,44 @@ impl Plan {
     }
 
     /// Returns the frame's batch if it is the next one needed for its log.
-    fn take(&mut self, found: &ScannedFrame) -> Option<(LogId, StoredBatch)> {
-        let frame = found.frame;
+    fn take(&mut self, scanned: &ScannedFrame) -> Option<(LogId, StoredBatch)> {
+        let frame = scanned.frame;
         let range = self.logs.get_mut(&frame.log)?;
-        let next = (frame.base..=frame.last()).contains(&range.next);
-        if frame.kind != Kind::Append || !next || frame.last() >= range.upto {
+        let is_next = (frame.base..=frame.last()).contains(&range.next);
+        if frame.kind != Kind::Append || !is_next || frame.last() >= range.upto {
             return None;
         }
         range.next = frame.last().saturating_add(1);
-        Some((frame.log, batch(found)?))
+        Some((frame.log, batch(scanned)?))
     }
 }
 
 /// Returns a log's offset range to read, and the files that hold it.
-fn locate_range(log: &Log, next: i64) -> (LogId, OffsetRange, Vec<Part>) {
+fn locate_range(log: &Log, next: i64) -> (LogId, OffsetRange, Vec<FileUsage>) {
     let upto = log.bounds.borrow().end;
     let index = log.index.read();
-    let sealed = index.sealed.at_offset(next);
-    let sealed = sealed.map(|segment| (segment.file, segment.bytes_from(next), 0));
+    let closed = index.segments.at_offset(next);
+    let closed = closed.map(|segment| (segment.file, segment.bytes_from(next), 0));
     // The log's byte ranges in the file that is still being written.
     let extents = from_offset(&index.active, next);
     let bytes = extents.iter().map(|extent| u64::from(extent.bytes)).sum();
     let end = extents.last().map_or(0, Extent::end);
     let active = index.active_file.map(|file| (file, bytes, end));
-    let files = sealed.chain(active).collect();
+    let files = closed.chain(active).collect();
     (log.id, OffsetRange { next, upto }, files)
 }
 
 /// The batch in an append frame. The frame may also cover earlier offsets that compaction removed,
 /// so the base offset comes from the batch.
-fn batch(found: &ScannedFrame) -> Option<StoredBatch> {
-    let bytes = found.payload.clone();
-    if bytes.len() != found.frame.payload_len as usize {
+fn batch(scanned: &ScannedFrame) -> Option<StoredBatch> {
+    let bytes = scanned.payload.clone();
+    if bytes.len() != scanned.frame.payload_len as usize {
         return None;
     }
     Some(StoredBatch {
         base_offset: i64::from_be_bytes(*bytes.first_chunk::<8>()?),
-        last_offset: found.frame.last(),
-        append_ms: found.frame.append_ms,
+        last_offset: scanned.frame.last(),
+        append_ms: scanned.frame.append_ms,
         bytes,
     })
 }
@@ -150,9 +150,9 @@ fn batch(found: &ScannedFrame) -> Option<StoredBatch> {
 /// if `should_scan` selects no file, so that reading log by log is just as cheap.
 pub(crate) fn start(
     env: &Env,
-    files: &Arc<Files>,
+    files: &Arc<JournalFiles>,
     logs: impl Iterator<Item = (Arc<Log>, i64)>,
-    should_scan: fn(&Demand) -> bool,
+    should_scan: fn(&FileDemand) -> bool,
 ) -> Option<mpsc::Receiver<LogBatches>> {
     let logs = logs.filter(|(log, from)| bounds_for(log, *from).is_ok());
     let plan = Plan::new(files, logs, should_scan);
@@ -167,7 +167,7 @@ pub(crate) fn start(
 }
 
 /// Sends the planned batches, in offset order per log, until done or the receiver is dropped.
-async fn run(files: Arc<Files>, mut plan: Plan, batches: mpsc::Sender<LogBatches>) {
+async fn run(files: Arc<JournalFiles>, mut plan: Plan, batches: mpsc::Sender<LogBatches>) {
     for file in plan.files.clone() {
         match read(&files, file, &mut plan, &batches).await {
             Ok(true) => {}
@@ -182,7 +182,7 @@ async fn run(files: Arc<Files>, mut plan: Plan, batches: mpsc::Sender<LogBatches
 
 /// Scans one file. Returns false if the receiver was dropped.
 async fn read(
-    files: &Files,
+    files: &JournalFiles,
     id: FileId,
     plan: &mut Plan,
     batches: &mpsc::Sender<LogBatches>,
@@ -199,8 +199,8 @@ async fn read(
         if commit.corrupt_at.is_some() {
             break;
         }
-        let found = commit.frames.iter();
-        let planned: LogBatches = found.filter_map(|found| plan.take(found)).collect();
+        let scanned = commit.frames.iter();
+        let planned: LogBatches = scanned.filter_map(|scanned| plan.take(scanned)).collect();
         if !planned.is_empty() && batches.send(planned).await.is_err() {
             return Ok(false);
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use crate::backends::journal::files::{Files, path};
+use crate::backends::journal::files::{JournalFiles, path};
 use crate::backends::journal::format::file_header::FileId;
 use crate::ids::ShardId;
 use crate::runtime::{Clock, LogLimiter};
@@ -68,7 +68,11 @@ impl ReadFailures {
 /// Converts a failed read to a store error, which is retriable unless a required file is missing.
 /// Unused files are unregistered before deletion, so a missing file that is still registered in a
 /// shard that this broker owns means corruption.
-pub(crate) async fn read_error(files: &Files, file: FileId, error: &VolumeError) -> StoreError {
+pub(crate) async fn read_error(
+    files: &JournalFiles,
+    file: FileId,
+    error: &VolumeError,
+) -> StoreError {
     let unavailable = StoreError::Unavailable(error.to_string());
     files.drop_handle(file);
     let Some(failures) = &files.failures else {

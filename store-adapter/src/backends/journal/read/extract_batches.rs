@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::reader::ReadRange;
-use super::zero_copy::{Mark, OpenFile, ZERO_COPY_RUN_MIN};
+use super::zero_copy::{OpenFile, VerifiedFrame, ZERO_COPY_RUN_MIN};
 use crate::backends::journal::format::extents::{Extent, SPAN_MAX};
 use crate::backends::journal::format::file_header::Seed;
 use crate::backends::journal::format::frame::{
@@ -28,15 +28,15 @@ pub(crate) struct ReadState {
     /// The end offset, exclusive. Lowered to `next` to end the read.
     pub(crate) upto: i64,
     /// Read-ahead has been requested up to this offset.
-    pub(crate) prefetched: i64,
+    pub(crate) prefetched_upto: i64,
     /// Whether `max_bytes` also applies to the first batch.
-    pub(crate) strict: bool,
+    pub(crate) is_strict_limit: bool,
     /// Number of retries because a file was rewritten or deleted during the read.
     pub(crate) retries: u32,
     /// The current time, if the caller accepts file ranges (zero-copy) in place of bytes.
     pub(crate) zero_copy: Option<Duration>,
     /// The large frames verified in the last buffer, by position. Later reads can zero-copy them.
-    pub(crate) marks: Vec<(u64, Mark)>,
+    pub(crate) verified_frames: Vec<(u64, VerifiedFrame)>,
 }
 
 impl ReadState {
@@ -48,11 +48,11 @@ impl ReadState {
             max_bytes: range.max_bytes,
             next: range.from,
             upto: range.upto.min(bounds.end),
-            prefetched: 0,
-            strict: range.strict,
+            prefetched_upto: 0,
+            is_strict_limit: range.is_strict_limit,
             retries: 0,
             zero_copy: range.zero_copy,
-            marks: Vec::new(),
+            verified_frames: Vec::new(),
         }
     }
 
@@ -64,7 +64,7 @@ impl ReadState {
     /// Whether a batch of `len` bytes would exceed the byte limit.
     fn exceeds_limit(&self, len: usize) -> bool {
         let over = self.bytes.saturating_add(len) > self.max_bytes;
-        over && (self.strict || !self.batches.is_empty())
+        over && (self.is_strict_limit || !self.batches.is_empty())
     }
 
     /// Whether the index alone shows that `extent` is a single batch that exceeds the byte limit.
@@ -90,20 +90,20 @@ impl ReadState {
     pub(crate) fn push_ranges(
         &mut self,
         log: LogId,
-        opened: &OpenFile,
+        handle: &OpenFile,
         extents: &[Extent],
     ) -> bool {
         let before = (self.batches.len(), self.upto);
-        let zero_copy = self.can_zero_copy(log, opened, extents);
+        let zero_copy = self.can_zero_copy(log, handle, extents);
         for extent in extents.iter().take_while(|_| zero_copy) {
             let is_next = (extent.base..=extent.last).contains(&self.next);
             if self.is_full() || !is_next || extent.last >= self.upto {
                 break;
             }
-            let trusted = self
+            let verified = self
                 .zero_copy
-                .and_then(|now| opened.verified_range(log, extent, now));
-            let Some(range) = trusted else {
+                .and_then(|now| handle.verified_range(log, extent, now));
+            let Some(range) = verified else {
                 break;
             };
             let last_offset = extent.last;
@@ -117,21 +117,21 @@ impl ReadState {
 
     /// Whether `extents` starts with [`ZERO_COPY_RUN_MIN`] bytes or more that can be sent without a
     /// read.
-    pub(crate) fn can_zero_copy(&self, log: LogId, opened: &OpenFile, extents: &[Extent]) -> bool {
+    pub(crate) fn can_zero_copy(&self, log: LogId, handle: &OpenFile, extents: &[Extent]) -> bool {
         let Some(now) = self.zero_copy else {
             return false;
         };
-        let wanted = self.max_bytes.saturating_sub(self.bytes);
-        let mut run = 0_usize;
+        let budget = self.max_bytes.saturating_sub(self.bytes);
+        let mut run_bytes = 0_usize;
         for extent in extents {
-            let with = run.saturating_add(batch_len(extent));
-            let fits = run == 0 || with <= wanted;
-            let trusted = fits && extent.last < self.upto;
-            if !trusted || opened.verified_range(log, extent, now).is_none() {
+            let new_total = run_bytes.saturating_add(batch_len(extent));
+            let fits = run_bytes == 0 || new_total <= budget;
+            let in_limits = fits && extent.last < self.upto;
+            if !in_limits || handle.verified_range(log, extent, now).is_none() {
                 return false;
             }
-            run = with;
-            if run >= ZERO_COPY_RUN_MIN {
+            run_bytes = new_total;
+            if run_bytes >= ZERO_COPY_RUN_MIN {
                 return true;
             }
         }
@@ -166,17 +166,19 @@ impl<'a> Extractor<'a> {
     pub(crate) fn extract(&self, state: &mut ReadState) {
         let mut at = 0;
         while !state.is_full() && at < self.bytes.len() {
-            let Some(found) = self.next(at, state.next) else {
+            let Some(frame_start) = self.find_frame(at, state.next) else {
                 break;
             };
-            at = found + self.len_at(found);
-            let Some(batch) = self.batch(found) else {
+            at = frame_start + self.len_at(frame_start);
+            let Some(batch) = self.batch(frame_start) else {
                 break;
             };
             let (base, len) = (batch.base_offset, batch.bytes.len());
-            let took = state.push(base, len, FetchedBatch::Read(batch));
-            if let Some(now) = state.zero_copy.filter(|_| took) {
-                state.marks.extend(self.mark(found, now));
+            let added = state.push(base, len, FetchedBatch::Read(batch));
+            if let Some(now) = state.zero_copy.filter(|_| added) {
+                state
+                    .verified_frames
+                    .extend(self.verified_frame(frame_start, now));
             }
         }
     }
@@ -184,39 +186,39 @@ impl<'a> Extractor<'a> {
     /// The base offset of the first intact batch that starts after `offset`. Checksums rule out
     /// bytes that only resemble a frame.
     pub(crate) fn next_intact_offset(&self, offset: i64) -> Option<i64> {
-        let begins = |at: usize| {
+        let intact_base_at = |at: usize| {
             let (frame, _) = Frame::decode(self.bytes.get(at..)?)?;
             let is_later = frame.log == self.log && frame.base > offset;
-            (is_later && self.holds(at, frame.base)).then_some(frame.base)
+            (is_later && self.frame_contains(at, frame.base)).then_some(frame.base)
         };
-        (0..self.bytes.len()).find_map(begins)
+        (0..self.bytes.len()).find_map(intact_base_at)
     }
 
     /// The file position and verification record of the frame at `at`, if it suits zero-copy.
-    fn mark(&self, at: usize, now: Duration) -> Option<(u64, Mark)> {
+    fn verified_frame(&self, at: usize, now: Duration) -> Option<(u64, VerifiedFrame)> {
         let (frame, _) = Frame::decode(self.bytes.get(at..)?)?;
-        Some((self.position + at as u64, Mark::of(&frame, now)?))
+        Some((self.position + at as u64, VerifiedFrame::of(&frame, now)?))
     }
 
     /// Finds the frame that holds `offset`, at or after `at`. Falls back to a byte-by-byte search.
-    fn next(&self, at: usize, offset: i64) -> Option<usize> {
-        self.step(at, offset)
-            .or_else(|| (at..self.bytes.len()).find(|at| self.holds(*at, offset)))
+    fn find_frame(&self, at: usize, offset: i64) -> Option<usize> {
+        self.follow_lengths(at, offset)
+            .or_else(|| (at..self.bytes.len()).find(|at| self.frame_contains(*at, offset)))
     }
 
     /// The fast path of `find_frame`. Any corrupt frame header can make it fail.
-    fn step(&self, mut at: usize, offset: i64) -> Option<usize> {
+    fn follow_lengths(&self, mut at: usize, offset: i64) -> Option<usize> {
         loop {
             let (frame, _) = Frame::decode(self.bytes.get(at..)?)?;
             if frame.kind == Kind::Append && frame.log == self.log && frame.last() >= offset {
-                return self.holds(at, offset).then_some(at);
+                return self.frame_contains(at, offset).then_some(at);
             }
             at += FRAME_HEADER_LEN + frame.payload_len as usize;
         }
     }
 
     /// Whether an intact frame of this log starts at `at` and holds `offset`.
-    fn holds(&self, at: usize, offset: i64) -> bool {
+    fn frame_contains(&self, at: usize, offset: i64) -> bool {
         let Some(bytes) = self.bytes.get(at..) else {
             return false;
         };
@@ -229,7 +231,7 @@ impl<'a> Extractor<'a> {
         candidate
             && matches!(
                 frame::check(self.seed, self.position + at as u64, bytes),
-                Check::Good(..)
+                Check::Valid(..)
             )
     }
 

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use super::extract_batches::ReadState;
 use super::reader::GAP_MAX;
-use crate::backends::journal::files::Files;
+use crate::backends::journal::files::JournalFiles;
 use crate::backends::journal::format::extents::{Extent, from_offset};
 use crate::backends::journal::shard::Log;
 use crate::volume::{FileRange, VolumeFile};
@@ -22,26 +22,26 @@ const READS_AHEAD: u64 = 3;
 
 /// Prefetches the part of `extents` that this read needs, unless that has been done already.
 pub(super) fn read_ahead(file: &dyn VolumeFile, extents: &[Extent], state: &mut ReadState) {
-    if state.next >= state.prefetched {
-        state.prefetched = prefetch(file, extents, state.max_bytes as u64);
+    if state.next >= state.prefetched_upto {
+        state.prefetched_upto = prefetch(file, extents, state.max_bytes as u64);
     }
 }
 
 /// Prefetches the batches after offset `last` from a closed file, while the client is busy. Does
 /// nothing, and returns `None`, unless the file's index and handle are cached.
 pub(super) fn prefetch_next(
-    files: &Files,
+    files: &JournalFiles,
     log: &Log,
     last: Option<i64>,
     max_bytes: usize,
 ) -> Option<()> {
     let next = last?.saturating_add(1);
-    let segment = log.index.read().sealed.at_offset(next).next()?;
+    let segment = log.index.read().segments.at_offset(next).next()?;
     let index = files.cached_index(segment.file)?;
-    let opened = files.cached_handle(segment.file).ok()?;
+    let handle = files.cached_handle(segment.file).ok()?;
     let extents = from_offset(index.logs.get(&log.id)?, next);
     prefetch(
-        &*opened.file,
+        &*handle.file,
         extents,
         READS_AHEAD.saturating_mul(max_bytes as u64),
     );
@@ -49,38 +49,38 @@ pub(super) fn prefetch_next(
 }
 
 /// Prefetches the first `target_bytes` unless their end is cached. Returns the offset after them.
-fn prefetch(file: &dyn VolumeFile, extents: &[Extent], wanted: u64) -> i64 {
-    let (parts, next) = scattered_ranges(extents, wanted);
-    let ranges = parts
-        .into_iter()
-        .filter_map(|part| file.range(part.start, usize::try_from(part.end - part.start).ok()?));
+fn prefetch(file: &dyn VolumeFile, extents: &[Extent], target_bytes: u64) -> i64 {
+    let (ranges, next) = scattered_ranges(extents, target_bytes);
+    let ranges = ranges.into_iter().filter_map(|range| {
+        file.range(range.start, usize::try_from(range.end - range.start).ok()?)
+    });
     FileRange::read_ahead_if_cold(ranges);
     next
 }
 
 /// Returns the file ranges that hold the first `target_bytes` of `extents`, and the offset after
 /// them. A single range is omitted, because one read covers it.
-fn scattered_ranges(extents: &[Extent], wanted: u64) -> (Vec<Range<u64>>, i64) {
-    let mut parts: Vec<Range<u64>> = Vec::new();
-    let (mut own_bytes, mut total_bytes, mut next_offset) = (0, 0, 0);
+fn scattered_ranges(extents: &[Extent], target_bytes: u64) -> (Vec<Range<u64>>, i64) {
+    let mut ranges: Vec<Range<u64>> = Vec::new();
+    let (mut log_bytes, mut total_bytes, mut next_offset) = (0, 0, 0);
     for extent in extents.iter().take(EXTENTS_MAX) {
-        if own_bytes >= wanted || total_bytes >= BYTES_MAX {
+        if log_bytes >= target_bytes || total_bytes >= BYTES_MAX {
             break;
         }
-        let more = parts
+        let added = ranges
             .last_mut()
-            .and_then(|part| extent.extend_range(part, GAP_MAX));
-        total_bytes += more.unwrap_or_else(|| {
-            parts.push(extent.position..extent.end());
+            .and_then(|range| extent.extend_range(range, GAP_MAX));
+        total_bytes += added.unwrap_or_else(|| {
+            ranges.push(extent.position..extent.end());
             u64::from(extent.span)
         });
-        own_bytes += u64::from(extent.bytes);
+        log_bytes += u64::from(extent.bytes);
         next_offset = extent.last.saturating_add(1);
     }
-    if parts.len() == 1 {
-        parts.clear();
+    if ranges.len() == 1 {
+        ranges.clear();
     }
-    (parts, next_offset)
+    (ranges, next_offset)
 }
 
 #[cfg(test)]
@@ -101,10 +101,10 @@ mod tests {
 
     #[test]
     fn scattered_extents_are_prefetched_within_limits() {
-        let parts = vec![0..100, 500_000..500_100, 1_000_000..1_000_100];
+        let ranges = vec![0..100, 500_000..500_100, 1_000_000..1_000_100];
         assert_eq!(
             scattered_ranges(&evenly_spaced(500_000, 100), 250),
-            (parts, 3)
+            (ranges, 3)
         );
         assert_eq!(
             scattered_ranges(&evenly_spaced(200, 100), 250),

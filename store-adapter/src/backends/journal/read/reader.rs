@@ -13,19 +13,19 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::errors::read_error;
 use super::extract_batches::{Extractor, ReadState};
-use super::offset_ranges::pieces;
+use super::offset_ranges::batch_ranges;
 use super::prefetch::{prefetch_next, read_ahead};
 use super::time_lookup::find;
 use super::zero_copy::OpenFile;
 use crate::backends::embedded::dirs::journal_dir;
 use crate::backends::embedded::queue::{Reply, respond};
-use crate::backends::journal::files::{Files, path};
+use crate::backends::journal::files::{JournalFiles, path};
 use crate::backends::journal::format::extents::{
     Extent, FileIndex, Location, SPAN_MAX, from_offset,
 };
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::shard::Log;
-use crate::store::{Bounds, FetchedBatch, Piece, StoreError, StoredBatch};
+use crate::store::{BatchRange, Bounds, FetchedBatch, StoreError, StoredBatch};
 
 /// Queue capacity of one reader task. When the queue is full, callers wait.
 pub(crate) const JOBS_MAX: usize = 256;
@@ -50,7 +50,7 @@ pub(crate) struct ReadRange {
     /// The end offset, exclusive.
     pub(crate) upto: i64,
     /// Whether `max_bytes` applies even to the first batch.
-    pub(crate) strict: bool,
+    pub(crate) is_strict_limit: bool,
     /// The current time, if the batches are only forwarded to a client. Large batches that were
     /// recently CRC-checked are then returned as file ranges, without a read (`INV-S4`).
     pub(crate) zero_copy: Option<Duration>,
@@ -62,13 +62,13 @@ pub(crate) enum Job {
     /// Reads the batches in a range.
     Read(Arc<Log>, ReadRange, Reply<Vec<FetchedBatch>>),
     /// Finds the first batch, from an offset on, that reaches a timestamp.
-    Find(Arc<Log>, i64, i64, Reply<Option<StoredBatch>>),
+    FindTime(Arc<Log>, i64, i64, Reply<Option<StoredBatch>>),
     /// Lists offset ranges from an offset on, until they total the given number of bytes.
-    Pieces(Arc<Log>, i64, u64, Reply<Vec<Piece>>),
+    BatchRanges(Arc<Log>, i64, u64, Reply<Vec<BatchRange>>),
 }
 
 /// Runs a reader task until its queue is closed.
-pub(crate) async fn run(files: Arc<Files>, mut jobs: mpsc::Receiver<Job>) {
+pub(crate) async fn run(files: Arc<JournalFiles>, mut jobs: mpsc::Receiver<Job>) {
     while let Some(job) = jobs.recv().await {
         match job {
             Job::Read(log, range, reply) => {
@@ -83,14 +83,14 @@ pub(crate) async fn run(files: Arc<Files>, mut jobs: mpsc::Receiver<Job>) {
                     prefetch_next(&files, &log, last, range.max_bytes);
                 }
             }
-            Job::Find(log, from, time, reply) => {
+            Job::FindTime(log, from, time, reply) => {
                 if !reply.is_closed() {
                     respond(reply, find(&files, &log, from, time).await);
                 }
             }
-            Job::Pieces(log, from, bytes, reply) => {
+            Job::BatchRanges(log, from, bytes, reply) => {
                 if !reply.is_closed() {
-                    respond(reply, pieces(&files, &log, from, bytes).await);
+                    respond(reply, batch_ranges(&files, &log, from, bytes).await);
                 }
             }
         }
@@ -122,7 +122,7 @@ pub(crate) fn bounds_for(log: &Log, from: i64) -> Result<Bounds, StoreError> {
 }
 
 pub(crate) async fn read(
-    files: &Files,
+    files: &JournalFiles,
     log: &Log,
     range: ReadRange,
 ) -> Result<Vec<FetchedBatch>, StoreError> {
@@ -145,25 +145,25 @@ pub(crate) async fn read(
 /// The zero-copy fast path, which needs no reader task. Returns `None` unless the whole range can
 /// be returned as file ranges without disk access.
 pub(crate) fn try_zero_copy(
-    files: &Files,
+    files: &JournalFiles,
     log: &Log,
     range: ReadRange,
 ) -> Option<Vec<FetchedBatch>> {
     range.zero_copy?;
     let mut state = ReadState::new(range, bounds_for(log, range.from).ok()?);
     while !state.is_full() {
-        let place = log.index.read().locate(state.next, EXTENTS_MAX)?;
+        let location = log.index.read().locate(state.next, EXTENTS_MAX)?;
         let index;
-        let (file, extents) = match &place {
+        let (file, extents) = match &location {
             Location::Active(file, extents) => (*file, &extents[..]),
-            Location::Sealed(segment) => {
+            Location::Closed(segment) => {
                 index = files.cached_index(segment.file)?;
                 let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
                 (segment.file, from_offset(extents, state.next))
             }
         };
-        let opened = files.cached_handle(file).ok()?;
-        if !state.push_ranges(log.id, &opened, extents) {
+        let handle = files.cached_handle(file).ok()?;
+        if !state.push_ranges(log.id, &handle, extents) {
             if !state.is_too_large(extents.first()?) {
                 return None;
             }
@@ -173,10 +173,14 @@ pub(crate) fn try_zero_copy(
     Some(state.batches)
 }
 
-async fn read_more(files: &Files, log: &Log, state: &mut ReadState) -> Result<(), StoreError> {
-    let place = log.index.read().locate(state.next, EXTENTS_MAX);
-    let outcome = read_from(files, log, state, place.as_ref()).await;
-    if outcome.is_err() && state.retries < RETRIES_MAX && is_deleted(files, place.as_ref()) {
+async fn read_more(
+    files: &JournalFiles,
+    log: &Log,
+    state: &mut ReadState,
+) -> Result<(), StoreError> {
+    let location = log.index.read().locate(state.next, EXTENTS_MAX);
+    let outcome = read_from(files, log, state, location.as_ref()).await;
+    if outcome.is_err() && state.retries < RETRIES_MAX && is_deleted(files, location.as_ref()) {
         // The data was deleted or moved to another file meanwhile.
         bounds_for(log, state.next)?;
         state.retries += 1;
@@ -186,32 +190,32 @@ async fn read_more(files: &Files, log: &Log, state: &mut ReadState) -> Result<()
 }
 
 /// Whether `location` is in a closed file that has since been removed.
-pub(crate) fn is_deleted(files: &Files, place: Option<&Location>) -> bool {
-    matches!(place, Some(Location::Sealed(segment)) if !files.has(segment.file))
+pub(crate) fn is_deleted(files: &JournalFiles, location: Option<&Location>) -> bool {
+    matches!(location, Some(Location::Closed(segment)) if !files.has(segment.file))
 }
 
 /// Adds the next batches at `location` to `state`, as file ranges or with one read. Returns `Ok`
 /// without progress if a rewrite has moved them, so that the caller retries.
 async fn read_from(
-    files: &Files,
+    files: &JournalFiles,
     log: &Log,
     state: &mut ReadState,
-    place: Option<&Location>,
+    location: Option<&Location>,
 ) -> Result<(), StoreError> {
     let index;
-    let (file, version, extents) = match place {
+    let (file, version, extents) = match location {
         // The active file has never been rewritten, so its version is 0.
         Some(Location::Active(file, extents)) => (*file, 0, &extents[..]),
-        Some(Location::Sealed(segment)) if segment.base <= state.next => {
+        Some(Location::Closed(segment)) if segment.base <= state.next => {
             let (version, found) = index_of(files, segment.file).await?;
             index = found;
             let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
             (segment.file, version, from_offset(extents, state.next))
         }
-        _ => return Err(missing(log, state.next)),
+        _ => return Err(missing_error(log, state.next)),
     };
     let handle = match state.zero_copy {
-        Some(_) => Some(opened(files, file).await?),
+        Some(_) => Some(open_file(files, file).await?),
         None => None,
     };
     if let Some(opened) = &handle
@@ -221,7 +225,7 @@ async fn read_from(
     }
     let zero_copy = |rest: &[Extent]| {
         let handle = handle.as_ref();
-        handle.is_some_and(|opened| state.can_zero_copy(log.id, opened, rest))
+        handle.is_some_and(|handle| state.can_zero_copy(log.id, handle, rest))
     };
     let (position, len) = match plan_read(extents, state, zero_copy) {
         ReadPlan::Read(position, len) => (position, len),
@@ -229,17 +233,17 @@ async fn read_from(
             state.upto = state.next;
             return Ok(());
         }
-        ReadPlan::Missing => return Err(missing(log, state.next)),
+        ReadPlan::Missing => return Err(missing_error(log, state.next)),
     };
     let before = (state.next, state.batches.len());
-    let opened = opened(files, file).await?;
-    if matches!(place, Some(Location::Sealed(_))) {
-        read_ahead(&*opened.file, extents, state);
+    let handle = open_file(files, file).await?;
+    if matches!(location, Some(Location::Closed(_))) {
+        read_ahead(&*handle.file, extents, state);
     }
-    let bytes = read_at(files, (file, &opened), position, len).await?;
+    let bytes = read_at(files, (file, &handle), position, len).await?;
     Extractor::new(log.id, file.seed(), position, &bytes).extract(state);
     // Record the verified frames, so that later reads can send them from the file.
-    opened.mark(state.marks.drain(..));
+    handle.record_verified(state.verified_frames.drain(..));
     let (before, count) = before;
     let new = state.batches.get_mut(count..).unwrap_or_default();
     copy_if_sparse(new, bytes.len());
@@ -248,7 +252,7 @@ async fn read_from(
         bounds_for(log, state.next)?;
         // The file is unchanged and is not being replaced, so the batch is missing.
         if files.version(file) == (version, false) {
-            return Err(corrupt(files, file, position, state.next));
+            return Err(corrupt_error(files, file, position, state.next));
         }
         // The file was rewritten, so the batch has moved.
         state.retries += 1;
@@ -256,9 +260,9 @@ async fn read_from(
             // After a replacement with an unknown outcome, readers keep the old handle,
             // so the batch cannot have moved.
             return Err(if files.is_in_doubt(file) {
-                corrupt(files, file, position, state.next)
+                corrupt_error(files, file, position, state.next)
             } else {
-                rewriting(file)
+                rewriting_error(file)
             });
         }
     }
@@ -267,7 +271,7 @@ async fn read_from(
 
 /// Returns a closed file's version, which changes with each rewrite, and the matching index.
 pub(crate) async fn index_of(
-    files: &Files,
+    files: &JournalFiles,
     file: FileId,
 ) -> Result<(u32, Arc<FileIndex>), StoreError> {
     for _ in 0..RETRIES_MAX {
@@ -281,10 +285,10 @@ pub(crate) async fn index_of(
             return Ok((version, index));
         }
     }
-    Err(rewriting(file))
+    Err(rewriting_error(file))
 }
 
-fn rewriting(file: FileId) -> StoreError {
+fn rewriting_error(file: FileId) -> StoreError {
     StoreError::Unavailable(format!("{}: the file is being rewritten", path(file)))
 }
 
@@ -335,21 +339,21 @@ fn plan_read(
     if state.is_too_large(first) {
         return ReadPlan::OverLimit;
     }
-    let wanted = state.max_bytes.saturating_sub(state.bytes) as u64;
-    let wanted = wanted.clamp(READ_MIN, READ_MAX);
+    let target = state.max_bytes.saturating_sub(state.bytes) as u64;
+    let target = target.clamp(READ_MIN, READ_MAX);
     let mut end = first.end();
-    let mut own = u64::from(first.bytes);
+    let mut log_bytes = u64::from(first.bytes);
     for (at, extent) in extents.iter().enumerate().skip(1) {
         let far = extent.position.saturating_sub(end) > GAP_MAX;
-        let own_with = own.saturating_add(extent.bytes.into());
+        let new_log_bytes = log_bytes.saturating_add(extent.bytes.into());
         // An extent this large is a single batch, which is useful only if all of it fits.
-        let useless = u64::from(extent.span) > SPAN_MAX && own_with > wanted;
-        let enough = end - first.position >= wanted;
-        if far || useless || enough || extent.base >= state.upto || zero_copy(&extents[at..]) {
+        let too_large = u64::from(extent.span) > SPAN_MAX && new_log_bytes > target;
+        let enough = end - first.position >= target;
+        if far || too_large || enough || extent.base >= state.upto || zero_copy(&extents[at..]) {
             break;
         }
         end = extent.end();
-        own = own_with;
+        log_bytes = new_log_bytes;
     }
     match usize::try_from(end.saturating_sub(first.position)) {
         Ok(len) => ReadPlan::Read(first.position, len),
@@ -357,20 +361,23 @@ fn plan_read(
     }
 }
 
-pub(super) async fn opened(files: &Files, file: FileId) -> Result<Arc<OpenFile>, StoreError> {
-    match files.opened(file).await {
-        Ok(opened) => Ok(opened),
+pub(super) async fn open_file(
+    files: &JournalFiles,
+    file: FileId,
+) -> Result<Arc<OpenFile>, StoreError> {
+    match files.open_file(file).await {
+        Ok(handle) => Ok(handle),
         Err(error) => Err(read_error(files, file, &error).await),
     }
 }
 
 pub(super) async fn read_at(
-    files: &Files,
-    (file, opened): (FileId, &OpenFile),
+    files: &JournalFiles,
+    (file, handle): (FileId, &OpenFile),
     position: u64,
     len: usize,
 ) -> Result<Bytes, StoreError> {
-    let read = opened.file.read_at(position, len);
+    let read = handle.file.read_at(position, len);
     files
         .counters()
         .read_bytes
@@ -382,8 +389,12 @@ pub(super) async fn read_at(
 }
 
 /// The base offset of the first intact batch that starts after `offset`, in closed files only.
-pub(crate) async fn next_intact_offset(files: &Files, log: &Log, offset: i64) -> Option<i64> {
-    let segments = log.index.read().sealed.clone();
+pub(crate) async fn next_intact_offset(
+    files: &JournalFiles,
+    log: &Log,
+    offset: i64,
+) -> Option<i64> {
+    let segments = log.index.read().segments.clone();
     for segment in segments.at_offset(offset.saturating_add(1)) {
         let Ok((_, index)) = index_of(files, segment.file).await else {
             continue;
@@ -392,14 +403,14 @@ pub(crate) async fn next_intact_offset(files: &Files, log: &Log, offset: i64) ->
         for extent in extents.iter().filter(|extent| extent.last > offset) {
             let len = usize::try_from(extent.span).unwrap_or(usize::MAX);
             let read = async {
-                let opened = opened(files, segment.file).await?;
-                read_at(files, (segment.file, &opened), extent.position, len).await
+                let handle = open_file(files, segment.file).await?;
+                read_at(files, (segment.file, &handle), extent.position, len).await
             };
             let Ok(bytes) = read.await else {
                 continue;
             };
-            let walk = Extractor::new(log.id, segment.file.seed(), extent.position, &bytes);
-            if let Some(found) = walk.next_intact_offset(offset) {
+            let extractor = Extractor::new(log.id, segment.file.seed(), extent.position, &bytes);
+            if let Some(found) = extractor.next_intact_offset(offset) {
                 return Some(found);
             }
         }
@@ -407,14 +418,19 @@ pub(crate) async fn next_intact_offset(files: &Files, log: &Log, offset: i64) ->
     None
 }
 
-pub(crate) fn missing(log: &Log, offset: i64) -> StoreError {
+pub(crate) fn missing_error(log: &Log, offset: i64) -> StoreError {
     StoreError::Corrupt {
         path: journal_dir(log.shard.id).to_string(),
         why: format!("the index has no entry for offset {offset} of {}", log.id),
     }
 }
 
-pub(super) fn corrupt(files: &Files, file: FileId, position: u64, offset: i64) -> StoreError {
+pub(super) fn corrupt_error(
+    files: &JournalFiles,
+    file: FileId,
+    position: u64,
+    offset: i64,
+) -> StoreError {
     // Every read of this batch fails here, so log only once per file.
     if files.mark_corrupt(file) {
         tracing::error!(path = %path(file), position, offset, "a stored batch is corrupt");

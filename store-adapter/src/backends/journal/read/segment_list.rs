@@ -81,11 +81,11 @@ impl Block {
         let (last, others) = segments.split_last()?;
         let (mut encoded, mut predicted) = (Vec::new(), Fields::default());
         for fields in others.iter().map(fields) {
-            let mask = encoded.len();
+            let mask_index = encoded.len();
             encoded.push(0);
             for (bit, (field, predicted)) in fields.into_iter().zip(predicted).enumerate() {
                 if field != predicted {
-                    encoded[mask] |= 1 << bit;
+                    encoded[mask_index] |= 1 << bit;
                     put_varlong(field.wrapping_sub(predicted), &mut encoded);
                 }
             }
@@ -161,11 +161,15 @@ impl Segments {
 
     /// Removes the segments that end before `start`, and returns their files.
     pub(crate) fn drop_below(&mut self, start: i64) -> Vec<FileId> {
-        let is_dead = |segment: &Segment| segment.last < start;
-        let files = self.iter().take_while(is_dead).map(|it| it.file).collect();
-        let dead = self.0.partition_point(|block| is_dead(&block.last));
-        self.0.drain(..dead);
-        self.edit_block(0, |all| all.retain(|segment| !is_dead(segment)));
+        let is_obsolete = |segment: &Segment| segment.last < start;
+        let files = self
+            .iter()
+            .take_while(is_obsolete)
+            .map(|it| it.file)
+            .collect();
+        let obsolete_blocks = self.0.partition_point(|block| is_obsolete(&block.last));
+        self.0.drain(..obsolete_blocks);
+        self.edit_block(0, |all| all.retain(|segment| !is_obsolete(segment)));
         files
     }
 
@@ -237,8 +241,11 @@ mod tests {
                 segments.edit(|all| all.retain(|it| *it != gone));
                 assert_eq!(segments.in_file(gone.file), None);
                 let start = one.last / 2 + rng.i64(0..2);
-                let dead = all.extract_if(.., |it| it.last < start).map(|it| it.file);
-                assert_eq!(segments.drop_below(start), dead.collect::<Vec<_>>());
+                let obsolete_blocks = all.extract_if(.., |it| it.last < start).map(|it| it.file);
+                assert_eq!(
+                    segments.drop_below(start),
+                    obsolete_blocks.collect::<Vec<_>>()
+                );
             }
             assert_eq!(segments.last(), None);
         }

@@ -3,35 +3,42 @@
 //! read.
 
 use super::extract_batches::{Extractor, ReadState};
-use super::reader::{RETRIES_MAX, corrupt, index_of, is_deleted, opened, read_at};
-use crate::backends::journal::files::Files;
+use super::reader::{RETRIES_MAX, corrupt_error, index_of, is_deleted, open_file, read_at};
+use crate::backends::journal::files::JournalFiles;
 use crate::backends::journal::format::extents::{Location, from_offset};
 use crate::backends::journal::shard::Log;
 use crate::store::{FetchedBatch, StoreError, StoredBatch};
 
 /// The first batch from offset `from` on that has a timestamp of at least `time`.
 pub(super) async fn find(
-    files: &Files,
+    files: &JournalFiles,
     log: &Log,
     from: i64,
-    time: i64,
+    timestamp: i64,
 ) -> Result<Option<StoredBatch>, StoreError> {
     log.check()?;
     let bounds = *log.bounds.borrow();
     let mut next = bounds.start.max(from);
     let mut retries = 0;
     while next < bounds.end {
-        let Some(place) = log.index.read().locate_time(next, time) else {
+        let Some(location) = log.index.read().locate_time(next, timestamp) else {
             return Ok(None);
         };
         let can_retry = retries < RETRIES_MAX;
-        let search = find_in(files, log, &place, (next..bounds.end, time), can_retry).await;
+        let search = find_in(
+            files,
+            log,
+            &location,
+            (next..bounds.end, timestamp),
+            can_retry,
+        )
+        .await;
         match search {
-            Ok(Search::Found(found)) => return Ok(found),
-            Ok(Search::From(offset)) => next = offset,
+            Ok(Search::Finished(found)) => return Ok(found),
+            Ok(Search::ContinueFrom(offset)) => next = offset,
             Ok(Search::Moved) => retries += 1,
             // Retention or a merge removed the file meanwhile.
-            Err(_) if can_retry && is_deleted(files, Some(&place)) => {
+            Err(_) if can_retry && is_deleted(files, Some(&location)) => {
                 retries += 1;
                 next = next.max(log.bounds.borrow().start);
             }
@@ -44,55 +51,57 @@ pub(super) async fn find(
 /// The result of a timestamp search in one [`Location`].
 enum Search {
     /// The search is finished, with or without a match.
-    Found(Option<StoredBatch>),
+    Finished(Option<StoredBatch>),
     /// No match so far; continue from this offset.
-    From(i64),
+    ContinueFrom(i64),
     /// A concurrent rewrite moved the data; retry.
     Moved,
 }
 
 /// Searches the first candidate extent at `location`. `can_retry` means that retries remain.
 async fn find_in(
-    files: &Files,
+    files: &JournalFiles,
     log: &Log,
-    place: &Location,
-    (wanted, time): (std::ops::Range<i64>, i64),
+    location: &Location,
+    (offsets, timestamp): (std::ops::Range<i64>, i64),
     can_retry: bool,
 ) -> Result<Search, StoreError> {
     // A file's version counts its rewrites, so it is 0 for the active file.
-    let (file, version, extent) = match place {
+    let (file, version, extent) = match location {
         Location::Active(file, extents) => (*file, 0, extents.first().copied()),
-        Location::Sealed(segment) => {
+        Location::Closed(segment) => {
             let (version, index) = index_of(files, segment.file).await?;
             let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
-            let mut later = from_offset(extents, wanted.start).iter();
-            let found = later.find(|extent| extent.max_timestamp >= time).copied();
+            let mut later = from_offset(extents, offsets.start).iter();
+            let found = later
+                .find(|extent| extent.max_timestamp >= timestamp)
+                .copied();
             if found.is_none() {
-                return Ok(Search::From(segment.last.saturating_add(1)));
+                return Ok(Search::ContinueFrom(segment.last.saturating_add(1)));
             }
             (segment.file, version, found)
         }
     };
     let Some(extent) = extent else {
-        return Ok(Search::Found(None));
+        return Ok(Search::Finished(None));
     };
     let len = usize::try_from(extent.span).unwrap_or(usize::MAX);
-    let opened = opened(files, file).await?;
-    let bytes = read_at(files, (file, &opened), extent.position, len).await?;
+    let handle = open_file(files, file).await?;
+    let bytes = read_at(files, (file, &handle), extent.position, len).await?;
     let mut state = ReadState {
         batches: Vec::new(),
         bytes: 0,
         max_bytes: usize::MAX,
-        next: wanted.start.max(extent.base),
-        upto: wanted.end.min(extent.last.saturating_add(1)),
-        prefetched: 0,
-        strict: false,
+        next: offsets.start.max(extent.base),
+        upto: offsets.end.min(extent.last.saturating_add(1)),
+        prefetched_upto: 0,
+        is_strict_limit: false,
         retries: 0,
         zero_copy: None,
-        marks: Vec::new(),
+        verified_frames: Vec::new(),
     };
-    let walk = Extractor::new(log.id, file.seed(), extent.position, &bytes);
-    walk.extract(&mut state);
+    let extractor = Extractor::new(log.id, file.seed(), extent.position, &bytes);
+    extractor.extract(&mut state);
     if state.next < state.upto {
         // A batch is missing. That is corruption, unless the file was or is being rewritten (the
         // version and the flag), or the log start offset has passed the batch.
@@ -101,17 +110,17 @@ async fn find_in(
         }
         let start = log.bounds.borrow().start;
         if state.next < start {
-            return Ok(Search::From(start));
+            return Ok(Search::ContinueFrom(start));
         }
-        return Err(corrupt(files, file, extent.position, state.next));
+        return Err(corrupt_error(files, file, extent.position, state.next));
     }
     let mut read = state.batches.into_iter().filter_map(FetchedBatch::read);
     let found = read.find(|batch| {
         let header = crate::record::batch::BatchHeader::read(&batch.bytes);
-        header.is_ok_and(|header| header.reaches(time))
+        header.is_ok_and(|header| header.has_timestamp_from(timestamp))
     });
     Ok(match found {
-        None => Search::From(state.next),
-        found => Search::Found(found),
+        None => Search::ContinueFrom(state.next),
+        found => Search::Finished(found),
     })
 }

@@ -23,68 +23,71 @@ pub(crate) const ZERO_COPY_BATCH_MIN: usize = 32 * 1024;
 /// handing the send to another thread.
 pub(crate) const ZERO_COPY_RUN_MIN: usize = 256 * 1024;
 /// How long a verification stays valid.
-const MARK_TTL: Duration = Duration::from_mins(1);
+const VERIFIED_TTL: Duration = Duration::from_mins(1);
 /// Maximum verified frames per file, at about 80 bytes each. One more clears them all.
-const MARKS_MAX: usize = 4096;
+const VERIFIED_MAX: usize = 4096;
 
 /// An open file. Its verifications apply only to this handle.
 #[derive(Debug)]
 pub(crate) struct OpenFile {
     pub(crate) file: Arc<dyn VolumeFile>,
     /// Keyed by frame position.
-    marks: Mutex<BTreeMap<u64, Mark>>,
+    verified_frames: Mutex<BTreeMap<u64, VerifiedFrame>>,
 }
 
 /// A record that the frame with offsets `base..=last` of `log` was verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct VerifiedFrame {
     pub(crate) log: LogId,
     pub(crate) base: i64,
     pub(crate) last: i64,
     /// Frame length in bytes.
     pub(crate) len: u32,
     /// When the frame was known to be valid.
-    pub(crate) at: Duration,
+    pub(crate) verified_at: Duration,
 }
 
-impl Mark {
+impl VerifiedFrame {
     /// The record for a verified frame; `None` unless it is a batch that suits zero-copy.
-    pub(crate) fn of(frame: &Frame, at: Duration) -> Option<Self> {
+    pub(crate) fn of(frame: &Frame, verified_at: Duration) -> Option<Self> {
         let large = frame.kind == Kind::Append && frame.payload_len as usize >= ZERO_COPY_BATCH_MIN;
         large.then(|| Self {
             log: frame.log,
             base: frame.base,
             last: frame.last(),
             len: FRAME_HEADER_BYTES.saturating_add(frame.payload_len),
-            at,
+            verified_at,
         })
     }
 }
 
 impl OpenFile {
     pub(crate) fn new(file: Arc<dyn VolumeFile>) -> Self {
-        let marks = Mutex::default();
-        Self { file, marks }
+        let verified_frames = Mutex::default();
+        Self {
+            file,
+            verified_frames,
+        }
     }
 
     /// Records verified frames by position. Does nothing if the file does not support zero-copy.
-    pub(crate) fn mark(&self, verified: impl IntoIterator<Item = (u64, Mark)>) {
+    pub(crate) fn record_verified(&self, verified: impl IntoIterator<Item = (u64, VerifiedFrame)>) {
         let mut verified = verified.into_iter().peekable();
         if verified.peek().is_none() || self.file.range(0, 0).is_none() {
             return;
         }
-        let mut marks = self.marks.lock();
-        for (position, mark) in verified {
-            if marks.len() >= MARKS_MAX {
-                marks.clear();
+        let mut verified_frames = self.verified_frames.lock();
+        for (position, frame) in verified {
+            if verified_frames.len() >= VERIFIED_MAX {
+                verified_frames.clear();
             }
-            marks.insert(position, mark);
+            verified_frames.insert(position, frame);
         }
     }
 
     /// Forgets all verifications after a failed write or sync, which leaves the content uncertain.
-    pub(crate) fn clear_marks(&self) {
-        self.marks.lock().clear();
+    pub(crate) fn clear_verified(&self) {
+        self.verified_frames.lock().clear();
     }
 
     /// The file range of the batch, if the index entry `extent` covers exactly one frame of `log`,
@@ -98,15 +101,15 @@ impl OpenFile {
         if (extent.span as usize) < ZERO_COPY_BATCH_MIN {
             return None;
         }
-        let mark = *self.marks.lock().get(&extent.position)?;
-        let expected = Mark {
+        let frame = *self.verified_frames.lock().get(&extent.position)?;
+        let expected = VerifiedFrame {
             log,
             base: extent.base,
             last: extent.last,
             len: extent.span,
-            at: mark.at,
+            verified_at: frame.verified_at,
         };
-        if mark != expected || now.saturating_sub(mark.at) > MARK_TTL {
+        if frame != expected || now.saturating_sub(frame.verified_at) > VERIFIED_TTL {
             return None;
         }
         let header = FRAME_HEADER_LEN as u64;
@@ -136,13 +139,13 @@ mod tests {
         max_timestamp: 0,
     };
 
-    fn mark() -> Mark {
-        Mark {
+    fn mark() -> VerifiedFrame {
+        VerifiedFrame {
             log: LOG,
             base: 5,
             last: 9,
             len: 40_064,
-            at: Duration::from_secs(100),
+            verified_at: Duration::from_secs(100),
         }
     }
 
@@ -158,7 +161,7 @@ mod tests {
         let opened = opened(dir.path(), "a");
         let at = Duration::from_secs;
         assert_eq!(opened.verified_range(LOG, &EXTENT, at(100)), None);
-        opened.mark([(128, mark())]);
+        opened.record_verified([(128, mark())]);
         let range = opened.verified_range(LOG, &EXTENT, at(160)).unwrap();
         assert_eq!(Some(range), opened.file.range(192, 40_000));
         assert_eq!(opened.verified_range(LOG, &EXTENT, at(161)), None);
@@ -191,14 +194,14 @@ mod tests {
     fn marks_are_bounded() {
         let dir = tempfile::tempdir().unwrap();
         let opened = opened(dir.path(), "a");
-        let all = 0..3 * MARKS_MAX as u64;
+        let all = 0..3 * VERIFIED_MAX as u64;
         for position in all.clone() {
-            opened.mark([(position, mark())]);
-            assert!(opened.marks.lock().len() <= MARKS_MAX);
+            opened.record_verified([(position, mark())]);
+            assert!(opened.verified_frames.lock().len() <= VERIFIED_MAX);
         }
-        opened.mark(all.map(|position| (position, mark())));
-        assert!(opened.marks.lock().len() <= MARKS_MAX);
-        opened.clear_marks();
-        assert_eq!(opened.marks.lock().len(), 0);
+        opened.record_verified(all.map(|position| (position, mark())));
+        assert!(opened.verified_frames.lock().len() <= VERIFIED_MAX);
+        opened.clear_verified();
+        assert_eq!(opened.verified_frames.lock().len(), 0);
     }
 }

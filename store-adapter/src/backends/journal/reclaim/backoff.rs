@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::backends::journal::format::file_header::FileId;
 
 /// Backoff after a file's second failure. It doubles with each further one, up to `BACKOFF_MAX`.
-const WAIT_MIN: Duration = Duration::from_secs(5);
-const WAIT_MAX: Duration = Duration::from_mins(5);
+const BACKOFF_MIN: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_mins(5);
 
 /// The files of one journal that are corrupt or in backoff.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(super) struct SkippedFiles {
     /// The backoff to apply after each file's next failure.
     backoffs: BTreeMap<FileId, Duration>,
     /// When each current backoff ends, on the monotonic clock.
-    until: BTreeMap<FileId, Duration>,
+    retry_at: BTreeMap<FileId, Duration>,
 }
 
 impl SkippedFiles {
@@ -32,19 +32,19 @@ impl SkippedFiles {
 
     pub(super) fn back_off(&mut self, id: FileId, now: Duration) {
         let wait = self.backoffs.entry(id).or_default();
-        self.until.insert(id, now.saturating_add(*wait));
-        *wait = (*wait * 2).clamp(WAIT_MIN, WAIT_MAX);
+        self.retry_at.insert(id, now.saturating_add(*wait));
+        *wait = (*wait * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
     }
 
     /// Clears expired backoffs and forgets deleted files. Returns whether any backoff remains.
     pub(super) fn expire(&mut self, now: Duration, exists: impl Fn(FileId) -> bool) -> bool {
         self.backoffs.retain(|id, _| exists(*id));
-        self.until.retain(|_, until| *until > now);
-        !self.until.is_empty()
+        self.retry_at.retain(|_, retry_at| *retry_at > now);
+        !self.retry_at.is_empty()
     }
 
     pub(super) fn has(&self, id: FileId) -> bool {
-        self.is_corrupt(id) || self.until.contains_key(&id)
+        self.is_corrupt(id) || self.retry_at.contains_key(&id)
     }
 }
 

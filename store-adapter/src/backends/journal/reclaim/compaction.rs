@@ -27,7 +27,7 @@ use crate::backends::journal::format::frame::Frame;
 use crate::ids::LogId;
 use crate::runtime::Pace;
 use crate::store::{
-    Commit, CompactionFilter, Op, Retained, Rewrite, Rewritten, StoreError, StoredBatch,
+    Commit, CompactionFilter, Op, Retained, Rewrite, RewriteReport, StoreError, StoredBatch,
 };
 
 /// The compaction of one log, in progress.
@@ -35,12 +35,12 @@ use crate::store::{
 struct Compaction {
     /// The request. Its `sieve` is the filter, and `seal` requests a roll of the active file.
     rewrite: Rewrite,
-    reply: Reply<Rewritten>,
-    report: Rewritten,
+    reply: Reply<RewriteReport>,
+    report: RewriteReport,
     /// Set when a file fails or the compaction is cancelled. Later files are then skipped.
     stopped: bool,
     /// The error from a failed leader epoch check.
-    rejected: Option<StoreError>,
+    epoch_error: Option<StoreError>,
 }
 
 /// Wraps a log's filter after a corrupt file was skipped.
@@ -77,12 +77,12 @@ impl Rewriter {
         let mut outcome = Ok(());
         let mut retry = false;
         let limits = logs.values().filter_map(|job| job.rewrite.bytes_per_second);
-        let mut pace = Pace::of_bytes(&self.env.clock, limits.min());
+        let mut pace = Pace::rate_only(&self.env.clock, limits.min());
         for id in files {
             if outcome.is_ok() && self.reclaim.wake.notified().now_or_never().is_some() {
                 match self.reclaim_space(skipped).await {
-                    Ok(more) => retry |= more,
-                    Err(ended) => outcome = Err(ended),
+                    Ok(needs_retry) => retry |= needs_retry,
+                    Err(error) => outcome = Err(error),
                 }
             }
             if self.reclaim.stopped.is_cancelled() {
@@ -104,8 +104,8 @@ impl Rewriter {
                 Err(RewriteError::Closed) => outcome = Err(RewriteError::Closed),
                 // The file became unreferenced and was deleted during the rewrite.
                 Err(RewriteError::Io(_)) if !self.files.has(id) => {}
-                Err(failed) => {
-                    retry |= self.record_failure(id, failed, skipped);
+                Err(error) => {
+                    retry |= self.record_failure(id, error, skipped);
                     for job in logs
                         .values_mut()
                         .filter(|job| self.end_offset_in(job, id).is_some())
@@ -116,7 +116,9 @@ impl Rewriter {
             }
         }
         for job in logs.into_values() {
-            let rejected = job.rejected.or_else(|| outcome.is_err().then(closed_error));
+            let rejected = job
+                .epoch_error
+                .or_else(|| outcome.is_err().then(closed_error));
             // Partial progress is reported as success.
             let rejected = rejected.filter(|_| job.report.bytes_before == 0);
             respond(job.reply, rejected.map_or(Ok(job.report), Err));
@@ -130,12 +132,12 @@ impl Rewriter {
         for CompactionRequest { rewrite, reply } in requests {
             let id = rewrite.log;
             if logs.contains_key(&id) {
-                let twice = "the log is already being compacted".to_owned();
-                respond(reply, Err(StoreError::Unavailable(twice)));
+                let reason = "the log is already being compacted".to_owned();
+                respond(reply, Err(StoreError::Unavailable(reason)));
                 continue;
             }
             let admitted = match self.check_epoch(&rewrite).await {
-                Ok(()) => self.seal(&rewrite).await,
+                Ok(()) => self.roll_if_requested(&rewrite).await,
                 rejected => rejected,
             };
             if let Err(error) = admitted {
@@ -144,16 +146,16 @@ impl Rewriter {
             }
             let log = self.registry.get(id);
             let start = log.map_or(0, |log| log.bounds.borrow().start);
-            let report = Rewritten {
+            let report = RewriteReport {
                 upto: start,
-                ..Rewritten::default()
+                ..RewriteReport::default()
             };
             let compaction = Compaction {
                 rewrite,
                 reply,
                 report,
                 stopped: false,
-                rejected: None,
+                epoch_error: None,
             };
             logs.insert(id, compaction);
         }
@@ -169,13 +171,15 @@ impl Rewriter {
             epoch,
             start: 0,
         };
-        self.shard.queue.push(Command::Group(vec![trim], reply));
+        self.shard
+            .queue
+            .push(Command::AtomicWrite(vec![trim], reply));
         outcome
     }
 
     /// Rolls the active file if the request asks for it and the file has batches to compact. One
     /// roll serves all logs.
-    async fn seal(&self, rewrite: &Rewrite) -> Result<(), StoreError> {
+    async fn roll_if_requested(&self, rewrite: &Rewrite) -> Result<(), StoreError> {
         let log = self.registry.get(rewrite.log);
         let first = log.and_then(|log| log.index.read().active.first().map(|first| first.base));
         if !rewrite.seal || first.is_none_or(|base| base >= rewrite.upto) {
@@ -198,7 +202,7 @@ impl Rewriter {
         };
         let index = log.index.read();
         let below = |base: i64| base < compaction.rewrite.upto;
-        let segments = index.sealed.iter().filter(|segment| below(segment.base));
+        let segments = index.segments.iter().filter(|segment| below(segment.base));
         segments.map(|segment| segment.file).collect()
     }
 
@@ -226,8 +230,8 @@ impl Rewriter {
 
     /// The filters of the logs that are still being compacted and have batches in `id`.
     fn filters_for(&self, id: FileId, logs: &BTreeMap<LogId, Compaction>) -> LogFilters {
-        let here = |job: &&Compaction| !job.stopped && self.end_offset_in(job, id).is_some();
-        let rewrites = logs.values().filter(here).map(|job| &job.rewrite);
+        let uses_file = |job: &&Compaction| !job.stopped && self.end_offset_in(job, id).is_some();
+        let rewrites = logs.values().filter(uses_file).map(|job| &job.rewrite);
         LogFilters::of(rewrites.map(|job| (job.log, Arc::clone(&job.sieve), Some(job.upto))))
     }
 
@@ -269,8 +273,8 @@ impl Rewriter {
         self.dry_run(&live, &mut filters, low_space, pace).await?;
         if filters.any_changed() {
             if low_space {
-                let less = |kept: u64, (_, before, after)| kept.saturating_sub(before) + after;
-                self.check_space(filters.bytes().fold(live_bytes, less), len)
+                let adjust = |total: u64, (_, before, after)| total.saturating_sub(before) + after;
+                self.check_space(filters.bytes().fold(live_bytes, adjust), len)
                     .await?;
             }
             self.sync_log_files(&filters).await?;
@@ -299,7 +303,7 @@ impl Rewriter {
         for (check, job) in requests {
             if let Err(error) = check.await {
                 job.stopped = true;
-                job.rejected = Some(error);
+                job.epoch_error = Some(error);
                 outcome = Err(RewriteError::Cancelled);
             }
         }
@@ -311,15 +315,15 @@ impl Rewriter {
         &self,
         live: &[LiveExtents],
         filters: &mut LogFilters,
-        all: bool,
+        scan_all: bool,
         pace: &mut Pace,
     ) -> Result<(), RewriteError> {
-        let mut windows = Windows::of(live.iter().filter(|job| filters.has(job.log)));
+        let mut windows = Windows::of(live.iter().filter(|extents| filters.has(extents.log)));
         while self
             .copy_window(&mut windows, filters, &mut NullSink, pace)
             .await?
         {
-            if !all && filters.any_changed() {
+            if !scan_all && filters.any_changed() {
                 break;
             }
         }
@@ -335,14 +339,14 @@ impl Rewriter {
         let mut files = BTreeSet::new();
         for (id, ..) in filters.bytes() {
             if let Some(log) = self.registry.get(id) {
-                files.extend(log.index.read().sealed.iter().map(|segment| segment.file));
+                files.extend(log.index.read().segments.iter().map(|segment| segment.file));
             }
         }
         for id in files {
             self.files.handle(id).await?.sync_data().await?;
         }
-        let current = Arc::clone(&self.reclaim.current.lock());
-        current.sync_data().await?;
+        let active = Arc::clone(&self.reclaim.active.lock());
+        active.sync_data().await?;
         Ok(())
     }
 

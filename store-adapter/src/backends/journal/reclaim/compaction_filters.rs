@@ -28,7 +28,7 @@ struct LogFilter {
     /// batches are, because the last stable offset may be at any of them.
     upto: Option<i64>,
     /// A frame that covers the current run of removed batches, and the last one's header.
-    removed: Option<(Frame, BatchHeader)>,
+    removed_run: Option<(Frame, BatchHeader)>,
     bytes_before: u64,
     bytes_after: u64,
     changed: bool,
@@ -66,9 +66,9 @@ impl LogFilters {
     }
 
     /// Ends the file: writes a filler for each log whose last batches were removed.
-    pub(super) fn end(&mut self, out: &mut dyn FrameSink) {
+    pub(super) fn finish(&mut self, out: &mut dyn FrameSink) {
         for log_filter in self.0.values_mut() {
-            log_filter.end(out);
+            log_filter.write_filler(out);
         }
     }
 
@@ -119,7 +119,7 @@ impl LogFilter {
         Self {
             filter,
             upto,
-            removed: None,
+            removed_run: None,
             bytes_before: 0,
             bytes_after: 0,
             changed: false,
@@ -135,7 +135,7 @@ impl LogFilter {
         let Some(header) = header.filter(is_filtered) else {
             // End the removed range here: a read that is limited to this offset must still reach
             // it.
-            self.end(out);
+            self.write_filler(out);
             out.accept(frame, batch);
             return;
         };
@@ -152,14 +152,14 @@ impl LogFilter {
                 self.bytes_after += frame.len();
                 self.put(frame, batch, out);
             }
-            Retained::Batch(kept) => {
+            Retained::Batch(retained) => {
                 self.changed = true;
-                let frame = resized(frame, &kept);
+                let frame = resized(frame, &retained);
                 self.bytes_after += frame.len();
-                self.put(&frame, &kept, out);
+                self.put(&frame, &retained, out);
             }
             Retained::Nothing => {
-                self.removed = Some((self.cover_removed(frame, out), header));
+                self.removed_run = Some((self.cover_removed(frame, out), header));
             }
         }
     }
@@ -173,14 +173,14 @@ impl LogFilter {
     /// Extends `frame` over the removed batches before it, or writes a filler for them if the
     /// offset delta would overflow `u32`.
     fn cover_removed(&mut self, frame: &Frame, out: &mut dyn FrameSink) -> Frame {
-        let Some((Frame { base, .. }, _)) = self.removed else {
+        let Some((Frame { base, .. }, _)) = self.removed_run else {
             return *frame;
         };
         let Ok(last_delta) = u32::try_from(frame.last().saturating_sub(base)) else {
-            self.end(out);
+            self.write_filler(out);
             return *frame;
         };
-        self.removed = None;
+        self.removed_run = None;
         self.changed = true;
         Frame {
             base,
@@ -190,16 +190,16 @@ impl LogFilter {
     }
 
     /// Ends a run of removed batches with a filler, which is its last batch without records.
-    fn end(&mut self, out: &mut dyn FrameSink) {
-        let Some((frame, header)) = self.removed.take() else {
+    fn write_filler(&mut self, out: &mut dyn FrameSink) {
+        let Some((frame, header)) = self.removed_run.take() else {
             return;
         };
-        let kept = filler(&header);
+        let empty_batch = filler(&header);
         // Replacing a filler with the same filler is no change.
-        self.changed |= BatchHeader::read(&kept) != Ok(header);
-        let whole = resized(&frame, &kept);
-        self.bytes_after += whole.len();
-        out.accept(&whole, &kept);
+        self.changed |= BatchHeader::read(&empty_batch) != Ok(header);
+        let filler_frame = resized(&frame, &empty_batch);
+        self.bytes_after += filler_frame.len();
+        out.accept(&filler_frame, &empty_batch);
     }
 }
 
@@ -257,7 +257,7 @@ mod tests {
             log_filter.apply(&frame, Batch::assemble(header, &[]).bytes(), &mut out);
             base = frame.last() + 1;
         }
-        log_filter.end(&mut out);
+        log_filter.write_filler(&mut out);
         out
     }
 

@@ -6,16 +6,16 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::backends::embedded::queue::{Reply, respond};
-use crate::store::{Rewrite, Rewritten, StoreError};
+use crate::store::{Rewrite, RewriteReport, StoreError};
 
 /// Maximum number of queued requests per shard. Further ones are rejected.
-const WAITING_MAX: usize = 1024;
+const REQUESTS_MAX: usize = 1024;
 
 /// A queued compaction request and the channel for its result.
 #[derive(Debug)]
 pub(crate) struct CompactionRequest {
     pub(super) rewrite: Rewrite,
-    pub(super) reply: Reply<Rewritten>,
+    pub(super) reply: Reply<RewriteReport>,
 }
 
 /// The error for a request to a closed shard.
@@ -27,7 +27,7 @@ pub(super) fn closed_error() -> StoreError {
 #[derive(Debug, Default)]
 pub(crate) struct CompactionQueue {
     /// `None` once the queue is closed.
-    waiting: Mutex<Option<Vec<CompactionRequest>>>,
+    requests: Mutex<Option<Vec<CompactionRequest>>>,
     pushed: Notify,
 }
 
@@ -35,21 +35,21 @@ impl CompactionQueue {
     /// Creates an open, empty queue. The `Default` value is a closed one.
     pub(crate) fn new() -> Self {
         Self {
-            waiting: Mutex::new(Some(Vec::new())),
+            requests: Mutex::new(Some(Vec::new())),
             pushed: Notify::new(),
         }
     }
 
     /// Queues a request, or rejects it immediately if the queue is full or closed.
-    pub(crate) fn push(&self, rewrite: Rewrite, reply: Reply<Rewritten>) {
-        let rejected = match &mut *self.waiting.lock() {
+    pub(crate) fn push(&self, rewrite: Rewrite, reply: Reply<RewriteReport>) {
+        let rejected = match &mut *self.requests.lock() {
             None => Some((reply, closed_error())),
-            Some(waiting) if waiting.len() >= WAITING_MAX => {
-                let full = "too many logs are waiting for compaction".to_owned();
-                Some((reply, StoreError::Unavailable(full)))
+            Some(requests) if requests.len() >= REQUESTS_MAX => {
+                let reason = "too many logs are waiting for compaction".to_owned();
+                Some((reply, StoreError::Unavailable(reason)))
             }
-            Some(waiting) => {
-                waiting.push(CompactionRequest { rewrite, reply });
+            Some(requests) => {
+                requests.push(CompactionRequest { rewrite, reply });
                 None
             }
         };
@@ -60,13 +60,13 @@ impl CompactionQueue {
     }
 
     /// Waits until a request has been queued.
-    pub(super) async fn pushed(&self) {
+    pub(super) async fn wait_for_request(&self) {
         self.pushed.notified().await;
     }
 
     /// Removes and returns all queued requests.
     pub(super) fn take(&self) -> Vec<CompactionRequest> {
-        self.waiting
+        self.requests
             .lock()
             .as_mut()
             .map(std::mem::take)
@@ -74,15 +74,18 @@ impl CompactionQueue {
     }
 
     /// Rejects all queued requests, so that the caller can move on to other shards.
-    pub(super) fn reject_queued(&self, why: &str) {
+    pub(super) fn reject_queued(&self, reason: &str) {
         for request in self.take() {
-            respond(request.reply, Err(StoreError::Unavailable(why.to_owned())));
+            respond(
+                request.reply,
+                Err(StoreError::Unavailable(reason.to_owned())),
+            );
         }
     }
 
     /// Rejects all queued and future requests.
     pub(super) fn close(&self) {
-        for request in self.waiting.lock().take().unwrap_or_default() {
+        for request in self.requests.lock().take().unwrap_or_default() {
             respond(request.reply, Err(closed_error()));
         }
     }

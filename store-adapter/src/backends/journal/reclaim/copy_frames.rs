@@ -3,7 +3,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::backends::journal::files::{Files, path, read_footer};
+use crate::backends::journal::files::{JournalFiles, path, read_footer};
 use crate::backends::journal::format::extents::{Extent, FileIndex};
 use crate::backends::journal::format::file_header::{FILE_HEADER_LEN, FileHeader, FileId, Seed};
 use crate::backends::journal::format::frame::{
@@ -25,17 +25,17 @@ pub(super) struct LiveExtents {
 
 /// Total size of the live extents in bytes.
 pub(super) fn total_bytes(live: &[LiveExtents]) -> u64 {
-    let extents = live.iter().flat_map(|one| &one.extents);
+    let extents = live.iter().flat_map(|log| &log.extents);
     extents.map(|extent| u64::from(extent.bytes)).sum()
 }
 
 /// The data length of a closed file, excluding its footer.
-pub(super) async fn data_len(files: &Files, id: FileId) -> Result<u64, VolumeError> {
+pub(super) async fn data_len(files: &JournalFiles, id: FileId) -> Result<u64, VolumeError> {
     let Some(closed) = files.closed_file(id) else {
         let path = path(id).to_string();
         return Err(VolumeError::NotFound { path });
     };
-    if !closed.footer {
+    if !closed.has_footer {
         return Ok(closed.len);
     }
     let file = files.handle(id).await?;
@@ -59,7 +59,7 @@ pub(super) fn copy_live_frames(
 ) -> Option<()> {
     let seed = live.file.seed();
     let mut at = 0;
-    let mut next = None;
+    let mut next_offset = None;
     while at < bytes.len() {
         let rest = bytes.get(at..)?;
         let (frame, _) = Frame::decode(rest)?;
@@ -68,16 +68,16 @@ pub(super) fn copy_live_frames(
             return None;
         }
         if frame.kind == Kind::Append && frame.log == live.log {
-            if next.is_some_and(|next| next != frame.base) {
+            if next_offset.is_some_and(|next_offset| next_offset != frame.base) {
                 return None;
             }
-            if next.is_none() && frame.base != extent.base {
+            if next_offset.is_none() && frame.base != extent.base {
                 return None;
             }
-            next = Some(frame.last().saturating_add(1));
+            next_offset = Some(frame.last().saturating_add(1));
             if frame.last() >= live.start {
                 let position = extent.position.saturating_add(at as u64);
-                if !matches!(frame::check(seed, position, rest), Check::Good(..)) {
+                if !matches!(frame::check(seed, position, rest), Check::Valid(..)) {
                     return None;
                 }
                 sink.accept(&frame, &bytes.slice(at + FRAME_HEADER_LEN..at + len));
@@ -85,7 +85,7 @@ pub(super) fn copy_live_frames(
         }
         at += len;
     }
-    (next == Some(extent.last.saturating_add(1))).then_some(())
+    (next_offset == Some(extent.last.saturating_add(1))).then_some(())
 }
 
 /// Encodes a rewritten file, one group commit at a time.
@@ -96,7 +96,7 @@ pub(super) struct FileEncoder {
     pub(super) position: u64,
     pub(super) buffer: BytesMut,
     /// Bytes of file header at the start of `buffer`; zero after the first group commit.
-    head: usize,
+    header_len: usize,
     /// CRC of the frame checksums in the current group commit.
     crc: u32,
     frames: u32,
@@ -115,7 +115,7 @@ impl FileEncoder {
             seed: header.id.seed(),
             position: 0,
             buffer: BytesMut::from(&header.encode()[..]),
-            head: FILE_HEADER_LEN,
+            header_len: FILE_HEADER_LEN,
             crc: 0,
             frames: 0,
             index: FileIndex::default(),
@@ -139,13 +139,13 @@ impl FileEncoder {
             let payload = CommitPayload {
                 crc: self.crc,
                 // Only replay checks end offsets, and a rewritten file is never replayed.
-                ends: Vec::new(),
+                end_offsets: Vec::new(),
             };
             let payload = payload.encode();
             // A commit frame holds the group commit's start position and its number of frames.
             let commit = Frame {
                 payload_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
-                base: i64::try_from(start + self.head as u64).unwrap_or(i64::MAX),
+                base: i64::try_from(start + self.header_len as u64).unwrap_or(i64::MAX),
                 last_delta: self.frames,
                 ..Frame::new(Kind::Commit, NO_LOG)
             };
@@ -155,7 +155,7 @@ impl FileEncoder {
         }
         let bytes = self.buffer.split().freeze();
         self.position += bytes.len() as u64;
-        (self.head, self.crc, self.frames) = (0, 0, 0);
+        (self.header_len, self.crc, self.frames) = (0, 0, 0);
         (start, bytes)
     }
 }

@@ -34,9 +34,9 @@ use crate::store::{CompactionFilter, Retained, StoreError, StoredBatch};
 #[derive(Debug)]
 pub(crate) struct MergeResult {
     /// The target file, on which [`Command::RetainFile`] took a reference.
-    pub(super) into: FileId,
+    pub(super) target: FileId,
     /// The files merged into it; empty if the merge failed.
-    pub(super) from: Vec<FileId>,
+    pub(super) sources: Vec<FileId>,
     /// Each log's offset range and size in the merged file.
     pub(super) logs: Vec<(LogId, Segment)>,
 }
@@ -69,37 +69,37 @@ impl Rewriter {
         let Some(run) = self.pick_merge(skipped) else {
             return Ok(false);
         };
-        let Some(&into) = run.first() else {
+        let Some(&target) = run.first() else {
             return Ok(false);
         };
         // Take a reference, so that the target is not deleted during the merge.
         let (reply, outcome) = oneshot::channel();
-        self.shard.queue.push(Command::Retain(into, reply));
+        self.shard.queue.push(Command::RetainFile(target, reply));
         match outcome.await.unwrap_or_else(|_| Err(closed_error())) {
             Ok(()) => {}
             // The file is about to be deleted, or the writer is overloaded.
             Err(_) if self.shard.check().is_ok() => return Ok(true),
             Err(_) => return Err(RewriteError::Closed),
         }
-        let failed = match self.merge_files(&run).await {
+        let error = match self.merge_files(&run).await {
             Ok(()) => {
                 // There may be another run.
                 self.reclaim.wake.notify_one();
                 return Ok(false);
             }
             Err(RewriteError::Closed) => return Err(RewriteError::Closed),
-            Err(failed) => failed,
+            Err(error) => error,
         };
-        if let RewriteError::InDoubt(_) = failed {
-            *in_doubt = Some(into);
+        if let RewriteError::InDoubt(_) = error {
+            *in_doubt = Some(target);
         } else {
-            self.finish_merge(into, Vec::new(), Vec::new()).await?;
+            self.finish_merge(target, Vec::new(), Vec::new()).await?;
         }
         // One of the files was trimmed and deleted during the merge.
-        if matches!(failed, RewriteError::Io(_)) && !run.iter().all(|id| self.files.has(*id)) {
+        if matches!(error, RewriteError::Io(_)) && !run.iter().all(|id| self.files.has(*id)) {
             return Ok(true);
         }
-        Ok(self.record_failure(into, failed, skipped))
+        Ok(self.record_failure(target, error, skipped))
     }
 
     /// Undoes a merge with an unknown outcome by rewriting its target with only its own batches.
@@ -128,8 +128,8 @@ impl Rewriter {
                 Ok(true)
             }
             Err(RewriteError::Closed) => Err(RewriteError::Closed),
-            Err(failed) => {
-                self.record_failure(id, failed, skipped);
+            Err(error) => {
+                self.record_failure(id, error, skipped);
                 Ok(false)
             }
         }
@@ -142,14 +142,14 @@ impl Rewriter {
         }
         let len = run.iter().map(|id| self.files.closed_len(*id)).sum();
         self.check_space(total_bytes(&live), len).await?;
-        let fillers: Arc<dyn CompactionFilter> = Arc::new(DropFillers);
-        let logs = live.iter().map(|one| one.log);
-        let mut filters = LogFilters::of(logs.map(|log| (log, Arc::clone(&fillers), None)));
+        let filter: Arc<dyn CompactionFilter> = Arc::new(DropFillers);
+        let logs = live.iter().map(|extents| extents.log);
+        let mut filters = LogFilters::of(logs.map(|log| (log, Arc::clone(&filter), None)));
         let mut pace = Pace::new(&self.env.clock, None);
         let logs = self.replace(run, &live, &mut filters, &mut pace).await?;
         // The merged file is in place: no step may fail before the writer is notified.
         match run.split_first() {
-            Some((into, others)) => self.finish_merge(*into, others.to_vec(), logs).await,
+            Some((target, others)) => self.finish_merge(*target, others.to_vec(), logs).await,
             None => Ok(()),
         }
     }
@@ -157,11 +157,15 @@ impl Rewriter {
     /// Reports the outcome to the writer. Fails only if the shard was closed or has a new owner.
     async fn finish_merge(
         &self,
-        into: FileId,
-        from: Vec<FileId>,
+        target: FileId,
+        sources: Vec<FileId>,
         logs: Vec<(LogId, Segment)>,
     ) -> Result<(), RewriteError> {
-        let merged = MergeResult { into, from, logs };
+        let merged = MergeResult {
+            target,
+            sources,
+            logs,
+        };
         let (reply, outcome) = oneshot::channel();
         self.shard.queue.push(Command::ApplyMerge(merged, reply));
         match outcome.await {
@@ -175,8 +179,8 @@ impl Writer {
     /// Takes a reference on a closed file. Replies `NotFound` if the file is already unreferenced.
     pub(crate) fn retain_file(&mut self, id: FileId, reply: Reply<()>) {
         let outcome = match self.refs.get_mut(&id) {
-            Some(uses) => {
-                *uses = uses.saturating_add(1);
+            Some(ref_count) => {
+                *ref_count = ref_count.saturating_add(1);
                 Ok(())
             }
             None => Err(StoreError::NotFound),
@@ -186,30 +190,26 @@ impl Writer {
 
     /// Points the logs' indexes at the merged file, and deletes the files left unreferenced.
     /// Releases the reference that [`Writer::retain_file`] took.
-    pub(crate) async fn apply_merge(&mut self, apply_merge: MergeResult, reply: Reply<()>) {
-        let mut files = vec![apply_merge.into];
-        files.extend(&apply_merge.from);
-        for (id, segment) in apply_merge.logs {
+    pub(crate) async fn apply_merge(&mut self, merge: MergeResult, reply: Reply<()>) {
+        let mut files = vec![merge.target];
+        files.extend(&merge.sources);
+        for (id, segment) in merge.logs {
             if let Some(log) = self.logs.get(&id) {
                 log.index.write().merge(&files, segment);
             }
         }
         for id in &files {
             let logs = self.logs.values();
-            let uses = logs.filter(|log| log.index.read().has(*id)).count();
-            self.refs.insert(*id, uses);
+            let ref_count = logs.filter(|log| log.index.read().has(*id)).count();
+            self.refs.insert(*id, ref_count);
         }
         files.retain(|id| self.refs.get(id) == Some(&0));
         for id in &files {
             self.refs.remove(id);
         }
-        let gone = apply_merge
-            .from
-            .iter()
-            .filter(|id| files.contains(id))
-            .count();
+        let merged_count = merge.sources.iter().filter(|id| files.contains(id)).count();
         let counter = &self.deps.config.counters.joined_files;
-        counter.fetch_add(gone as u64, std::sync::atomic::Ordering::Relaxed);
+        counter.fetch_add(merged_count as u64, std::sync::atomic::Ordering::Relaxed);
         self.remove_files(files).await;
         respond(reply, Ok(()));
     }

@@ -23,11 +23,11 @@ use super::read_windows::Windows;
 use super::select_files::ReclaimState;
 use crate::backends::embedded::flush::FlushPolicy;
 use crate::backends::journal::JournalConfig;
-use crate::backends::journal::files::{ClosedFile, Files, path};
+use crate::backends::journal::files::{ClosedFile, JournalFiles, path};
 use crate::backends::journal::format::extents::{FileIndex, Segment, from_offset};
 use crate::backends::journal::format::file_header::{FILE_HEADER_LEN, FileHeader, FileId};
-use crate::backends::journal::shard::{Log, Registry, Shard};
-use crate::backends::journal::write::group_commit::footer;
+use crate::backends::journal::shard::{Log, LogRegistry, Shard};
+use crate::backends::journal::write::group_commit::footer_frame;
 use crate::backends::journal::write::housekeeping::Job;
 use crate::fault::{Fault, planted};
 use crate::ids::LogId;
@@ -47,8 +47,8 @@ const COMMIT_BYTES: usize = 1 << 20;
 pub(crate) struct Rewriter {
     pub(crate) env: Env,
     pub(crate) config: JournalConfig,
-    pub(crate) files: Arc<Files>,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) files: Arc<JournalFiles>,
+    pub(crate) registry: Arc<LogRegistry>,
     pub(crate) shard: Arc<Shard>,
     pub(crate) claim: Arc<Claim>,
     pub(crate) reclaim: Arc<ReclaimState>,
@@ -112,7 +112,7 @@ impl Rewriter {
                 biased;
                 () = self.reclaim.stopped.cancelled() => return,
                 () = self.reclaim.wake.notified() => {}
-                () = self.shard.compactions.pushed() => {}
+                () = self.shard.compactions.wait_for_request() => {}
                 () = self.env.clock.sleep(RETRY), if retry => {}
             }
             tokio::select! {
@@ -121,7 +121,7 @@ impl Rewriter {
                 () = self.env.clock.sleep(DEBOUNCE) => {}
             }
             match self.run_pass(&mut skipped, &mut in_doubt).await {
-                Ok(more) => retry = more,
+                Ok(needs_retry) => retry = needs_retry,
                 Err(_) => return,
             }
         }
@@ -167,7 +167,7 @@ impl Rewriter {
                 Err(RewriteError::Closed) => return Err(RewriteError::Closed),
                 // The file became unreferenced and was deleted during the rewrite.
                 Err(RewriteError::Io(_)) if !self.files.has(id) => {}
-                Err(failed) => retry |= self.record_failure(id, failed, skipped),
+                Err(failure) => retry |= self.record_failure(id, failure, skipped),
             }
         }
         Ok(retry)
@@ -177,11 +177,11 @@ impl Rewriter {
     pub(super) fn record_failure(
         &self,
         id: FileId,
-        failed: RewriteError,
+        failure: RewriteError,
         skipped: &mut SkippedFiles,
     ) -> bool {
         let path = path(id);
-        match failed {
+        match failure {
             RewriteError::Closed | RewriteError::TooLittleGain | RewriteError::Cancelled => false,
             RewriteError::Corrupt(id) => {
                 if self.files.mark_corrupt(id) {
@@ -225,14 +225,14 @@ impl Rewriter {
 
     /// Checks that there is free space for a copy of `live_bytes` that replaces `len` bytes. Only a
     /// copy that frees enough may use the whole disk reserve.
-    pub(super) async fn check_space(&self, kept: u64, len: u64) -> Result<(), RewriteError> {
+    pub(super) async fn check_space(&self, live_bytes: u64, len: u64) -> Result<(), RewriteError> {
         let Ok(space) = self.files.volume().space().await else {
             return Ok(());
         };
-        let fits = if self.is_worth_copying(kept, len) {
-            self.config.reserve.has_room_to_free(kept, space)
+        let fits = if self.is_worth_copying(live_bytes, len) {
+            self.config.reserve.allows_reclaim(live_bytes, space)
         } else {
-            self.config.reserve.has_room_for(kept, space)
+            self.config.reserve.allows_copy(live_bytes, space)
         };
         fits.then_some(()).ok_or(RewriteError::NoSpace)
     }
@@ -261,9 +261,9 @@ impl Rewriter {
         let draft = self.claim.begin().await?;
         match self.write_draft(header, live, filters, &draft, pace).await {
             Ok((closed, index)) => self.install(files, closed, index, draft).await,
-            Err(failed) => {
+            Err(failure) => {
                 self.claim.abandon(draft).await;
-                Err(failed)
+                Err(failure)
             }
         }
     }
@@ -274,13 +274,13 @@ impl Rewriter {
             return Err(RewriteError::TooLittleGain);
         };
         let (first, last) = (self.header(*first).await?, self.header(*last).await?);
-        let end = match last.rewritten {
+        let end = match last.original_len {
             Some(_) => last.end_lsn(0),
             None => last.end_lsn(data_len(&self.files, last.id).await?),
         };
         let lsn_span = end.checked_sub(first.first_lsn);
         Ok(FileHeader {
-            rewritten: Some(lsn_span.ok_or(RewriteError::Corrupt(last.id))?),
+            original_len: Some(lsn_span.ok_or(RewriteError::Corrupt(last.id))?),
             unsynced: false,
             ..first
         })
@@ -296,14 +296,14 @@ impl Rewriter {
     /// deletions that made the rest obsolete are durable on return (`INV-S5`).
     pub(super) async fn live_extents(&self, id: FileId) -> Result<Vec<LiveExtents>, RewriteError> {
         let index = self.files.index(id).await?;
-        let mut all = Vec::new();
+        let mut live = Vec::new();
         for (log, extents) in &index.logs {
             let Some(log) = self.registry.get(*log).filter(|log| self.log_uses(log, id)) else {
                 continue;
             };
             let start = log.bounds.borrow().start;
             let extents = from_offset(extents, start).to_vec();
-            all.push(LiveExtents {
+            live.push(LiveExtents {
                 log: log.id,
                 file: id,
                 start,
@@ -312,10 +312,10 @@ impl Rewriter {
         }
         if self.config.flush == FlushPolicy::Os {
             // Otherwise a power cut could undo a trim whose batches the rewrite has dropped.
-            let current = Arc::clone(&self.reclaim.current.lock());
-            current.sync_data().await?;
+            let active = Arc::clone(&self.reclaim.active.lock());
+            active.sync_data().await?;
         }
-        Ok(all)
+        Ok(live)
     }
 
     /// Replaces the logs' estimated segment sizes with the actual sizes in the rewritten file.
@@ -324,15 +324,15 @@ impl Rewriter {
             let Some(log) = self.registry.get(log) else {
                 continue;
             };
-            log.index.write().sealed.update(segment);
+            log.index.write().segments.update(segment);
         }
     }
 
     fn log_uses(&self, log: &Log, id: FileId) -> bool {
         let index = log.index.read();
         // During a roll, the closed file may still be the active file of some logs.
-        let sealed = index.has(id);
-        log.shard.id == self.shard.id && (sealed || index.active_file == Some(id))
+        let in_closed = index.has(id);
+        log.shard.id == self.shard.id && (in_closed || index.active_file == Some(id))
     }
 
     /// Streams the live batches to `draft`, followed by the footer.
@@ -357,7 +357,7 @@ impl Rewriter {
         }
         self.write(&mut out, draft, pace).await?;
         let position = out.position;
-        let footer = footer(out.index.encode_footer(position), seed, position);
+        let footer = footer_frame(out.index.encode_footer(position), seed, position);
         let len: usize = footer.iter().map(Bytes::len).sum();
         draft.file().write_at(position, &footer).await?;
         if !filters.none_cancelled() {
@@ -365,7 +365,7 @@ impl Rewriter {
         }
         let closed = ClosedFile {
             len: position.saturating_add(len as u64),
-            footer: true,
+            has_footer: true,
         };
         Ok((closed, out.index))
     }
@@ -398,19 +398,19 @@ impl Rewriter {
         pace: &mut Pace,
     ) -> Result<bool, RewriteError> {
         let Some(window) = self.unless_closed(windows.next(&self.files)).await?? else {
-            filters.end(out);
+            filters.finish(out);
             return Ok(false);
         };
-        let read = window.read;
+        let bytes_read = window.bytes_read;
         filters.apply(window, out).map_err(RewriteError::Corrupt)?;
-        self.throttle(pace, read).await?;
+        self.throttle(pace, bytes_read).await?;
         Ok(true)
     }
 
     /// Throttles after `bytes` of I/O. The byte limit is ignored while the volume is full.
     async fn throttle(&self, pace: &mut Pace, bytes: u64) -> Result<(), RewriteError> {
         let counted = if self.is_volume_full() { 0 } else { bytes };
-        self.unless_closed(pace.after(counted)).await
+        self.unless_closed(pace.throttle(counted)).await
     }
 
     /// Waits for `step`, unless the shard closes first.
@@ -437,7 +437,7 @@ impl Rewriter {
             self.claim.abandon(draft).await;
             return Err(error.into());
         }
-        let before = self.files.closed_len(id);
+        let old_len = self.files.closed_len(id);
         // A closing shard unregisters its logs, so the copy may have omitted live batches.
         if self.reclaim.stopped.is_cancelled() {
             self.files.swap_failed(id);
@@ -446,7 +446,7 @@ impl Rewriter {
         }
         match self.claim.finish(draft, &path(id)).await {
             Ok(()) => {
-                let mut freed = before;
+                let mut freed = old_len;
                 for other in others {
                     freed = freed.saturating_add(self.files.closed_len(*other));
                     self.files.mark_counted(*other);

@@ -19,7 +19,7 @@ use crate::volume::{SpaceWatch, VolumeFile};
 /// A rewrite must free at least `segment_bytes` divided by this.
 const MIN_GAIN_DIVISOR: u64 = 16;
 /// Files with at most this many live bytes in total are merged even if one holds most of them.
-const SMALL_RUN: u64 = 1 << 20;
+const SMALL_MERGE_BYTES: u64 = 1 << 20;
 
 /// State that the writer shares with the [`Rewriter`].
 #[derive(Debug)]
@@ -27,9 +27,9 @@ pub(crate) struct ReclaimState {
     /// Notified when more data may have become obsolete.
     pub(crate) wake: Notify,
     /// The active file. Every published change is in its group commits or its checkpoint.
-    pub(crate) current: Mutex<Arc<dyn VolumeFile>>,
+    pub(crate) active: Mutex<Arc<dyn VolumeFile>>,
     /// Bytes written to the active file after the metadata checkpoints at its start.
-    pub(crate) written: AtomicU64,
+    pub(crate) active_bytes: AtomicU64,
     /// Cancelled when the writer stops.
     pub(crate) stopped: CancellationToken,
 }
@@ -37,15 +37,15 @@ pub(crate) struct ReclaimState {
 impl ReclaimState {
     /// Creates the state for a new active file, and wakes the rewriter to check the recovered
     /// files.
-    pub(crate) fn new(current: Arc<dyn VolumeFile>) -> Self {
-        let garbage = Self {
+    pub(crate) fn new(active: Arc<dyn VolumeFile>) -> Self {
+        let state = Self {
             wake: Notify::new(),
-            current: Mutex::new(current),
-            written: AtomicU64::new(0),
+            active: Mutex::new(active),
+            active_bytes: AtomicU64::new(0),
             stopped: CancellationToken::new(),
         };
-        garbage.wake.notify_one();
-        garbage
+        state.wake.notify_one();
+        state
     }
 }
 
@@ -53,21 +53,21 @@ impl Rewriter {
     /// Whether the active file has enough garbage to be rolled early and rewritten. Otherwise it
     /// rolls only when full, which never happens while appends are rejected for lack of space.
     pub(super) fn should_roll_early(&self) -> bool {
-        let written = self.reclaim.written.load(Ordering::Relaxed);
-        let least = self.config.segment_bytes / MIN_GAIN_DIVISOR;
-        if written < least {
+        let written = self.reclaim.active_bytes.load(Ordering::Relaxed);
+        let min_gain = self.config.segment_bytes / MIN_GAIN_DIVISOR;
+        if written < min_gain {
             return false;
         }
         let logs = self.registry.all().into_iter();
-        let here = logs.filter(|log| log.shard.id == self.shard.id);
-        let live = here.map(|log| {
+        let shard_logs = logs.filter(|log| log.shard.id == self.shard.id);
+        let live = shard_logs.map(|log| {
             let start = log.bounds.borrow().start;
             let index = log.index.read();
             let active = from_offset(&index.active, start).iter();
             active.map(|extent| u64::from(extent.bytes)).sum::<u64>()
         });
         let live: u64 = live.sum();
-        self.is_worth_copying(live, written) && written - live >= least
+        self.is_worth_copying(live, written) && written - live >= min_gain
     }
 
     /// Whether `live` live bytes out of `len` are worth copying: less than half, or less than
@@ -91,12 +91,12 @@ impl Rewriter {
         skipped: &SkippedFiles,
         tried: &[FileId],
     ) -> Option<(FileId, ClosedFile)> {
-        let least = self.config.segment_bytes / MIN_GAIN_DIVISOR;
+        let min_gain = self.config.segment_bytes / MIN_GAIN_DIVISOR;
         let files = self.candidates(skipped).into_iter();
         let freed = files.filter_map(|(id, closed, live)| {
             let live = live?;
             let freed = closed.len.checked_sub(live)?;
-            let worth = self.is_worth_copying(live, closed.len) && freed >= least;
+            let worth = self.is_worth_copying(live, closed.len) && freed >= min_gain;
             (worth && !tried.contains(&id)).then_some((freed, id, closed))
         });
         freed
@@ -109,24 +109,24 @@ impl Rewriter {
     fn candidates(&self, skipped: &SkippedFiles) -> Vec<(FileId, ClosedFile, Option<u64>)> {
         // List the files before reading the logs. Otherwise a file closed in between would look
         // unreferenced, and its neighbors would look consecutive.
-        let files = self.files.closed(self.shard.id).into_iter();
+        let files = self.files.closed_files(self.shard.id).into_iter();
         let mut live = BTreeMap::new();
-        let mut pinned = BTreeSet::new();
+        let mut corrupt_log_files = BTreeSet::new();
         for log in self.registry.all() {
             if log.shard.id != self.shard.id {
                 continue;
             }
             let start = log.bounds.borrow().start;
-            for segment in log.index.read().sealed.iter() {
+            for segment in log.index.read().segments.iter() {
                 *live.entry(segment.file).or_insert(0_u64) += segment.bytes_from(start);
                 if log.corruption.is_some() {
-                    pinned.insert(segment.file);
+                    corrupt_log_files.insert(segment.file);
                 }
             }
         }
         let files = files.filter_map(|(id, closed)| {
             let live = *live.get(&id)?;
-            let eligible = !skipped.has(id) && !pinned.contains(&id);
+            let eligible = !skipped.has(id) && !corrupt_log_files.contains(&id);
             let eligible = eligible && !self.files.is_corrupt(id);
             Some((id, closed, eligible.then_some(live)))
         });
@@ -148,9 +148,12 @@ impl Rewriter {
             }
             run.push_back((id, live));
             let bytes = run.iter().map(|(_, live)| live).sum();
-            let fewer = best.as_ref().is_none_or(|(least, _)| bytes < *least);
+            let fewer = best
+                .as_ref()
+                .is_none_or(|(best_bytes, _)| bytes < *best_bytes);
             // Avoid copying a large file again whenever a few small ones follow it.
-            let balanced = bytes <= SMALL_RUN || run.iter().all(|(_, live)| *live <= bytes / 2);
+            let balanced =
+                bytes <= SMALL_MERGE_BYTES || run.iter().all(|(_, live)| *live <= bytes / 2);
             if run.len() == count && bytes <= self.config.segment_bytes && balanced && fewer {
                 best = Some((bytes, run.iter().map(|(id, _)| *id).collect()));
             }

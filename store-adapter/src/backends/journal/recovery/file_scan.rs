@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::local_index::{Anchor, IndexStore, put_file_index};
+use super::local_index::{CommitRef, IndexStore, put_file_index};
 use crate::backends::embedded::dirs::journal_dir;
-use crate::backends::journal::files::{ClosedFile, Files, path};
+use crate::backends::journal::files::{ClosedFile, JournalFiles, path};
 use crate::backends::journal::format::extents::{FileIndex, LogIndex, Segment};
 use crate::backends::journal::format::file_header::FileId;
-use crate::backends::journal::write::housekeeping::apply;
+use crate::backends::journal::write::housekeeping::update_local_index;
 use crate::ids::{LogId, ShardId};
 use crate::store::StoreError;
 
@@ -33,26 +33,26 @@ pub(crate) struct FileScan {
     pub(crate) torn_bytes: u64,
     /// The last group commit, if the file has no footer and its index should be stored locally. A
     /// stored index is used only if the file still ends with this commit.
-    pub(super) index_anchor: Option<Anchor>,
+    pub(super) last_commit: Option<CommitRef>,
     /// Whether the file is corrupt. A corrupt file is never deleted.
     pub(crate) corrupt: bool,
 }
 
 impl FileScan {
     /// Logs the corruption and marks the file. This alone takes no log offline.
-    pub(crate) fn mark_corrupt(&mut self, what: &str) {
-        tracing::error!(path = %path(self.id), "journal file is corrupt: {what}");
+    pub(crate) fn mark_corrupt(&mut self, reason: &str) {
+        tracing::error!(path = %path(self.id), "journal file is corrupt: {reason}");
         self.corrupt = true;
-        self.index_anchor = None;
+        self.last_commit = None;
     }
 
     /// Registers the file and its index with `files`, and adds a summary per log to `logs`. Only
     /// the summaries are certain to stay in memory, because the full indexes have no size bound.
-    pub(crate) fn register(&mut self, files: &Files, logs: &mut BTreeMap<LogId, LogIndex>) {
+    pub(crate) fn register(&mut self, files: &JournalFiles, logs: &mut BTreeMap<LogId, LogIndex>) {
         let index = std::mem::take(&mut self.index);
         for (log, extents) in &index.logs {
             if let Some(segment) = Segment::of(self.id, extents) {
-                logs.entry(*log).or_default().sealed.push(segment);
+                logs.entry(*log).or_default().segments.push(segment);
             }
         }
         files.add(self.id, self.closed, Some(index));
@@ -60,9 +60,12 @@ impl FileScan {
 
     /// Saves the index of a file without a footer in the broker's local database, so that it need
     /// not be scanned again. Call before [`FileScan::register`].
-    pub(crate) fn save_index(&self, local: &dyn IndexStore) {
-        if let Some(anchor) = self.index_anchor {
-            apply(local, &[put_file_index(self.id, anchor, &self.index)]);
+    pub(crate) fn save_index(&self, local_index: &dyn IndexStore) {
+        if let Some(commit_ref) = self.last_commit {
+            update_local_index(
+                local_index,
+                &[put_file_index(self.id, commit_ref, &self.index)],
+            );
         }
     }
 }
@@ -77,29 +80,29 @@ pub(crate) fn gap_error(
 ) -> StoreError {
     let is_before = |segment: &Segment| segment.base <= offset;
     let before = log
-        .sealed
+        .segments
         .iter()
         .take_while(is_before)
         .last()
-        .map(|it| it.file);
+        .map(|segment| segment.file);
     let after = log
-        .sealed
+        .segments
         .iter()
-        .find(|it| !is_before(it))
-        .map(|it| it.file);
+        .find(|segment| !is_before(segment))
+        .map(|segment| segment.file);
     let is_around = |id: FileId| Some(id) >= before && after.is_none_or(|after| id <= after);
-    let why = format!("batches are missing starting at offset {offset}");
-    let (path, why) =
+    let reason = format!("batches are missing starting at offset {offset}");
+    let (path, reason) =
         if let Some(scan) = scans.iter().find(|scan| scan.corrupt && is_around(scan.id)) {
-            (path(scan.id), why)
+            (path(scan.id), reason)
         } else {
             let before = before.map_or_else(|| "the first".to_owned(), FileId::name);
             let after = after.map_or_else(|| "the last".to_owned(), FileId::name);
             let cause = format!("a journal file from {before} to {after} is missing or truncated");
-            (journal_dir(shard), format!("{why}: {cause}"))
+            (journal_dir(shard), format!("{reason}: {cause}"))
         };
     StoreError::Corrupt {
         path: path.to_string(),
-        why,
+        why: reason,
     }
 }

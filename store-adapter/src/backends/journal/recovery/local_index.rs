@@ -23,7 +23,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 
-use crate::backends::journal::catalog::{Table, from_catalogue};
+use crate::backends::journal::catalog::{Catalogue, from_stored_entry};
 use crate::backends::journal::format::extents::{Extent, FileIndex};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::format::frame::{FRAME_HEADER_LEN, Frame, Kind};
@@ -110,7 +110,7 @@ impl IndexStore for MemoryIndex {
 
 /// Identifies a commit frame, so that an index entry can be validated against the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Anchor {
+pub(crate) struct CommitRef {
     /// The frame's start position.
     pub(crate) position: u64,
     /// The frame's end position.
@@ -119,7 +119,7 @@ pub(crate) struct Anchor {
     pub(crate) crc: u32,
 }
 
-impl Anchor {
+impl CommitRef {
     /// Whether `file` contains this commit frame.
     pub(crate) async fn is_in(&self, file: &dyn VolumeFile) -> Result<bool, VolumeError> {
         let bytes = file.read_at(self.position, FRAME_HEADER_LEN).await?;
@@ -147,13 +147,13 @@ impl Anchor {
 
 /// A loaded checkpoint, from which replay can resume.
 #[derive(Debug)]
-pub(crate) struct Hint {
+pub(crate) struct ReplayHint {
     /// The file that contains the group commit.
     pub(crate) file: FileId,
     /// The group commit's last frame.
-    pub(crate) anchor: Anchor,
+    pub(crate) commit_ref: CommitRef,
     /// Every log's metadata as of `commit_ref`.
-    pub(crate) table: Table,
+    pub(crate) catalogue: Catalogue,
     /// The file's index up to `commit_ref`.
     pub(crate) index: FileIndex,
 }
@@ -224,11 +224,11 @@ pub(crate) struct Changes {
     /// The active file.
     pub(crate) file: FileId,
     /// The last commit frame.
-    pub(crate) anchor: Anchor,
+    pub(crate) commit_ref: CommitRef,
     /// The changed logs, with their extents in the file. `None` marks a deleted log.
     pub(crate) logs: BTreeMap<LogId, Option<(CatalogueEntry, Vec<Extent>)>>,
     /// Whether `logs` lists every log of the shard.
-    pub(crate) all: bool,
+    pub(crate) has_all_logs: bool,
 }
 
 /// Writes one shard's checkpoints incrementally, tracking the checksums of the stored entries.
@@ -255,7 +255,7 @@ impl Checkpointer {
     }
 
     /// Whether the next checkpoint must hold all logs.
-    pub(crate) fn needs_all(&self) -> bool {
+    pub(crate) fn needs_all_logs(&self) -> bool {
         self.out_of_sync
     }
 
@@ -265,13 +265,13 @@ impl Checkpointer {
         store: &dyn IndexStore,
         changes: Changes,
     ) -> Result<(), IndexError> {
-        if self.out_of_sync && !changes.all {
+        if self.out_of_sync && !changes.has_all_logs {
             return Ok(());
         }
         // Stays set if any step below fails.
         self.out_of_sync = true;
         let mut batch = Vec::new();
-        if changes.all {
+        if changes.has_all_logs {
             self.entries.clear();
             remove_prefix(store, &shard_key(b'p', self.shard), &mut batch)?;
             remove_prefix(store, &shard_key(b'i', self.shard), &mut batch)?;
@@ -279,8 +279,8 @@ impl Checkpointer {
         }
         if self.file != Some(changes.file) {
             self.extents.clear();
-            if let Some(before) = self.file {
-                remove_prefix(store, &file_key(b'i', before), &mut batch)?;
+            if let Some(old_file) = self.file {
+                remove_prefix(store, &file_key(b'i', old_file), &mut batch)?;
             }
             self.file = Some(changes.file);
         }
@@ -292,9 +292,9 @@ impl Checkpointer {
         value.put_u32(changes.file.epoch.assignment);
         value.put_u64(changes.file.epoch.instance);
         value.put_u64(changes.file.seq);
-        changes.anchor.put(&mut value);
-        sum(&self.entries).put(&mut value);
-        sum(&self.extents).put(&mut value);
+        changes.commit_ref.put(&mut value);
+        digest_of(&self.entries).put(&mut value);
+        digest_of(&self.extents).put(&mut value);
         let value = with_crc(&key, value);
         batch.push(IndexChange::Put(key, value));
         store.apply(&batch)?;
@@ -354,26 +354,29 @@ fn remove_prefix(
     Ok(())
 }
 
-fn sum(crcs: &BTreeMap<LogId, u32>) -> Digest {
-    let mut sum = Digest::default();
+fn digest_of(crcs: &BTreeMap<LogId, u32>) -> Digest {
+    let mut digest = Digest::default();
     for crc in crcs.values() {
-        sum.add(*crc);
+        digest.add(*crc);
     }
-    sum
+    digest
 }
 
 /// Loads a shard's checkpoint. Returns `None` if it is missing or fails validation.
-pub(crate) fn load(store: &dyn IndexStore, shard: ShardId) -> Result<Option<Hint>, IndexError> {
+pub(crate) fn load(
+    store: &dyn IndexStore,
+    shard: ShardId,
+) -> Result<Option<ReplayHint>, IndexError> {
     let key = shard_key(b'k', shard);
     let found = store.scan(&key)?;
-    let Some((file, anchor, sums)) = found
+    let Some((file, commit_ref, digests)) = found
         .first()
         .and_then(|(_, value)| check_crc(&key, value))
         .and_then(|(body, _)| decode_checkpoint(shard, body))
     else {
         return Ok(None);
     };
-    let mut table = Table::new();
+    let mut catalogue = Catalogue::new();
     let mut entries = Digest::default();
     for (key, value) in store.scan(&shard_key(b'p', shard))? {
         let Some((mut body, crc)) = check_crc(&key, &value) else {
@@ -383,7 +386,7 @@ pub(crate) fn load(store: &dyn IndexStore, shard: ShardId) -> Result<Option<Hint
             return Ok(None);
         };
         entries.add(crc);
-        table.insert(entry.log, from_catalogue(entry));
+        catalogue.insert(entry.log, from_stored_entry(entry));
     }
     let mut index = FileIndex::default();
     let mut extents = Digest::default();
@@ -391,16 +394,16 @@ pub(crate) fn load(store: &dyn IndexStore, shard: ShardId) -> Result<Option<Hint
         let Some((body, crc)) = check_crc(&key, &value) else {
             return Ok(None);
         };
-        let Some(part) = FileIndex::decode(body) else {
+        let Some(log_index) = FileIndex::decode(body) else {
             return Ok(None);
         };
         extents.add(crc);
-        index.logs.extend(part.logs);
+        index.logs.extend(log_index.logs);
     }
-    Ok(((entries, extents) == sums).then_some(Hint {
+    Ok(((entries, extents) == digests).then_some(ReplayHint {
         file,
-        anchor,
-        table,
+        commit_ref,
+        catalogue,
         index,
     }))
 }
@@ -409,22 +412,26 @@ pub(crate) fn load(store: &dyn IndexStore, shard: ShardId) -> Result<Option<Hint
 fn decode_checkpoint(
     shard: ShardId,
     mut body: &[u8],
-) -> Option<(FileId, Anchor, (Digest, Digest))> {
+) -> Option<(FileId, CommitRef, (Digest, Digest))> {
     let epoch = crate::ids::OwnerEpoch {
         assignment: body.try_get_u32().ok()?,
         instance: body.try_get_u64().ok()?,
     };
     let seq = body.try_get_u64().ok()?;
-    let anchor = Anchor::get(&mut body)?;
-    let sums = (Digest::get(&mut body)?, Digest::get(&mut body)?);
-    Some((FileId { shard, epoch, seq }, anchor, sums))
+    let commit_ref = CommitRef::get(&mut body)?;
+    let digests = (Digest::get(&mut body)?, Digest::get(&mut body)?);
+    Some((FileId { shard, epoch, seq }, commit_ref, digests))
 }
 
 /// The change that stores the index of a closed file without a footer.
-pub(crate) fn put_file_index(file: FileId, anchor: Anchor, index: &FileIndex) -> IndexChange {
+pub(crate) fn put_file_index(
+    file: FileId,
+    commit_ref: CommitRef,
+    index: &FileIndex,
+) -> IndexChange {
     let key = file_key(b's', file);
     let mut value = BytesMut::new();
-    anchor.put(&mut value);
+    commit_ref.put(&mut value);
     index.encode(&mut value);
     let value = with_crc(&key, value);
     IndexChange::Put(key, value)
@@ -439,13 +446,13 @@ pub(crate) fn remove_file_index(file: FileId) -> IndexChange {
 pub(crate) fn load_file(
     store: &dyn IndexStore,
     file: FileId,
-) -> Result<Option<(Anchor, FileIndex)>, IndexError> {
+) -> Result<Option<(CommitRef, FileIndex)>, IndexError> {
     let key = file_key(b's', file);
     let found = store.scan(&key)?;
     Ok(found.first().and_then(|(_, value)| {
         let (mut body, _) = check_crc(&key, value)?;
-        let anchor = Anchor::get(&mut body)?;
-        Some((anchor, FileIndex::decode(body)?))
+        let commit_ref = CommitRef::get(&mut body)?;
+        Some((commit_ref, FileIndex::decode(body)?))
     }))
 }
 
@@ -455,14 +462,14 @@ pub(crate) async fn stored_index(
     file: &dyn VolumeFile,
     id: FileId,
     len: u64,
-) -> Result<Option<(FileIndex, Anchor)>, VolumeError> {
+) -> Result<Option<(FileIndex, CommitRef)>, VolumeError> {
     let stored = load_file(&**index, id).unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to load an index; scanning the journal file instead");
         None
     });
     match stored {
-        Some((anchor, index)) if anchor.end == len && anchor.is_in(file).await? => {
-            Ok(Some((index, anchor)))
+        Some((commit_ref, index)) if commit_ref.end == len && commit_ref.is_in(file).await? => {
+            Ok(Some((index, commit_ref)))
         }
         _ => Ok(None),
     }

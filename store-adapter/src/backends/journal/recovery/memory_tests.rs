@@ -8,11 +8,11 @@ use uuid::Uuid;
 
 use super::open_shard::init_file;
 use crate::backends::embedded::dirs::journal_dir;
-use crate::backends::journal::catalog::{Entry, Table};
+use crate::backends::journal::catalog::{Catalogue, LogEntry};
 use crate::backends::journal::files::path;
 use crate::backends::journal::format::extents::{Extent, FileIndex};
 use crate::backends::journal::format::file_header::{FILE_HEADER_LEN, FileHeader, FileId};
-use crate::backends::journal::write::group_commit::footer;
+use crate::backends::journal::write::group_commit::footer_frame;
 use crate::backends::journal::{JournalConfig, JournalStore, MemoryIndex, OfflineShard};
 use crate::ids::{LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
@@ -43,7 +43,7 @@ fn write_journal(dir: &Path) {
         },
         first_lsn: 1 + seq * 100,
         previous_len: if seq == 0 { 0 } else { FILE_HEADER_LEN as u64 },
-        rewritten: None,
+        original_len: None,
         unsynced: false,
     };
     let at = FILE_HEADER_LEN as u64;
@@ -63,16 +63,16 @@ fn write_journal(dir: &Path) {
             let mut index = FileIndex::default();
             index.logs.insert(LOG, extents.collect());
             let mut parts = vec![header.encode()];
-            parts.extend(footer(index.encode_footer(at), header.id.seed(), at));
+            parts.extend(footer_frame(index.encode_footer(at), header.id.seed(), at));
             let file = volume.create_new(&path(header.id)).await.unwrap();
             file.write_at(0, &parts).await.unwrap();
         }
-        let mut entry = Entry::new("orders".into(), 0);
+        let mut entry = LogEntry::new("orders".into(), 0);
         entry.bounds = Bounds {
             start: 0,
             end: i64::try_from(FILES).unwrap() * EXTENTS,
         };
-        let mut table = Table::new();
+        let mut table = Catalogue::new();
         table.insert(LOG, entry);
         let last = header(FILES);
         let file = volume.create_new(&path(last.id)).await.unwrap();

@@ -14,19 +14,19 @@ use std::sync::Arc;
 
 use super::base_file;
 use super::file_scan::{FileScan, gap_error};
-use super::local_index::{self, Anchor, Hint};
+use super::local_index::{self, CommitRef, ReplayHint};
 use super::source_files::{newer_format, open_sources, read_source};
 use crate::backends::embedded::dirs::{journal_dir, shard_dir};
 use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::backends::embedded::flush::FlushPolicy;
-use crate::backends::journal::catalog::{Replay, Table};
-use crate::backends::journal::files::{Files, path};
+use crate::backends::journal::catalog::{Catalogue, Replay};
+use crate::backends::journal::files::{JournalFiles, path};
 use crate::backends::journal::format::extents::{LogIndex, Segment};
 use crate::backends::journal::format::file_header::{
     FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId,
 };
 use crate::backends::journal::format::{newest_file, seals};
-use crate::backends::journal::write::group_commit::checkpoint;
+use crate::backends::journal::write::group_commit::encode_checkpoint;
 use crate::fault::{Fault, planted};
 use crate::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
 use crate::store::{ShardInfo, StoreError};
@@ -43,9 +43,9 @@ const CREATE_TRIES: u64 = 1000;
 #[derive(Debug)]
 pub(crate) struct OpenRequest<'a> {
     /// The store's journal files.
-    pub(crate) files: &'a Arc<Files>,
+    pub(crate) files: &'a Arc<JournalFiles>,
     /// Claims the shard, which fences earlier owners.
-    pub(crate) owned: &'a OwnedFiles,
+    pub(crate) owned_files: &'a OwnedFiles,
     /// The broker that opens the shard.
     pub(crate) broker: BrokerId,
     /// The shard to open.
@@ -74,7 +74,7 @@ pub(crate) struct ActiveFile {
     /// Preallocated bytes.
     pub(crate) allocated: u64,
     /// The commit frame of the last group commit.
-    pub(crate) anchor: Anchor,
+    pub(crate) commit_ref: CommitRef,
 }
 
 impl ActiveFile {
@@ -90,15 +90,15 @@ pub(crate) struct RecoveredShard {
     /// This broker's claim on the shard.
     pub(crate) claim: Arc<Claim>,
     /// The shard's logs and their offsets.
-    pub(crate) table: Table,
+    pub(crate) catalogue: Catalogue,
     /// The location of each log's batches.
     pub(crate) indexes: BTreeMap<LogId, LogIndex>,
     /// The new active file.
-    pub(crate) current: ActiveFile,
+    pub(crate) active: ActiveFile,
     /// Number of logs that reference each closed file.
     pub(crate) refs: BTreeMap<FileId, usize>,
     /// Unreferenced files, to be deleted.
-    pub(crate) dead: Vec<FileId>,
+    pub(crate) unused_files: Vec<FileId>,
     /// Earlier files of this epoch without a footer. They may lack a seal while a log is corrupt,
     /// so the next file, whose header records their length, must be kept.
     pub(crate) footerless: BTreeSet<FileId>,
@@ -118,11 +118,11 @@ pub(crate) async fn open(request: &OpenRequest<'_>) -> Result<RecoveredShard, St
         instance: request.owner.instance,
     };
     let area = Area::Shard(request.shard);
-    let claim = request.owned.take_over(area, owner).await;
+    let claim = request.owned_files.take_over(area, owner).await;
     let claim = claim.map_err(|error| owned_error(&error))?;
     let dir = journal_dir(request.shard);
-    let made = volume.create_dir_all(&dir).await;
-    made.map_err(|error| volume_error(&error))?;
+    let created = volume.create_dir_all(&dir).await;
+    created.map_err(|error| volume_error(&error))?;
     let (id, file) = create_active(volume, request.shard, request.owner).await?;
     match recover(request, claim, id, &file).await {
         Ok(recovered) => {
@@ -184,9 +184,9 @@ async fn create_active(
     shard: ShardId,
     epoch: OwnerEpoch,
 ) -> Result<(FileId, Arc<dyn VolumeFile>), StoreError> {
-    let own = list(volume, shard).await?;
-    let own = own.iter().rev().find(|id| id.epoch == epoch);
-    let first = own.map_or(0, |id| id.seq.saturating_add(1));
+    let ids = list(volume, shard).await?;
+    let newest = ids.iter().rev().find(|id| id.epoch == epoch);
+    let first = newest.map_or(0, |id| id.seq.saturating_add(1));
     for seq in first..first.saturating_add(CREATE_TRIES) {
         let id = FileId { shard, epoch, seq };
         match volume.create_new(&path(id)).await {
@@ -203,15 +203,15 @@ async fn create_active(
 async fn recover(
     request: &OpenRequest<'_>,
     claim: Claim,
-    own: FileId,
+    new_id: FileId,
     file: &Arc<dyn VolumeFile>,
 ) -> Result<RecoveredShard, StoreError> {
-    let volume = request.files.volume();
+    let (volume, local_index) = (request.files.volume(), request.files.local_index());
     let ids = list(volume, request.shard).await?;
-    if ids.iter().any(|id| id.epoch > own.epoch) {
+    if ids.iter().any(|id| id.epoch > new_id.epoch) {
         return Err(StoreError::Fenced);
     }
-    let ids: Vec<FileId> = ids.into_iter().filter(|id| *id != own).collect();
+    let ids: Vec<FileId> = ids.into_iter().filter(|id| *id != new_id).collect();
     let seals = read_seals(&claim, request.shard).await?;
     let sources = open_sources(volume, &ids, &seals, request.committed_lens).await?;
     // Replay starts at the newest file with a usable checkpoint of the catalogue.
@@ -221,22 +221,22 @@ async fn recover(
     let mut replay = Replay::new();
     let mut scans = Vec::new();
     let mut indexes = BTreeMap::new();
-    let mut dead = Vec::new();
+    let mut unused_files = Vec::new();
     for source in &sources {
-        let orphan = base.supersedes(source);
-        if source.is_unused() || (orphan && !source.is_inherited()) {
-            if !orphan && !source.has_vanished().await {
+        let older_owner = base.supersedes(source);
+        if source.is_unused() || (older_owner && !source.is_inherited()) {
+            if !older_owner && !source.has_vanished().await {
                 source.reject_corrupt_header().await?;
             }
             // Created by an owner that never used it, or that was fenced before it did.
-            dead.push(source.id);
+            unused_files.push(source.id);
             continue;
         }
         let replay = base.replays(source).then_some(&mut replay);
-        match read_source(source, replay, base.hint(source), request.files.local()).await {
+        match read_source(source, replay, base.hint(source), local_index).await {
             Ok(mut scan) => {
                 base.detect_corruption(source, &mut scan);
-                scan.save_index(&**request.files.local());
+                scan.save_index(&**local_index);
                 scan.register(request.files, &mut indexes);
                 scans.push(scan);
             }
@@ -245,43 +245,43 @@ async fn recover(
         }
     }
     make_durable(volume, request.shard, &scans).await?;
-    let mut table = replay.finish();
-    let refs = index_logs(request.shard, &mut table, &scans, &mut indexes);
-    let sealed = seals::compute(&seals, own, (&sources, &scans), &table);
-    if sealed != seals {
-        write_seals(&claim, request.shard, &sealed).await?;
+    let mut catalogue = replay.finish();
+    let refs = index_logs(request.shard, &mut catalogue, &scans, &mut indexes);
+    let new_seals = seals::compute(&seals, new_id, (&sources, &scans), &catalogue);
+    if new_seals != seals {
+        write_seals(&claim, request.shard, &new_seals).await?;
     }
-    let current = init_active(request, own, file, &table, &scans).await?;
+    let active = init_active(request, new_id, file, &catalogue, &scans).await?;
     claim.check().await.map_err(|error| owned_error(&error))?;
-    let info = report(request, &table, &scans);
-    let lacks_footer = |scan: &&FileScan| scan.id.epoch == own.epoch && !scan.closed.footer;
+    let info = report(request, &catalogue, &scans);
+    let lacks_footer = |scan: &&FileScan| scan.id.epoch == new_id.epoch && !scan.closed.has_footer;
     let footerless = scans.iter().filter(lacks_footer);
     let footerless = footerless.map(|scan| scan.id).collect();
     for scan in scans {
         if !scan.corrupt && !refs.contains_key(&scan.id) {
             request.files.unregister(scan.id);
-            dead.push(scan.id);
+            unused_files.push(scan.id);
         }
     }
-    request.files.add_handle(own, Arc::clone(file));
+    request.files.add_handle(new_id, Arc::clone(file));
     Ok(RecoveredShard {
         claim: Arc::new(claim),
-        table,
+        catalogue,
         indexes,
-        current,
+        active,
         refs,
-        dead,
+        unused_files,
         footerless,
         info,
     })
 }
 
 /// Marks the corrupt files, and summarizes the corrupt logs and dropped tail bytes.
-fn report(request: &OpenRequest<'_>, table: &Table, scans: &[FileScan]) -> ShardInfo {
+fn report(request: &OpenRequest<'_>, catalogue: &Catalogue, scans: &[FileScan]) -> ShardInfo {
     for scan in scans.iter().filter(|scan| scan.corrupt) {
         request.files.mark_corrupt(scan.id);
     }
-    let corrupt = table.iter();
+    let corrupt = catalogue.iter();
     let corrupt = corrupt.filter_map(|(log, entry)| Some((*log, entry.corruption.clone()?)));
     ShardInfo {
         shard: request.shard,
@@ -309,9 +309,9 @@ pub(crate) fn decode_seals(
     shard: ShardId,
     bytes: &[u8],
 ) -> Result<BTreeMap<String, u64>, StoreError> {
-    let corrupt = |why: String| StoreError::Corrupt {
+    let corrupt = |reason: String| StoreError::Corrupt {
         path: seals_path(shard).to_string(),
-        why,
+        why: reason,
     };
     verify_checksum(bytes).map_err(|error| corrupt(error.to_string()))?;
     serde_json::from_slice(bytes).map_err(|error| corrupt(error.to_string()))
@@ -339,8 +339,8 @@ async fn write_seals(
 }
 
 /// Loads the local index's checkpoint, if there is a usable one.
-fn load_hint(request: &OpenRequest<'_>) -> Option<Hint> {
-    let hint = local_index::load(&**request.files.local(), request.shard);
+fn load_hint(request: &OpenRequest<'_>) -> Option<ReplayHint> {
+    let hint = local_index::load(&**request.files.local_index(), request.shard);
     hint.unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to load the index; replaying the journal instead");
         None
@@ -387,34 +387,35 @@ async fn make_durable(
 /// corrupt. Returns the number of logs that reference each file.
 pub(crate) fn index_logs(
     shard: ShardId,
-    table: &mut Table,
+    catalogue: &mut Catalogue,
     scans: &[FileScan],
     indexes: &mut BTreeMap<LogId, LogIndex>,
 ) -> BTreeMap<FileId, usize> {
-    let ends: BTreeMap<FileId, u64> = scans.iter().map(|scan| (scan.id, scan.end_lsn)).collect();
+    let end_lsns: BTreeMap<FileId, u64> =
+        scans.iter().map(|scan| (scan.id, scan.end_lsn)).collect();
     indexes.retain(|log, index| {
-        let Some(entry) = table.get(log) else {
+        let Some(entry) = catalogue.get(log) else {
             return false;
         };
         let is_live = |segment: &Segment| {
             // Batches from before the log's creation belong to a deleted log with the same ID.
-            let after_create = ends
+            let after_create = end_lsns
                 .get(&segment.file)
                 .is_some_and(|end| *end > entry.create_lsn);
             after_create && segment.last >= entry.bounds.start
         };
-        index.sealed.edit(|sealed| sealed.retain(is_live));
+        index.segments.edit(|all| all.retain(is_live));
         index.drop_merged();
         true
     });
     let mut refs: BTreeMap<FileId, usize> = BTreeMap::new();
-    for (log, entry) in table.iter_mut() {
+    for (log, entry) in catalogue.iter_mut() {
         let index = indexes.entry(*log).or_default();
-        for segment in index.sealed.iter() {
+        for segment in index.segments.iter() {
             *refs.entry(segment.file).or_default() += 1;
         }
         let bounds = entry.bounds;
-        if let Some(offset) = index.gap(bounds.start, bounds.end) {
+        if let Some(offset) = index.first_gap(bounds.start, bounds.end) {
             entry.gap_only = entry.corruption.is_none();
             entry
                 .corruption
@@ -427,22 +428,25 @@ pub(crate) fn index_logs(
 /// Initializes the new active file, continuing the LSNs of the recovered files.
 async fn init_active(
     request: &OpenRequest<'_>,
-    own: FileId,
+    new_id: FileId,
     file: &Arc<dyn VolumeFile>,
-    table: &Table,
+    catalogue: &Catalogue,
     scans: &[FileScan],
 ) -> Result<ActiveFile, StoreError> {
-    let ends = scans.iter().map(|scan| scan.end_lsn);
-    let before = scans.iter().rev().find(|scan| scan.id.epoch == own.epoch);
+    let end_lsns = scans.iter().map(|scan| scan.end_lsn);
+    let previous = scans
+        .iter()
+        .rev()
+        .find(|scan| scan.id.epoch == new_id.epoch);
     let header = FileHeader {
-        id: own,
-        first_lsn: ends.max().unwrap_or(0),
-        previous_len: before.map_or(0, |scan| scan.data_end),
-        rewritten: None,
+        id: new_id,
+        first_lsn: end_lsns.max().unwrap_or(0),
+        previous_len: previous.map_or(0, |scan| scan.data_end),
+        original_len: None,
         unsynced: request.flush == FlushPolicy::Os,
     };
-    let begun = init_file(request.files.volume(), file, header, table).await;
-    begun.map_err(|error| volume_error(&error))
+    let result = init_file(request.files.volume(), file, header, catalogue).await;
+    result.map_err(|error| volume_error(&error))
 }
 
 /// Writes the header and checkpoints of a new file, and syncs the file and its directory.
@@ -454,17 +458,17 @@ pub(crate) async fn init_file(
     volume: &Arc<dyn Volume>,
     file: &Arc<dyn VolumeFile>,
     header: FileHeader,
-    table: &Table,
+    catalogue: &Catalogue,
 ) -> Result<ActiveFile, VolumeError> {
     let start = FILE_HEADER_LEN as u64;
-    let first = checkpoint(table, header.id.seed(), start);
+    let first = encode_checkpoint(catalogue, header.id.seed(), start);
     let second_at = start + first.len;
-    let mut parts = vec![header.encode()];
-    parts.extend(first.parts);
-    file.write_at(0, &parts).await?;
+    let mut buffers = vec![header.encode()];
+    buffers.extend(first.buffers);
+    file.write_at(0, &buffers).await?;
     file.sync_data().await?;
-    let second = checkpoint(table, header.id.seed(), second_at);
-    file.write_at(second_at, &second.parts).await?;
+    let second = encode_checkpoint(catalogue, header.id.seed(), second_at);
+    file.write_at(second_at, &second.buffers).await?;
     file.sync_data().await?;
     if !planted(Fault::DirectoryNotSynced) {
         volume.sync_dir(&journal_dir(header.id.shard)).await?;
@@ -476,6 +480,6 @@ pub(crate) async fn init_file(
         position: second_at + second.len,
         first_lsn: header.first_lsn,
         allocated: 0,
-        anchor: second.anchor,
+        commit_ref: second.commit_ref,
     })
 }

@@ -13,7 +13,7 @@
 
 use bytes::Bytes;
 
-use super::local_index::Anchor;
+use super::local_index::CommitRef;
 use crate::backends::journal::format::extents::{TRAILER_LEN, footer_position};
 use crate::backends::journal::format::file_header::{FILE_HEADER_LEN, Seed};
 use crate::backends::journal::format::frame::{self, Check, FRAME_HEADER_LEN, Frame, Kind};
@@ -22,11 +22,11 @@ use crate::ids::LogId;
 use crate::volume::{VolumeError, VolumeFile};
 
 /// Copies of the catalogue (all logs' metadata) that start a file. Earlier versions wrote one.
-pub(crate) const CHECKPOINTS: usize = 2;
+pub(crate) const CHECKPOINT_COPIES: usize = 2;
 /// Size of the read buffer in bytes.
-const WINDOW: usize = 1 << 20;
+const BUFFER_BYTES: usize = 1 << 20;
 /// Size in bytes of the commit frame that ends a checkpoint: a header and a CRC.
-const CATALOGUE_END: u64 = FRAME_HEADER_LEN as u64 + 4;
+const CHECKPOINT_COMMIT_LEN: u64 = FRAME_HEADER_LEN as u64 + 4;
 
 /// A valid frame and its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,9 +47,9 @@ pub(crate) struct ScannedCommit {
     /// The valid frames, in order.
     pub(crate) frames: Vec<ScannedFrame>,
     /// Append frames with a valid header and a corrupt batch.
-    pub(crate) bad_batches: Vec<Frame>,
+    pub(crate) corrupt_batches: Vec<Frame>,
     /// End offsets of the logs it wrote to; `None` if the commit frame is lost.
-    pub(crate) ends: Option<Vec<(LogId, i64)>>,
+    pub(crate) end_offsets: Option<Vec<(LogId, i64)>>,
     /// Position of the first corrupt frame, if any.
     pub(crate) corrupt_at: Option<u64>,
 }
@@ -62,7 +62,7 @@ impl ScannedCommit {
 
     /// Whether the frames form a complete catalogue: numbered from 0, with none left to follow.
     fn has_catalogue(&self) -> bool {
-        let frames = self.frames.iter().map(|found| &found.frame);
+        let frames = self.frames.iter().map(|scanned| &scanned.frame);
         let whole = frames
             .clone()
             .zip(0_i64..)
@@ -72,15 +72,15 @@ impl ScannedCommit {
 
     /// Whether only checkpoint frames were found.
     pub(crate) fn holds_checkpoints_only(&self) -> bool {
-        let mut kinds = self.frames.iter().map(|found| found.frame.kind);
-        self.bad_batches.is_empty() && kinds.all(|kind| kind == Kind::Checkpoint)
+        let mut kinds = self.frames.iter().map(|scanned| scanned.frame.kind);
+        self.corrupt_batches.is_empty() && kinds.all(|kind| kind == Kind::Checkpoint)
     }
 }
 
 /// How a file ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(clippy::struct_field_names, reason = "where the data ends is its name")]
-pub(crate) struct End {
+pub(crate) struct ScanEnd {
     /// End position of the last accepted group commit.
     pub(crate) data_end: u64,
     /// Start position of the last accepted group commit; `data_end` if there is none.
@@ -88,22 +88,24 @@ pub(crate) struct End {
     /// Size of the torn tail in bytes.
     pub(crate) torn_bytes: u64,
     /// Whether the tail has later group commits, so acknowledged but unsynced writes were lost.
-    pub(crate) lost: bool,
+    pub(crate) lost_writes: bool,
     /// The commit frame of the last group commit, unless that frame is lost.
-    pub(crate) anchor: Option<Anchor>,
+    pub(crate) commit_ref: Option<CommitRef>,
 }
 
-impl End {
+impl ScanEnd {
     /// Logs the lost writes or torn tail of the file at `path`, if any.
     pub(crate) fn log(&self, path: &str) {
-        if self.lost {
+        if self.lost_writes {
             let (at, bytes) = (self.data_end, self.torn_bytes);
-            let what = "acknowledged writes were lost because flush.policy=os had not synced them";
-            tracing::error!(path, at, bytes, "{what}");
+            let message =
+                "acknowledged writes were lost because flush.policy=os had not synced them";
+            tracing::error!(path, at, bytes, "{message}");
         } else if self.torn_bytes > 0 {
             let (at, bytes) = (self.data_end, self.torn_bytes);
-            let what = "ignoring an incomplete write at the end of the file (crash or truncation)";
-            tracing::info!(path, at, bytes, "{what}");
+            let message =
+                "ignoring an incomplete write at the end of the file (crash or truncation)";
+            tracing::info!(path, at, bytes, "{message}");
         }
     }
 }
@@ -114,7 +116,7 @@ pub(crate) enum Step {
     /// A group commit.
     Commit(ScannedCommit),
     /// The end of the data.
-    End(End),
+    End(ScanEnd),
 }
 
 /// Reads one file.
@@ -125,7 +127,7 @@ pub(crate) struct Scanner<'a> {
     /// Where reading stops.
     limit: u64,
     /// Whether `limit` is the file's data length, not just its size.
-    exact: bool,
+    limit_is_exact: bool,
     /// Whether to return batch payloads, as slices of the read buffer.
     keep_batches: bool,
     /// Whether group commits after the checkpoints were written without a sync between them.
@@ -134,9 +136,9 @@ pub(crate) struct Scanner<'a> {
     commits: usize,
     position: u64,
     last_commit: u64,
-    anchor: Option<Anchor>,
-    window: Bytes,
-    window_at: u64,
+    commit_ref: Option<CommitRef>,
+    buffer: Bytes,
+    buffer_start: u64,
 }
 
 impl<'a> Scanner<'a> {
@@ -154,12 +156,12 @@ impl<'a> Scanner<'a> {
     }
 
     /// Resumes the scan after the given group commit.
-    pub(crate) fn resume_after(self, anchor: Anchor) -> Self {
+    pub(crate) fn resume_after(self, commit_ref: CommitRef) -> Self {
         Self {
-            position: anchor.end,
-            last_commit: anchor.end,
-            anchor: Some(anchor),
-            commits: CHECKPOINTS,
+            position: commit_ref.end,
+            last_commit: commit_ref.end,
+            commit_ref: Some(commit_ref),
+            commits: CHECKPOINT_COPIES,
             ..self
         }
     }
@@ -175,15 +177,15 @@ impl<'a> Scanner<'a> {
             file,
             seed,
             limit,
-            exact,
+            limit_is_exact: exact,
             keep_batches: false,
             unsynced: false,
             commits: 0,
             position,
             last_commit: position,
-            anchor: None,
-            window: Bytes::new(),
-            window_at: 0,
+            commit_ref: None,
+            buffer: Bytes::new(),
+            buffer_start: 0,
         }
     }
 
@@ -193,27 +195,29 @@ impl<'a> Scanner<'a> {
         let mut commit = ScannedCommit {
             start,
             frames: Vec::new(),
-            bad_batches: Vec::new(),
-            ends: None,
+            corrupt_batches: Vec::new(),
+            end_offsets: None,
             corrupt_at: None,
         };
         let mut crc = 0;
         let mut at = start;
         while at < self.limit {
-            let Check::Good(frame, frame_crc) = self.check(at).await? else {
+            let Check::Valid(frame, frame_crc) = self.check(at).await? else {
                 break;
             };
             match frame.kind {
                 Kind::Commit => {
-                    let found = self.load_frame(at, frame).await?;
-                    let Some(ends) = verify_commit(&found, start, commit.frames.len(), crc) else {
+                    let scanned = self.load_frame(at, frame).await?;
+                    let Some(end_offsets) =
+                        verify_commit(&scanned, start, commit.frames.len(), crc)
+                    else {
                         break;
                     };
-                    commit.ends = Some(ends);
+                    commit.end_offsets = Some(end_offsets);
                     self.position = at + frame.len();
                     self.last_commit = start;
                     self.commits += 1;
-                    self.anchor = Some(Anchor {
+                    self.commit_ref = Some(CommitRef {
                         position: at,
                         end: self.position,
                         crc: frame_crc,
@@ -229,29 +233,32 @@ impl<'a> Scanner<'a> {
             }
         }
         // No complete group commit starts here. Apply the rules in the module documentation.
-        let ended = commit.frames.is_empty() && (at >= self.limit || self.is_footer(at).await?);
-        let in_order = !self.unsynced || self.commits < CHECKPOINTS;
-        let later = !ended && (self.exact || self.has_later_commit(at).await?);
-        if !later || !(self.exact || in_order) {
-            return Ok(Step::End(self.end(ended, later)));
+        let clean_end =
+            commit.frames.is_empty() && (at >= self.limit || self.is_footer(at).await?);
+        let synced_in_order = !self.unsynced || self.commits < CHECKPOINT_COPIES;
+        let data_follows = !clean_end && (self.limit_is_exact || self.has_later_commit(at).await?);
+        if !data_follows || !(self.limit_is_exact || synced_in_order) {
+            return Ok(Step::End(self.end(clean_end, data_follows)));
         }
         self.commits += 1;
         commit.corrupt_at = Some(at);
         self.salvage(at, &mut commit).await?;
-        if commit.has_catalogue() && self.position == at + CATALOGUE_END {
+        if commit.has_catalogue() && self.position == at + CHECKPOINT_COMMIT_LEN {
             // Only the checkpoint's commit frame is lost, and it lists no logs.
-            commit.ends = Some(Vec::new());
+            commit.end_offsets = Some(Vec::new());
         }
         self.last_commit = start;
         Ok(Step::Commit(commit))
     }
 
-    fn end(&self, clean: bool, lost: bool) -> End {
-        End {
-            lost,
+    fn end(&self, clean: bool, lost_writes: bool) -> ScanEnd {
+        ScanEnd {
+            lost_writes,
             data_end: self.position,
             last_commit: self.last_commit,
-            anchor: self.anchor.filter(|anchor| anchor.end == self.position),
+            commit_ref: self
+                .commit_ref
+                .filter(|commit_ref| commit_ref.end == self.position),
             torn_bytes: if clean {
                 0
             } else {
@@ -262,7 +269,7 @@ impl<'a> Scanner<'a> {
 
     async fn is_footer(&mut self, at: u64) -> Result<bool, VolumeError> {
         let check = self.check(at).await?;
-        if matches!(check, Check::Good(frame, _) if frame.kind == Kind::Footer) {
+        if matches!(check, Check::Valid(frame, _) if frame.kind == Kind::Footer) {
             return Ok(true);
         }
         // A corrupt footer loses no data, and its trailer may still give its start position.
@@ -273,11 +280,11 @@ impl<'a> Scanner<'a> {
 
     /// Whether the file has the commit frame of a group commit that started after `at`.
     async fn has_later_commit(&mut self, mut at: u64) -> Result<bool, VolumeError> {
-        while let Some(found) = self.find(at, true).await? {
-            if u64::try_from(found.frame.base).is_ok_and(|start| start > at) {
+        while let Some(scanned) = self.find(at, true).await? {
+            if u64::try_from(scanned.frame.base).is_ok_and(|start| start > at) {
                 return Ok(true);
             }
-            at = found.position + 1;
+            at = scanned.position + 1;
         }
         Ok(false)
     }
@@ -290,32 +297,35 @@ impl<'a> Scanner<'a> {
     ) -> Result<(), VolumeError> {
         loop {
             if at < self.limit
-                && let Check::BadBatch(frame) = self.check(at).await?
+                && let Check::CorruptBatch(frame) = self.check(at).await?
                 && at + frame.len() <= self.limit
             {
-                commit.bad_batches.push(frame);
+                commit.corrupt_batches.push(frame);
                 at += frame.len();
                 continue;
             }
-            let Some(found) = self.find(at, false).await? else {
+            let Some(scanned) = self.find(at, false).await? else {
                 self.position = self.limit;
                 return Ok(());
             };
-            let end = found.position + found.frame.len();
-            if found.frame.kind != Kind::Commit {
-                commit.frames.push(found);
+            let end = scanned.position + scanned.frame.len();
+            if scanned.frame.kind != Kind::Commit {
+                commit.frames.push(scanned);
                 at = end;
                 continue;
             }
-            let begins = u64::try_from(found.frame.base).unwrap_or(0);
-            if begins > commit.start {
+            let commit_start = u64::try_from(scanned.frame.base).unwrap_or(0);
+            if commit_start > commit.start {
                 // This commit frame belongs to a later group commit, so the current one's is lost.
-                commit.frames.retain(|found| found.position < begins);
-                self.position = begins;
+                commit
+                    .frames
+                    .retain(|scanned| scanned.position < commit_start);
+                self.position = commit_start;
                 return Ok(());
             }
-            if begins == commit.start {
-                commit.ends = CommitPayload::decode(&found.payload).map(|round| round.ends);
+            if commit_start == commit.start {
+                commit.end_offsets =
+                    CommitPayload::decode(&scanned.payload).map(|payload| payload.end_offsets);
                 self.position = end;
                 return Ok(());
             }
@@ -327,7 +337,7 @@ impl<'a> Scanner<'a> {
     async fn find(
         &mut self,
         mut at: u64,
-        commits: bool,
+        commits_only: bool,
     ) -> Result<Option<ScannedFrame>, VolumeError> {
         while at + FRAME_HEADER_LEN as u64 <= self.limit {
             let bytes = self.bytes(at, FRAME_HEADER_LEN).await?;
@@ -338,7 +348,7 @@ impl<'a> Scanner<'a> {
             let mut skip = 0;
             for candidate in bytes.windows(FRAME_HEADER_LEN) {
                 if Frame::decode(candidate)
-                    .is_some_and(|(frame, _)| !commits || frame.kind == Kind::Commit)
+                    .is_some_and(|(frame, _)| !commits_only || frame.kind == Kind::Commit)
                 {
                     break;
                 }
@@ -351,7 +361,7 @@ impl<'a> Scanner<'a> {
             if bytes.len() as u64 - skip < FRAME_HEADER_LEN as u64 {
                 continue;
             }
-            if let Check::Good(frame, _) = self.check(at).await? {
+            if let Check::Valid(frame, _) = self.check(at).await? {
                 return Ok(Some(self.load_frame(at, frame).await?));
             }
             at += 1;
@@ -389,10 +399,10 @@ impl<'a> Scanner<'a> {
     async fn check(&mut self, at: u64) -> Result<Check, VolumeError> {
         let header = self.bytes(at, FRAME_HEADER_LEN).await?;
         let Some((frame, crc)) = Frame::decode(&header) else {
-            return Ok(Check::Bad);
+            return Ok(Check::Invalid);
         };
         if at + frame.len() > self.limit {
-            return Ok(Check::Bad);
+            return Ok(Check::Invalid);
         }
         let covered = FRAME_HEADER_LEN + frame.covered_len();
         let bytes = self.bytes(at, covered).await?;
@@ -404,35 +414,38 @@ impl<'a> Scanner<'a> {
                 &bytes[FRAME_HEADER_LEN..covered],
             ) != crc
         {
-            return Ok(Check::Bad);
+            return Ok(Check::Invalid);
         }
         if frame.kind != Kind::Append {
-            return Ok(Check::Good(frame, crc));
+            return Ok(Check::Valid(frame, crc));
         }
-        let whole = FRAME_HEADER_LEN + frame.payload_len as usize;
-        let bytes = self.bytes(at, whole).await?;
+        let frame_len = FRAME_HEADER_LEN + frame.payload_len as usize;
+        let bytes = self.bytes(at, frame_len).await?;
         Ok(frame::check(
             self.seed,
             at,
-            &bytes[..bytes.len().min(whole)],
+            &bytes[..bytes.len().min(frame_len)],
         ))
     }
 
     /// Returns at least `len` bytes from `at`, or fewer at the limit.
     async fn bytes(&mut self, at: u64, len: usize) -> Result<Bytes, VolumeError> {
         let cached = at
-            .checked_sub(self.window_at)
+            .checked_sub(self.buffer_start)
             .and_then(|skip| usize::try_from(skip).ok())
-            .filter(|skip| *skip < self.window.len());
+            .filter(|skip| *skip < self.buffer.len());
         let left = usize::try_from(self.limit.saturating_sub(at)).unwrap_or(usize::MAX);
         if let Some(skip) = cached
-            && self.window.len() - skip >= len.min(left)
+            && self.buffer.len() - skip >= len.min(left)
         {
-            return Ok(self.window.slice(skip..));
+            return Ok(self.buffer.slice(skip..));
         }
-        let bytes = self.file.read_at(at, len.max(WINDOW).min(left)).await?;
-        self.window = bytes.clone();
-        self.window_at = at;
+        let bytes = self
+            .file
+            .read_at(at, len.max(BUFFER_BYTES).min(left))
+            .await?;
+        self.buffer = bytes.clone();
+        self.buffer_start = at;
         Ok(bytes)
     }
 }
@@ -448,5 +461,5 @@ fn verify_commit(
     let valid = u64::try_from(commit_frame.frame.base) == Ok(start)
         && usize::try_from(commit_frame.frame.last_delta) == Ok(frames)
         && payload.crc == crc;
-    valid.then_some(payload.ends)
+    valid.then_some(payload.end_offsets)
 }

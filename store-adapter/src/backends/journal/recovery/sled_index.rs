@@ -26,7 +26,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 /// Size of sled's page cache.
 const CACHE_BYTES: u64 = 16 << 20;
 /// Maximum number of `index.bad-<n>` directories. At the limit, the last one is replaced.
-const ASIDE_MAX: u32 = 8;
+const QUARANTINED_MAX: u32 = 8;
 
 /// Why the database failed to open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,22 +41,22 @@ enum OpenError {
 #[derive(Debug)]
 pub struct SledIndex {
     /// Serializes `open`: journals open concurrently, and only the first may take the lock file.
-    opening: tokio::sync::Mutex<()>,
+    open_lock: tokio::sync::Mutex<()>,
     env: Env,
     dir: PathBuf,
-    open: Mutex<Option<Open>>,
+    state: Mutex<Option<OpenIndex>>,
 }
 
 /// The state of an open index.
 #[derive(Debug)]
-struct Open {
+struct OpenIndex {
     /// `None` if even an empty database failed to open.
     db: Option<sled::Db>,
     /// Holds the lock of the directory.
     _lock: File,
 }
 
-impl Drop for Open {
+impl Drop for OpenIndex {
     fn drop(&mut self) {
         close(self.db.take());
     }
@@ -76,32 +76,32 @@ impl SledIndex {
     /// database when the first journal opens.
     pub fn new(env: Env, dir: impl Into<PathBuf>) -> Self {
         Self {
-            opening: tokio::sync::Mutex::default(),
+            open_lock: tokio::sync::Mutex::default(),
             env,
             dir: dir.into(),
-            open: Mutex::new(None),
+            state: Mutex::new(None),
         }
     }
 
     /// Opens the database unless it is already open, waiting up to [`LOCK_WAIT`] for its locks. A
     /// database that sled cannot open is quarantined.
     async fn open_once(&self) -> Result<(), IndexError> {
-        let _one_at_a_time = self.opening.lock().await;
-        if self.open.lock().is_some() {
+        let _one_at_a_time = self.open_lock.lock().await;
+        if self.state.lock().is_some() {
             return Ok(());
         }
-        let until = self.env.clock.monotonic() + LOCK_WAIT;
-        let lock = lock(&self.env, &self.dir, until).await?;
+        let deadline = self.env.clock.monotonic() + LOCK_WAIT;
+        let lock = lock(&self.env, &self.dir, deadline).await?;
         let mut opened = open_on_thread(&self.env, &self.dir).await;
         // An exiting process may release `index.lock` before sled's own lock.
-        while matches!(opened, Err(OpenError::Busy)) && self.env.clock.monotonic() < until {
+        while matches!(opened, Err(OpenError::Busy)) && self.env.clock.monotonic() < deadline {
             self.env.clock.sleep(LOCK_PAUSE).await;
             opened = open_on_thread(&self.env, &self.dir).await;
         }
         if matches!(opened, Err(OpenError::Busy)) {
-            return Err(locked(&self.dir));
+            return Err(locked_error(&self.dir));
         }
-        *self.open.lock() = Some(Open {
+        *self.state.lock() = Some(OpenIndex {
             db: opened.ok(),
             _lock: lock,
         });
@@ -109,16 +109,16 @@ impl SledIndex {
     }
 
     /// Runs `call`. After an error or panic, quarantines the database and opens an empty one.
-    fn guarded<T>(
+    fn call_or_reset<T>(
         &self,
         call: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
     ) -> Result<T, IndexError> {
-        let mut open = self.open.lock();
-        let held = open.as_mut().map(|open| &mut open.db);
-        let Some(held) = held else {
+        let mut state = self.state.lock();
+        let current_db = state.as_mut().map(|state| &mut state.db);
+        let Some(current_db) = current_db else {
             return Err(IndexError("the database is not open".to_owned()));
         };
-        let Some(db) = held.as_ref() else {
+        let Some(db) = current_db.as_ref() else {
             return Err(IndexError("failed to open the database".to_owned()));
         };
         let error = match catch_unwind(AssertUnwindSafe(|| call(db))) {
@@ -126,9 +126,9 @@ impl SledIndex {
             Ok(Err(error)) => error.to_string(),
             Err(_) => "sled panicked".to_owned(),
         };
-        close(held.take());
-        set_aside(&self.dir, &error);
-        *held = open_or_set_aside(&self.dir).ok();
+        close(current_db.take());
+        quarantine(&self.dir, &error);
+        *current_db = open_or_quarantine(&self.dir).ok();
         Err(IndexError(error))
     }
 }
@@ -139,7 +139,7 @@ impl IndexStore for SledIndex {
     }
 
     fn scan(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, IndexError> {
-        self.guarded(|db| {
+        self.call_or_reset(|db| {
             let entries = db.scan_prefix(prefix);
             let copied = entries.map(|entry| {
                 let (key, value) = entry?;
@@ -157,20 +157,20 @@ impl IndexStore for SledIndex {
                 IndexChange::Remove(key) => batch.remove(key.as_slice()),
             }
         }
-        self.guarded(|db| db.apply_batch(batch).and_then(|()| db.flush().map(drop)))
+        self.call_or_reset(|db| db.apply_batch(batch).and_then(|()| db.flush().map(drop)))
     }
 }
 
-fn locked(dir: &Path) -> IndexError {
+fn locked_error(dir: &Path) -> IndexError {
     IndexError(format!("{}: in use by another process", dir.display()))
 }
 
 /// Opens the database on its own thread, because that may block for a long time or panic.
 async fn open_on_thread(env: &Env, dir: &Path) -> Result<sled::Db, OpenError> {
-    let (opened, outcome) = oneshot::channel();
+    let (reply, outcome) = oneshot::channel();
     let path = dir.to_owned();
     let task = Box::pin(async move {
-        if opened.send(open_or_set_aside(&path)).is_err() {
+        if reply.send(open_or_quarantine(&path)).is_err() {
             tracing::debug!("opened index dropped; the caller is gone");
         }
     });
@@ -178,7 +178,7 @@ async fn open_on_thread(env: &Env, dir: &Path) -> Result<sled::Db, OpenError> {
     outcome.await.unwrap_or(Err(OpenError::Broken))
 }
 
-async fn lock(env: &Env, dir: &Path, until: Duration) -> Result<File, IndexError> {
+async fn lock(env: &Env, dir: &Path, deadline: Duration) -> Result<File, IndexError> {
     let failed = |error| IndexError(format!("{}: {error}", dir.display()));
     std::fs::create_dir_all(dir).map_err(failed)?;
     let path = dir.join("index.lock");
@@ -197,8 +197,8 @@ async fn lock(env: &Env, dir: &Path, until: Duration) -> Result<File, IndexError
                     dir.display()
                 )));
             }
-            Err(TryLockError::WouldBlock) if env.clock.monotonic() >= until => {
-                return Err(locked(dir));
+            Err(TryLockError::WouldBlock) if env.clock.monotonic() >= deadline => {
+                return Err(locked_error(dir));
             }
             Err(TryLockError::WouldBlock) => env.clock.sleep(LOCK_PAUSE).await,
         }
@@ -206,7 +206,7 @@ async fn lock(env: &Env, dir: &Path, until: Duration) -> Result<File, IndexError
 }
 
 /// Opens the database. If that fails, quarantines it and retries once with an empty one.
-fn open_or_set_aside(dir: &Path) -> Result<sled::Db, OpenError> {
+fn open_or_quarantine(dir: &Path) -> Result<sled::Db, OpenError> {
     for _ in 0..2 {
         let path = dir.join("index");
         let config = sled::Config::new().path(path).cache_capacity(CACHE_BYTES);
@@ -218,7 +218,7 @@ fn open_or_set_aside(dir: &Path) -> Result<sled::Db, OpenError> {
             Ok(Err(error)) => error.to_string(),
             Err(_) => "sled panicked".to_owned(),
         };
-        set_aside(dir, &error);
+        quarantine(dir, &error);
     }
     Err(OpenError::Broken)
 }
@@ -232,10 +232,10 @@ fn is_busy(error: &std::io::Error) -> bool {
     clippy::disallowed_methods,
     reason = "the index is no part of the volume"
 )]
-fn set_aside(dir: &Path, why: &str) {
+fn quarantine(dir: &Path, reason: &str) {
     let name = |n: u32| dir.join(format!("index.bad-{n}"));
-    let free = (1..ASIDE_MAX).find(|n| !name(*n).exists());
-    let target = name(free.unwrap_or(ASIDE_MAX));
+    let free = (1..QUARANTINED_MAX).find(|n| !name(*n).exists());
+    let target = name(free.unwrap_or(QUARANTINED_MAX));
     let moved = if free.is_none() && target.exists() {
         std::fs::remove_dir_all(&target)
     } else {
@@ -246,12 +246,12 @@ fn set_aside(dir: &Path, why: &str) {
     let aside = target.display();
     match moved {
         Ok(()) => tracing::error!(
-            why,
+            why = reason,
             %aside,
             "moved the unusable index aside; it will be rebuilt from the journal"
         ),
         Err(error) => tracing::error!(
-            why,
+            why = reason,
             %aside,
             %error,
             "failed to move the unusable index aside"

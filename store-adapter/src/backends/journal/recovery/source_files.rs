@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::file_scan::FileScan;
-use super::local_index::{Anchor, Hint, IndexStore, stored_index};
-use super::scanner::{CHECKPOINTS, ScannedCommit, ScannedFrame, Scanner, Step};
+use super::local_index::{CommitRef, IndexStore, ReplayHint, stored_index};
+use super::scanner::{CHECKPOINT_COPIES, ScannedCommit, ScannedFrame, Scanner, Step};
 use crate::backends::embedded::errors::volume_error;
 use crate::backends::journal::catalog::Replay;
 use crate::backends::journal::files::{ClosedFile, path, read_footer};
@@ -25,7 +25,7 @@ use crate::volume::{Volume, VolumeError, VolumeFile};
 
 /// A journal file found during recovery.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub(crate) struct SourceFile {
     pub(crate) id: FileId,
     volume: Arc<dyn Volume>,
     /// The file's size before the first read. A fenced writer may still be appending past it.
@@ -53,8 +53,8 @@ pub(crate) async fn open_sources(
     ids: &[FileId],
     seals: &BTreeMap<String, u64>,
     committed_lens: &BTreeMap<FileId, u64>,
-) -> Result<Vec<Source>, StoreError> {
-    let mut sources: Vec<Source> = Vec::with_capacity(ids.len());
+) -> Result<Vec<SourceFile>, StoreError> {
+    let mut sources: Vec<SourceFile> = Vec::with_capacity(ids.len());
     let shard = ids.first().map(|id| id.shard);
     let sealed = seals
         .keys()
@@ -71,23 +71,23 @@ pub(crate) async fn open_sources(
         let next = sealed.range(id..).next();
         source.missed_seal = next.is_some_and(|next| next != id && next.epoch == id.epoch);
         source.data_len = committed_lens.get(id).copied();
-        if let (Some(before), Some(header)) = (sources.last_mut(), source.header) {
-            before.next_lsn = Some(header.first_lsn);
-            if before.id.epoch == id.epoch {
-                before.last_of_epoch = false;
-                if before.id.seq.checked_add(1) == Some(id.seq) {
-                    before.data_len.get_or_insert(header.previous_len);
+        if let (Some(previous), Some(header)) = (sources.last_mut(), source.header) {
+            previous.next_lsn = Some(header.first_lsn);
+            if previous.id.epoch == id.epoch {
+                previous.last_of_epoch = false;
+                if previous.id.seq.checked_add(1) == Some(id.seq) {
+                    previous.data_len.get_or_insert(header.previous_len);
                 }
             }
         }
         sources.push(source);
     }
     for at in 0..sources.len() {
-        let (before, rest) = sources.split_at_mut(at);
+        let (earlier, rest) = sources.split_at_mut(at);
         let Some(source) = rest.first_mut() else {
             continue;
         };
-        match rebuild_header(before, source).await {
+        match rebuild_header(earlier, source).await {
             Ok(None) => {}
             Ok(header) => {
                 source.header = header;
@@ -105,14 +105,14 @@ pub(crate) async fn open_sources(
 /// rewrite. The previous file's end must be known without this header. The first LSN only has to
 /// follow those of earlier files and logs.
 async fn rebuild_header(
-    before: &[Source],
-    source: &Source,
+    earlier: &[SourceFile],
+    source: &SourceFile,
 ) -> Result<Option<FileHeader>, StoreError> {
-    let alone = source.last_of_epoch && source.seal.or(source.data_len).is_none();
-    if source.header.is_some() || !alone || source.size <= FILE_HEADER_LEN as u64 {
+    let open_ended = source.last_of_epoch && source.seal.or(source.data_len).is_none();
+    if source.header.is_some() || !open_ended || source.size <= FILE_HEADER_LEN as u64 {
         return Ok(None);
     }
-    if let Some(previous) = before.last()
+    if let Some(previous) = earlier.last()
         && previous.id.epoch == source.id.epoch
         && !previous.end_is_known().await?
     {
@@ -122,12 +122,12 @@ async fn rebuild_header(
     let Some(commit) = source.checkpoint(&*file).await? else {
         return Ok(None);
     };
-    let lsns = commit.frames.iter().flat_map(|found| {
-        let mut payload = &found.payload[..];
+    let lsns = commit.frames.iter().flat_map(|frame| {
+        let mut payload = &frame.payload[..];
         std::iter::from_fn(move || CatalogueEntry::decode(&mut payload))
             .map(|entry| entry.create_lsn)
     });
-    let ends = before.iter().filter_map(|source| {
+    let ends = earlier.iter().filter_map(|source| {
         let header = source.header?;
         Some(header.end_lsn(source.size))
     });
@@ -135,7 +135,7 @@ async fn rebuild_header(
         id: source.id,
         first_lsn: lsns.chain(ends).max().unwrap_or(0),
         previous_len: 0,
-        rewritten: None,
+        original_len: None,
         unsynced: false,
     }))
 }
@@ -144,16 +144,16 @@ async fn open_source(
     volume: &Arc<dyn Volume>,
     id: FileId,
     file: &dyn VolumeFile,
-) -> Result<Source, StoreError> {
+) -> Result<SourceFile, StoreError> {
     let failed = |error: VolumeError| volume_error(&error);
     let size = file.size().await.map_err(failed)?;
     let bytes = file.read_at(0, FILE_HEADER_LEN).await.map_err(failed)?;
     let header = match FileHeader::decode(id, &bytes) {
         Ok(header) => Some(header),
-        Err(FileHeaderError::Bad) => None,
+        Err(FileHeaderError::Invalid) => None,
         Err(FileHeaderError::Newer(version)) => return Err(newer_format(id, version)),
     };
-    Ok(Source {
+    Ok(SourceFile {
         id,
         volume: Arc::clone(volume),
         size,
@@ -176,11 +176,11 @@ pub(crate) fn newer_format(id: FileId, version: u32) -> StoreError {
     ))
 }
 
-impl Source {
+impl SourceFile {
     /// Whether the file was created but never held durable data.
     pub(crate) fn is_unused(&self) -> bool {
-        let bare = self.header.is_none() && self.seal.unwrap_or(0) == 0;
-        bare && (self.last_of_epoch || self.data_len == Some(0) || self.size == 0)
+        let headerless = self.header.is_none() && self.seal.unwrap_or(0) == 0;
+        headerless && (self.last_of_epoch || self.data_len == Some(0) || self.size == 0)
     }
 
     /// Whether the file remains part of the journal after a later owner has taken over.
@@ -203,7 +203,7 @@ impl Source {
         }
         let file = self.open().await?;
         let mut scanner = self.scanner(&*file);
-        for _ in 0..=CHECKPOINTS {
+        for _ in 0..=CHECKPOINT_COPIES {
             let step = scanner.next().await;
             match step.map_err(|error| volume_error(&error))? {
                 Step::Commit(commit) if commit.holds_checkpoints_only() => {}
@@ -220,10 +220,8 @@ impl Source {
 
     /// The position at which to stop reading, and whether the data is known to end exactly there.
     fn limit(&self) -> (u64, bool) {
-        match self.exact_len() {
-            Some(len) => (len, true),
-            None => (self.size, false),
-        }
+        let exact = self.exact_len();
+        (exact.unwrap_or(self.size), exact.is_some())
     }
 
     /// Opens the file. Handles are not kept, because there may be more files than descriptors.
@@ -250,7 +248,8 @@ impl Source {
 
     /// Whether the file was rewritten to drop obsolete data.
     pub(crate) fn is_rewritten(&self) -> bool {
-        self.header.is_some_and(|header| header.rewritten.is_some())
+        self.header
+            .is_some_and(|header| header.original_len.is_some())
     }
 
     /// Whether the stored header is corrupt and [`SourceFile::header`] was reconstructed.
@@ -259,15 +258,19 @@ impl Source {
     }
 
     /// Whether the file contains the given group commit.
-    pub(crate) async fn contains(&self, anchor: Anchor) -> Result<bool, StoreError> {
-        self.contains_in(&*self.open().await?, anchor).await
+    pub(crate) async fn contains(&self, commit: CommitRef) -> Result<bool, StoreError> {
+        self.contains_in(&*self.open().await?, commit).await
     }
 
-    async fn contains_in(&self, file: &dyn VolumeFile, anchor: Anchor) -> Result<bool, StoreError> {
-        if anchor.end > self.exact_len().unwrap_or(self.size) {
+    async fn contains_in(
+        &self,
+        file: &dyn VolumeFile,
+        commit: CommitRef,
+    ) -> Result<bool, StoreError> {
+        if commit.end > self.exact_len().unwrap_or(self.size) {
             return Ok(false);
         }
-        anchor.is_in(file).await.map_err(|e| volume_error(&e))
+        commit.is_in(file).await.map_err(|e| volume_error(&e))
     }
 
     /// Whether the file's end is known without the next file's header.
@@ -304,7 +307,7 @@ impl Source {
     /// The first intact one of the checkpoints at the start of `file`.
     async fn checkpoint(&self, file: &dyn VolumeFile) -> Result<Option<ScannedCommit>, StoreError> {
         let mut scanner = self.scanner(file);
-        for _ in 0..CHECKPOINTS {
+        for _ in 0..CHECKPOINT_COPIES {
             let step = scanner.next().await;
             match step.map_err(|error| volume_error(&error))? {
                 Step::Commit(commit) if commit.is_checkpoint() => return Ok(Some(commit)),
@@ -344,7 +347,7 @@ impl Source {
             .map(|footer| {
                 let closed = ClosedFile {
                     len: end,
-                    footer: true,
+                    has_footer: true,
                 };
                 (closed, footer.index, footer.position)
             }))
@@ -354,16 +357,16 @@ impl Source {
 /// Reads one file's index: from its footer, the `local` cache, or a scan. With `replay`, always
 /// scans, to rebuild the logs' metadata, and resumes from `hint` if possible.
 pub(crate) async fn read_source(
-    source: &Source,
+    source: &SourceFile,
     replay: Option<&mut Replay>,
-    hint: Option<&Hint>,
+    hint: Option<&ReplayHint>,
     local: &Arc<dyn IndexStore>,
 ) -> Result<FileScan, StoreError> {
     let mut scan = FileScan {
         id: source.id,
         closed: ClosedFile {
             len: source.file_end(),
-            footer: false,
+            has_footer: false,
         },
         data_end: source.size,
         end_lsn: source.size,
@@ -371,7 +374,7 @@ pub(crate) async fn read_source(
         unsynced: None,
         index: FileIndex::default(),
         torn_bytes: 0,
-        index_anchor: None,
+        last_commit: None,
         corrupt: false,
     };
     if source.header.is_none() {
@@ -399,9 +402,9 @@ pub(crate) async fn read_source(
     if let (Some((_, index, position)), None) = (footer, &replay) {
         scan.data_end = position;
         scan.index = index;
-    } else if let Some((index, anchor)) = stored {
-        scan.data_end = anchor.end;
-        scan.closed.len = anchor.end;
+    } else if let Some((index, commit)) = stored {
+        scan.data_end = commit.end;
+        scan.closed.len = commit.end;
         scan.index = index;
     } else {
         scan_source(source, &*file, &mut scan, replay, hint).await?;
@@ -411,7 +414,7 @@ pub(crate) async fn read_source(
     {
         // The data was synced before the footer was written; the footer may not have been.
         scan.closed = closed;
-        scan.index_anchor = None;
+        scan.last_commit = None;
         scan.unsynced = unsealed.then_some((position, closed.len));
     }
     if let Some(header) = source.header {
@@ -423,7 +426,7 @@ pub(crate) async fn read_source(
 /// Indexes a closed file whose header is corrupt. A frame's checksum depends on its file's name and
 /// its position, so no frame is misattributed. The neighboring files supply the length and LSN. Any
 /// batch that is not found appears as a gap in its log.
-async fn read_without_header(source: &Source, scan: &mut FileScan) -> Result<(), StoreError> {
+async fn read_without_header(source: &SourceFile, scan: &mut FileScan) -> Result<(), StoreError> {
     let Some(end_lsn) = source.next_lsn else {
         return Ok(());
     };
@@ -442,7 +445,7 @@ async fn read_without_header(source: &Source, scan: &mut FileScan) -> Result<(),
         scan.data_end = footer.position;
         scan.closed = ClosedFile {
             len: end,
-            footer: true,
+            has_footer: true,
         };
         scan.index = footer.index;
     } else if source.exact_len().is_some_and(|len| len <= source.size) {
@@ -455,19 +458,19 @@ async fn read_without_header(source: &Source, scan: &mut FileScan) -> Result<(),
 }
 
 async fn scan_source(
-    source: &Source,
+    source: &SourceFile,
     file: &dyn VolumeFile,
     scan: &mut FileScan,
     mut replay: Option<&mut Replay>,
-    hint: Option<&Hint>,
+    hint: Option<&ReplayHint>,
 ) -> Result<(), StoreError> {
     let path = path(source.id).to_string();
     let mut scanner = source.scanner(file);
     if let (Some(hint), Some(replay)) = (hint, &mut replay)
-        && source.contains_in(file, hint.anchor).await?
+        && source.contains_in(file, hint.commit_ref).await?
     {
-        scanner = scanner.resume_after(hint.anchor);
-        replay.table = hint.table.clone();
+        scanner = scanner.resume_after(hint.commit_ref);
+        replay.catalogue = hint.catalogue.clone();
         scan.index = hint.index.clone();
     }
     loop {
@@ -487,7 +490,7 @@ async fn scan_source(
                 scan.data_end = end.data_end;
                 scan.closed.len = end.data_end;
                 scan.torn_bytes = end.torn_bytes;
-                scan.index_anchor = end.anchor.filter(|_| !scan.corrupt);
+                scan.last_commit = end.commit_ref.filter(|_| !scan.corrupt);
                 let durable = source.exact_len().is_some();
                 scan.unsynced = (!durable).then_some((end.last_commit, end.data_end));
                 return Ok(());

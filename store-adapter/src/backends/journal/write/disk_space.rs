@@ -2,7 +2,7 @@
 //! That is free space left on the data volume because reclaiming space must first copy live data.
 
 use super::writer::{Writer, WriterDeps};
-use crate::backends::embedded::queue::Queued;
+use crate::backends::embedded::queue::QueuedCommand;
 use crate::backends::journal::files::path;
 use crate::store::StoreError;
 use crate::volume::{Reserve, VolumeError};
@@ -26,19 +26,19 @@ impl WriterDeps {
 impl Writer {
     /// The error for the appends in `commands` if free space has fallen below the reserve. Appends
     /// that fit in preallocated space still succeed, as do commands that append nothing.
-    pub(super) async fn reserve_error(&self, commands: &[Queued]) -> Option<StoreError> {
+    pub(super) async fn reserve_error(&self, commands: &[QueuedCommand]) -> Option<StoreError> {
         let bytes = commands.iter().map(|queued| queued.command.append_bytes());
         let bytes: usize = bytes.sum();
-        let end = self.current.position.saturating_add(bytes as u64);
+        let end = self.active.position.saturating_add(bytes as u64);
         let reserve = self.deps.config.reserve;
-        if bytes == 0 || end <= self.current.allocated || reserve == Reserve::None {
+        if bytes == 0 || end <= self.active.allocated || reserve == Reserve::None {
             return None;
         }
         let space = self.deps.files.volume().space().await;
         if !space.is_ok_and(|space| reserve.is_breached(space)) {
             return None;
         }
-        let path = path(self.current.id).to_string();
+        let path = path(self.active.id).to_string();
         if let Some(space) = &self.deps.config.space {
             space.mark_full(&path);
         }
@@ -48,19 +48,19 @@ impl Writer {
 
     /// Preallocates `len` bytes for a group commit, and one step more if there is space.
     pub(super) async fn preallocate(&mut self, len: u64) -> Result<(), StoreError> {
-        let end = self.current.position.saturating_add(len);
-        if end <= self.current.allocated {
+        let end = self.active.position.saturating_add(len);
+        if end <= self.active.allocated {
             return Ok(());
         }
-        let segment = self.deps.config.segment_bytes;
+        let roll_size = self.deps.config.segment_bytes;
         // Keep the step small: the last one uses up reserve that a file rewrite needs.
-        let step = PREALLOCATE_STEP.min(segment / 8);
+        let step = PREALLOCATE_STEP.min(roll_size / 8);
         // Stop at the roll size: space allocated past it is wasted until the file is deleted.
-        let ahead = end.saturating_add(step).min(segment.max(end));
-        for wanted in [ahead, end] {
-            match self.current.file.allocate(wanted).await {
+        let padded_end = end.saturating_add(step).min(roll_size.max(end));
+        for target in [padded_end, end] {
+            match self.active.file.allocate(target).await {
                 Ok(()) => {
-                    self.current.allocated = wanted;
+                    self.active.allocated = target;
                     return Ok(());
                 }
                 Err(VolumeError::NoSpace { .. }) => {}
@@ -68,7 +68,7 @@ impl Writer {
                 Err(_) => return Ok(()),
             }
         }
-        let path = path(self.current.id).to_string();
+        let path = path(self.active.id).to_string();
         if let Some(space) = &self.deps.config.space {
             space.mark_full(&path);
         }

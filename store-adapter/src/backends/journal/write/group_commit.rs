@@ -8,14 +8,14 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::{SmallVec, smallvec};
 
-use crate::backends::embedded::queue::{Command, Queued, Reply, respond};
-use crate::backends::journal::catalog::{Entry, Staged, Table, to_catalogue};
+use crate::backends::embedded::queue::{Command, QueuedCommand, Reply, respond};
+use crate::backends::journal::catalog::{Catalogue, LogEntry, StagedChanges, to_stored_entry};
 use crate::backends::journal::format::file_header::Seed;
 use crate::backends::journal::format::frame::{
     BATCH_PREFIX_LEN, CONTROL_PAYLOAD_MAX, FRAME_HEADER_LEN, Frame, Kind, NO_LOG,
 };
 use crate::backends::journal::format::payload::CommitPayload;
-use crate::backends::journal::recovery::local_index::Anchor;
+use crate::backends::journal::recovery::local_index::CommitRef;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::{HEADER_LEN, StampedBatch};
 use crate::store::{Append, LogState, Op, StoreError};
@@ -24,7 +24,7 @@ use crate::store::{Append, LogState, Op, StoreError};
 /// than another buffer in the vectored write.
 const COPY_MAX: usize = 2 << 10;
 /// Bytes of catalogue entries after which a checkpoint starts a new frame.
-const CHECKPOINT_PART: usize = 1 << 20;
+const CHECKPOINT_FRAME_BYTES: usize = 1 << 20;
 
 /// A frame's payload.
 #[derive(Debug, Clone)]
@@ -35,7 +35,7 @@ enum Body {
 
 /// Frames that stay adjacent when a group commit is sorted.
 #[derive(Debug)]
-struct Unit {
+struct FrameGroup {
     /// The log, if all frames belong to the same one.
     log: Option<LogId>,
     frames: SmallVec<[(Frame, Body); 1]>,
@@ -43,14 +43,14 @@ struct Unit {
 
 /// A reply that is held until the group commit is durable.
 #[derive(Debug)]
-pub(crate) enum Pending {
+pub(crate) enum PendingReply {
     /// For an atomic write, a create or a delete.
     Done(Reply<()>),
     /// For an acquire, which returns the log's state.
     Acquired(LogId, Reply<LogState>),
 }
 
-impl Pending {
+impl PendingReply {
     /// Replies with `error`.
     pub(crate) fn fail(self, error: StoreError) {
         match self {
@@ -62,40 +62,40 @@ impl Pending {
 
 /// A planned group commit.
 #[derive(Debug)]
-pub(crate) struct Plan {
-    units: Vec<Unit>,
+pub(crate) struct CommitPlan {
+    groups: Vec<FrameGroup>,
     /// The catalogue changes to publish once it is durable.
-    pub(crate) staged: Staged,
+    pub(crate) staged: StagedChanges,
     /// The replies to send once it is durable.
-    pub(crate) pending: Vec<Pending>,
+    pub(crate) replies: Vec<PendingReply>,
 }
 
 /// An encoded group commit.
 #[derive(Debug)]
-pub(crate) struct Encoded {
+pub(crate) struct EncodedCommit {
     /// The buffers to write, in order.
-    pub(crate) parts: Vec<Bytes>,
+    pub(crate) buffers: Vec<Bytes>,
     /// Their total length in bytes.
     pub(crate) len: u64,
     /// Append frames with their positions, in order.
     pub(crate) appends: Vec<(Frame, u64)>,
     /// Position and checksum of the commit frame.
-    pub(crate) anchor: Anchor,
+    pub(crate) commit_ref: CommitRef,
 }
 
-impl Plan {
+impl CommitPlan {
     /// An empty plan with capacity for `commands` commands.
-    pub(crate) fn of(commands: usize) -> Self {
+    pub(crate) fn with_capacity(commands: usize) -> Self {
         Self {
-            units: Vec::with_capacity(commands),
-            staged: Staged::default(),
-            pending: Vec::with_capacity(commands),
+            groups: Vec::with_capacity(commands),
+            staged: StagedChanges::default(),
+            replies: Vec::with_capacity(commands),
         }
     }
 
     /// Whether there is nothing to write.
     pub(crate) fn is_empty(&self) -> bool {
-        self.units.is_empty()
+        self.groups.is_empty()
     }
 
     /// Validates `queued` against `catalogue` and the staged changes, then adds or rejects it.
@@ -103,30 +103,30 @@ impl Plan {
     /// earlier write failed (INV-P3).
     pub(crate) fn add(
         &mut self,
-        table: &Table,
-        queued: Queued,
+        catalogue: &Catalogue,
+        queued: QueuedCommand,
         max_append: usize,
         failed_until: impl Fn(LogId) -> u64,
     ) {
         match queued.command {
-            Command::Group(ops, reply) => {
+            Command::AtomicWrite(ops, reply) => {
                 let failed = |op: &Op| failed_until(op.log()) >= queued.number;
                 let outcome = if ops.iter().any(failed) {
-                    Err(self.error_after_failure(table, &ops))
+                    Err(self.error_after_failure(catalogue, &ops))
                 } else {
-                    self.add_group(table, ops, max_append)
+                    self.add_atomic_write(catalogue, ops, max_append)
                 };
-                self.finish_group(outcome, reply);
+                self.finish_command(outcome, reply);
             }
             Command::Create(log, name, reply) => {
-                if self.staged.get(table, log).is_none() {
+                if self.staged.get(catalogue, log).is_none() {
                     // `encode` sets the log sequence number, once the frame has a position.
-                    let entry = Entry::new(name.as_str().into(), 0);
+                    let entry = LogEntry::new(name.as_str().into(), 0);
                     self.staged.set(log, Some(entry));
                     let frame = Frame::new(Kind::Create, log);
                     self.add_frame(frame, Bytes::from(name));
                 }
-                self.finish_group(Ok(()), reply);
+                self.finish_command(Ok(()), reply);
             }
             Command::Delete(topic, reply) => {
                 let range = LogId {
@@ -136,25 +136,25 @@ impl Plan {
                     topic,
                     partition: u32::MAX,
                 };
-                let mut logs: Vec<LogId> = table.range(range).map(|(log, _)| *log).collect();
+                let mut logs: Vec<LogId> = catalogue.range(range).map(|(log, _)| *log).collect();
                 logs.extend(self.staged.logs().filter(|log| log.topic == topic));
                 logs.sort_unstable();
                 logs.dedup();
                 for log in logs {
-                    if self.staged.get(table, log).is_some() {
+                    if self.staged.get(catalogue, log).is_some() {
                         self.staged.set(log, None);
                         self.add_frame(Frame::new(Kind::Delete, log), Bytes::new());
                     }
                 }
-                self.finish_group(Ok(()), reply);
+                self.finish_command(Ok(()), reply);
             }
-            Command::Acquire(log, epoch, reply) => match self.acquire(table, log, epoch) {
+            Command::Acquire(log, epoch, reply) => match self.acquire(catalogue, log, epoch) {
                 Ok(()) => {
-                    self.staged.keep_group();
-                    self.pending.push(Pending::Acquired(log, reply));
+                    self.staged.accept_command();
+                    self.replies.push(PendingReply::Acquired(log, reply));
                 }
                 Err(error) => {
-                    self.staged.undo_group();
+                    self.staged.undo_command();
                     respond(reply, Err(error));
                 }
             },
@@ -168,28 +168,28 @@ impl Plan {
             // The writer runs these outside group commits.
             Command::Close(reply)
             | Command::Roll(reply)
-            | Command::Retain(_, reply)
+            | Command::RetainFile(_, reply)
             | Command::ApplyMerge(_, reply) => respond(reply, Ok(())),
         }
     }
 
-    fn finish_group(&mut self, outcome: Result<(), StoreError>, reply: Reply<()>) {
+    fn finish_command(&mut self, outcome: Result<(), StoreError>, reply: Reply<()>) {
         match outcome {
             Ok(()) => {
-                self.staged.keep_group();
-                self.pending.push(Pending::Done(reply));
+                self.staged.accept_command();
+                self.replies.push(PendingReply::Done(reply));
             }
             Err(error) => {
-                self.staged.undo_group();
+                self.staged.undo_command();
                 respond(reply, Err(error));
             }
         }
     }
 
     /// The error for operations that were queued after a failed write to one of their logs.
-    fn error_after_failure(&self, table: &Table, ops: &[Op]) -> StoreError {
+    fn error_after_failure(&self, catalogue: &Catalogue, ops: &[Op]) -> StoreError {
         for op in ops {
-            if let (Op::Append(append), Some(entry)) = (op, self.staged.get(table, op.log()))
+            if let (Op::Append(append), Some(entry)) = (op, self.staged.get(catalogue, op.log()))
                 && append.expect_end != entry.bounds.end
             {
                 let end = entry.bounds.end;
@@ -199,12 +199,17 @@ impl Plan {
         StoreError::Unavailable("an earlier queued write to this log failed".to_owned())
     }
 
-    fn add_group(&mut self, table: &Table, ops: Vec<Op>, max: usize) -> Result<(), StoreError> {
+    fn add_atomic_write(
+        &mut self,
+        catalogue: &Catalogue,
+        ops: Vec<Op>,
+        max: usize,
+    ) -> Result<(), StoreError> {
         let mut frames = SmallVec::new();
         let first = ops.first().map(Op::log);
-        let same = ops.iter().all(|op| Some(op.log()) == first);
+        let single_log = ops.iter().all(|op| Some(op.log()) == first);
         for op in ops {
-            let entry = self.staged.change(table, op.log())?;
+            let entry = self.staged.entry_mut(catalogue, op.log())?;
             match op {
                 Op::Append(append) => {
                     entry.append(&append, max)?;
@@ -225,15 +230,20 @@ impl Plan {
             }
         }
         if !frames.is_empty() {
-            let log = first.filter(|_| same);
-            self.units.push(Unit { log, frames });
+            let log = first.filter(|_| single_log);
+            self.groups.push(FrameGroup { log, frames });
         }
         Ok(())
     }
 
     /// Makes `epoch` the log's leader epoch, which fences older leaders.
-    fn acquire(&mut self, table: &Table, log: LogId, epoch: LeaderEpoch) -> Result<(), StoreError> {
-        let entry = self.staged.change(table, log)?;
+    fn acquire(
+        &mut self,
+        catalogue: &Catalogue,
+        log: LogId,
+        epoch: LeaderEpoch,
+    ) -> Result<(), StoreError> {
+        let entry = self.staged.entry_mut(catalogue, log)?;
         if let Some(error) = &entry.corruption {
             return Err(error.clone());
         }
@@ -255,7 +265,7 @@ impl Plan {
 
     fn add_frame(&mut self, mut frame: Frame, payload: Bytes) {
         frame.payload_len = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-        self.units.push(Unit {
+        self.groups.push(FrameGroup {
             log: Some(frame.log),
             frames: smallvec![(frame, Body::Bytes(payload))],
         });
@@ -263,28 +273,28 @@ impl Plan {
 
     /// Encodes the group commit for position `start` of a file. `seed` is the file's checksum seed,
     /// and `first_lsn` the log sequence number of its position 0.
-    pub(crate) fn encode(&mut self, seed: Seed, start: u64, first_lsn: u64) -> Encoded {
+    pub(crate) fn encode(&mut self, seed: Seed, start: u64, first_lsn: u64) -> EncodedCommit {
         self.sort_by_log();
-        let mut out = Encoder::new(seed, start, &self.units);
-        for (frame, body) in self.units.iter().flat_map(|unit| &unit.frames) {
+        let mut out = Encoder::new(seed, start, &self.groups);
+        for (frame, body) in self.groups.iter().flat_map(|group| &group.frames) {
             if frame.kind == Kind::Create {
                 let lsn = first_lsn.saturating_add(out.position);
                 self.staged.set_create_lsn(frame.log, lsn);
             }
             out.frame(frame, body);
         }
-        out.finish(self.staged.ends())
+        out.finish(self.staged.end_offsets())
     }
 
     /// Sorts the frame groups by log, without moving any across a group that spans several logs.
     fn sort_by_log(&mut self) {
         for run in self
-            .units
+            .groups
             .chunk_by_mut(|a, b| a.log.is_some() && b.log.is_some())
         {
             // A stable sort preserves each log's order. Cached keys avoid moving the large groups
             // repeatedly.
-            run.sort_by_cached_key(|unit| unit.log);
+            run.sort_by_cached_key(|group| group.log);
         }
     }
 }
@@ -306,40 +316,40 @@ fn append_frame(append: Append) -> (Frame, Body) {
 
 /// Encodes the checkpoint that starts a file: a group commit that holds the whole catalogue. Each
 /// frame carries its index and the number that follow, so that recovery detects a lost one.
-pub(crate) fn checkpoint(table: &Table, seed: Seed, start: u64) -> Encoded {
-    let mut parts = vec![BytesMut::new()];
-    for (log, entry) in table {
-        if let Some(part) = parts.last_mut() {
-            to_catalogue(*log, entry).encode(part);
-            if part.len() >= CHECKPOINT_PART {
-                parts.push(BytesMut::new());
+pub(crate) fn encode_checkpoint(catalogue: &Catalogue, seed: Seed, start: u64) -> EncodedCommit {
+    let mut payloads = vec![BytesMut::new()];
+    for (log, entry) in catalogue {
+        if let Some(payload) = payloads.last_mut() {
+            to_stored_entry(*log, entry).encode(payload);
+            if payload.len() >= CHECKPOINT_FRAME_BYTES {
+                payloads.push(BytesMut::new());
             }
         }
     }
-    let count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
-    let frames = (0..count).zip(parts).map(|(index, part)| {
-        debug_assert!(part.len() <= CONTROL_PAYLOAD_MAX);
+    let count = u32::try_from(payloads.len()).unwrap_or(u32::MAX);
+    let frames = (0..count).zip(payloads).map(|(index, payload)| {
+        debug_assert!(payload.len() <= CONTROL_PAYLOAD_MAX);
         let frame = Frame {
-            payload_len: u32::try_from(part.len()).unwrap_or(u32::MAX),
+            payload_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
             base: i64::from(index),
             last_delta: count - index - 1,
             ..Frame::new(Kind::Checkpoint, NO_LOG)
         };
-        (frame, Body::Bytes(part.freeze()))
+        (frame, Body::Bytes(payload.freeze()))
     });
-    let unit = Unit {
+    let group = FrameGroup {
         log: None,
         frames: frames.collect(),
     };
-    let mut out = Encoder::new(seed, start, std::slice::from_ref(&unit));
-    for (frame, body) in &unit.frames {
+    let mut out = Encoder::new(seed, start, std::slice::from_ref(&group));
+    for (frame, body) in &group.frames {
         out.frame(frame, body);
     }
     out.finish(Vec::new())
 }
 
 /// Encodes the footer, which holds a closed file's index: the only frame outside a group commit.
-pub(crate) fn footer(payload: Bytes, seed: Seed, position: u64) -> Vec<Bytes> {
+pub(crate) fn footer_frame(payload: Bytes, seed: Seed, position: u64) -> Vec<Bytes> {
     let frame = Frame {
         payload_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
         ..Frame::new(Kind::Footer, NO_LOG)
@@ -364,8 +374,8 @@ struct Encoder {
 }
 
 impl Encoder {
-    fn new(seed: Seed, start: u64, units: &[Unit]) -> Self {
-        let frames = units.iter().flat_map(|unit| &unit.frames);
+    fn new(seed: Seed, start: u64, groups: &[FrameGroup]) -> Self {
+        let frames = groups.iter().flat_map(|group| &group.frames);
         let bytes = frames
             .clone()
             .map(|(_, body)| FRAME_HEADER_LEN + arena_len(body));
@@ -387,13 +397,13 @@ impl Encoder {
     fn frame(&mut self, frame: &Frame, body: &Body) {
         let covered = match body {
             Body::Bytes(payload) => &payload[..],
-            Body::Batch(batch) => &batch.head()[..BATCH_PREFIX_LEN],
+            Body::Batch(batch) => &batch.header_bytes()[..BATCH_PREFIX_LEN],
         };
         let crc = frame.encode(self.seed, self.position, covered, &mut self.arena);
         match body {
             Body::Bytes(payload) => self.arena.put_slice(payload),
             Body::Batch(batch) => {
-                self.arena.put_slice(batch.head());
+                self.arena.put_slice(batch.header_bytes());
                 let records = batch.records();
                 if records.len() <= COPY_MAX {
                     self.arena.put_slice(records);
@@ -409,10 +419,10 @@ impl Encoder {
     }
 
     /// Appends the commit frame, which records the start position and the number of frames.
-    fn finish(mut self, ends: Vec<(LogId, i64)>) -> Encoded {
+    fn finish(mut self, end_offsets: Vec<(LogId, i64)>) -> EncodedCommit {
         let payload = CommitPayload {
             crc: self.crc,
-            ends,
+            end_offsets,
         }
         .encode();
         let commit = Frame {
@@ -424,19 +434,19 @@ impl Encoder {
         let crc = commit.encode(self.seed, self.position, &payload, &mut self.arena);
         self.arena.put_slice(&payload);
         let arena = self.arena.freeze();
-        let mut parts = Vec::with_capacity(2 * self.uncopied.len() + 1);
+        let mut buffers = Vec::with_capacity(2 * self.uncopied.len() + 1);
         let mut from = 0;
         for (upto, records) in self.uncopied {
-            parts.push(arena.slice(from..upto));
-            parts.push(records);
+            buffers.push(arena.slice(from..upto));
+            buffers.push(records);
             from = upto;
         }
-        parts.push(arena.slice(from..));
-        Encoded {
-            parts,
+        buffers.push(arena.slice(from..));
+        EncodedCommit {
+            buffers,
             len: self.position + commit.len() - self.start,
             appends: self.appends,
-            anchor: Anchor {
+            commit_ref: CommitRef {
                 position: self.position,
                 end: self.position + commit.len(),
                 crc,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::backends::journal::files::{Files, path};
+use crate::backends::journal::files::{JournalFiles, path};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::recovery::local_index::{
     Changes, Checkpointer, IndexChange, IndexStore, remove_file_index,
@@ -40,7 +40,7 @@ struct PendingDelete {
     /// Synced before the deletion, so that the change that freed this file is durable (`INV-S5`).
     sync_first: Option<Arc<dyn VolumeFile>>,
     /// The bytes that the deletion frees; set once the file is unregistered from [`JournalFiles`].
-    freed: Option<u64>,
+    freed_bytes: Option<u64>,
     /// Whether a failed deletion has been logged.
     logged: bool,
 }
@@ -48,13 +48,13 @@ struct PendingDelete {
 /// Runs jobs in order until the channel closes. Sets `needs_all_logs` when the next index
 /// checkpoint cannot be incremental.
 pub(crate) async fn run(
-    files: Arc<Files>,
+    files: Arc<JournalFiles>,
     clock: Arc<dyn Clock>,
     shard: ShardId,
-    needs_full: Arc<AtomicBool>,
+    needs_all_logs: Arc<AtomicBool>,
     mut jobs: mpsc::Receiver<Job>,
 ) {
-    let index = Arc::clone(files.local());
+    let index = Arc::clone(files.local_index());
     let mut checkpointer = Checkpointer::new(shard);
     let mut remaining = Vec::new();
     let mut retry = None;
@@ -82,7 +82,7 @@ pub(crate) async fn run(
                 remaining.push(PendingDelete {
                     id,
                     sync_first,
-                    freed: None,
+                    freed_bytes: None,
                     logged: false,
                 });
                 remaining = remove_all(&files, remaining).await;
@@ -95,26 +95,26 @@ pub(crate) async fn run(
                          journal"
                     );
                 }
-                needs_full.store(checkpointer.needs_all(), Ordering::SeqCst);
+                needs_all_logs.store(checkpointer.needs_all_logs(), Ordering::SeqCst);
             }
         }
     }
 }
 
 /// Deletes the files, and returns those whose deletion failed.
-async fn remove_all(files: &Files, pending: Vec<PendingDelete>) -> Vec<PendingDelete> {
+async fn remove_all(files: &JournalFiles, pending: Vec<PendingDelete>) -> Vec<PendingDelete> {
     let mut remaining = Vec::new();
-    for mut one in pending {
-        if let Err(error) = one.remove(files).await {
-            if !std::mem::replace(&mut one.logged, true) {
-                let path = path(one.id);
+    for mut delete in pending {
+        if let Err(error) = delete.remove(files).await {
+            if !std::mem::replace(&mut delete.logged, true) {
+                let path = path(delete.id);
                 tracing::warn!(
                     %path,
                     %error,
                     "failed to remove an unused journal file; will retry"
                 );
             }
-            remaining.push(one);
+            remaining.push(delete);
         }
     }
     remaining
@@ -122,15 +122,15 @@ async fn remove_all(files: &Files, pending: Vec<PendingDelete>) -> Vec<PendingDe
 
 impl PendingDelete {
     /// Deletes the file. If a rewrite is replacing it, the rewriter requests the deletion again.
-    async fn remove(&mut self, files: &Files) -> Result<(), VolumeError> {
+    async fn remove(&mut self, files: &JournalFiles) -> Result<(), VolumeError> {
         if let Some(sync_first) = &self.sync_first {
             sync_first.sync_data().await?;
             self.sync_first = None;
         }
-        let freed = match self.freed {
-            Some(freed) => freed,
+        let freed_bytes = match self.freed_bytes {
+            Some(freed_bytes) => freed_bytes,
             None => match files.unregister(self.id) {
-                Some(freed) => *self.freed.insert(freed),
+                Some(freed_bytes) => *self.freed_bytes.insert(freed_bytes),
                 None => return Ok(()),
             },
         };
@@ -140,14 +140,16 @@ impl PendingDelete {
         }
         let counters = files.counters();
         counters.clear_corrupt(path(self.id).as_str());
-        counters.freed_bytes.fetch_add(freed, Ordering::Relaxed);
-        apply(&**files.local(), &[remove_file_index(self.id)]);
+        counters
+            .freed_bytes
+            .fetch_add(freed_bytes, Ordering::Relaxed);
+        update_local_index(&**files.local_index(), &[remove_file_index(self.id)]);
         Ok(())
     }
 }
 
 /// Updates the local index. A failure only slows the next recovery, so it is just logged.
-pub(crate) fn apply(index: &dyn IndexStore, changes: &[IndexChange]) {
+pub(crate) fn update_local_index(index: &dyn IndexStore, changes: &[IndexChange]) {
     if let Err(error) = index.apply(changes) {
         tracing::warn!(
             %error,

@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use super::group_commit::{Encoded, Pending, Plan};
+use super::group_commit::{CommitPlan, EncodedCommit, PendingReply};
 use super::housekeeping::Job;
 use super::writer::Writer;
 use crate::backends::embedded::queue::respond;
-use crate::backends::journal::catalog::{Entry, to_catalogue};
+use crate::backends::journal::catalog::{LogEntry, to_stored_entry};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::recovery::local_index::Changes;
 use crate::backends::journal::shard::{Log, Shard};
@@ -25,19 +25,19 @@ const CHECKPOINT_BYTES: u64 = 16 << 20;
 impl Writer {
     /// Applies `plan` to the writer's catalogue of logs and to the readers' view of them. `encoded`
     /// is `None` if nothing had to be written.
-    pub(super) async fn publish(&mut self, plan: Plan, encoded: Option<Encoded>) {
-        let mut dead = Vec::new();
-        let mut freed = false;
+    pub(super) async fn publish(&mut self, plan: CommitPlan, encoded: Option<EncodedCommit>) {
+        let mut unused_files = Vec::new();
+        let mut has_garbage = false;
         let changes = plan.staged.into_changes();
         for (id, change) in &changes {
-            let replaced = match (self.table.get(id), change) {
+            let was_deleted = match (self.catalogue.get(id), change) {
                 // A different creation position means that the log was deleted and created again.
                 (Some(before), Some(after)) => before.create_lsn != after.create_lsn,
                 (before, _) => before.is_some(),
             };
-            if replaced {
-                dead.extend(self.remove_log(*id));
-                freed = true;
+            if was_deleted {
+                unused_files.extend(self.remove_log(*id));
+                has_garbage = true;
             }
             if let Some(entry) = change
                 && !self.logs.contains_key(id)
@@ -50,13 +50,13 @@ impl Writer {
         // Index the batches before the end offsets advance, so that readers can find them.
         if let Some(encoded) = encoded {
             self.index_commit(&encoded, &changes);
-            self.current.position += encoded.len;
-            let written = self.current.written();
-            self.reclaim.written.store(written, Ordering::Relaxed);
-            self.current.anchor = encoded.anchor;
+            self.active.position += encoded.len;
+            let written = self.active.written();
+            self.reclaim.active_bytes.store(written, Ordering::Relaxed);
+            self.active.commit_ref = encoded.commit_ref;
             self.dirty_bytes += encoded.len;
         }
-        self.dirty.extend(changes.keys());
+        self.dirty_logs.extend(changes.keys());
         for (id, change) in changes {
             let Some(entry) = change else { continue };
             if let Some(log) = self.logs.get(&id) {
@@ -65,24 +65,24 @@ impl Writer {
                     std::mem::replace(bounds, entry.bounds) != entry.bounds
                 });
                 if before.start != entry.bounds.start {
-                    freed = true;
+                    has_garbage = true;
                     let files = log.index.write().drop_below(entry.bounds.start);
-                    dead.extend(unreferenced(&mut self.refs, files));
+                    unused_files.extend(release_files(&mut self.refs, files));
                 }
             }
-            self.table.insert(id, entry);
+            self.catalogue.insert(id, entry);
         }
         // In reverse order, so that a caller who awaits several commits in order wakes only once.
-        for pending in plan.pending.into_iter().rev() {
+        for pending in plan.replies.into_iter().rev() {
             match pending {
-                Pending::Done(reply) => respond(reply, Ok(())),
-                Pending::Acquired(log, reply) => respond(reply, self.state(log)),
+                PendingReply::Done(reply) => respond(reply, Ok(())),
+                PendingReply::Acquired(log, reply) => respond(reply, self.state(log)),
             }
         }
-        if freed {
+        if has_garbage {
             self.reclaim.wake.notify_one();
         }
-        self.remove_files(dead).await;
+        self.remove_files(unused_files).await;
         if self.dirty_bytes >= CHECKPOINT_BYTES.min(self.deps.config.segment_bytes / 4) {
             self.checkpoint();
         }
@@ -93,31 +93,31 @@ impl Writer {
         let Ok(permit) = self.deps.housekeeping.try_reserve() else {
             return;
         };
-        let all = self.deps.needs_full.load(Ordering::SeqCst);
-        if all {
-            self.dirty.extend(self.table.keys());
+        let has_all_logs = self.deps.needs_all_logs.load(Ordering::SeqCst);
+        if has_all_logs {
+            self.dirty_logs.extend(self.catalogue.keys());
         }
-        let dirty = std::mem::take(&mut self.dirty);
+        let dirty = std::mem::take(&mut self.dirty_logs);
         self.dirty_bytes = 0;
         let logs = dirty.into_iter().map(|id| {
-            let change = self.table.get(&id).zip(self.logs.get(&id));
+            let change = self.catalogue.get(&id).zip(self.logs.get(&id));
             // The log's metadata and its byte ranges in the active file; `None` if it was deleted.
             let change = change.map(|(entry, log)| {
                 let extents = log.index.read().active.clone();
-                (to_catalogue(id, entry), extents)
+                (to_stored_entry(id, entry), extents)
             });
             (id, change)
         });
         permit.send(Job::Checkpoint(Changes {
-            file: self.current.id,
-            anchor: self.current.anchor,
+            file: self.active.id,
+            commit_ref: self.active.commit_ref,
             logs: logs.collect(),
-            all,
+            has_all_logs,
         }));
     }
 
     fn state(&self, log: LogId) -> Result<LogState, StoreError> {
-        let entry = self.table.get(&log).ok_or(StoreError::NotFound)?;
+        let entry = self.catalogue.get(&log).ok_or(StoreError::NotFound)?;
         Ok(LogState {
             bounds: entry.bounds,
             last_epoch: entry.last_epoch,
@@ -126,18 +126,18 @@ impl Writer {
 
     /// Removes a deleted log. Returns the files that are no longer referenced.
     fn remove_log(&mut self, id: LogId) -> Vec<FileId> {
-        self.table.remove(&id);
+        self.catalogue.remove(&id);
         let Some(log) = self.logs.remove(&id) else {
             return Vec::new();
         };
         self.deps.registry.remove(id, self.shard.id);
-        let sealed = log.index.read().sealed.iter().map(|s| s.file).collect();
-        unreferenced(&mut self.refs, sealed)
+        let files = log.index.read().segments.iter().map(|s| s.file).collect();
+        release_files(&mut self.refs, files)
     }
 
     /// Adds the position of each appended batch to its log's index.
-    fn index_commit(&self, commit: &Encoded, changes: &BTreeMap<LogId, Option<Entry>>) {
-        let current = &self.current;
+    fn index_commit(&self, commit: &EncodedCommit, changes: &BTreeMap<LogId, Option<LogEntry>>) {
+        let active = &self.active;
         for run in commit.appends.chunk_by(|a, b| a.0.log == b.0.log) {
             let Some((first, _)) = run.first() else {
                 continue;
@@ -150,8 +150,8 @@ impl Writer {
             let mut index = log.index.write();
             for (frame, position) in run {
                 // An earlier batch belongs to a deleted log with the same ID.
-                if current.first_lsn.saturating_add(*position) > entry.create_lsn {
-                    index.add(current.id, frame, *position);
+                if active.first_lsn.saturating_add(*position) > entry.create_lsn {
+                    index.add(active.id, frame, *position);
                 }
             }
         }
@@ -159,11 +159,11 @@ impl Writer {
         let now = self.deps.env.clock.monotonic();
         self.deps
             .files
-            .mark_written(current.id, &commit.appends, now);
+            .mark_written(active.id, &commit.appends, now);
     }
 }
 
-pub(super) fn new_log(id: LogId, entry: &Entry, shard: &Arc<Shard>) -> Arc<Log> {
+pub(super) fn new_log(id: LogId, entry: &LogEntry, shard: &Arc<Shard>) -> Arc<Log> {
     Arc::new(Log {
         id,
         name: Arc::clone(&entry.name),
@@ -175,16 +175,16 @@ pub(super) fn new_log(id: LogId, entry: &Entry, shard: &Arc<Shard>) -> Arc<Log> 
 }
 
 /// Decrements the reference count of each of `files`. Returns those that reach zero.
-fn unreferenced(refs: &mut BTreeMap<FileId, usize>, files: Vec<FileId>) -> Vec<FileId> {
-    let mut dead = Vec::new();
+fn release_files(refs: &mut BTreeMap<FileId, usize>, files: Vec<FileId>) -> Vec<FileId> {
+    let mut unused_files = Vec::new();
     for file in files {
         if let Some(count) = refs.get_mut(&file) {
             *count = count.saturating_sub(1);
             if *count == 0 {
                 refs.remove(&file);
-                dead.push(file);
+                unused_files.push(file);
             }
         }
     }
-    dead
+    unused_files
 }

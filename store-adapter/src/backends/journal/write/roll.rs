@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::group_commit::footer;
+use super::group_commit::footer_frame;
 use super::housekeeping::Job;
 use super::writer::Writer;
 use crate::backends::embedded::dirs::journal_dir;
@@ -26,23 +26,23 @@ impl Writer {
     /// The new header records the old file's valid length, which excludes a failed group commit
     /// (INV-S3).
     pub(super) async fn roll(&mut self) -> Result<(), VolumeError> {
-        let old = self.current.id;
+        let old_id = self.active.id;
         let volume = Arc::clone(self.deps.files.volume());
         let id = FileId {
-            seq: old.seq.saturating_add(1),
-            ..old
+            seq: old_id.seq.saturating_add(1),
+            ..old_id
         };
         let header = FileHeader {
             id,
-            first_lsn: self.current.first_lsn.saturating_add(self.current.position),
-            previous_len: self.current.position,
-            rewritten: None,
+            first_lsn: self.active.first_lsn.saturating_add(self.active.position),
+            previous_len: self.active.position,
+            original_len: None,
             unsynced: self.deps.config.flush == FlushPolicy::Os,
         };
         if header.unsynced {
             // The new file records this file's length and the logs' offsets. If the new file
             // survives a power loss, the data that it describes must survive too.
-            self.current.file.sync_data().await?;
+            self.active.file.sync_data().await?;
         }
         let file = match volume.create_new(&path(id)).await {
             // Left by an earlier attempt with an unknown outcome. It has no header.
@@ -52,7 +52,7 @@ impl Writer {
             }
             outcome => outcome?,
         };
-        let next = match init_file(&volume, &file, header, &self.table).await {
+        let next = match init_file(&volume, &file, header, &self.catalogue).await {
             Ok(next) => next,
             Err(error) => {
                 self.abandon(id).await.unwrap_or_default();
@@ -61,26 +61,29 @@ impl Writer {
         };
         self.record_newest(id).await?;
         self.deps.files.add_handle(id, file);
-        let before = std::mem::replace(&mut self.current, next);
-        *self.reclaim.current.lock() = Arc::clone(&self.current.file);
-        self.reclaim.written.store(0, Ordering::Relaxed);
+        let old_file = std::mem::replace(&mut self.active, next);
+        *self.reclaim.active.lock() = Arc::clone(&self.active.file);
+        self.reclaim.active_bytes.store(0, Ordering::Relaxed);
         let index = self.active_index();
         let mut closed = ClosedFile {
-            len: before.position,
-            footer: false,
+            len: old_file.position,
+            has_footer: false,
         };
         if std::mem::take(&mut self.must_roll) {
             // A failed write may still reach the position where the footer would go.
-            self.footerless.insert(old);
-        } else if let Some(len) = write_footer(&before, &index).await {
-            closed = ClosedFile { len, footer: true };
-            self.send_job(Job::Sync(before.file)).await;
+            self.footerless.insert(old_id);
+        } else if let Some(len) = write_footer(&old_file, &index).await {
+            closed = ClosedFile {
+                len,
+                has_footer: true,
+            };
+            self.send_job(Job::Sync(old_file.file)).await;
         }
-        let users = self.seal_logs(old, closed, index);
-        if users == 0 {
-            self.remove_files(vec![old]).await;
+        let ref_count = self.register_closed(old_id, closed, index);
+        if ref_count == 0 {
+            self.remove_files(vec![old_id]).await;
         } else {
-            self.refs.insert(old, users);
+            self.refs.insert(old_id, ref_count);
             self.reclaim.wake.notify_one();
         }
         Ok(())
@@ -88,7 +91,7 @@ impl Writer {
 
     /// Rolls unless the active file is empty, so that all batches so far are in closed files.
     pub(super) async fn roll_if_used(&mut self, reply: Reply<()>) {
-        let outcome = match self.current.written() {
+        let outcome = match self.active.written() {
             0 => Ok(()),
             _ => self.roll().await,
         };
@@ -107,12 +110,12 @@ impl Writer {
             }
             Err(error) => error,
         };
-        let closed = match owned_error(&error) {
+        let shard_error = match owned_error(&error) {
             StoreError::Fenced => StoreError::Fenced,
             other => StoreError::Offline(other.to_string()),
         };
         tracing::warn!(shard = self.shard.id.0, %error, "closing the shard after an error");
-        self.shard.queue.close(&closed);
+        self.shard.queue.close(&shard_error);
         Err(match error {
             OwnedError::MaybeApplied(error) => error,
             error => VolumeError::Io {
@@ -152,10 +155,13 @@ impl Writer {
 
     /// Registers `file` as closed and replaces each log's extents in it with a summary. Returns the
     /// number of logs with batches in the file.
-    fn seal_logs(&self, file: FileId, closed: ClosedFile, index: FileIndex) -> usize {
+    fn register_closed(&self, file: FileId, closed: ClosedFile, index: FileIndex) -> usize {
         self.deps.files.add(file, closed, Some(index));
-        let sealed = self.logs.values().map(|log| log.index.write().seal());
-        sealed.filter(|sealed| *sealed).count()
+        let has_batches = self
+            .logs
+            .values()
+            .map(|log| log.index.write().close_active());
+        has_batches.filter(|has_batches| *has_batches).count()
     }
 
     pub(super) async fn close(mut self, reply: Reply<()>) {
@@ -164,8 +170,8 @@ impl Writer {
         } else {
             let index = self.active_index();
             // If this fails, the next recovery scans the file instead.
-            write_footer(&self.current, &index).await;
-            self.current.file.sync_data().await
+            write_footer(&self.active, &index).await;
+            self.active.file.sync_data().await
         };
         self.shard
             .queue
@@ -180,12 +186,12 @@ impl Writer {
 
 /// Writes the footer after the data of `active`, without a sync. Returns the footer's end
 /// position, or `None` if the write failed.
-async fn write_footer(current: &ActiveFile, index: &FileIndex) -> Option<u64> {
-    let position = current.position;
+async fn write_footer(active: &ActiveFile, index: &FileIndex) -> Option<u64> {
+    let position = active.position;
     let payload = index.encode_footer(position);
-    let parts = footer(payload, current.id.seed(), position);
-    let len: usize = parts.iter().map(bytes::Bytes::len).sum();
-    match current.file.write_at(position, &parts).await {
+    let buffers = footer_frame(payload, active.id.seed(), position);
+    let len: usize = buffers.iter().map(bytes::Bytes::len).sum();
+    match active.file.write_at(position, &buffers).await {
         Ok(()) => Some(position.saturating_add(len as u64)),
         Err(error) => {
             tracing::warn!(%error, "failed to write a journal file footer");

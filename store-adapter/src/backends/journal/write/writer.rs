@@ -13,20 +13,20 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::group_commit::{Encoded, Pending, Plan};
+use super::group_commit::{CommitPlan, EncodedCommit, PendingReply};
 use super::housekeeping::Job;
 use super::publish::new_log;
 use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::backends::embedded::flush::FlushPolicy;
-use crate::backends::embedded::queue::{Command, Queued};
+use crate::backends::embedded::queue::{Command, QueuedCommand};
 use crate::backends::journal::JournalConfig;
-use crate::backends::journal::catalog::Table;
-use crate::backends::journal::files::{Files, path};
+use crate::backends::journal::catalog::Catalogue;
+use crate::backends::journal::files::{JournalFiles, path};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::reclaim::rewriter::Rewriter;
 use crate::backends::journal::reclaim::select_files::ReclaimState;
 use crate::backends::journal::recovery::open_shard::{ActiveFile, RecoveredShard};
-use crate::backends::journal::shard::{Log, Registry, Shard};
+use crate::backends::journal::shard::{Log, LogRegistry, Shard};
 use crate::fault::{Fault, planted};
 use crate::ids::LogId;
 use crate::runtime::Env;
@@ -43,14 +43,14 @@ const CHECK_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) struct WriterDeps {
     pub(crate) env: Env,
     pub(crate) config: JournalConfig,
-    pub(crate) files: Arc<Files>,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) files: Arc<JournalFiles>,
+    pub(crate) registry: Arc<LogRegistry>,
     /// Committed data length of each file whose write or sync failed. Recovery uses it if this
     /// process reopens the shard.
     pub(crate) committed_lens: Arc<Mutex<BTreeMap<FileId, u64>>>,
     pub(crate) housekeeping: mpsc::Sender<Job>,
     /// Whether the next checkpoint of the local index must hold all logs.
-    pub(crate) needs_full: Arc<AtomicBool>,
+    pub(crate) needs_all_logs: Arc<AtomicBool>,
 }
 
 /// The writer of one shard.
@@ -62,19 +62,19 @@ pub(crate) struct Writer {
     pub(super) claim: Arc<Claim>,
     /// State shared with the rewriter, which reclaims disk space.
     pub(crate) reclaim: Arc<ReclaimState>,
-    pub(super) table: Table,
+    pub(super) catalogue: Catalogue,
     pub(crate) logs: BTreeMap<LogId, Arc<Log>>,
-    pub(super) current: ActiveFile,
+    pub(super) active: ActiveFile,
     /// Reference count of each closed file: the number of logs with batches in it.
     pub(crate) refs: BTreeMap<FileId, usize>,
     /// For each log with a failed write, the number of the last command that must also fail.
-    failed: BTreeMap<LogId, u64>,
+    failed_until: BTreeMap<LogId, u64>,
     /// The active file may hold a failed group commit, so the writer must roll before the next.
     pub(super) must_roll: bool,
     /// Files whose data length is recorded only in the next file's header.
     pub(super) footerless: BTreeSet<FileId>,
     /// Logs that changed since the last checkpoint of the local index.
-    pub(super) dirty: BTreeSet<LogId>,
+    pub(super) dirty_logs: BTreeSet<LogId>,
     /// Bytes written since that checkpoint.
     pub(super) dirty_bytes: u64,
 }
@@ -92,7 +92,7 @@ impl Writer {
     pub(crate) fn new(deps: WriterDeps, shard: Arc<Shard>, recovered: RecoveredShard) -> Self {
         let mut logs = BTreeMap::new();
         let mut indexes = recovered.indexes;
-        for (id, entry) in &recovered.table {
+        for (id, entry) in &recovered.catalogue {
             let log = new_log(*id, entry, &shard);
             *log.index.write() = indexes.remove(id).unwrap_or_default();
             logs.insert(*id, log);
@@ -103,18 +103,18 @@ impl Writer {
         deps.registry.remove_shard(shard.id);
         deps.registry.insert(logs.values().cloned());
         Self {
-            reclaim: Arc::new(ReclaimState::new(Arc::clone(&recovered.current.file))),
+            reclaim: Arc::new(ReclaimState::new(Arc::clone(&recovered.active.file))),
             deps,
             shard,
             claim: recovered.claim,
-            table: recovered.table,
+            catalogue: recovered.catalogue,
             logs,
-            current: recovered.current,
+            active: recovered.active,
             refs: recovered.refs,
-            failed: BTreeMap::new(),
+            failed_until: BTreeMap::new(),
             must_roll: false,
             footerless: recovered.footerless,
-            dirty: BTreeSet::new(),
+            dirty_logs: BTreeSet::new(),
             dirty_bytes: 0,
         }
     }
@@ -134,25 +134,25 @@ impl Writer {
     }
 
     /// Deletes `unused_files`, then executes commands until the shard is closed.
-    pub(crate) async fn run(mut self, dead: Vec<FileId>) {
-        self.remove_files(dead).await;
+    pub(crate) async fn run(mut self, unused_files: Vec<FileId>) {
+        self.remove_files(unused_files).await;
         loop {
             let config = &self.deps.config;
             // In configuration and metric fields, a `round` is a group commit.
-            let (groups, bytes) = (config.round_groups, config.round_bytes);
-            let mut commands = self.shard.queue.take(groups, bytes).await;
+            let (max_commands, max_bytes) = (config.round_groups, config.round_bytes);
+            let mut commands = self.shard.queue.take(max_commands, max_bytes).await;
             if commands.is_empty() {
                 return;
             }
-            let alone = commands.pop_if(|queued| queued.command.runs_alone());
-            match alone.map(|queued| queued.command) {
+            let standalone = commands.pop_if(|queued| queued.command.runs_alone());
+            match standalone.map(|queued| queued.command) {
                 None => self.group_commit(commands).await,
                 Some(Command::Close(reply)) => {
                     self.close(reply).await;
                     return;
                 }
                 Some(Command::Roll(reply)) => self.roll_if_used(reply).await,
-                Some(Command::Retain(id, reply)) => self.retain_file(id, reply),
+                Some(Command::RetainFile(id, reply)) => self.retain_file(id, reply),
                 Some(Command::ApplyMerge(merged, reply)) => self.apply_merge(merged, reply).await,
                 // Only the kv store sends any other standalone command.
                 Some(other) => other.reject(StoreError::NotFound),
@@ -160,7 +160,7 @@ impl Writer {
         }
     }
 
-    async fn group_commit(&mut self, commands: Vec<Queued>) {
+    async fn group_commit(&mut self, commands: Vec<QueuedCommand>) {
         if self.must_roll
             && let Err(error) = self.roll().await
         {
@@ -171,22 +171,25 @@ impl Writer {
             return;
         }
         let last = commands.last().map_or(0, |queued| queued.number);
-        let full = self.reserve_error(&commands).await;
-        let mut plan = Plan::of(commands.len());
+        let full_error = self.reserve_error(&commands).await;
+        let mut plan = CommitPlan::with_capacity(commands.len());
         for queued in commands {
-            if let Some(error) = full.as_ref().filter(|_| queued.command.append_bytes() > 0) {
+            if let Some(error) = full_error
+                .as_ref()
+                .filter(|_| queued.command.append_bytes() > 0)
+            {
                 queued.command.reject(error.clone());
                 continue;
             }
             let max = self.deps.config.max_append;
-            let failed = |log| self.failed.get(&log).copied().unwrap_or(0);
-            plan.add(&self.table, queued, max, failed);
+            let failed_until = |log| self.failed_until.get(&log).copied().unwrap_or(0);
+            plan.add(&self.catalogue, queued, max, failed_until);
         }
-        self.failed.retain(|_, number| *number > last);
-        if !plan.pending.is_empty() {
+        self.failed_until.retain(|_, number| *number > last);
+        if !plan.replies.is_empty() {
             self.commit(plan).await;
         }
-        if self.current.position >= self.deps.config.segment_bytes
+        if self.active.position >= self.deps.config.segment_bytes
             && !self.must_roll
             && self.shard.check().is_ok()
             && let Err(error) = self.roll().await
@@ -201,11 +204,11 @@ impl Writer {
         }
     }
 
-    async fn commit(&mut self, mut plan: Plan) {
+    async fn commit(&mut self, mut plan: CommitPlan) {
         let mut encoded = None;
         if !plan.is_empty() {
-            let current = &self.current;
-            let commit = plan.encode(current.id.seed(), current.position, current.first_lsn);
+            let active = &self.active;
+            let commit = plan.encode(active.id.seed(), active.position, active.first_lsn);
             if let Err(failure) = self.write(&commit).await {
                 self.fail_commit(plan, failure).await;
                 return;
@@ -213,18 +216,18 @@ impl Writer {
             encoded = Some(commit);
         }
         if let Err(error) = self.check_claim().await {
-            self.lost_claim(plan.pending, &error, encoded.is_some());
+            self.on_lost_claim(plan.replies, &error, encoded.is_some());
             return;
         }
         self.publish(plan, encoded).await;
     }
 
-    async fn write(&mut self, commit: &Encoded) -> Result<(), Failure> {
+    async fn write(&mut self, commit: &EncodedCommit) -> Result<(), Failure> {
         self.preallocate(commit.len)
             .await
             .map_err(Failure::NotWritten)?;
-        let file = &self.current.file;
-        let written = file.write_at(self.current.position, &commit.parts).await;
+        let file = &self.active.file;
+        let written = file.write_at(self.active.position, &commit.buffers).await;
         written.map_err(Failure::InDoubt)?;
         let counters = &self.deps.config.counters;
         counters.rounds.fetch_add(1, Ordering::Relaxed);
@@ -238,32 +241,32 @@ impl Writer {
         }
     }
 
-    async fn fail_commit(&mut self, plan: Plan, failure: Failure) {
+    async fn fail_commit(&mut self, plan: CommitPlan, failure: Failure) {
         // INV-P3: the commands already queued for these logs must fail too.
         let number = self.shard.queue.last_number();
         for log in plan.staged.logs() {
-            self.failed.insert(*log, number);
+            self.failed_until.insert(*log, number);
         }
         let error = match failure {
             Failure::NotWritten(error) => error,
             Failure::InDoubt(cause) => {
-                let path = path(self.current.id);
+                let path = path(self.active.id);
                 tracing::error!(
                     %path,
                     %cause,
                     "group commit failed; no more writes will go to this journal file"
                 );
                 self.must_roll = true;
-                self.deps.files.clear_marks(self.current.id);
-                let known = (self.current.id, self.current.position);
-                self.deps.committed_lens.lock().extend([known]);
+                self.deps.files.clear_verified(self.active.id);
+                let committed_len = (self.active.id, self.active.position);
+                self.deps.committed_lens.lock().extend([committed_len]);
                 if let Err(error) = self.roll().await {
                     self.roll_failed(&error);
                 }
                 StoreError::Uncertain { fenced: false }
             }
         };
-        for pending in plan.pending {
+        for pending in plan.replies {
             pending.fail(error.clone());
         }
     }
@@ -276,7 +279,7 @@ impl Writer {
             return error;
         }
         let error = match error {
-            StoreError::Offline(why) => StoreError::Offline(why),
+            StoreError::Offline(reason) => StoreError::Offline(reason),
             other => StoreError::Offline(other.to_string()),
         };
         tracing::error!(shard = self.shard.id.0, %error, "the shard is offline");
@@ -306,7 +309,7 @@ impl Writer {
 
     /// Closes the shard after a failed ownership check. If the group commit was `written`, the next
     /// owner may or may not recover it, so its outcome is uncertain.
-    fn lost_claim(&self, pending: Vec<Pending>, error: &OwnedError, written: bool) {
+    fn on_lost_claim(&self, pending: Vec<PendingReply>, error: &OwnedError, written: bool) {
         let fenced = *error == OwnedError::Stale;
         let shard_error = match owned_error(error) {
             StoreError::Fenced => StoreError::Fenced,
@@ -331,13 +334,13 @@ impl Writer {
     pub(crate) async fn remove_files(&mut self, files: Vec<FileId>) {
         let unsynced = self.deps.config.flush == FlushPolicy::Os;
         for file in files {
-            let before = file.seq.checked_sub(1).map(|seq| FileId { seq, ..file });
-            if before.is_some_and(|before| self.footerless.contains(&before)) {
+            let previous = file.seq.checked_sub(1).map(|seq| FileId { seq, ..file });
+            if previous.is_some_and(|previous| self.footerless.contains(&previous)) {
                 // This header records the previous file's length. The next owner deletes both.
                 continue;
             }
             // INV-S5: the change that made the file obsolete must be durable before the deletion.
-            let sync_first = unsynced.then(|| Arc::clone(&self.current.file));
+            let sync_first = unsynced.then(|| Arc::clone(&self.active.file));
             self.send_job(Job::Remove(file, sync_first)).await;
         }
     }

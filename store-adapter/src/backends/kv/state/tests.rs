@@ -41,8 +41,8 @@ fn trim(start: i64) -> Op {
 
 #[test]
 fn atomic_write_is_planned_entirely_or_not_at_all() {
-    let table = Table::new();
-    let mut plan = Plan::new(&table, 1 << 20, 7);
+    let table = LogTable::new();
+    let mut plan = CommitPlan::new(&table, 1 << 20, 7);
     plan.create(log(), "orders");
     plan.acquire(log(), EPOCH).unwrap();
     let wrong = plan.atomic_write(&[append(0), append(3)], &NoBatches);
@@ -53,26 +53,30 @@ fn atomic_write_is_planned_entirely_or_not_at_all() {
     let entry = plan.get(log()).unwrap();
     assert_eq!(entry.bounds, Bounds { start: 3, end: 6 });
     assert_eq!(
-        (entry.bytes_before_start, entry.bytes_appended, entry.birth),
+        (
+            entry.bytes_before_start,
+            entry.bytes_appended,
+            entry.creation_seq
+        ),
         (100, 300, 7)
     );
     plan.atomic_write(&[trim(6)], &NoBatches).unwrap();
     assert_eq!(plan.get(log()).unwrap().bytes_before_start, 300);
     let commit = plan.finish(1);
-    assert_eq!(commit.next_birth, 8);
+    assert_eq!(commit.next_creation_seq, 8);
     // An entry and a chunk for each of three batches, the log's entry, and the commit number.
     assert_eq!(commit.changes.len(), 8);
 }
 
 #[test]
 fn recreated_log_gets_new_creation_number() {
-    let table = Table::new();
-    let mut plan = Plan::new(&table, 1 << 20, 1);
+    let table = LogTable::new();
+    let mut plan = CommitPlan::new(&table, 1 << 20, 1);
     plan.create(log(), "orders");
     plan.delete(log().topic);
     assert_eq!(plan.get(log()), None);
     plan.create(log(), "orders");
-    assert_eq!(plan.get(log()).unwrap().birth, 2);
+    assert_eq!(plan.get(log()).unwrap().creation_seq, 2);
     let (reply, _outcome) = oneshot::channel();
-    Pending::Done(reply).fail(StoreError::NotFound);
+    PendingReply::Done(reply).fail(StoreError::NotFound);
 }

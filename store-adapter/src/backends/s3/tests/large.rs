@@ -10,11 +10,11 @@ use object_store::GetRange;
 use parking_lot::Mutex;
 
 use super::super::S3;
-use super::super::format::{Id, Index, Log};
+use super::super::format::{Index, Log, ObjectId};
 use super::super::objects::{Objects, PAGE_KEYS, Page};
 use super::{SHARD, claim, config};
 use crate::ids::LogId;
-use crate::remote::{Change, Engine as _, Head, Round};
+use crate::remote::{Change, Engine as _, GroupCommit, LogMetadata};
 use crate::runtime::Env;
 use crate::store::StoreFuture;
 
@@ -90,7 +90,7 @@ impl Objects for Server {
         self.request("list", |stored| {
             let from = token.unwrap_or(after).parse().map_or(0, |it: usize| it + 1);
             let existing = (from..stored.log.len()).filter(|it| stored.log[*it]);
-            let name = |sequence| Id(sequence as u64, 0).name();
+            let name = |sequence| ObjectId(sequence as u64, 0).name();
             let names = match &*dir {
                 "shard-0/log" => existing.take(PAGE_KEYS).map(name).collect(),
                 "shard-0/checkpoint" => stored.checkpoints.clone(),
@@ -118,12 +118,12 @@ impl Objects for Server {
     }
 }
 
-fn head(start: usize, end: usize) -> Head {
+fn head(start: usize, end: usize) -> LogMetadata {
     let id = LogId {
         topic: uuid::Uuid::nil(),
         partition: 0,
     };
-    let mut head = Head::new(1, id, "t".to_owned());
+    let mut head = LogMetadata::new(1, id, "t".to_owned());
     [head.bounds.start, head.bounds.end] =
         [start, end].map(|it| (it * RECORDS).try_into().unwrap());
     head
@@ -178,7 +178,7 @@ async fn restarts_and_frees_space(live: usize, loaded: impl FnOnce()) {
     let server = Arc::new(Server(Mutex::new(Stored {
         log: (0..end).map(|sequence| sequence > 0).collect(),
         first: checkpoint(start..end),
-        checkpoints: vec![Id(end as u64 - 1, 1).name()],
+        checkpoints: vec![ObjectId(end as u64 - 1, 1).name()],
         ..Stored::default()
     })));
     let config = config("s3://bucket?endpoint=http://127.0.0.1:1").unwrap();
@@ -204,7 +204,7 @@ async fn restarts_and_frees_space(live: usize, loaded: impl FnOnce()) {
         rows: Vec::new(),
         parts: Vec::new(),
     }];
-    let trim = Round {
+    let trim = GroupCommit {
         claim,
         number: round + 1,
         changes,

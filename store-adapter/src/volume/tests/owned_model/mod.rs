@@ -218,7 +218,7 @@ impl World {
         let go = match choice {
             Choice::Execute => {
                 // The rename fails if its ticket was removed. That is the fencing under test.
-                drop(self.volume.run_late(0));
+                drop(self.volume.run_delayed(0));
                 None
             }
             Choice::Go(index) => Some((index, StepOutcome::Proceed)),

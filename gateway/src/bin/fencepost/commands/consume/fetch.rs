@@ -20,7 +20,7 @@ use super::ranges::{Range, out_of_range_message};
 use crate::output::{Failure, check, print_diagnostic};
 
 /// Maximum wait for one Fetch of every partition, divided among the requests.
-const WAIT: Duration = Duration::from_millis(500);
+const MAX_WAIT: Duration = Duration::from_millis(500);
 /// Maximum bytes per Fetch response, unless a single batch is larger.
 const FETCH_MAX_BYTES: i32 = 8 << 20;
 /// Maximum bytes per partition in a response.
@@ -131,7 +131,7 @@ impl Reader {
             }
             match step {
                 Step::Read => (timer, has_warned) = (RetryTimer::start(client), false),
-                Step::Ended(ended) => return Ok(ended),
+                Step::Ended(stop_reason) => return Ok(stop_reason),
                 Step::OutOfRange(index) => {
                     let tp = (self.topic.clone(), index);
                     let next = self.partitions.get(&index).map_or(0, |p| p.next);
@@ -153,8 +153,8 @@ impl Reader {
                     leaders.prepare_retry(client).await;
                     let id = leaders.cluster.topic_id(&self.topic);
                     if !id.is_nil() && !topic_id.is_nil() && id != topic_id {
-                        let why = format!("topic {} was deleted and created again", self.topic);
-                        return Err(Failure::Rejected(why));
+                        let reason = format!("topic {} was deleted and created again", self.topic);
+                        return Err(Failure::Rejected(reason));
                     }
                 }
             }
@@ -181,12 +181,12 @@ impl Reader {
             };
             (cluster.partitions[tp].leader, isolation)
         });
-        if let Some((_, why)) = routes.leaderless.into_iter().next() {
-            return Ok(Step::Retry(why.into()));
+        if let Some((_, reason)) = routes.leaderless.into_iter().next() {
+            return Ok(Step::Retry(reason.into()));
         }
         self.rotation = self.rotation.wrapping_add(1);
         let request_count = u32::try_from(routes.requests.len()).unwrap_or(1).max(1);
-        let wait = (WAIT / request_count).min(client.timeout() / 2);
+        let wait = (MAX_WAIT / request_count).min(client.timeout() / 2);
         for (((leader, isolation), address), mut tps) in routes.requests {
             let count = tps.len().max(1);
             tps.rotate_left(self.rotation % count);
@@ -232,10 +232,10 @@ impl Reader {
                 Err(failure)
             };
         }
-        let stable = data.last_stable_offset;
-        let beyond = state.next >= stable;
-        let is_committed = isolation == Isolation::ReadCommitted;
-        if self.shows_all && !is_committed && !beyond {
+        let lso = data.last_stable_offset;
+        let reached_lso = state.next >= lso;
+        let is_read_committed = isolation == Isolation::ReadCommitted;
+        if self.shows_all && !is_read_committed && !reached_lso {
             // The last stable offset advanced. Refetch with `read_committed` to get the aborted
             // transactions.
             self.set_position(index, state.next, false);
@@ -264,7 +264,7 @@ impl Reader {
         let records = data.records.clone().unwrap_or_default();
         let next = batches::read(records, &options, show);
         let next =
-            next.map_err(|why| Failure::Rejected(format!("{}-{index}, {why}", self.topic)))?;
+            next.map_err(|reason| Failure::Rejected(format!("{}-{index}, {reason}", self.topic)))?;
         self.remaining = remaining;
         match printed {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
@@ -272,8 +272,8 @@ impl Reader {
             }
             printed => check_write(printed)?,
         }
-        let to_end = self.isolation == Isolation::ReadUncommitted;
-        self.set_position(index, next, to_end && next >= stable);
+        let reads_past_lso = self.isolation == Isolation::ReadUncommitted;
+        self.set_position(index, next, reads_past_lso && next >= lso);
         if self.remaining == Some(0) {
             return Ok(Step::Ended(StopReason::Done));
         }
@@ -283,9 +283,9 @@ impl Reader {
     fn read_options(&self, data: &PartitionData, state: &FetchState) -> ReadOptions {
         ReadOptions {
             position: state.next,
-            stop: state.stop,
+            end_offset: state.stop,
             last_stable_offset: data.last_stable_offset,
-            aborted: batches::aborted(data),
+            aborted: batches::aborted_transactions(data),
             shows_all: self.shows_all,
         }
     }

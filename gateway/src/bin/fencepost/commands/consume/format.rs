@@ -38,14 +38,14 @@ enum Part {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Layout {
     /// By a format string.
-    Parts(Parts),
+    Template(Template),
     /// One JSON object a line.
     Json,
 }
 
 /// A parsed format string.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Parts(Vec<Part>);
+pub(super) struct Template(Vec<Part>);
 
 impl FromStr for Layout {
     type Err = String;
@@ -53,22 +53,22 @@ impl FromStr for Layout {
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
             "json" | "jsonl" => Ok(Self::Json),
-            text => text.parse().map(Self::Parts),
+            text => text.parse().map(Self::Template),
         }
     }
 }
 
-impl FromStr for Parts {
+impl FromStr for Template {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut parts = Vec::new();
         let mut rest = text;
-        let mut prints = false;
+        let mut has_field = false;
         while let Some((before, after)) = rest.split_once('%') {
             parts.push(Part::Text(unescape(before)?));
             let mut chars = after.chars();
-            prints |= !after.starts_with('%');
+            has_field |= !after.starts_with('%');
             parts.push(match chars.next() {
                 Some('s') => Part::Value,
                 Some('S') => Part::ValueLen,
@@ -86,13 +86,13 @@ impl FromStr for Parts {
                 Some('x') => Part::TxnStatus,
                 Some('%') => Part::Text(b"%".to_vec()),
                 other => {
-                    let what = other.map_or_else(String::new, String::from);
-                    return Err(format!("unknown token %{what}; use one of {TOKENS}"));
+                    let token = other.map_or_else(String::new, String::from);
+                    return Err(format!("unknown token %{token}; use one of {TOKENS}"));
                 }
             });
             rest = chars.as_str();
         }
-        if !prints {
+        if !has_field {
             return Err(format!(
                 "must be json or contain at least one record field: {TOKENS}"
             ));
@@ -103,11 +103,11 @@ impl FromStr for Parts {
     }
 }
 
-impl Parts {
+impl Template {
     /// Prints the value, then `end`. With `key_delimiter`, the key and that delimiter come first.
-    pub(super) fn plain(key: Option<&[u8]>, end: &[u8]) -> Self {
+    pub(super) fn plain(key_delimiter: Option<&[u8]>, end: &[u8]) -> Self {
         let mut parts = Vec::new();
-        if let Some(delimiter) = key {
+        if let Some(delimiter) = key_delimiter {
             parts.extend([Part::Key, Part::Text(delimiter.to_vec())]);
         }
         parts.extend([Part::Value, Part::Text(end.to_vec())]);
@@ -146,16 +146,16 @@ impl Printer {
                 serde_json::to_writer(&mut *out, &self.json(source, fetched))?;
                 out.write_all(b"\n")
             }
-            Layout::Parts(Parts(parts)) => {
+            Layout::Template(Template(parts)) => {
                 for part in parts {
-                    self.part(out, part, source, fetched)?;
+                    self.print_part(out, part, source, fetched)?;
                 }
                 Ok(())
             }
         }
     }
 
-    fn part(
+    fn print_part(
         &self,
         out: &mut impl Write,
         part: &Part,
@@ -165,7 +165,7 @@ impl Printer {
         let record = &fetched.record;
         // A marker's key and value are binary control data, so print its type instead.
         let (key, value) = match fetched.marker {
-            Some(commits) => (None, Some(marker(commits).as_bytes())),
+            Some(is_commit) => (None, Some(marker(is_commit).as_bytes())),
             None => (record.key, record.value),
         };
         match part {
@@ -176,7 +176,7 @@ impl Printer {
             Part::Key => out.write_all(key.unwrap_or(self.null)),
             Part::KeyLen => write!(out, "{}", length(key)),
             Part::Timestamp => write!(out, "{}", record.timestamp),
-            Part::Headers => headers(out, fetched),
+            Part::Headers => print_headers(out, fetched),
             Part::Topic => out.write_all(source.topic.as_bytes()),
             Part::Partition => write!(out, "{}", source.partition),
             Part::Offset => write!(out, "{}", fetched.offset),
@@ -190,9 +190,9 @@ impl Printer {
     /// Builds the envelope of `kcat -J`. Bytes that are not text are hex-encoded.
     fn json(&self, source: RecordSource<'_>, fetched: &FetchedRecord<'_>) -> Value {
         let record = &fetched.record;
-        let mut shown = Map::new();
+        let mut object = Map::new();
         let mut set = |name: &str, value: Value| {
-            shown.insert(name.to_owned(), value);
+            object.insert(name.to_owned(), value);
         };
         set("topic", source.topic.into());
         set("partition", source.partition.into());
@@ -211,9 +211,9 @@ impl Printer {
             set("sequence", fetched.sequence.into());
             set("transaction", fetched.txn_status.as_str().into());
         }
-        if let Some(commits) = fetched.marker {
-            set("marker", marker(commits).into());
-            return Value::Object(shown);
+        if let Some(is_commit) = fetched.marker {
+            set("marker", marker(is_commit).into());
+            return Value::Object(object);
         }
         let headers = record.headers().flat_map(|(key, value)| {
             let key = text_or_hex(key);
@@ -223,14 +223,14 @@ impl Printer {
         if !headers.is_empty() {
             set("headers", headers.into());
         }
-        insert_bytes(&mut shown, "key", record.key);
-        insert_bytes(&mut shown, "payload", record.value);
-        Value::Object(shown)
+        insert_bytes(&mut object, "key", record.key);
+        insert_bytes(&mut object, "payload", record.value);
+        Value::Object(object)
     }
 }
 
-fn marker(commits: bool) -> &'static str {
-    if commits { "COMMIT" } else { "ABORT" }
+fn marker(is_commit: bool) -> &'static str {
+    if is_commit { "COMMIT" } else { "ABORT" }
 }
 
 /// The length, or -1 for null.
@@ -245,7 +245,7 @@ fn text_or_hex(bytes: &[u8]) -> Value {
     }
 }
 
-fn headers(out: &mut impl Write, fetched: &FetchedRecord<'_>) -> io::Result<()> {
+fn print_headers(out: &mut impl Write, fetched: &FetchedRecord<'_>) -> io::Result<()> {
     for (index, (key, value)) in fetched.record.headers().enumerate() {
         if index > 0 {
             out.write_all(b",")?;
@@ -279,6 +279,6 @@ mod tests {
             Part::Value,
             Part::Text(b"\n".to_vec()),
         ];
-        assert_eq!(parts, Layout::Parts(Parts(expected.to_vec())));
+        assert_eq!(parts, Layout::Template(Template(expected.to_vec())));
     }
 }

@@ -19,7 +19,7 @@ use crate::output::Failure;
 use crate::output::bytes::Delimiter;
 use crate::signals::Signals;
 use fetch::{Reader, StopReason};
-use format::{Layout, Parts, Printer};
+use format::{Layout, Printer, Template};
 use ranges::{Bound, Span};
 
 /// How a record of a transaction is printed with `--txn`.
@@ -108,13 +108,13 @@ impl Consume {
         let printer = self.printer()?;
         let mut client = self.connect.client();
         let mut out = io::BufWriter::with_capacity(OUTPUT_BUFFER_LEN, io::stdout().lock());
-        let ended = tokio::select! {
+        let stop_reason = tokio::select! {
             biased;
             _ = signals.next() => Ok(StopReason::Done),
-            ended = self.read(&mut client, span, &printer, &mut out) => ended,
+            stop_reason = self.read(&mut client, span, &printer, &mut out) => stop_reason,
         };
         let flushed = out.flush();
-        match ended? {
+        match stop_reason? {
             StopReason::Done => check_write(flushed).map(|()| String::new()),
             // The reader closed the pipe, as `head` does.
             StopReason::OutputClosed => Ok(String::new()),
@@ -173,7 +173,7 @@ impl Consume {
             None => {
                 let key = self.key_delimiter.as_ref().map(|d| d.0.as_slice());
                 let end = self.delimiter.as_ref().map_or(&b"\n"[..], |d| &d.0);
-                Layout::Parts(Parts::plain(key, end))
+                Layout::Template(Template::plain(key, end))
             }
         };
         Ok(Printer {
@@ -191,8 +191,8 @@ const OUTPUT_BUFFER_LEN: usize = 64 << 10;
 fn check_write(outcome: io::Result<()>) -> Result<(), Failure> {
     match outcome {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            let why = format!("failed to write to standard output: {error}");
-            Err(Failure::Rejected(why))
+            let reason = format!("failed to write to standard output: {error}");
+            Err(Failure::Rejected(reason))
         }
         _ => Ok(()),
     }

@@ -66,10 +66,10 @@ impl Span {
     ///
     /// # Errors
     /// If there is more than one start position or stop time.
-    pub(super) fn new(bounds: &[Bound], stops: bool) -> Result<Self, Failure> {
+    pub(super) fn new(bounds: &[Bound], stop_at_end: bool) -> Result<Self, Failure> {
         let mut span = Self {
             from: Bound::Beginning,
-            until: stops.then_some(Bound::End),
+            until: stop_at_end.then_some(Bound::End),
         };
         let (mut starts, mut ends) = (0, 0);
         for bound in bounds {
@@ -132,8 +132,8 @@ async fn try_ranges(
     isolation: Isolation,
 ) -> Result<Result<BTreeMap<PartitionId, Range>, (PartitionId, i16)>, Failure> {
     let mut times = vec![EARLIEST, LATEST];
-    let wanted = [Some(span.from), span.until];
-    times.extend(wanted.iter().flatten().filter_map(|bound| match bound {
+    let positions = [Some(span.from), span.until];
+    times.extend(positions.iter().flatten().filter_map(|bound| match bound {
         Bound::Since(ms) | Bound::Until(ms) => Some(*ms),
         _ => None,
     }));
@@ -152,11 +152,11 @@ async fn try_ranges(
     }
     let mut ranges = BTreeMap::new();
     for tp in partitions {
-        let at = |time| offsets.get(&time)?.get(tp).copied().flatten();
-        let bounds = at(EARLIEST)
-            .zip(at(LATEST))
+        let offset_at = |time| offsets.get(&time)?.get(tp).copied().flatten();
+        let bounds = offset_at(EARLIEST)
+            .zip(offset_at(LATEST))
             .ok_or_else(|| omitted_error(tp))?;
-        ranges.insert(tp.clone(), range(tp, span, bounds, at)?);
+        ranges.insert(tp.clone(), range(tp, span, bounds, offset_at)?);
     }
     Ok(Ok(ranges))
 }
@@ -166,7 +166,7 @@ fn range(
     tp: &PartitionId,
     span: Span,
     (start, end): (i64, i64),
-    at: impl Fn(i64) -> Option<i64>,
+    offset_at: impl Fn(i64) -> Option<i64>,
 ) -> Result<Range, Failure> {
     let offset = |bound| match bound {
         Bound::Beginning => start,
@@ -174,7 +174,7 @@ fn range(
         Bound::At(offset) => offset,
         Bound::BeforeEnd(count) => end.saturating_sub(count).max(start),
         // If no record is at or after the timestamp, use the end offset.
-        Bound::Since(ms) | Bound::Until(ms) => at(ms).unwrap_or(end).min(end),
+        Bound::Since(ms) | Bound::Until(ms) => offset_at(ms).unwrap_or(end).min(end),
     };
     let from = offset(span.from);
     if from < start || from > end {
@@ -247,8 +247,8 @@ mod tests {
         let tp = ("t".to_owned(), 0);
         let of = |from, until| {
             let span = Span { from, until };
-            let at = |ms| (ms < 100).then_some(15);
-            range(&tp, span, (10, 20), at).map(|range| (range.from, range.stop))
+            let offset_at = |ms| (ms < 100).then_some(15);
+            range(&tp, span, (10, 20), offset_at).map(|range| (range.from, range.stop))
         };
         assert_eq!(of(Bound::Beginning, None), Ok((10, i64::MAX)));
         assert_eq!(of(Bound::BeforeEnd(3), Some(Bound::End)), Ok((17, 20)));

@@ -8,9 +8,9 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use gateway::client::batches::{self, ReadOptions};
 use gateway::client::fetch::OFFSET_OUT_OF_RANGE;
 use gateway::client::list_offsets::Isolation;
-use gateway::client::remote::{self, Remote};
+use gateway::client::remote::{self, ClusterClient};
 use gateway::client::topics::{PartitionId, str_bytes};
-use gateway::client::{Connect, CoordinatorKey};
+use gateway::client::{ConnectOptions, CoordinatorKey};
 use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{
@@ -31,10 +31,10 @@ const JOIN_VERSION: i16 = 3;
 const COMMIT_VERSION: i16 = 9;
 
 pub(super) struct Consumer {
-    remote: Remote,
+    remote: ClusterClient,
     group: &'static str,
     topic: &'static str,
-    joined: JoinGroupResponse,
+    membership: JoinGroupResponse,
     pub(super) positions: BTreeMap<PartitionId, i64>,
 }
 
@@ -48,11 +48,11 @@ fn encode_versioned(message: &impl Encodable) -> Result<Bytes, Failure> {
 
 impl Consumer {
     pub(super) async fn join(
-        connect: &Connect,
+        connect: &ConnectOptions,
         group: &'static str,
         topic: &'static str,
     ) -> Result<Self, Failure> {
-        let mut remote = Remote::open(connect).await?;
+        let mut remote = ClusterClient::open(connect).await?;
         let partitions = remote.cluster.partition_ids([&topic.to_owned()]);
         let subscription =
             ConsumerProtocolSubscription::default().with_topics(vec![str_bytes(topic)]);
@@ -67,26 +67,27 @@ impl Consumer {
             .with_protocols(vec![protocol]);
         let (client, key) = (&mut remote.client, CoordinatorKey::Group(group));
         let (build, code) = (|_| join.clone(), |it: &JoinGroupResponse| it.error_code);
-        let joined = client
-            .call_coordinator_upto(key, JOIN_VERSION, build, code)
+        let membership = client
+            .call_coordinator_with_max_version(key, JOIN_VERSION, build, code)
             .await?;
-        check(joined.error_code, || {
+        check(membership.error_code, || {
             format!("failed to join group {group}")
         })?;
-        let all = TopicPartition::default()
+        let topic_partitions = TopicPartition::default()
             .with_topic(TopicName(str_bytes(topic)))
             .with_partitions(partitions.iter().map(|tp| tp.1).collect());
-        let all = ConsumerProtocolAssignment::default().with_assigned_partitions(vec![all]);
-        let own = SyncGroupRequestAssignment::default()
-            .with_member_id(joined.member_id.clone())
-            .with_assignment(encode_versioned(&all)?);
+        let assignment =
+            ConsumerProtocolAssignment::default().with_assigned_partitions(vec![topic_partitions]);
+        let own_assignment = SyncGroupRequestAssignment::default()
+            .with_member_id(membership.member_id.clone())
+            .with_assignment(encode_versioned(&assignment)?);
         let sync = SyncGroupRequest::default()
             .with_group_id(GroupId(str_bytes(group)))
-            .with_generation_id(joined.generation_id)
-            .with_member_id(joined.member_id.clone())
+            .with_generation_id(membership.generation_id)
+            .with_member_id(membership.member_id.clone())
             .with_protocol_type(Some(str_bytes("consumer")))
             .with_protocol_name(Some(str_bytes("range")))
-            .with_assignments(vec![own]);
+            .with_assignments(vec![own_assignment]);
         let synced = client.call(None, |_| sync.clone()).await?;
         check(synced.error_code, || {
             format!("failed to join group {group}")
@@ -95,7 +96,7 @@ impl Consumer {
             remote,
             group,
             topic,
-            joined,
+            membership,
             positions: partitions.into_iter().map(|tp| (tp, 0)).collect(),
         })
     }
@@ -111,9 +112,9 @@ impl Consumer {
             let (data, position) = (fetched.data, self.positions[&tp]);
             let options = ReadOptions {
                 position,
-                stop: i64::MAX,
+                end_offset: i64::MAX,
                 last_stable_offset: data.last_stable_offset,
-                aborted: batches::aborted(&data),
+                aborted: batches::aborted_transactions(&data),
                 shows_all: false,
             };
             let next = if data.error_code == OFFSET_OUT_OF_RANGE {
@@ -142,12 +143,12 @@ impl Consumer {
             .with_partitions(partitions.collect());
         let request = OffsetCommitRequest::default()
             .with_group_id(GroupId(str_bytes(self.group)))
-            .with_generation_id_or_member_epoch(self.joined.generation_id)
-            .with_member_id(self.joined.member_id.clone())
+            .with_generation_id_or_member_epoch(self.membership.generation_id)
+            .with_member_id(self.membership.member_id.clone())
             .with_topics(vec![topic]);
         let client = &mut self.remote.client;
         client
-            .call_upto(None, COMMIT_VERSION, |_| request.clone())
+            .call_with_max_version(None, COMMIT_VERSION, |_| request.clone())
             .await?;
         Ok(())
     }

@@ -31,7 +31,8 @@ fn print_line(text: &str) {
 
 impl Demo {
     pub(crate) fn run(self) -> Result<String, Failure> {
-        let failed = |why| Failure::Rejected(format!("failed to start the async runtime: {why}"));
+        let failed =
+            |reason| Failure::Rejected(format!("failed to start the async runtime: {reason}"));
         let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
         let outcome = runtime.block_on(self.serve().boxed_local());
         // The broker's own threads may still use its timers. The process ends in a moment.

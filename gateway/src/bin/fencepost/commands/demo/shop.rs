@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use gateway::client::batch_builder::BatchBuilder;
 use gateway::client::topics::{Cluster, str_bytes};
-use gateway::client::{Client, Connect};
+use gateway::client::{Client, ConnectOptions};
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -73,7 +73,7 @@ impl Producer {
             }
             let batches = BTreeMap::from([(*partition, batch)]);
             let sent = self.sender.send(&mut self.client, batches).await;
-            sent.map_err(|unacked| unacked.why)?;
+            sent.map_err(|unacked| unacked.reason)?;
             let pause = Duration::from_millis(self.random(pause_ms));
             self.client.sleep(pause).await;
         }
@@ -108,7 +108,7 @@ impl Producer {
             .with_topics(vec![topic]);
         let staged = self
             .client
-            .call_upto(None, TXN_OFFSET_COMMIT_VERSION, |_| stage.clone())
+            .call_with_max_version(None, TXN_OFFSET_COMMIT_VERSION, |_| stage.clone())
             .await?;
         let mut codes = staged.topics.iter().flat_map(|it| &it.partitions);
         codes.try_for_each(|it| check(it.error_code, || "failed to stage offsets".to_owned()))
@@ -147,7 +147,7 @@ pub(super) struct Shop {
 impl Shop {
     /// Writes some history, and leaves one transaction open.
     pub(super) async fn open(address: &str) -> Result<Self, Failure> {
-        let connect = Connect::to(address, None, 30_000);
+        let connect = ConnectOptions::to(address, None, 30_000);
         let mut producers = Vec::new();
         for names in [
             ("checkout-1", "orders"),
@@ -185,12 +185,15 @@ impl Shop {
     pub(super) async fn run(mut self) -> Result<(), Failure> {
         let consume = async {
             // Report once when the ledger's position in its first partition advances.
-            let first = |it: &Consumer| it.positions.values().next().copied();
-            let mut stuck_at = Some(first(&self.ledger));
+            let position = |it: &Consumer| it.positions.values().next().copied();
+            let mut stuck_at = Some(position(&self.ledger));
             loop {
                 self.shipping.poll().await?;
                 let count = self.ledger.poll().await?;
-                if stuck_at.take_if(|at| *at != first(&self.ledger)).is_some() {
+                if stuck_at
+                    .take_if(|at| *at != position(&self.ledger))
+                    .is_some()
+                {
                     print_line(&format!(
                         "\nThe group \"ledger\" continues: it has read {count} records."
                     ));

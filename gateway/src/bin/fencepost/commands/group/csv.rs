@@ -5,7 +5,7 @@
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
 const LINE_ENDS: [char; 2] = ['\r', '\n'];
 /// A spreadsheet evaluates a field that starts with one of these.
-const FORMULA: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
+const FORMULA_PREFIXES: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 
 /// A row that is not empty.
 #[derive(Debug)]
@@ -74,12 +74,12 @@ impl Reader<'_> {
 
     fn field(&mut self) -> Option<String> {
         let separator = self.separator;
-        let ends = |c: char| c == separator || LINE_ENDS.contains(&c);
-        let is_blank = |c: char| c.is_whitespace() && !ends(c);
+        let ends_field = |c: char| c == separator || LINE_ENDS.contains(&c);
+        let is_blank = |c: char| c.is_whitespace() && !ends_field(c);
         let Some(mut rest) = self.rest.trim_start_matches(is_blank).strip_prefix('"') else {
             let (field, rest) = self
                 .rest
-                .split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
+                .split_at(self.rest.find(ends_field).unwrap_or(self.rest.len()));
             self.rest = rest;
             return Some(field.trim().to_owned());
         };
@@ -98,7 +98,7 @@ impl Reader<'_> {
 }
 
 fn is_formula(text: &str) -> bool {
-    text.trim_start_matches('\'').starts_with(FORMULA)
+    text.trim_start_matches('\'').starts_with(FORMULA_PREFIXES)
 }
 
 /// Quotes text as a field. A leading apostrophe keeps a spreadsheet from evaluating a formula.

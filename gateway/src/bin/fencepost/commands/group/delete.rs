@@ -28,13 +28,13 @@ pub(super) struct Delete {
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[allow(clippy::struct_field_names, reason = "the names of the document")]
-pub(super) struct Deleted {
+pub(super) struct DeletedGroup {
     group: String,
     deleted: bool,
     error: Option<String>,
 }
 
-impl Row for Deleted {
+impl Row for DeletedGroup {
     const HEADINGS: &'static [&'static str] = &["GROUP", "DELETED", "ERROR"];
     fn cells(&self) -> Vec<String> {
         let error = self.error.clone();
@@ -50,21 +50,24 @@ impl Delete {
     /// Deletes the groups. A failure for one group does not stop the others.
     pub(super) async fn run(&self, client: &mut Client, format: Format) -> Result<String, Failure> {
         let mut rows = Vec::new();
-        let mut failed = None;
+        let mut first_failure = None;
         for group in self.groups.names(client).await? {
             let outcome = delete(client, &group).await;
             let error = outcome.as_ref().err().map(ToString::to_string);
-            rows.push(Deleted {
+            rows.push(DeletedGroup {
                 group,
                 deleted: error.is_none(),
                 error,
             });
-            failed = failed.or(outcome.err());
-            if failed.as_ref().is_some_and(Failure::is_connection_error) {
+            first_failure = first_failure.or(outcome.err());
+            if first_failure
+                .as_ref()
+                .is_some_and(Failure::is_connection_error)
+            {
                 break;
             }
         }
-        partial_result(render(&rows, format)?, failed)
+        partial_result(render(&rows, format)?, first_failure)
     }
 }
 
@@ -126,13 +129,13 @@ impl DeleteOffsets {
         if self.topics.is_empty() {
             return Err(Failure::Usage("--topic is required".to_owned()));
         }
-        let wanted = self.topics.wanted()?;
-        let topics = scope::topics(&wanted);
-        let present = Cluster::load_checked(client, Some(&topics))
+        let selected = self.topics.selected()?;
+        let topics = scope::topics(&selected);
+        let existing = Cluster::load_checked(client, Some(&topics))
             .await?
             .partitions;
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        for (topic, partition) in scope::expand(&wanted, &present) {
+        for (topic, partition) in scope::expand(&selected, &existing) {
             partitions.entry(topic).or_default().push(partition);
         }
         let request = request(&self.group, &partitions);
@@ -144,7 +147,7 @@ impl DeleteOffsets {
             )
             .await?;
         check(response.error_code, || format!("group {}", self.group))?;
-        let mut failed = None;
+        let mut first_failure = None;
         let mut rows = Vec::new();
         for topic in &response.topics {
             for partition in &topic.partitions {
@@ -157,21 +160,21 @@ impl DeleteOffsets {
                     topic: name,
                     partition: number,
                 });
-                failed = failed.or(outcome.err());
+                first_failure = first_failure.or(outcome.err());
             }
         }
         rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        partial_result(render(&rows, format)?, failed)
+        partial_result(render(&rows, format)?, first_failure)
     }
 }
 
 fn request(group: &str, partitions: &BTreeMap<String, Vec<i32>>) -> OffsetDeleteRequest {
     let topics = partitions.iter().map(|(topic, partitions)| {
-        let one =
+        let to_partition =
             |number: &i32| OffsetDeleteRequestPartition::default().with_partition_index(*number);
         OffsetDeleteRequestTopic::default()
             .with_name(TopicName(str_bytes(topic)))
-            .with_partitions(partitions.iter().map(one).collect())
+            .with_partitions(partitions.iter().map(to_partition).collect())
     });
     OffsetDeleteRequest::default()
         .with_group_id(GroupId(str_bytes(group)))

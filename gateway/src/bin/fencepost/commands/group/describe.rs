@@ -41,18 +41,18 @@ pub(super) struct Describe {
 #[derive(Debug, Default)]
 struct Rows {
     offsets: Vec<OffsetRow>,
-    members: Vec<Member>,
-    states: Vec<Summary>,
+    members: Vec<MemberRow>,
+    states: Vec<StateRow>,
 }
 
 impl Describe {
     pub(super) fn help(&self) -> Result<String, Failure> {
         if self.members {
-            help::<Member>()
+            help::<MemberRow>()
         } else if self.state {
-            help::<Summary>()
+            help::<StateRow>()
         } else if self.verbose {
-            help::<Verbose>()
+            help::<VerboseRow>()
         } else {
             help::<OffsetRow>()
         }
@@ -60,16 +60,16 @@ impl Describe {
 
     pub(super) async fn run(&self, client: &mut Client, format: Format) -> Result<String, Failure> {
         let mut collected = Rows::default();
-        let mut failed = None;
+        let mut first_failure = None;
         for group in self.groups.names(client).await? {
-            let described = groups::describe(client, &group).await?;
-            if described.group_state.as_str() != "Dead" {
-                self.collect_rows(client, &group, &described, &mut collected)
+            let description = groups::describe(client, &group).await?;
+            if description.group_state.as_str() != "Dead" {
+                self.collect_rows(client, &group, &description, &mut collected)
                     .await?;
             } else if !self.groups.all_groups {
                 // With `--all-groups`, a group deleted since the listing is not an error.
-                let gone = Failure::Rejected(format!("group {group} does not exist"));
-                failed = failed.or(Some(gone));
+                let not_found = Failure::Rejected(format!("group {group} does not exist"));
+                first_failure = first_failure.or(Some(not_found));
             }
         }
         let output = if self.members {
@@ -77,14 +77,14 @@ impl Describe {
         } else if self.state {
             render(&collected.states, format)?
         } else if self.verbose {
-            let rows: Vec<Verbose> = collected.offsets.into_iter().map(Verbose).collect();
+            let rows: Vec<VerboseRow> = collected.offsets.into_iter().map(VerboseRow).collect();
             render(&rows, format)?
         } else {
             render(&collected.offsets, format)?
         };
-        match failed {
+        match first_failure {
             Some(failure) if self.groups.groups.len() == 1 => Err(failure),
-            failed => partial_result(output, failed),
+            first_failure => partial_result(output, first_failure),
         }
     }
 
@@ -92,20 +92,22 @@ impl Describe {
         &self,
         client: &mut Client,
         group: &str,
-        described: &DescribedGroup,
+        description: &DescribedGroup,
         collected: &mut Rows,
     ) -> Result<(), Failure> {
         if self.members {
-            let members = described.members.iter();
-            collected.members.extend(members.map(|m| member(group, m)));
+            let members = description.members.iter();
+            collected
+                .members
+                .extend(members.map(|m| member_row(group, m)));
         } else if self.state {
             collected
                 .states
-                .push(state(client, group, described).await?);
+                .push(state_row(client, group, description).await?);
         } else {
             collected
                 .offsets
-                .extend(lags(client, group, described).await?);
+                .extend(offset_rows(client, group, description).await?);
         }
         Ok(())
     }
@@ -160,9 +162,9 @@ impl Row for OffsetRow {
 /// An [`OffsetRow`] that also shows the leader epoch.
 #[derive(Debug, Default, Serialize)]
 #[serde(transparent)]
-struct Verbose(OffsetRow);
+struct VerboseRow(OffsetRow);
 
-impl Row for Verbose {
+impl Row for VerboseRow {
     const HEADINGS: &'static [&'static str] = &[
         "GROUP",
         "TOPIC",
@@ -186,15 +188,19 @@ impl Row for Verbose {
 }
 
 /// One row for each partition that has a committed offset or is assigned to a member.
-async fn lags(
+async fn offset_rows(
     client: &mut Client,
     group: &str,
-    described: &DescribedGroup,
+    description: &DescribedGroup,
 ) -> Result<Vec<OffsetRow>, Failure> {
-    let committed = groups::committed(client, group, false).await?;
+    let committed = groups::committed_offsets(client, group, false).await?;
     let mut owners: BTreeMap<PartitionId, &DescribedGroupMember> = BTreeMap::new();
-    for member in &described.members {
-        owners.extend(assigned(member).into_iter().map(|tp| (tp, member)));
+    for member in &description.members {
+        owners.extend(
+            assigned_partitions(member)
+                .into_iter()
+                .map(|tp| (tp, member)),
+        );
     }
     let mut topic_partitions: Vec<PartitionId> =
         committed.keys().chain(owners.keys()).cloned().collect();
@@ -230,7 +236,7 @@ async fn lags(
 }
 
 /// Decodes a member's assigned partitions, if it uses the consumer protocol.
-fn assigned(member: &DescribedGroupMember) -> Vec<PartitionId> {
+fn assigned_partitions(member: &DescribedGroupMember) -> Vec<PartitionId> {
     let mut bytes = member.member_assignment.clone();
     let Some((version, _)) = bytes.split_first_chunk::<2>() else {
         return Vec::new();
@@ -252,7 +258,7 @@ fn assigned(member: &DescribedGroupMember) -> Vec<PartitionId> {
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Member {
+struct MemberRow {
     group: String,
     consumer_id: String,
     group_instance_id: Option<String>,
@@ -262,7 +268,7 @@ struct Member {
     assignment: BTreeMap<String, Vec<i32>>,
 }
 
-impl Row for Member {
+impl Row for MemberRow {
     const HEADINGS: &'static [&'static str] = &[
         "GROUP",
         "CONSUMER-ID",
@@ -300,9 +306,9 @@ impl Row for Member {
     }
 }
 
-fn member(group: &str, member: &DescribedGroupMember) -> Member {
+fn member_row(group: &str, member_row: &DescribedGroupMember) -> MemberRow {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    let topic_partitions = assigned(member);
+    let topic_partitions = assigned_partitions(member_row);
     let partitions = topic_partitions.len();
     for (topic, partition) in topic_partitions {
         assignment.entry(topic).or_default().push(partition);
@@ -310,12 +316,15 @@ fn member(group: &str, member: &DescribedGroupMember) -> Member {
     for partitions in assignment.values_mut() {
         partitions.sort_unstable();
     }
-    Member {
+    MemberRow {
         group: group.to_owned(),
-        consumer_id: member.member_id.to_string(),
-        group_instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
-        host: member.client_host.to_string(),
-        client_id: member.client_id.to_string(),
+        consumer_id: member_row.member_id.to_string(),
+        group_instance_id: member_row
+            .group_instance_id
+            .as_ref()
+            .map(ToString::to_string),
+        host: member_row.client_host.to_string(),
+        client_id: member_row.client_id.to_string(),
         partitions,
         assignment,
     }
@@ -323,7 +332,7 @@ fn member(group: &str, member: &DescribedGroupMember) -> Member {
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Summary {
+struct StateRow {
     group: String,
     coordinator: String,
     assignment_strategy: String,
@@ -331,7 +340,7 @@ struct Summary {
     members: usize,
 }
 
-impl Row for Summary {
+impl Row for StateRow {
     const HEADINGS: &'static [&'static str] = &[
         "GROUP",
         "COORDINATOR",
@@ -351,16 +360,16 @@ impl Row for Summary {
     }
 }
 
-async fn state(
+async fn state_row(
     client: &mut Client,
     group: &str,
-    described: &DescribedGroup,
-) -> Result<Summary, Failure> {
-    Ok(Summary {
+    description: &DescribedGroup,
+) -> Result<StateRow, Failure> {
+    Ok(StateRow {
         group: group.to_owned(),
         coordinator: client.coordinator(CoordinatorKey::Group(group)).await?.1,
-        assignment_strategy: described.protocol_data.to_string(),
-        state: described.group_state.to_string(),
-        members: described.members.len(),
+        assignment_strategy: description.protocol_data.to_string(),
+        state: description.group_state.to_string(),
+        members: description.members.len(),
     })
 }

@@ -93,7 +93,7 @@ impl Verb {
         match self {
             Self::List(_) => help::<GroupListing>(),
             Self::Describe(describe) => describe.help(),
-            Self::Delete(_) => help::<delete::Deleted>(),
+            Self::Delete(_) => help::<delete::DeletedGroup>(),
             Self::DeleteOffsets(_) => help::<delete::DeletedOffset>(),
             Self::ResetOffsets(_) => help::<reset::ResetRow>(),
         }
@@ -111,9 +111,9 @@ impl Row for GroupListing {
 
 impl List {
     async fn run(&self, client: &mut Client) -> Result<Vec<GroupListing>, Failure> {
-        let words = |given: &[String], words: &[&str]| {
-            let given = given.iter().map(|word| parse_choice(word, words));
-            given.collect::<Result<Vec<String>, Failure>>()
+        let words = |values: &[String], words: &[&str]| {
+            let values = values.iter().map(|word| parse_choice(word, words));
+            values.collect::<Result<Vec<String>, Failure>>()
         };
         let states = words(&self.state, STATES)?;
         let mut rows = list(client, &states, &words(&self.types, TYPES)?).await?;
@@ -161,10 +161,10 @@ impl GroupArgs {
 }
 
 /// Returns the result of a subcommand that produced `output` and may have partly failed.
-fn partial_result(output: String, failed: Option<Failure>) -> Result<String, Failure> {
-    match failed {
+fn partial_result(output: String, failure: Option<Failure>) -> Result<String, Failure> {
+    match failure {
         None => Ok(output),
-        Some(why) => Err(why.with_output(output)),
+        Some(reason) => Err(reason.with_output(output)),
     }
 }
 
@@ -179,7 +179,7 @@ fn parse_choice(text: &str, words: &[&str]) -> Result<String, Failure> {
 #[cfg(test)]
 mod tests {
     use bytes::{BufMut as _, Bytes, BytesMut};
-    use gateway::client::Connect;
+    use gateway::client::ConnectOptions;
     use kafka_protocol::messages::api_versions_response::ApiVersion;
     use kafka_protocol::messages::list_groups_response::ListedGroup;
     use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
@@ -240,7 +240,7 @@ mod tests {
     async fn list_from_mock(codes: &[i16]) -> Result<Vec<GroupListing>, Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut client = Client::new(&Connect::to(&address, None, 30_000));
+        let mut client = Client::new(&ConnectOptions::to(&address, None, 30_000));
         tokio::select! {
             listed = list(&mut client, &[], &[]) => Ok(listed?),
             () = serve(listener, codes) => panic!("it was left"),

@@ -42,7 +42,11 @@ impl Columns {
 
     /// The columns of a file without a header: three fields, or four with the group first.
     fn from_field_count(row: &Row) -> Option<Self> {
-        let topic = row.fields.len().checked_sub(3).filter(|at| *at <= 1)?;
+        let topic = row
+            .fields
+            .len()
+            .checked_sub(3)
+            .filter(|index| *index <= 1)?;
         Some(Self {
             group: topic.checked_sub(1),
             topic,
@@ -53,9 +57,9 @@ impl Columns {
 
     /// The group, partition and offset of a row; `None` if it is invalid.
     fn read(self, row: &Row) -> Option<(Option<String>, PartitionId, i64)> {
-        let field = |at: usize| row.fields.get(at).filter(|field| !field.is_empty());
+        let field = |index: usize| row.fields.get(index).filter(|field| !field.is_empty());
         let group = match self.group {
-            Some(at) => Some(csv::unescape_formula(field(at)?).to_owned()),
+            Some(index) => Some(csv::unescape_formula(field(index)?).to_owned()),
             None => None,
         };
         let partition = field(self.partition)?
@@ -81,10 +85,10 @@ impl Plan {
         let header = Columns::from_header(first);
         for row in rows.iter().skip(usize::from(header.is_some())) {
             let (line, len, expected) = (row.line, row.fields.len(), first.fields.len());
-            let read = header
+            let parsed = header
                 .or_else(|| Columns::from_field_count(row))
-                .and_then(|at| at.read(row));
-            let (group, tp, offset) = read.ok_or_else(|| {
+                .and_then(|columns| columns.read(row));
+            let (group, tp, offset) = parsed.ok_or_else(|| {
                 let row = row.fields.join(",");
                 format!("line {line}: expected [GROUP,]TOPIC,PARTITION,OFFSET, found {row:?}")
             })?;
@@ -126,7 +130,7 @@ impl Plan {
 }
 
 /// Formats one row. Pass `group` if the plan covers several groups.
-pub(crate) fn line(group: Option<&str>, topic: &str, partition: i32, offset: i64) -> String {
+pub(crate) fn format_row(group: Option<&str>, topic: &str, partition: i32, offset: i64) -> String {
     let group = group.map_or_else(String::new, |group| csv::text_field(group) + ",");
     format!("{group}{topic},{partition},{offset}\n")
 }
@@ -183,7 +187,7 @@ mod tests {
         for group in [
             "g", "g,1", "a;b;c", "a \"b\"", " g ", "1\r\n2", "=1+1", "'=x", "'x", "\tx",
         ] {
-            let plan = Plan::parse(&line(Some(group), "t", 3, 9)).unwrap();
+            let plan = Plan::parse(&format_row(Some(group), "t", 3, 9)).unwrap();
             assert!(!plan.is_single_group());
             assert_eq!(
                 plan.offsets_for(group),
@@ -192,8 +196,8 @@ mod tests {
             );
             assert_eq!(plan.offsets_for("other"), BTreeMap::new());
         }
-        assert_eq!(line(None, "t", 3, 9), "t,3,9\n");
-        assert_eq!(line(Some("g"), "t", 3, 9), "g,t,3,9\n");
-        assert_eq!(line(Some("=1+1"), "t", 3, 9), "'=1+1,t,3,9\n");
+        assert_eq!(format_row(None, "t", 3, 9), "t,3,9\n");
+        assert_eq!(format_row(Some("g"), "t", 3, 9), "g,t,3,9\n");
+        assert_eq!(format_row(Some("=1+1"), "t", 3, 9), "'=1+1,t,3,9\n");
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use gateway::client::Client;
-use gateway::client::groups::{self, Committed};
+use gateway::client::groups::{self, CommittedOffset};
 use gateway::client::list_offsets::{EARLIEST, LATEST, offsets_at};
 use gateway::client::topics::{Cluster, PartitionId, omitted_error};
 use gateway::config::read_text;
@@ -142,15 +142,15 @@ impl Reset {
         let target = self.strategy.target(client.now_ms())?;
         let from_file = matches!(target, Target::FromFile(_));
         if self.topics.is_empty() && !self.all_topics && !from_file {
-            let what = "--topic or --all-topics is required";
-            return Err(Failure::Usage(what.to_owned()));
+            let reason = "--topic or --all-topics is required";
+            return Err(Failure::Usage(reason.to_owned()));
         }
         let mut groups = self.groups.names(client).await?;
-        let several = self.groups.all_groups || groups.len() > 1;
+        let is_multi_group = self.groups.all_groups || groups.len() > 1;
         if let Target::FromFile(plan) = &target {
-            if several && plan.is_single_group() {
-                let what = "--from-file: to reset several groups, each row must name its group";
-                return Err(Failure::Usage(what.to_owned()));
+            if is_multi_group && plan.is_single_group() {
+                let reason = "--from-file: to reset several groups, each row must name its group";
+                return Err(Failure::Usage(reason.to_owned()));
             }
             self.check_plan(client, plan, &mut groups).await?;
         }
@@ -172,8 +172,8 @@ impl Reset {
         }
         let output = if self.export {
             let lines = rows.iter().map(|row| {
-                let group = several.then_some(&*row.group);
-                plan::line(group, &row.topic, row.partition, row.new_offset)
+                let group = is_multi_group.then_some(&*row.group);
+                plan::format_row(group, &row.topic, row.partition, row.new_offset)
             });
             lines.collect()
         } else {
@@ -230,7 +230,7 @@ impl Reset {
         target: &Target,
     ) -> Result<(Vec<ResetRow>, Option<Failure>), Failure> {
         require_inactive(client, group).await?;
-        let committed = groups::committed(client, group, false).await?;
+        let committed = groups::committed_offsets(client, group, false).await?;
         let from_file = match target {
             Target::FromFile(plan) => plan.offsets_for(group),
             _ => BTreeMap::new(),
@@ -269,7 +269,12 @@ impl Reset {
         } else {
             None
         };
-        Ok(outcome(group, new_offsets, &committed, rejected.as_ref()))
+        Ok(result_rows(
+            group,
+            new_offsets,
+            &committed,
+            rejected.as_ref(),
+        ))
     }
 
     /// Collects the [`PartitionOffsets`] of each selected partition.
@@ -277,21 +282,21 @@ impl Reset {
         &self,
         client: &mut Client,
         target: &Target,
-        committed: &BTreeMap<PartitionId, Committed>,
+        committed: &BTreeMap<PartitionId, CommittedOffset>,
         from_file: &BTreeMap<PartitionId, i64>,
     ) -> Result<BTreeMap<PartitionId, PartitionOffsets>, Failure> {
-        let wanted = if !self.topics.is_empty() {
-            self.topics.wanted()?
+        let selected = if !self.topics.is_empty() {
+            self.topics.selected()?
         } else if from_file.is_empty() {
             committed.keys().cloned().collect()
         } else {
             from_file.keys().cloned().collect()
         };
-        let topics = scope::topics(&wanted);
+        let topics = scope::topics(&selected);
         let cluster = Cluster::load_checked(client, Some(&topics)).await?;
         let (leaders, partitions) = (
             cluster.leaders(),
-            scope::expand(&wanted, &cluster.partitions),
+            scope::expand(&selected, &cluster.partitions),
         );
         let earliest = offsets_at(client, &leaders, &partitions, EARLIEST).await?;
         let latest = offsets_at(client, &leaders, &partitions, LATEST).await?;
@@ -299,15 +304,15 @@ impl Reset {
             Target::Time(time) => offsets_at(client, &leaders, &partitions, *time).await?,
             _ => BTreeMap::new(),
         };
-        let of = |map: &BTreeMap<PartitionId, Option<i64>>, tp: &PartitionId| {
+        let lookup = |map: &BTreeMap<PartitionId, Option<i64>>, tp: &PartitionId| {
             map.get(tp).copied().flatten()
         };
         let offsets = partitions.into_iter().map(|tp| {
             let offsets = PartitionOffsets {
-                earliest: of(&earliest, &tp).ok_or_else(|| omitted_error(&tp))?,
-                latest: of(&latest, &tp).ok_or_else(|| omitted_error(&tp))?,
+                earliest: lookup(&earliest, &tp).ok_or_else(|| omitted_error(&tp))?,
+                latest: lookup(&latest, &tp).ok_or_else(|| omitted_error(&tp))?,
                 committed: committed.get(&tp).map(|committed| committed.offset),
-                at_timestamp: of(&at_timestamp, &tp),
+                at_timestamp: lookup(&at_timestamp, &tp),
                 from_file: from_file.get(&tp).copied(),
             };
             Ok((tp, offsets))
@@ -343,7 +348,7 @@ impl Strategy {
         } else if let Some(path) = &self.from_file {
             let text = read_text(path, FILE_MIB_MAX).map_err(|error| error.to_string());
             let plan = text.and_then(|text| Plan::parse(&text));
-            let failed = |why| Failure::Usage(format!("{}: {why}", path.display()));
+            let failed = |reason| Failure::Usage(format!("{}: {reason}", path.display()));
             Target::FromFile(plan.map_err(failed)?)
         } else if to_earliest {
             Target::Earliest
@@ -367,7 +372,7 @@ fn parse_datetime(text: &str) -> Result<i64, Failure> {
 
 /// Returns `now_ms` minus the duration `text`. A day counts as 24 hours.
 fn subtract_duration(now_ms: i64, text: &str) -> Result<i64, Failure> {
-    let invalid = |why: String| Failure::Usage(format!("--by-duration {text}: {why}"));
+    let invalid = |reason: String| Failure::Usage(format!("--by-duration {text}: {reason}"));
     let span: Span = text
         .parse()
         .map_err(|error: jiff::Error| invalid(error.to_string()))?;
@@ -419,16 +424,16 @@ fn new_offset(
 
 /// Builds the output rows. `rejected` holds the error codes of rejected commits, and is `None` in a
 /// dry run. A rejected commit fails the command, but all partitions are still reported.
-fn outcome(
+fn result_rows(
     group: &str,
     new_offsets: BTreeMap<PartitionId, i64>,
-    before: &BTreeMap<PartitionId, Committed>,
+    before: &BTreeMap<PartitionId, CommittedOffset>,
     rejected: Option<&BTreeMap<PartitionId, i16>>,
 ) -> (Vec<ResetRow>, Option<Failure>) {
     let first = rejected.and_then(|rejected| rejected.iter().next());
     let failed = first.and_then(|((topic, partition), code)| {
-        let what = || format!("failed to commit {topic}-{partition} for group {group}");
-        check(*code, what).err()
+        let context = || format!("failed to commit {topic}-{partition} for group {group}");
+        check(*code, context).err()
     });
     let rows = new_offsets.into_iter().map(|(tp, new_offset)| ResetRow {
         group: group.to_owned(),
@@ -450,7 +455,7 @@ mod tests {
         let tp = |partition| ("t".to_owned(), partition);
         let new_offsets: BTreeMap<PartitionId, i64> = [(tp(0), 5), (tp(1), 6), (tp(2), 7)].into();
         let report = |rejected: Option<&BTreeMap<PartitionId, i16>>| {
-            let (rows, failed) = outcome("g", new_offsets.clone(), &BTreeMap::new(), rejected);
+            let (rows, failed) = result_rows("g", new_offsets.clone(), &BTreeMap::new(), rejected);
             let rows: Vec<_> = rows.iter().map(|r| (r.partition, r.committed)).collect();
             (rows, failed)
         };

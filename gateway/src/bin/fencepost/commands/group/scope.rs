@@ -31,21 +31,21 @@ impl Topics {
     }
 
     /// Returns the selected partitions, with [`ALL`] for a whole topic.
-    pub(super) fn wanted(&self) -> Result<Vec<PartitionId>, Failure> {
-        let mut wanted = Vec::new();
+    pub(super) fn selected(&self) -> Result<Vec<PartitionId>, Failure> {
+        let mut selected = Vec::new();
         for text in &self.topics {
             let Some((topic, partitions)) = text.split_once(':') else {
-                wanted.push((text.clone(), ALL));
+                selected.push((text.clone(), ALL));
                 continue;
             };
             for partition in partitions.split(',') {
                 let number: i32 = partition.parse().ok().filter(|p| *p >= 0).ok_or_else(|| {
                     Failure::Usage(format!("--topic {text}: invalid partition {partition:?}"))
                 })?;
-                wanted.push((topic.to_owned(), number));
+                selected.push((topic.to_owned(), number));
             }
         }
-        Ok(wanted)
+        Ok(selected)
     }
 }
 
@@ -62,13 +62,13 @@ pub(super) fn topics(topic_partitions: &[PartitionId]) -> Vec<String> {
 
 /// Expands `selected` into individual partitions, using `existing` for whole topics.
 pub(super) fn expand<T>(
-    wanted: &[PartitionId],
-    present: &BTreeMap<PartitionId, T>,
+    selected: &[PartitionId],
+    existing: &BTreeMap<PartitionId, T>,
 ) -> Vec<PartitionId> {
-    let mut topic_partitions: Vec<PartitionId> = wanted
+    let mut topic_partitions: Vec<PartitionId> = selected
         .iter()
         .flat_map(|(topic, partition)| match *partition {
-            ALL => present
+            ALL => existing
                 .keys()
                 .filter(|(name, _)| name == topic)
                 .cloned()
@@ -87,14 +87,14 @@ mod tests {
 
     #[test]
     fn scope_selects_topics_or_partitions() {
-        let wanted = Topics::new(&["a", "b:0,2"]).wanted().unwrap();
+        let selected = Topics::new(&["a", "b:0,2"]).selected().unwrap();
         let tp = |topic: &str, partition| (topic.to_owned(), partition);
-        assert_eq!(wanted, [tp("a", ALL), tp("b", 0), tp("b", 2)]);
+        assert_eq!(selected, [tp("a", ALL), tp("b", 0), tp("b", 2)]);
         assert!(Topics::new(&[]).is_empty());
-        assert!(Topics::new(&["a:x"]).wanted().is_err());
-        let present = [tp("a", 0), tp("a", 1), tp("b", 0)];
-        let present = present.map(|tp| (tp, ())).into();
-        let topic_partitions = expand(&wanted, &present);
+        assert!(Topics::new(&["a:x"]).selected().is_err());
+        let existing = [tp("a", 0), tp("a", 1), tp("b", 0)];
+        let existing = existing.map(|tp| (tp, ())).into();
+        let topic_partitions = expand(&selected, &existing);
         assert_eq!(
             topic_partitions,
             [tp("a", 0), tp("a", 1), tp("b", 0), tp("b", 2)]

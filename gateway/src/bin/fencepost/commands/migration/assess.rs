@@ -11,10 +11,10 @@ use gateway::client::cursor::SLOW_STORAGE_HINT;
 use gateway::client::error::ClientError;
 use gateway::client::groups;
 use gateway::client::list_offsets::Isolation;
-use gateway::client::remote::{Bounds, Remote, all};
+use gateway::client::remote::{Bounds, ClusterClient, all};
 use gateway::client::security::Security;
 use gateway::client::topics::{Cluster, PartitionId, PartitionMetadata};
-use gateway::client::{Client, Connect, RETRY_BACKOFF};
+use gateway::client::{Client, ConnectOptions, RETRY_BACKOFF};
 use gateway::config::Settings;
 use gateway::topic_config::keys::{self, Use};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsRequest};
@@ -23,7 +23,7 @@ use super::mirror::BATCH_LEN_MAX;
 use super::portable::portable;
 use super::report::{Level, Report, Reporting};
 use super::select::{self, GroupOffsets, Selection};
-use super::{TIMEOUT_MS, incomplete, pluralize};
+use super::{TIMEOUT_MS, as_inconclusive, pluralize};
 use crate::output::{Failure, check};
 
 /// Broker configs that applications depend on.
@@ -68,42 +68,48 @@ pub(crate) struct Assess {
 type Findings = Result<Vec<(Level, String)>, Failure>;
 
 /// Adds the findings of a check. A check that failed is reported as `Level::Unknown`.
-fn add(report: &mut Report, subject: &str, check: &'static str, found: Findings) {
-    for (level, why) in found.unwrap_or_else(|why| vec![(Level::Unknown, why.to_string())]) {
-        report.add(level, subject, check, why);
+fn add(report: &mut Report, subject: &str, check: &'static str, findings: Findings) {
+    for (level, reason) in
+        findings.unwrap_or_else(|reason| vec![(Level::Unknown, reason.to_string())])
+    {
+        report.add(level, subject, check, reason);
     }
 }
 
 impl Assess {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
-        self.reporting.begin()?;
-        let report = Box::pin(self.assess()).await.map_err(incomplete)?;
+        self.reporting.clear_output()?;
+        let report = Box::pin(self.assess()).await.map_err(as_inconclusive)?;
         self.reporting.finish(report)
     }
 
     async fn assess(&self) -> Result<Report, Failure> {
         let security = self.command_config.as_ref();
-        let source = &mut Remote::open(&Connect::to(&self.source, security, self.timeout)).await?;
+        let source =
+            &mut ClusterClient::open(&ConnectOptions::to(&self.source, security, self.timeout))
+                .await?;
         let title = format!("fencepost assess {}", self.source);
         let mut report = Report::new(title, ["blocks", "unknown", "changes", "works"]);
         let topics = self.selection.checked_topics(source).await?;
         if security.is_some_and(Security::is_secured) {
-            let why = "clients use TLS or SASL, so set them up on Fencepost; \
+            let reason = "clients use TLS or SASL, so set them up on Fencepost; \
                        SCRAM passwords cannot be copied, and Kerberos and OAUTHBEARER \
                        are not supported";
-            report.add(Level::Note, "cluster", "security", why);
+            report.add(Level::Note, "cluster", "security", reason);
         }
         if topics.is_empty() {
-            let why = "there is no topic that this client may see";
-            report.add(Level::Note, "cluster", "topics", why);
+            let reason = "there is no topic that this client may see";
+            report.add(Level::Note, "cluster", "topics", reason);
         }
-        let described = source.with_retries(async |it| configs::by_topic(it, &topics).await);
-        let described = described.await?;
+        let all_configs = source.with_retries(async |it| configs::by_topic(it, &topics).await);
+        let all_configs = all_configs.await?;
         let sizes = sizes(source, &topics).await;
-        let total = sizes.clone().map(|sizes| vec![total(&sizes, &described)]);
+        let total = sizes
+            .clone()
+            .map(|sizes| vec![total_size(&sizes, &all_configs)]);
         let broker = configs::for_any_broker(&mut source.client).await;
-        for (check, found) in [
+        for (check, findings) in [
             ("replication", Ok(replication(&source.cluster))),
             ("acls", acls(&mut source.client).await),
             ("quotas", quotas(&mut source.client).await),
@@ -113,13 +119,13 @@ impl Assess {
             ),
             ("size", total),
         ] {
-            add(&mut report, "cluster", check, found);
+            add(&mut report, "cluster", check, findings);
         }
         let sizes = sizes.unwrap_or_default();
-        for (topic, configs) in described {
+        for (topic, configs) in all_configs {
             let subject = format!("topic {topic}");
             let size = sizes.get(&topic).copied().filter(|_| is_local(&configs));
-            let largest = configs
+            let max_message_bytes = configs
                 .iter()
                 .find_map(|it| configs::value(it, "max.message.bytes")?.parse().ok());
             let configs = configs.map(|it| topic_configs(&it));
@@ -129,32 +135,32 @@ impl Assess {
                 "configs",
                 configs.map_err(Failure::from),
             );
-            let records = records(source, &topic, size, largest).await;
+            let records = check_records(source, &topic, size, max_message_bytes).await;
             add(&mut report, &subject, "records", records);
         }
-        if let Err(why) = self.groups(source, &topics, &mut report).await {
-            add(&mut report, "cluster", "groups", Err(why));
+        if let Err(reason) = self.groups(source, &topics, &mut report).await {
+            add(&mut report, "cluster", "groups", Err(reason));
         }
         Ok(report)
     }
 
     async fn groups(
         &self,
-        source: &mut Remote,
+        source: &mut ClusterClient,
         topics: &[String],
         report: &mut Report,
     ) -> Result<(), Failure> {
         let with_offsets = self.selection.groups(source, topics, false).await?;
         // Other groups matter too, unless only some topics are to move.
         let includes_all_groups = !self.selection.has_topic_patterns();
-        for listed in select::list(source).await? {
-            let name = &listed.group;
+        for listing in select::list(source).await? {
+            let name = &listing.group;
             let offsets = with_offsets.get(name);
             if !self.selection.has_group(name) || (offsets.is_none() && !includes_all_groups) {
                 continue;
             }
-            let found = match (listed.kind.to_ascii_lowercase().as_str(), offsets) {
-                ("" | "classic" | "consumer", Some(Err(why))) => Err(why.clone()),
+            let findings = match (listing.kind.to_ascii_lowercase().as_str(), offsets) {
+                ("" | "classic" | "consumer", Some(Err(reason))) => Err(reason.clone()),
                 ("" | "classic", _) => {
                     Ok((Level::Pass, "the classic protocol is supported".to_owned()))
                 }
@@ -165,22 +171,22 @@ impl Assess {
                 report,
                 &format!("group {name}"),
                 "protocol",
-                found.map(|it| vec![it]),
+                findings.map(|it| vec![it]),
             );
-            if let Some(why) = offsets.and_then(long_metadata) {
-                report.add(Level::Note, format!("group {name}"), "offsets", why);
+            if let Some(reason) = offsets.and_then(long_metadata) {
+                report.add(Level::Note, format!("group {name}"), "offsets", reason);
             }
-            if listed.kind.eq_ignore_ascii_case("consumer") {
-                let set = configs::group_overrides(&mut source.client, name).await;
+            if listing.kind.eq_ignore_ascii_case("consumer") {
+                let overrides = configs::group_overrides(&mut source.client, name).await;
                 let note = |it| {
                     (
                         Level::Note,
                         format!("{it} is not copied; set it on Fencepost"),
                     )
                 };
-                let notes = set
+                let notes = overrides
                     .map_err(Failure::from)
-                    .map(|set| set.into_iter().map(note).collect());
+                    .map(|overrides| overrides.into_iter().map(note).collect());
                 add(report, &format!("group {name}"), "configs", notes);
             }
         }
@@ -192,17 +198,17 @@ impl Assess {
 fn long_metadata(group: &GroupOffsets) -> Option<String> {
     let offsets = group.iter().flat_map(BTreeMap::values);
     let longest = offsets.map(|it| it.metadata.encode_utf16().count()).max()?;
-    let ours: usize = Settings::default().get(METADATA_LIMIT).value.parse().ok()?;
-    (longest > ours).then(|| {
+    let default: usize = Settings::default().get(METADATA_LIMIT).value.parse().ok()?;
+    (longest > default).then(|| {
         format!(
             "mirror fails unless {METADATA_LIMIT} is at least {longest} on Fencepost, whose \
-             default is {ours}"
+             default is {default}"
         )
     })
 }
 
 /// Whether Fencepost has the assignor of a consumer group.
-async fn assignor(source: &mut Remote, group: &str) -> Result<(Level, String), Failure> {
+async fn assignor(source: &mut ClusterClient, group: &str) -> Result<(Level, String), Failure> {
     let described = source.with_retries(async |it| groups::describe(it, group).await);
     Ok(match described.await?.protocol_data.as_str() {
         "" | "uniform" | "range" => (Level::Pass, "the consumer protocol is supported".to_owned()),
@@ -215,9 +221,12 @@ async fn assignor(source: &mut Remote, group: &str) -> Result<(Level, String), F
 
 fn replication(cluster: &Cluster) -> Vec<(Level, String)> {
     let counts = cluster.partitions.values().map(|it| it.replicas.len());
-    let most = counts.max().filter(|count| *count > 1);
-    let why = |count| format!("{count} replicas become one; Fencepost relies on its storage");
-    most.iter().map(|count| (Level::Note, why(count))).collect()
+    let max_replicas = counts.max().filter(|count| *count > 1);
+    let reason = |count| format!("{count} replicas become one; Fencepost relies on its storage");
+    max_replicas
+        .iter()
+        .map(|count| (Level::Note, reason(count)))
+        .collect()
 }
 
 async fn acls(client: &mut Client) -> Findings {
@@ -259,17 +268,17 @@ async fn quotas(client: &mut Client) -> Findings {
 
 fn broker_configs(source: &ConfigMap) -> Vec<(Level, String)> {
     let differing = BROKER_KEYS.into_iter().filter_map(|key| {
-        let ours = Settings::default().get(key).value;
-        let why = match configs::value(source, key) {
-            Some(value) if value == ours => return None,
+        let default = Settings::default().get(key).value;
+        let reason = match configs::value(source, key) {
+            Some(value) if value == default => return None,
             Some(value) => {
-                format!("{key} is {value}; set it on Fencepost, whose default is {ours}")
+                format!("{key} is {value}; set it on Fencepost, whose default is {default}")
             }
             // Older brokers do not have the consumer protocol.
             None if key.starts_with("group.consumer.") => return None,
-            None => format!("{key} is not reported; Fencepost's default is {ours}"),
+            None => format!("{key} is not reported; Fencepost's default is {default}"),
         };
-        Some((Level::Note, why))
+        Some((Level::Note, reason))
     });
     or_pass(differing.collect(), "timeouts and defaults are the same")
 }
@@ -277,7 +286,7 @@ fn broker_configs(source: &ConfigMap) -> Vec<(Level, String)> {
 fn topic_configs(source: &ConfigMap) -> Vec<(Level, String)> {
     let portable = portable(source);
     // `Use::Fixed` marks a config that Fencepost accepts but ignores.
-    let without_effect = portable.kept.iter().filter(|(key, value)| {
+    let without_effect = portable.configs.iter().filter(|(key, value)| {
         keys::find(key).is_some_and(|it| matches!(it.usage, Use::Fixed(_)) && it.default != *value)
     });
     let reasons = without_effect
@@ -286,22 +295,25 @@ fn topic_configs(source: &ConfigMap) -> Vec<(Level, String)> {
             portable
                 .skipped
                 .iter()
-                .map(|why| format!("a config is not copied: {why}")),
+                .map(|reason| format!("a config is not copied: {reason}")),
         );
-    let blockers = portable.blockers.into_iter().map(|why| (Level::Fail, why));
+    let blockers = portable
+        .blockers
+        .into_iter()
+        .map(|reason| (Level::Fail, reason));
     or_pass(
         blockers
-            .chain(reasons.map(|why| (Level::Note, why)))
+            .chain(reasons.map(|reason| (Level::Note, reason)))
             .collect(),
         "every config takes effect",
     )
 }
 
-fn or_pass(found: Vec<(Level, String)>, why: &str) -> Vec<(Level, String)> {
-    if found.is_empty() {
-        vec![(Level::Pass, why.to_owned())]
+fn or_pass(findings: Vec<(Level, String)>, reason: &str) -> Vec<(Level, String)> {
+    if findings.is_empty() {
+        vec![(Level::Pass, reason.to_owned())]
     } else {
-        found
+        findings
     }
 }
 
@@ -311,30 +323,33 @@ fn is_local(configs: &Result<ConfigMap, ClientError>) -> bool {
     configs.as_ref().is_ok_and(|it| !is_tiered(it))
 }
 
-fn total(
+fn total_size(
     sizes: &BTreeMap<String, i64>,
-    described: &BTreeMap<String, Result<ConfigMap, ClientError>>,
+    all_configs: &BTreeMap<String, Result<ConfigMap, ClientError>>,
 ) -> (Level, String) {
     let bytes: i64 = sizes.values().sum();
-    match described.values().filter(|it| !is_local(it)).count() {
+    match all_configs.values().filter(|it| !is_local(it)).count() {
         0 => {
             let topics = pluralize(sizes.len(), "topic");
             (Level::Pass, format!("{topics} with {bytes} bytes to copy"))
         }
         tiered => {
-            let why = format!(
+            let reason = format!(
                 "the size to copy is unknown: the brokers' disks hold {bytes} bytes, and {} may \
                  have more in tiered storage",
                 pluralize(tiered, "topic")
             );
-            (Level::Note, why)
+            (Level::Note, reason)
         }
     }
 }
 
 /// The bytes of each topic's leader replicas, without those in tiered storage.
-async fn sizes(source: &mut Remote, topics: &[String]) -> Result<BTreeMap<String, i64>, Failure> {
-    let mut listed = BTreeMap::new();
+async fn sizes(
+    source: &mut ClusterClient,
+    topics: &[String],
+) -> Result<BTreeMap<String, i64>, Failure> {
+    let mut replica_sizes = BTreeMap::new();
     for (id, address) in &source.cluster.brokers {
         let request = DescribeLogDirsRequest::default().with_topics(None);
         let response = source.client.call(Some(address), |_| request).await?;
@@ -342,15 +357,19 @@ async fn sizes(source: &mut Remote, topics: &[String]) -> Result<BTreeMap<String
             format!("DescribeLogDirs on {address}")
         })?;
         for topic in response.results.iter().flat_map(|dir| &dir.topics) {
-            for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
-                let topic_partition = (topic.name.to_string(), it.partition_index);
-                listed.insert((*id, topic_partition), it.partition_size);
+            for partition in topic
+                .partitions
+                .iter()
+                .filter(|partition| !partition.is_future_key)
+            {
+                let topic_partition = (topic.name.to_string(), partition.partition_index);
+                replica_sizes.insert((*id, topic_partition), partition.partition_size);
             }
         }
     }
     let size = |(topic_partition, metadata): (&PartitionId, &PartitionMetadata)| {
         // Older brokers respond to a client without permission with an empty list.
-        listed.get(&(metadata.leader, topic_partition.clone())).ok_or_else(|| {
+        replica_sizes.get(&(metadata.leader, topic_partition.clone())).ok_or_else(|| {
             Failure::Inconclusive(format!(
                 "the size is unknown: DescribeLogDirs omits {}-{}; the client needs the Describe \
                  permission on the cluster",
@@ -366,37 +385,39 @@ async fn sizes(source: &mut Remote, topics: &[String]) -> Result<BTreeMap<String
 }
 
 /// Checks for open transactions, and checks the format and size of each partition's first batch.
-async fn records(
-    source: &mut Remote,
+async fn check_records(
+    source: &mut ClusterClient,
     topic: &String,
     size: Option<i64>,
-    largest: Option<usize>,
+    max_message_bytes: Option<usize>,
 ) -> Findings {
     let code = source.cluster.topics.get(topic).map_or(0, |it| it.code);
     check(code, || format!("topic {topic}"))?;
     let topic_partitions: Vec<PartitionId> = source.cluster.partition_ids([topic]);
-    let mut found = Vec::new();
-    if let Some(bytes) = largest.filter(|it| *it > PORTABLE_BATCH_LEN_MAX) {
-        let why = format!("max.message.bytes is {bytes}, so mirror may fail: {BATCH_LIMITS}");
-        found.push((Level::Note, why));
+    let mut findings = Vec::new();
+    if let Some(bytes) = max_message_bytes.filter(|it| *it > PORTABLE_BATCH_LEN_MAX) {
+        let reason = format!("max.message.bytes is {bytes}, so mirror may fail: {BATCH_LIMITS}");
+        findings.push((Level::Note, reason));
     }
     for (topic_partition, bounds) in all(source.bounds(&topic_partitions).await)? {
         let partition = topic_partition.1;
         if bounds.stable < bounds.end {
-            let why = format!(
+            let reason = format!(
                 "partition {partition} has an open transaction from offset {}; it must end \
                  before the cut-over",
                 bounds.stable
             );
-            found.push((Level::Note, why));
+            findings.push((Level::Note, reason));
         }
         let first = first_batches(source, &topic_partition, bounds).await;
         let is_unreadable = first.is_err();
         let finding = first.map_or_else(
-            |why| Some((Level::Unknown, format!("was not read: {why}"))),
+            |reason| Some((Level::Unknown, format!("was not read: {reason}"))),
             check_first_batch,
         );
-        found.extend(finding.map(|(level, why)| (level, format!("partition {partition} {why}"))));
+        findings.extend(
+            finding.map(|(level, reason)| (level, format!("partition {partition} {reason}"))),
+        );
         if is_unreadable {
             // Each further partition might also wait for the full timeout.
             break;
@@ -407,14 +428,14 @@ async fn records(
     });
     let partitions = pluralize(topic_partitions.len(), "partition");
     Ok(or_pass(
-        found,
+        findings,
         &format!("{partitions} {size} can be mirrored"),
     ))
 }
 
 /// The start of a partition's log; empty only if the log is.
 async fn first_batches(
-    source: &mut Remote,
+    source: &mut ClusterClient,
     topic_partition: &PartitionId,
     mut bounds: Bounds,
 ) -> Result<Bytes, Failure> {
@@ -426,8 +447,8 @@ async fn first_batches(
             return Ok(records);
         }
         if source.client.monotonic() > deadline {
-            let why = format!("the broker returns no records; {SLOW_STORAGE_HINT}");
-            return Err(Failure::Inconclusive(why));
+            let reason = format!("the broker returns no records; {SLOW_STORAGE_HINT}");
+            return Err(Failure::Inconclusive(reason));
         }
         source.client.sleep(RETRY_BACKOFF).await;
         // Retention may have moved the start.
@@ -440,7 +461,7 @@ async fn first_batches(
 fn check_first_batch(mut records: Bytes) -> Option<(Level, String)> {
     let len = match split(&mut records) {
         Ok(batch) => batch?.bytes().len(),
-        Err(why) => return Some((Level::Fail, format!("cannot be mirrored: {why}"))),
+        Err(reason) => return Some((Level::Fail, format!("cannot be mirrored: {reason}"))),
     };
     let level = if len > BATCH_LEN_MAX {
         Level::Fail

@@ -25,15 +25,15 @@ const TIMEOUT_MS: u64 = 30_000;
 /// Migration commands use exit code 4 for inconclusive results, so a timeout counts as unreachable.
 fn timeout_as_unreachable(failure: Failure) -> Failure {
     match failure {
-        Failure::TimedOut(why) => Failure::Unreachable(why),
+        Failure::TimedOut(reason) => Failure::Unreachable(reason),
         other => other,
     }
 }
 
 /// Maps the error of a check that could not be completed. Exit code 1 is reserved for findings.
-fn incomplete(failure: Failure) -> Failure {
+fn as_inconclusive(failure: Failure) -> Failure {
     match failure {
-        Failure::Rejected(why) => Failure::Inconclusive(why),
+        Failure::Rejected(reason) => Failure::Inconclusive(reason),
         other => timeout_as_unreachable(other),
     }
 }

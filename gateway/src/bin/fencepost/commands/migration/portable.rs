@@ -32,8 +32,8 @@ const LEGACY_TIMESTAMP_LIMIT: &str = "message.timestamp.difference.max.ms";
 
 /// The configs that the copy of a topic gets.
 #[derive(Debug, Default)]
-pub(super) struct Portable {
-    pub(super) kept: Configs,
+pub(super) struct PortableConfigs {
+    pub(super) configs: Configs,
     /// Why others are skipped.
     pub(super) skipped: Vec<String>,
     /// Why the topic must not be mirrored.
@@ -55,34 +55,35 @@ pub(super) fn value<'a>(source: &'a ConfigMap, key: &str) -> Option<&'a str> {
 
 /// Selects the configs to copy. Values that have an effect are copied even where the source has its
 /// default, because the target's default might delete data.
-pub(super) fn portable(source: &ConfigMap) -> Portable {
-    let mut found = Portable::default();
-    let is_wanted = |key: &&str| {
+pub(super) fn portable(source: &ConfigMap) -> PortableConfigs {
+    let mut result = PortableConfigs::default();
+    let should_copy = |key: &&str| {
         let has_effect = keys::find(key).is_some_and(|it| matches!(it.usage, keys::Use::Rules(_)));
         let is_set = source[*key].source == Source::Topic;
         let is_derived = *key == LEGACY_TIMESTAMP_LIMIT || TIMESTAMP_LIMITS.contains(key);
         // `CONFIGS` hold a topic's own mirroring state.
         (has_effect || is_set) && !is_derived && !CONFIGS.contains(key)
     };
-    let listed = source.keys().map(String::as_str).filter(is_wanted);
-    for key in listed.chain(TIMESTAMP_LIMITS) {
+    let copied_keys = source.keys().map(String::as_str).filter(should_copy);
+    for key in copied_keys.chain(TIMESTAMP_LIMITS) {
         let Some(value) = value(source, key) else {
             continue;
         };
         // Validate each config separately, as the target would.
-        let alone = Configs::from([(key.to_owned(), value.to_owned())]);
-        let mut applied = topic_config::applied(&TopicRules::default(), &alone);
-        match applied.refused.pop() {
-            None => found.kept.extend(alone),
-            Some(why) if RETENTION.contains(&key) => found.blockers.push(why),
-            Some(why) => found.skipped.push(why),
+        let single_config = Configs::from([(key.to_owned(), value.to_owned())]);
+        let mut validation = topic_config::resolve(&TopicRules::default(), &single_config);
+        match validation.refused.pop() {
+            None => result.configs.extend(single_config),
+            Some(reason) if RETENTION.contains(&key) => result.blockers.push(reason),
+            Some(reason) => result.skipped.push(reason),
         }
     }
     let missing = REQUIRED.iter().filter(|key| value(source, key).is_none());
     let missing = missing.map(|key| format!("the source does not report {key}"));
-    found.blockers.extend(missing);
-    for why in &mut found.blockers {
-        *why = format!("{why}. The target's default could delete records, so set it on the source");
+    result.blockers.extend(missing);
+    for reason in &mut result.blockers {
+        *reason =
+            format!("{reason}. The target's default could delete records, so set it on the source");
     }
-    found
+    result
 }

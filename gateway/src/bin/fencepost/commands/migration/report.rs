@@ -204,7 +204,7 @@ pub(super) fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
 
 impl Reporting {
     /// Empties the output file, so that a wrong path fails early and no old report is left.
-    pub(super) fn begin(&self) -> Result<(), Failure> {
+    pub(super) fn clear_output(&self) -> Result<(), Failure> {
         self.output
             .as_ref()
             .map_or(Ok(()), |path| write_file(path, ""))

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use gateway::client::groups::{self, Committed, GroupListing};
-use gateway::client::remote::Remote;
+use gateway::client::groups::{self, CommittedOffset, GroupListing};
+use gateway::client::remote::ClusterClient;
 use gateway::client::topics::{Cluster, PartitionId};
 use regex_automata::meta::Regex;
 
@@ -39,8 +39,8 @@ impl Patterns {
             let regex = Regex::new(part)
                 .ok()
                 .and(Regex::new(&format!(r"\A(?:{part})\z")).ok());
-            let why = || format!("{part} is not a regular expression; `.*` matches any text");
-            Ok((part.to_owned(), regex.ok_or_else(why)?))
+            let reason = || format!("{part} is not a regular expression; `.*` matches any text");
+            Ok((part.to_owned(), regex.ok_or_else(reason)?))
         };
         let parts = parts.map(str::trim).filter(|part| !part.is_empty());
         parts.map(compile).collect::<Result<_, _>>().map(Self)
@@ -66,18 +66,21 @@ impl Patterns {
 }
 
 /// A group's offsets on the selected topics.
-pub(super) type GroupOffsets = Result<BTreeMap<PartitionId, Committed>, Failure>;
+pub(super) type GroupOffsets = Result<BTreeMap<PartitionId, CommittedOffset>, Failure>;
 
 impl Selection {
     /// The topics that match now.
     pub(super) fn matching_topics(&self, cluster: &Cluster) -> Vec<String> {
-        let wanted = |name: &&String| self.topics.as_ref().is_none_or(|it| it.matches(name));
+        let is_selected = |name: &&String| self.topics.as_ref().is_none_or(|it| it.matches(name));
         let names = cluster.topics.keys().filter(|name| !name.starts_with("__"));
-        names.filter(wanted).cloned().collect()
+        names.filter(is_selected).cloned().collect()
     }
 
     /// The matching topics. Fails if a topic or group pattern matches nothing.
-    pub(super) async fn checked_topics(&self, remote: &mut Remote) -> Result<Vec<String>, Failure> {
+    pub(super) async fn checked_topics(
+        &self,
+        remote: &mut ClusterClient,
+    ) -> Result<Vec<String>, Failure> {
         let topics = self.matching_topics(&remote.cluster);
         if let Some(patterns) = &self.topics {
             patterns.check("topic", &Vec::from_iter(&topics))?;
@@ -93,7 +96,7 @@ impl Selection {
     /// The matching topics. Fails if there are none, or if a pattern matches nothing.
     pub(super) async fn required_topics(
         &self,
-        remote: &mut Remote,
+        remote: &mut ClusterClient,
     ) -> Result<Vec<String>, Failure> {
         let topics = self.checked_topics(remote).await?;
         if topics.is_empty() {
@@ -119,18 +122,19 @@ impl Selection {
     /// `require_stable` is the flag of OffsetFetch.
     pub(super) async fn groups(
         &self,
-        remote: &mut Remote,
+        remote: &mut ClusterClient,
         topics: &[String],
-        stable: bool,
+        require_stable: bool,
     ) -> Result<BTreeMap<String, GroupOffsets>, Failure> {
-        let mut found = BTreeMap::new();
-        for listed in list(remote).await? {
-            let name = listed.group.clone();
-            if !self.has_group(&name) || listed.kind.eq_ignore_ascii_case("share") {
+        let mut by_group = BTreeMap::new();
+        for listing in list(remote).await? {
+            let name = listing.group.clone();
+            if !self.has_group(&name) || listing.kind.eq_ignore_ascii_case("share") {
                 continue;
             }
-            let read =
-                remote.with_retries(async |client| groups::committed(client, &name, stable).await);
+            let read = remote.with_retries(async |client| {
+                groups::committed_offsets(client, &name, require_stable).await
+            });
             let mut offsets = read.await.map_err(Failure::from);
             match &mut offsets {
                 Ok(offsets) => offsets
@@ -139,14 +143,14 @@ impl Selection {
                 Err(_) => {}
             }
             if !offsets.as_ref().is_ok_and(BTreeMap::is_empty) {
-                found.insert(name, offsets);
+                by_group.insert(name, offsets);
             }
         }
-        Ok(found)
+        Ok(by_group)
     }
 }
 
-pub(super) async fn list(remote: &mut Remote) -> Result<Vec<GroupListing>, Failure> {
+pub(super) async fn list(remote: &mut ClusterClient) -> Result<Vec<GroupListing>, Failure> {
     let listed = remote.with_retries(async |client| groups::list(client, &[], &[]).await);
     Ok(listed.await?)
 }

@@ -25,11 +25,11 @@ pub(super) type Chunk = Result<Vec<Bytes>, String>;
 #[derive(Debug)]
 pub(super) struct Input {
     chunks: mpsc::Receiver<Chunk>,
-    shared: Arc<Shared>,
+    shared: Arc<ReaderFlags>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct ReaderFlags {
     stop: AtomicBool,
     /// Whether the reader holds data that it has not queued yet.
     has_unqueued: AtomicBool,
@@ -39,7 +39,7 @@ impl Input {
     /// Starts reading `source`. A record ends at `delimiter` or at the end of the input.
     pub(super) fn begin(env: &Env, source: Box<dyn Read + Send>, delimiter: Vec<u8>) -> Self {
         let (sender, chunks) = mpsc::channel(QUEUE_LEN);
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(ReaderFlags::default());
         let task = Box::pin(read(source, delimiter, sender, Arc::clone(&shared)));
         // Not awaited: it may be in the middle of a read that never ends.
         drop(env.runtime.spawn_io("input", task));
@@ -76,7 +76,7 @@ async fn read(
     mut source: Box<dyn Read + Send>,
     delimiter: Vec<u8>,
     sender: mpsc::Sender<Chunk>,
-    shared: Arc<Shared>,
+    shared: Arc<ReaderFlags>,
 ) {
     let mut splitter = Splitter::new(delimiter);
     let mut buffer = vec![0; READ_LEN];
@@ -112,7 +112,7 @@ struct Splitter {
     /// The bytes of the incomplete record.
     rest: BytesMut,
     /// Length of the prefix of `rest` in which no delimiter begins.
-    searched: usize,
+    searched_len: usize,
     /// The input is lines of text, and a byte order mark may still come.
     at_start: bool,
 }
@@ -123,7 +123,7 @@ impl Splitter {
             at_start: delimiter.ends_with(b"\n"),
             delimiter,
             rest: BytesMut::new(),
-            searched: 0,
+            searched_len: 0,
         }
     }
 
@@ -132,7 +132,7 @@ impl Splitter {
         self.rest.extend_from_slice(bytes);
         if self.at_start && self.rest.starts_with(BYTE_ORDER_MARK) {
             self.rest.advance(BYTE_ORDER_MARK.len());
-            (self.at_start, self.searched) = (false, 0);
+            (self.at_start, self.searched_len) = (false, 0);
         }
         self.at_start &= BYTE_ORDER_MARK.starts_with(&self.rest);
         let mut records = Vec::new();
@@ -140,7 +140,7 @@ impl Splitter {
             let mut record = self.rest.split_to(end + self.delimiter.len());
             record.truncate(end);
             records.push(record.freeze());
-            self.searched = 0;
+            self.searched_len = 0;
         }
         if self.rest.len() > RECORD_LEN_MAX {
             return Err(format!(
@@ -152,7 +152,7 @@ impl Splitter {
     }
 
     fn find(&mut self) -> Option<usize> {
-        let unsearched = self.rest.get(self.searched..)?;
+        let unsearched = self.rest.get(self.searched_len..)?;
         let found = match self.delimiter.as_slice() {
             [byte] => unsearched.iter().position(|b| b == byte),
             delimiter => unsearched
@@ -161,10 +161,10 @@ impl Splitter {
         };
         if found.is_none() {
             // The buffer may end with a partial delimiter.
-            let begun = self.delimiter.len().saturating_sub(1);
-            self.searched = self.rest.len().saturating_sub(begun);
+            let overlap = self.delimiter.len().saturating_sub(1);
+            self.searched_len = self.rest.len().saturating_sub(overlap);
         }
-        found.map(|at| at + self.searched)
+        found.map(|at| at + self.searched_len)
     }
 
     /// The last record, if the input does not end with a delimiter.

@@ -25,7 +25,7 @@ use crate::output::bytes::Delimiter;
 use crate::output::{Failure, Format, Row, check, help, or_dash, render};
 use crate::signals::Signals;
 use input::Input;
-use sender::{Acked, SendError, Sender};
+use sender::{AckedRecords, SendError, Sender};
 use session::Session;
 
 /// Batch size in bytes that triggers a send. It is below every broker's default limit.
@@ -99,7 +99,7 @@ fn header(text: &str) -> Result<Header, String> {
 /// What was written to a partition.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Written {
+struct SummaryRow {
     topic: String,
     partition: i32,
     records: u64,
@@ -107,7 +107,7 @@ struct Written {
     last_offset: Option<i64>,
 }
 
-impl Row for Written {
+impl Row for SummaryRow {
     const HEADINGS: &'static [&'static str] = &[
         "TOPIC",
         "PARTITION",
@@ -131,7 +131,7 @@ impl Produce {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         if self.format == Format::Help {
-            return help::<Written>();
+            return help::<SummaryRow>();
         }
         let signals = Signals::new()
             .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
@@ -140,25 +140,28 @@ impl Produce {
             Some(path) => {
                 let file = File::open(path);
                 let path = path.display();
-                let named = |error| Failure::Usage(format!("failed to open {path}: {error}"));
-                Box::new(file.map_err(named)?)
+                let open_error = |error| Failure::Usage(format!("failed to open {path}: {error}"));
+                Box::new(file.map_err(open_error)?)
             }
         };
         let client = &mut self.connect.client();
         let cluster = self.cluster(client).await?;
         client.add_bootstrap(cluster.brokers.values());
         let partitions = self.partitions(&cluster)?;
-        let id = self.txn.as_deref().map(|id| (id, self.txn_timeout));
-        let session = Session::begin(client, &self.topic, id).await?;
+        let transaction = self
+            .txn
+            .as_deref()
+            .map(|transaction| (transaction, self.txn_timeout));
+        let session = Session::begin(client, &self.topic, transaction).await?;
         let env = Env::real();
-        let start = env.random.next_u64();
+        let random = env.random.next_u64();
         let delimiter = self.delimiter.clone().map_or(b"\n".to_vec(), |d| d.0);
         let mut run = Run {
             sender: Sender::new(&self.topic, session, cluster),
             pending: BTreeMap::new(),
-            sticky: usize::try_from(start % 0x7fff_ffff).unwrap_or(0),
+            sticky_index: usize::try_from(random % 0x7fff_ffff).unwrap_or(0),
             partitions,
-            number: 0,
+            record_count: 0,
             args: &self,
         };
         let mut input = Input::begin(&env, source, delimiter);
@@ -175,7 +178,7 @@ impl Produce {
             let code = cluster
                 .topics
                 .get(&self.topic)
-                .map_or(0, |named| named.code);
+                .map_or(0, |metadata| metadata.code);
             let leaders = cluster.leaders();
             if code == 0 && !leaders.is_empty() && leaders.len() == cluster.partitions.len() {
                 return Ok(cluster);
@@ -184,8 +187,8 @@ impl Produce {
                 check(code, || format!("topic {}", self.topic))?;
                 if leaders.is_empty() {
                     let topic = &self.topic;
-                    let why = format!("topic {topic}: no partition has a leader");
-                    return Err(Failure::Rejected(why));
+                    let reason = format!("topic {topic}: no partition has a leader");
+                    return Err(Failure::Rejected(reason));
                 }
                 return Ok(cluster);
             }
@@ -232,9 +235,9 @@ struct Run<'a> {
     pending: BTreeMap<i32, BatchBuilder>,
     partitions: Partitions,
     /// Selects the partition for records without a key, until the next send.
-    sticky: usize,
+    sticky_index: usize,
     /// Records read so far. Error messages identify a record by this count.
-    number: u64,
+    record_count: u64,
 }
 
 impl Run<'_> {
@@ -257,7 +260,7 @@ impl Run<'_> {
                         input.stop();
                         continue;
                     }
-                    part = input.next() => part,
+                    chunk = input.next() => chunk,
                 }
             };
             let Some(chunk) = chunk else { break };
@@ -277,7 +280,9 @@ impl Run<'_> {
     }
 
     fn reached_count(&self) -> bool {
-        self.args.count.is_some_and(|count| self.number >= count)
+        self.args
+            .count
+            .is_some_and(|count| self.record_count >= count)
     }
 
     async fn append_chunk(
@@ -287,10 +292,10 @@ impl Run<'_> {
     ) -> Result<(), RunError> {
         let lines = match chunk {
             Ok(lines) => lines,
-            Err(why) => {
+            Err(reason) => {
                 // The records before the input error are valid.
                 self.send(client).await?;
-                return Err(RunError::Input(why));
+                return Err(RunError::Input(reason));
             }
         };
         for line in lines {
@@ -321,9 +326,14 @@ impl Run<'_> {
         if full || total > PENDING_LEN {
             self.send(client).await?;
         }
-        self.number += 1;
+        self.record_count += 1;
         let batch = self.pending.entry(partition).or_default();
-        batch.push(self.number, client.now_ms(), (key, value), &args.headers);
+        batch.push(
+            self.record_count,
+            client.now_ms(),
+            (key, value),
+            &args.headers,
+        );
         Ok(())
     }
 
@@ -336,8 +346,8 @@ impl Run<'_> {
             return i32::try_from(partition).unwrap_or(0);
         }
         let available = &self.partitions.available;
-        let at = self.sticky % available.len().max(1);
-        available.get(at).copied().unwrap_or(0)
+        let index = self.sticky_index % available.len().max(1);
+        available.get(index).copied().unwrap_or(0)
     }
 
     async fn send(&mut self, client: &mut Client) -> Result<(), RunError> {
@@ -345,7 +355,7 @@ impl Run<'_> {
         if pending.is_empty() {
             return Ok(());
         }
-        self.sticky = self.sticky.wrapping_add(1);
+        self.sticky_index = self.sticky_index.wrapping_add(1);
         let sent = self.sender.send(client, pending).await;
         sent.map_err(RunError::Unacked)
     }
@@ -361,7 +371,10 @@ impl Run<'_> {
                 let committed = self.sender.end(client, true).await;
                 return match committed {
                     Ok(()) => self.summary(),
-                    Err(why) => Err(with_message(&why, format!("{why}; {COMMIT_UNKNOWN_HINT}"))),
+                    Err(reason) => Err(with_message(
+                        &reason,
+                        format!("{reason}; {COMMIT_UNKNOWN_HINT}"),
+                    )),
                 };
             }
             Err(RunError::Interrupted) if self.args.txn.is_none() => return self.summary(),
@@ -370,7 +383,7 @@ impl Run<'_> {
         let acked = self.sender.total();
         let (failure, message) = match error {
             RunError::Unacked(unacked) => {
-                let written = if unacked.is_certain {
+                let written = if unacked.is_unwritten {
                     "was not written"
                 } else {
                     "may have been written"
@@ -378,12 +391,12 @@ impl Run<'_> {
                 let record = unacked.record;
                 let message = format!(
                     "{}; record {record} {written}; records acknowledged: {acked}",
-                    unacked.why
+                    unacked.reason
                 );
-                (unacked.why, message)
+                (unacked.reason, message)
             }
-            RunError::Input(why) => {
-                let message = format!("{why}; earlier records acknowledged: {acked}");
+            RunError::Input(reason) => {
+                let message = format!("{reason}; earlier records acknowledged: {acked}");
                 (Failure::Usage(String::new()), message)
             }
             RunError::Interrupted => (Failure::Rejected(String::new()), "interrupted".to_owned()),
@@ -394,8 +407,8 @@ impl Run<'_> {
         }
         let message = match self.sender.end(client, false).await {
             Ok(()) => format!("{message}; the transaction was aborted"),
-            Err(why) => {
-                format!("{message}; abort failed, leaving the transaction to time out: {why}")
+            Err(reason) => {
+                format!("{message}; abort failed, leaving the transaction to time out: {reason}")
             }
         };
         Err(with_message(&failure, message))
@@ -406,12 +419,12 @@ impl Run<'_> {
             return Ok(String::new());
         }
         let rows = self.sender.acked().iter().map(|(partition, acked)| {
-            let Acked {
+            let AckedRecords {
                 records,
                 first_offset,
                 last_offset,
             } = *acked;
-            Written {
+            SummaryRow {
                 topic: self.args.topic.clone(),
                 partition: *partition,
                 records,
@@ -419,7 +432,7 @@ impl Run<'_> {
                 last_offset,
             }
         });
-        let rows: Vec<Written> = rows.collect();
+        let rows: Vec<SummaryRow> = rows.collect();
         render(&rows, self.args.format)
     }
 }
@@ -446,8 +459,8 @@ fn split<'a>(line: &'a [u8], delimiter: &[u8]) -> (Option<&'a [u8]>, &'a [u8]) {
         .windows(delimiter.len())
         .position(|part| part == delimiter);
     match found {
-        Some(at) => {
-            let (key, rest) = line.split_at(at);
+        Some(index) => {
+            let (key, rest) = line.split_at(index);
             (Some(key), rest.get(delimiter.len()..).unwrap_or_default())
         }
         None => (None, line),

@@ -30,7 +30,7 @@ const AMBIGUOUS_ERRORS: [i16; 5] = [45, 47, 49, 59, 90];
 
 /// The acknowledged records of one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Acked {
+pub(super) struct AckedRecords {
     pub(super) records: u64,
     pub(super) first_offset: Option<i64>,
     pub(super) last_offset: Option<i64>,
@@ -39,11 +39,11 @@ pub(super) struct Acked {
 /// A failed send, and how far it got.
 #[derive(Debug)]
 pub(crate) struct SendError {
-    pub(crate) why: Failure,
+    pub(crate) reason: Failure,
     /// The position in the input of the first record that was not acknowledged.
     pub(super) record: u64,
     /// Whether that record is known not to have been written.
-    pub(super) is_certain: bool,
+    pub(super) is_unwritten: bool,
 }
 
 /// Sends batches to the partition leaders of one topic.
@@ -53,7 +53,7 @@ pub(crate) struct Sender {
     pub(crate) session: Session,
     leaders: Leaders,
     sequences: BTreeMap<i32, Sequence>,
-    acked: BTreeMap<i32, Acked>,
+    acked: BTreeMap<i32, AckedRecords>,
     total: u64,
 }
 
@@ -77,7 +77,7 @@ impl Sender {
     }
 
     /// What was acknowledged so far, by partition.
-    pub(super) fn acked(&self) -> &BTreeMap<i32, Acked> {
+    pub(super) fn acked(&self) -> &BTreeMap<i32, AckedRecords> {
         &self.acked
     }
 
@@ -97,15 +97,18 @@ impl Sender {
         client: &mut Client,
         batches: BTreeMap<i32, BatchBuilder>,
     ) -> Result<(), SendError> {
-        let firsts = batches.values().map(|batch| batch.first);
+        let firsts = batches.values().map(|batch| batch.first_record);
         let first = firsts.min().unwrap_or_default();
-        let unsent = |why| SendError {
-            why,
+        let unsent = |reason| SendError {
+            reason,
             record: first,
-            is_certain: true,
+            is_unwritten: true,
         };
         let partitions = batches.keys().copied();
-        self.session.add(client, partitions).await.map_err(unsent)?;
+        self.session
+            .add_partitions(client, partitions)
+            .await
+            .map_err(unsent)?;
         let batches = batches.into_iter();
         let mut queues: BTreeMap<i32, VecDeque<BatchBuilder>> = batches
             .map(|(partition, batch)| (partition, VecDeque::from([batch])))
@@ -114,22 +117,22 @@ impl Sender {
         // Whether any attempt had an unknown outcome.
         let mut maybe_written = false;
         while !queues.is_empty() {
-            let tried = self
+            let result = self
                 .send_once(client, &mut queues, &mut maybe_written)
                 .await;
-            let why = match tried {
+            let reason = match result {
                 Ok(None) => {
                     timer = RetryTimer::start(client);
                     continue;
                 }
-                Ok(Some(why)) => why,
+                Ok(Some(reason)) => reason,
                 Err(unacked) => return Err(unacked),
             };
             if timer.is_expired(client) {
                 return Err(SendError {
-                    why,
+                    reason,
                     record: first_unacked(&queues),
-                    is_certain: !maybe_written,
+                    is_unwritten: !maybe_written,
                 });
             }
             self.leaders.prepare_retry(client).await;
@@ -146,7 +149,7 @@ impl Sender {
     ) -> Result<Option<Failure>, SendError> {
         let tps: Vec<_> = queues.keys().map(|it| (self.topic.clone(), *it)).collect();
         let mut routes = self.leaders.route(&tps, |_| ());
-        let mut retry_error = routes.leaderless.pop().map(|(_, why)| why.into());
+        let mut retry_error = routes.leaderless.pop().map(|(_, reason)| reason.into());
         for (((), leader), tps) in routes.requests {
             let produce = Produce {
                 acks: ACKS_ALL,
@@ -162,13 +165,13 @@ impl Sender {
                     retry_error = Some(failure);
                     continue;
                 }
-                Err(why) => {
+                Err(reason) => {
                     let record = first_unacked(queues);
-                    let is_certain = !*maybe_written;
+                    let is_unwritten = !*maybe_written;
                     return Err(SendError {
-                        why,
+                        reason,
                         record,
-                        is_certain,
+                        is_unwritten,
                     });
                 }
             };
@@ -183,18 +186,18 @@ impl Sender {
             }
             for (_, index) in tps {
                 if !results.iter().any(|(tp, _)| tp.1 == *index) {
-                    let (topic, why) = (&self.topic, "is missing from the Produce response");
+                    let (topic, reason) = (&self.topic, "is missing from the Produce response");
                     *maybe_written = true;
-                    retry_error = Some(Failure::Unreachable(format!("{topic}-{index} {why}")));
+                    retry_error = Some(Failure::Unreachable(format!("{topic}-{index} {reason}")));
                 }
             }
             queues.retain(|_, queue| !queue.is_empty());
             if let Some(rejection) = rejection {
-                let others = queues.values().flatten().map(|batch| batch.first);
+                let others = queues.values().flatten().map(|batch| batch.first_record);
                 let record = others.min().unwrap_or(u64::MAX).min(rejection.record);
                 return Err(SendError {
                     record,
-                    is_certain: rejection.is_certain && !*maybe_written,
+                    is_unwritten: rejection.is_unwritten && !*maybe_written,
                     ..rejection
                 });
             }
@@ -242,17 +245,17 @@ impl Sender {
             return Ok(BatchOutcome::Acked);
         }
         if code == MESSAGE_TOO_LARGE
-            && let Some((one, two)) = batch.halves(self.session.producer)
+            && let Some((first_half, second_half)) = batch.halves(self.session.producer)
         {
             queue.pop_front();
-            queue.push_front(two);
-            queue.push_front(one);
+            queue.push_front(second_half);
+            queue.push_front(first_half);
             return Ok(BatchOutcome::Split);
         }
         let topic = &self.topic;
         let message = result.error_message.as_ref();
         let checked = check_with_message(code, message, || match rejected_record(result) {
-            Some(at) => format!("{topic}-{index}, record {}", batch.first + at),
+            Some(position) => format!("{topic}-{index}, record {}", batch.first_record + position),
             None => format!("{topic}-{index}"),
         });
         let Err(failure) = checked else {
@@ -264,9 +267,9 @@ impl Sender {
             return Ok(BatchOutcome::Retry(failure));
         }
         Err(SendError {
-            record: batch.first,
-            why: failure,
-            is_certain: !*maybe_written && !AMBIGUOUS_ERRORS.contains(&code),
+            record: batch.first_record,
+            reason: failure,
+            is_unwritten: !*maybe_written && !AMBIGUOUS_ERRORS.contains(&code),
         })
     }
 
@@ -292,5 +295,8 @@ fn rejected_record(result: &PartitionProduceResponse) -> Option<u64> {
 
 fn first_unacked(queues: &BTreeMap<i32, VecDeque<BatchBuilder>>) -> u64 {
     let batches = queues.values().flatten();
-    batches.map(|batch| batch.first).min().unwrap_or_default()
+    batches
+        .map(|batch| batch.first_record)
+        .min()
+        .unwrap_or_default()
 }

@@ -28,7 +28,7 @@ pub(crate) struct Session {
     pub(crate) transactional_id: Option<String>,
     topic: String,
     /// Partitions added to the transaction.
-    added: BTreeSet<i32>,
+    txn_partitions: BTreeSet<i32>,
 }
 
 impl Session {
@@ -64,12 +64,12 @@ impl Session {
             },
             transactional_id: transaction.map(|(id, _)| id.to_owned()),
             topic: topic.to_owned(),
-            added: BTreeSet::new(),
+            txn_partitions: BTreeSet::new(),
         })
     }
 
     /// Puts partitions into the transaction, if there is one and they are not in it yet.
-    pub(crate) async fn add(
+    pub(crate) async fn add_partitions(
         &mut self,
         client: &mut Client,
         partitions: impl IntoIterator<Item = i32>,
@@ -77,7 +77,9 @@ impl Session {
         let Some(id) = &self.transactional_id else {
             return Ok(());
         };
-        let new = partitions.into_iter().filter(|p| !self.added.contains(p));
+        let new = partitions
+            .into_iter()
+            .filter(|p| !self.txn_partitions.contains(p));
         let new: Vec<i32> = new.collect();
         if new.is_empty() {
             return Ok(());
@@ -102,7 +104,7 @@ impl Session {
         check(code(&response), || {
             format!("failed to add partitions to transaction {id}")
         })?;
-        self.added.extend(new);
+        self.txn_partitions.extend(new);
         Ok(())
     }
 
@@ -111,7 +113,7 @@ impl Session {
         let Some(id) = &self.transactional_id else {
             return Ok(());
         };
-        if std::mem::take(&mut self.added).is_empty() {
+        if std::mem::take(&mut self.txn_partitions).is_empty() {
             return Ok(());
         }
         let build = |_| {
@@ -133,14 +135,16 @@ impl Session {
 async fn call_with_retries<R: Request>(
     client: &mut Client,
     id: &str,
-    max: i16,
+    max_version: i16,
     build: impl Fn(i16) -> R,
     code: impl Fn(&R::Response) -> i16,
 ) -> Result<R::Response, Failure> {
     let deadline = client.monotonic() + client.retry_timeout();
     loop {
         let key = CoordinatorKey::Transaction(id);
-        let response = client.call_coordinator_upto(key, max, &build, &code).await;
+        let response = client
+            .call_coordinator_with_max_version(key, max_version, &build, &code)
+            .await;
         match response {
             Err(failure) if failure.is_connection_error() && client.monotonic() < deadline => {
                 client.sleep(RETRY_BACKOFF).await;

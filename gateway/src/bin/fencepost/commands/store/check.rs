@@ -15,7 +15,7 @@ use store_adapter::remote::RECOVERY_ADVICE;
 use store_adapter::runtime::Env;
 
 use super::shard::Shard;
-use super::{OpenedStore, failed, partition_files};
+use super::{OpenedStore, partition_files, to_failure};
 use crate::output::{Failure, Format, document};
 
 #[derive(Debug, Clone, Args)]
@@ -36,19 +36,19 @@ struct Outcome {
     bytes: u64,
     logs: usize,
     deep: bool,
-    findings: Vec<Found>,
+    findings: Vec<FindingRow>,
 }
 
 #[derive(Debug, Serialize)]
-struct Found {
+struct FindingRow {
     path: String,
     what: String,
 }
 
 impl Outcome {
     fn document(&self, format: Format) -> Result<String, Failure> {
-        let shown = serde_json::to_value(self).map_err(|error| failed(&error))?;
-        document(&shown, format)
+        let json = serde_json::to_value(self).map_err(|error| to_failure(&error))?;
+        document(&json, format)
     }
 }
 
@@ -59,29 +59,32 @@ impl Check {
         (self.format == Format::Help).then(|| outcome.document(self.format))
     }
 
-    pub(super) async fn run(self, env: &Env, opened: &OpenedStore) -> Result<String, Failure> {
-        let mut findings = if opened.live {
+    pub(super) async fn run(self, env: &Env, store: &OpenedStore) -> Result<String, Failure> {
+        let mut findings = if store.live {
             Vec::new()
         } else {
-            audit_findings(env, opened).await
+            audit_findings(env, store).await
         };
-        let reported: BTreeSet<String> = findings.iter().map(|one| one.path.clone()).collect();
-        findings.extend(unusable_shards(opened));
+        let reported: BTreeSet<String> = findings
+            .iter()
+            .map(|finding| finding.path.clone())
+            .collect();
+        findings.extend(unusable_shards(store));
         let mut outcome = Outcome {
-            shards: opened.shards.len() + opened.failed_shards.len(),
+            shards: store.shards.len() + store.failed_shards.len(),
             deep: self.deep,
             ..Outcome::default()
         };
-        for shard in &opened.shards {
+        for shard in &store.shards {
             outcome.files += shard.files().len();
             outcome.bytes += shard.bytes();
             outcome.logs += shard.logs().len();
             findings.extend(shard.check(self.deep).await);
         }
-        let partition_findings = partition_files::findings(opened).await.into_iter();
-        findings.extend(partition_findings.filter(|one| !reported.contains(&one.path)));
+        let partition_findings = partition_files::findings(store).await.into_iter();
+        findings.extend(partition_findings.filter(|finding| !reported.contains(&finding.path)));
         let findings = findings.into_iter();
-        let findings = findings.map(|Finding { path, what }| Found { path, what });
+        let findings = findings.map(|Finding { path, what }| FindingRow { path, what });
         outcome.findings = findings.collect();
         let text = match self.format {
             Format::Json | Format::Jsonl | Format::Yaml | Format::Help => {
@@ -92,7 +95,7 @@ impl Check {
                     files, bytes, logs, ..
                 } = outcome;
                 let mut text = format!("{files} files, {bytes} bytes, {logs} logs");
-                let mut layouts = opened.shards.iter().map(Shard::layout);
+                let mut layouts = store.shards.iter().map(Shard::layout);
                 text.push_str(if !self.deep {
                     "\n"
                 } else if layouts.any(|layout| layout != "journal") {
@@ -101,15 +104,15 @@ impl Check {
                     ", every byte read\n"
                 });
                 if outcome.findings.is_empty() {
-                    text.push_str(if opened.live {
+                    text.push_str(if store.live {
                         "no problems found in the store; --live checks no other files\n"
                     } else {
                         "no problems found\n"
                     });
                 }
-                for one in &outcome.findings {
+                for finding in &outcome.findings {
                     // Writing to a string does not fail.
-                    writeln!(text, "{}: {}", one.path, one.what).unwrap_or_default();
+                    writeln!(text, "{}: {}", finding.path, finding.what).unwrap_or_default();
                 }
                 text
             }
@@ -127,34 +130,37 @@ impl Check {
 
 /// The shards that a broker would leave offline: those that fail to open, and those on a server
 /// that are older or newer than the data directory.
-fn unusable_shards(opened: &OpenedStore) -> impl Iterator<Item = Finding> {
-    let advised = |(shard, why): &(ShardId, String)| {
+fn unusable_shards(store: &OpenedStore) -> impl Iterator<Item = Finding> {
+    let with_advice = |(shard, reason): &(ShardId, String)| {
         (
             format!("shard {}", shard.0),
-            format!("{why}; {RECOVERY_ADVICE}"),
+            format!("{reason}; {RECOVERY_ADVICE}"),
         )
     };
-    let disagreements = opened.disagreements.iter().map(advised);
-    let all = opened.failed_shards.iter().cloned().chain(disagreements);
+    let mismatches = store.mismatched_shards.iter().map(with_advice);
+    let all = store.failed_shards.iter().cloned().chain(mismatches);
     all.map(|(path, what)| Finding { path, what })
 }
 
 /// Finds the corrupt files that a broker would report at startup or later.
-async fn audit_findings(env: &Env, opened: &OpenedStore) -> Vec<Finding> {
-    let Audit { damage, errors } = audit(env, &opened.volume, Arc::new(ProcHost)).await;
-    let damage = damage.into_iter().map(|one| Finding {
-        path: one.path,
-        what: one.why,
+async fn audit_findings(env: &Env, store: &OpenedStore) -> Vec<Finding> {
+    let Audit {
+        damage: corrupt_files,
+        errors,
+    } = audit(env, &store.volume, Arc::new(ProcHost)).await;
+    let corrupt_files = corrupt_files.into_iter().map(|finding| Finding {
+        path: finding.path,
+        what: finding.why,
     });
     let errors = errors.into_iter().map(|error| match error {
-        AuditError::Start(StartError::Damaged { path, why }) => Finding {
+        AuditError::Start(StartError::Damaged { path, why: reason }) => Finding {
             path,
-            what: format!("{why}; this prevents the broker from starting"),
+            what: format!("{reason}; this prevents the broker from starting"),
         },
         other => Finding {
             path: "__cluster".to_owned(),
             what: other.to_string(),
         },
     });
-    damage.chain(errors).collect()
+    corrupt_files.chain(errors).collect()
 }

@@ -6,7 +6,7 @@ use coordinator::volume::layout::StateFile;
 use serde_json::{Value, json};
 use store_adapter::offline::OfflineLog;
 
-use super::holes::Holes;
+use super::holes::UnreadableRanges;
 use super::shard::Shard;
 use super::{LogRange, OpenedStore, json, print};
 use crate::output::Failure;
@@ -28,28 +28,28 @@ pub(super) struct Dump {
 impl Dump {
     /// Prints one JSON object per line: shards with their files, then logs with their batches. If
     /// parts of a topic are unreadable, lists them at the end and fails.
-    pub(super) async fn run(self, opened: &OpenedStore) -> Result<String, Failure> {
+    pub(super) async fn run(self, store: &OpenedStore) -> Result<String, Failure> {
         let Some(topic) = &self.topic else {
-            for (path, why) in &opened.failed_shards {
-                print(&json!({ "shard": path, "refused": why }))?;
+            for (path, reason) in &store.failed_shards {
+                print(&json!({ "shard": path, "refused": reason }))?;
             }
-            for shard in &opened.shards {
-                print(&files(shard))?;
-                for found in shard.logs() {
-                    if !print(&log(opened, shard, found).await)? {
+            for shard in &store.shards {
+                print(&shard_json(shard))?;
+                for log in shard.logs() {
+                    if !print(&log_json(store, shard, log).await)? {
                         return Ok(String::new());
                     }
                 }
             }
             return Ok(String::new());
         };
-        let mut holes = Holes::default();
-        for (shard, found) in opened.topic(topic, &self.part)? {
-            print(&log(opened, shard, found).await)?;
-            let range = self.part.offsets(found);
+        let mut unreadable = UnreadableRanges::default();
+        for (shard, log) in store.topic(topic, &self.part)? {
+            print(&log_json(store, shard, log).await)?;
+            let range = self.part.offsets(log);
             let mut next = range.start;
             while next < range.end {
-                let batches = holes.batches((shard, found), next, range.end).await;
+                let batches = unreadable.batches((shard, log), next, range.end).await;
                 let Some(last) = batches.last() else { break };
                 next = last.last_offset.saturating_add(1);
                 for stored in batches.iter().filter(|batch| batch.base_offset < range.end) {
@@ -58,14 +58,14 @@ impl Dump {
                     }
                 }
             }
-            holes.check_tail(found, range.end);
+            unreadable.check_tail(log, range.end);
         }
-        holes.fail_if_any(opened)?;
+        unreadable.fail_if_any(store)?;
         Ok(String::new())
     }
 }
 
-fn files(shard: &Shard) -> Value {
+fn shard_json(shard: &Shard) -> Value {
     let files = shard.files().into_iter().map(|file| {
         json!({
             "path": file.path,
@@ -81,8 +81,8 @@ fn files(shard: &Shard) -> Value {
     json!({ "shard": shard.id().0, "layout": shard.layout(), "files": files })
 }
 
-async fn log(opened: &OpenedStore, shard: &Shard, found: &OfflineLog) -> Value {
-    let segments = shard.segments(found.id).into_iter();
+async fn log_json(store: &OpenedStore, shard: &Shard, log: &OfflineLog) -> Value {
+    let segments = shard.segments(log.id).into_iter();
     let segments = segments.map(|(path, base, last, bytes, max_timestamp)| {
         json!({
             "path": path,
@@ -93,30 +93,30 @@ async fn log(opened: &OpenedStore, shard: &Shard, found: &OfflineLog) -> Value {
         })
     });
     json!({
-        "topic": found.name,
-        "topicId": found.id.topic,
-        "partition": found.id.partition,
+        "topic": log.name,
+        "topicId": log.id.topic,
+        "partition": log.id.partition,
         "shard": shard.id().0,
-        "startOffset": found.bounds.start,
-        "endOffset": found.bounds.end,
-        "leaderEpoch": found.epoch.map(|epoch| epoch.0),
-        "lastBatchEpoch": found.last_epoch.map(|epoch| epoch.0),
-        "bytes": found.bytes,
-        "damaged": found.damaged.as_ref().map(ToString::to_string),
+        "startOffset": log.bounds.start,
+        "endOffset": log.bounds.end,
+        "leaderEpoch": log.epoch.map(|epoch| epoch.0),
+        "lastBatchEpoch": log.last_epoch.map(|epoch| epoch.0),
+        "bytes": log.bytes,
+        "damaged": log.damaged.as_ref().map(ToString::to_string),
         "segments": segments.collect::<Vec<_>>(),
-        "producerState": snapshot(opened, found, StateFile::ProducerState).await,
-        "txnIndex": snapshot(opened, found, StateFile::TxnIndex).await,
+        "producerState": snapshot(store, log, StateFile::ProducerState).await,
+        "txnIndex": snapshot(store, log, StateFile::TxnIndex).await,
     })
 }
 
 /// A partition's snapshot file; null if it is missing, unreadable or not JSON.
 async fn snapshot(
-    opened: &OpenedStore,
+    store: &OpenedStore,
     log: &OfflineLog,
-    place: fn(String, u32) -> StateFile,
+    state_file: fn(String, u32) -> StateFile,
 ) -> Value {
-    let path = place(log.name.clone(), log.id.partition).path();
-    let bytes = opened.volume.read(&path, SNAPSHOT_MAX).await;
+    let path = state_file(log.name.clone(), log.id.partition).path();
+    let bytes = store.volume.read(&path, SNAPSHOT_MAX).await;
     let json = bytes
         .ok()
         .and_then(|bytes| serde_json::from_slice(&bytes).ok());

@@ -4,9 +4,9 @@
 use clap::Args;
 use store_adapter::batch::BatchHeader;
 
-use super::holes::Holes;
+use super::holes::UnreadableRanges;
 use super::txn_outcomes::{TxnOutcome, TxnOutcomes};
-use super::{LogRange, OpenedStore, failed, json, print};
+use super::{LogRange, OpenedStore, json, print, to_failure};
 use crate::output::Failure;
 
 #[derive(Debug, Clone, Args)]
@@ -24,35 +24,43 @@ pub(super) struct Export {
 impl Export {
     /// Prints each partition's records in offset order, with the outcome of their transactions.
     /// Skips unreadable ranges, then lists them at the end and fails.
-    pub(super) async fn run(self, opened: &OpenedStore) -> Result<String, Failure> {
-        let mut holes = Holes::default();
-        for (shard, log) in opened.topic(&self.topic, &self.part)? {
+    pub(super) async fn run(self, store: &OpenedStore) -> Result<String, Failure> {
+        let mut unreadable = UnreadableRanges::default();
+        for (shard, log) in store.topic(&self.topic, &self.part)? {
             let range = self.part.offsets(log);
             let mut next = range.start;
             let mut outcomes = TxnOutcomes::new(shard, log, next);
             while next < range.end {
-                let batches = holes.batches((shard, log), next, range.end).await;
+                let batches = unreadable.batches((shard, log), next, range.end).await;
                 let Some(last) = batches.last() else { break };
                 next = last.last_offset.saturating_add(1);
                 for stored in &batches {
-                    let header = BatchHeader::read(&stored.bytes).map_err(|e| failed(&e))?;
+                    let header = BatchHeader::read(&stored.bytes).map_err(|e| to_failure(&e))?;
                     if header.is_control() {
                         continue;
                     }
-                    let outcome = outcomes.of(&header).await;
+                    let outcome = outcomes.for_batch(&header).await;
                     if self.committed
                         && outcome.is_some_and(|outcome| outcome != TxnOutcome::Committed)
                     {
                         if outcome == Some(TxnOutcome::Unknown) {
-                            let why = "the outcome of the transaction is unreadable";
-                            holes.record(log, (stored.base_offset, stored.last_offset), &why);
+                            let reason = "the outcome of the transaction is unreadable";
+                            unreadable.record(
+                                log,
+                                (stored.base_offset, stored.last_offset),
+                                &reason,
+                            );
                         }
                         continue;
                     }
                     let records = match json::records(stored) {
                         Ok(records) => records,
                         Err(error) => {
-                            holes.record(log, (stored.base_offset, stored.last_offset), &error);
+                            unreadable.record(
+                                log,
+                                (stored.base_offset, stored.last_offset),
+                                &error,
+                            );
                             continue;
                         }
                     };
@@ -75,9 +83,9 @@ impl Export {
                     }
                 }
             }
-            holes.check_tail(log, range.end);
+            unreadable.check_tail(log, range.end);
         }
-        holes.fail_if_any(opened)?;
+        unreadable.fail_if_any(store)?;
         Ok(String::new())
     }
 }

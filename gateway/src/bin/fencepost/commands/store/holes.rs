@@ -13,12 +13,12 @@ const LISTED_MAX: usize = 100;
 
 /// The ranges that could not be read.
 #[derive(Debug, Default)]
-pub(super) struct Holes {
-    listed: Vec<String>,
+pub(super) struct UnreadableRanges {
+    messages: Vec<String>,
     count: usize,
 }
 
-impl Holes {
+impl UnreadableRanges {
     /// Reads the next batches of `log` in `next..end`, recording and skipping unreadable ranges.
     /// The result is empty at the end.
     pub(super) async fn batches(
@@ -48,43 +48,43 @@ impl Holes {
     pub(super) fn record(
         &mut self,
         log: &OfflineLog,
-        part: (i64, i64),
-        why: &dyn std::fmt::Display,
+        offsets: (i64, i64),
+        reason: &dyn std::fmt::Display,
     ) {
-        let (first, last) = part;
+        let (first, last) = offsets;
         let log = log_name(log);
-        self.add(format!("{log}, offsets {first} to {last}: {why}"));
+        self.add(format!("{log}, offsets {first} to {last}: {reason}"));
     }
 
     /// Records a hole if `log` is corrupt and the read reached its end: later records may be lost.
     pub(super) fn check_tail(&mut self, log: &OfflineLog, end: i64) {
-        if let Some(why) = log.damaged.as_ref().filter(|_| end >= log.bounds.end) {
-            self.add(format!("{} is corrupt: {why}", log_name(log)));
+        if let Some(reason) = log.damaged.as_ref().filter(|_| end >= log.bounds.end) {
+            self.add(format!("{} is corrupt: {reason}", log_name(log)));
         }
     }
 
     fn add(&mut self, hole: String) {
         self.count += 1;
-        if self.listed.len() < LISTED_MAX {
-            self.listed.push(hole);
+        if self.messages.len() < LISTED_MAX {
+            self.messages.push(hole);
         }
     }
 
     /// Fails if any range or shard was unreadable, so that partial output does not look complete.
-    pub(super) fn fail_if_any(self, opened: &OpenedStore) -> Result<(), Failure> {
+    pub(super) fn fail_if_any(self, store: &OpenedStore) -> Result<(), Failure> {
         if self.count == 0 {
-            return opened.check_complete();
+            return store.check_complete();
         }
-        let more = match self.count - self.listed.len() {
+        let more = match self.count - self.messages.len() {
             0 => String::new(),
             more => format!("\nand {more} more"),
         };
-        let failed_shards = match opened.check_complete() {
+        let failed_shards = match store.check_complete() {
             Ok(()) => String::new(),
-            Err(Failure::Report(why)) => format!("\n{why}"),
+            Err(Failure::Report(reason)) => format!("\n{reason}"),
             Err(other) => return Err(other),
         };
-        let listed = self.listed.join("\n");
+        let listed = self.messages.join("\n");
         Err(Failure::Report(format!(
             "skipped data that could not be read:\n{listed}{more}{failed_shards}"
         )))

@@ -10,22 +10,22 @@ use store_adapter::store::StoredBatch;
 
 use crate::output::bytes::insert_bytes;
 
-fn record(header: &BatchHeader, found: &Record<'_>) -> Value {
-    let mut shown = Map::new();
+fn record(header: &BatchHeader, decoded: &Record<'_>) -> Value {
+    let mut object = Map::new();
     let offset = header
         .base_offset
-        .saturating_add(i64::from(found.offset_delta));
-    shown.insert("offset".to_owned(), offset.into());
+        .saturating_add(i64::from(decoded.offset_delta));
+    object.insert("offset".to_owned(), offset.into());
     // With LogAppendTime (attribute bit 3), the batch's timestamp applies to all its records.
     let time = if header.attributes & 0x08 != 0 {
         header.max_timestamp
     } else {
-        found.timestamp
+        decoded.timestamp
     };
-    shown.insert("timestamp".to_owned(), time.into());
-    insert_bytes(&mut shown, "key", found.key);
-    insert_bytes(&mut shown, "value", found.value);
-    let headers = found.headers().map(|(key, value)| {
+    object.insert("timestamp".to_owned(), time.into());
+    insert_bytes(&mut object, "key", decoded.key);
+    insert_bytes(&mut object, "value", decoded.value);
+    let headers = decoded.headers().map(|(key, value)| {
         let mut header = Map::new();
         insert_bytes(&mut header, "key", Some(key));
         insert_bytes(&mut header, "value", value);
@@ -33,9 +33,9 @@ fn record(header: &BatchHeader, found: &Record<'_>) -> Value {
     });
     let headers: Vec<Value> = headers.collect();
     if !headers.is_empty() {
-        shown.insert("headers".to_owned(), headers.into());
+        object.insert("headers".to_owned(), headers.into());
     }
-    Value::Object(shown)
+    Value::Object(object)
 }
 
 /// The records of a data batch.
@@ -47,10 +47,10 @@ pub(super) fn records(stored: &StoredBatch) -> Result<Vec<Value>, String> {
     let compressed: Bytes = stored.bytes.slice(HEADER_LEN.min(stored.bytes.len())..);
     let plain =
         decompress(&header, &compressed, DECOMPRESSED_MAX).map_err(|error| error.to_string())?;
-    let found = Records::decompressed(&header, &plain).map_err(|error| error.to_string())?;
-    let shown = found.map(|found| found.map(|found| record(&header, &found)));
-    let shown: Result<Vec<Value>, _> = shown.collect();
-    shown.map_err(|error| error.to_string())
+    let decoded = Records::decompressed(&header, &plain).map_err(|error| error.to_string())?;
+    let objects = decoded.map(|decoded| decoded.map(|decoded| record(&header, &decoded)));
+    let objects: Result<Vec<Value>, _> = objects.collect();
+    objects.map_err(|error| error.to_string())
 }
 
 /// A batch; with its records if `with_records`.
@@ -58,7 +58,7 @@ pub(super) fn batch(stored: &StoredBatch, with_records: bool) -> Value {
     let Ok(header) = BatchHeader::read(&stored.bytes) else {
         return json!({ "baseOffset": stored.base_offset, "error": "invalid batch header" });
     };
-    let mut shown = json!({
+    let mut object = json!({
         "baseOffset": stored.base_offset,
         "lastOffset": stored.last_offset,
         "records": header.records_count,
@@ -74,20 +74,20 @@ pub(super) fn batch(stored: &StoredBatch, with_records: bool) -> Value {
         "baseSequence": header.base_sequence.0,
     });
     if let Some(horizon) = header.delete_horizon() {
-        shown["deleteHorizonMs"] = horizon.into();
+        object["deleteHorizonMs"] = horizon.into();
     }
     if let Some(marker) = EndTxnMarker::read(&stored.bytes).filter(|_| header.is_control()) {
         // `txnSeq` is Fencepost's extension: it numbers the transactions of a transactional ID.
-        shown["marker"] = json!({
+        object["marker"] = json!({
             "type": if marker.commit { "COMMIT" } else { "ABORT" },
             "coordinatorEpoch": marker.coordinator_epoch,
             "txnSeq": marker.txn_seq,
         });
     } else if with_records {
         match records(stored) {
-            Ok(records) => shown["content"] = records.into(),
-            Err(error) => shown["error"] = error.into(),
+            Ok(records) => object["content"] = records.into(),
+            Err(error) => object["error"] = error.into(),
         }
     }
-    shown
+    object
 }

@@ -40,7 +40,7 @@ use scratch::Scratch;
 use shard::Shard;
 
 /// How long an unparsable broker registration is watched for changes: two heartbeat intervals.
-const WATCH: Duration = Duration::from_secs(2);
+const HEARTBEAT_WAIT: Duration = Duration::from_secs(2);
 /// Maximum size of a broker registration, in bytes.
 const REGISTRATION_MAX: u64 = 1 << 20;
 
@@ -139,11 +139,11 @@ impl Store {
     /// Opens the store and runs the subcommand. Blocks its thread.
     async fn execute(self, env: &Env, scratch: &Scratch) -> Result<String, Failure> {
         let dir = data_dir_or_default(self.data_dir.clone());
-        let opened = self.open(env, &dir, scratch);
+        let store = self.open(env, &dir, scratch);
         match (self.verb.clone(), &self.url) {
-            (Verb::Check(check), _) => check.run(env, &opened.await?).await,
-            (Verb::Dump(dump), _) => dump.run(&opened.await?).await,
-            (Verb::Export(export), _) => export.run(&opened.await?).await,
+            (Verb::Check(check), _) => check.run(env, &store.await?).await,
+            (Verb::Dump(dump), _) => dump.run(&store.await?).await,
+            (Verb::Export(export), _) => export.run(&store.await?).await,
             (Verb::Recover(recover), Some(url)) if !self.live => recover.run(env, &dir, url).await,
             (Verb::Recover(_), _) => Err(Failure::Usage(
                 "recover needs --store URL, and does not take --live".to_owned(),
@@ -153,37 +153,40 @@ impl Store {
 
     async fn open(&self, env: &Env, dir: &Path, scratch: &Scratch) -> Result<OpenedStore, Failure> {
         let volume = PosixVolume::existing(dir);
-        let volume = volume.map_err(|error| failed(&error))?.into_volume();
-        let found = layouts(&volume).await.map_err(|error| failed(&error))?;
+        let volume = volume.map_err(|error| to_failure(&error))?.into_volume();
+        let shard_layouts = layouts(&volume).await.map_err(|error| to_failure(&error))?;
         let dir = dir.display();
-        if found.is_empty() && self.url.is_none() {
+        if shard_layouts.is_empty() && self.url.is_none() {
             return Err(Failure::Rejected(format!(
                 "no store found in {dir}; if its records are on a server, pass --store URL"
             )));
         }
-        if !found.is_empty() && self.url.is_some() {
+        if !shard_layouts.is_empty() && self.url.is_some() {
             return Err(Failure::Rejected(format!(
                 "{dir} keeps its records itself; omit --store"
             )));
         }
         // With `layout=kv`, a copy of the database is read. It cannot be copied while it is
         // written.
-        if found.iter().any(|(_, layout)| *layout == Layout::Kv) {
+        if shard_layouts
+            .iter()
+            .any(|(_, layout)| *layout == Layout::Kv)
+        {
             let advice = "stop it first: --live is not supported with layout=kv";
             ensure_stopped(&volume, (env, &ProcHost), advice).await?;
         } else if !self.live {
             let advice = "stop it, or pass --live to accept possibly inconsistent results";
             ensure_stopped(&volume, (env, &ProcHost), advice).await?;
         }
-        let mut opened = OpenedStore::read(volume, &found, self.live, scratch).await?;
+        let mut store = OpenedStore::read(volume, &shard_layouts, self.live, scratch).await?;
         if let Some(url) = &self.url {
-            let cluster = shard::cluster_id(&*opened.volume).await?;
-            let cluster = cluster.ok_or_else(|| failed(&format!("{dir} holds no cluster")))?;
-            let volume = Some(&opened.volume).filter(|_| !self.live);
+            let cluster = shard::cluster_id(&*store.volume).await?;
+            let cluster = cluster.ok_or_else(|| to_failure(&format!("{dir} holds no cluster")))?;
+            let volume = Some(&store.volume).filter(|_| !self.live);
             let remote = Shard::remote(env, &cluster, url, volume).await?;
-            (opened.shards, opened.disagreements) = remote;
+            (store.shards, store.mismatched_shards) = remote;
         }
-        Ok(opened)
+        Ok(store)
     }
 }
 
@@ -194,7 +197,7 @@ struct OpenedStore {
     /// Shards that can't be opened, by path, with the reason.
     failed_shards: Vec<(String, String)>,
     /// Shards on a server that are older or newer than the volume, with the reason.
-    disagreements: Vec<(ShardId, String)>,
+    mismatched_shards: Vec<(ShardId, String)>,
     /// Whether a broker may be writing to the store.
     live: bool,
 }
@@ -202,19 +205,21 @@ struct OpenedStore {
 impl OpenedStore {
     async fn read(
         volume: Arc<dyn Volume>,
-        found: &[(ShardId, Layout)],
+        shard_layouts: &[(ShardId, Layout)],
         live: bool,
         scratch: &Scratch,
     ) -> Result<Self, Failure> {
-        let kv = found.iter().any(|(_, layout)| *layout == Layout::Kv);
-        let copies = if kv {
+        let kv = shard_layouts
+            .iter()
+            .any(|(_, layout)| *layout == Layout::Kv);
+        let copy_dir = if kv {
             scratch.create()?
         } else {
             PathBuf::new()
         };
         let (mut shards, mut failed_shards) = (Vec::new(), Vec::new());
-        for (id, layout) in found {
-            match StoredShard::read(&volume, (*id, *layout), &copies).await {
+        for (id, layout) in shard_layouts {
+            match StoredShard::read(&volume, (*id, *layout), &copy_dir).await {
                 Ok(shard) => shards.push(Shard::Local(Box::new(shard))),
                 Err(error) => {
                     let path = format!("__store/shard-{}", id.0);
@@ -226,7 +231,7 @@ impl OpenedStore {
             volume,
             shards,
             failed_shards,
-            disagreements: Vec::new(),
+            mismatched_shards: Vec::new(),
             live,
         })
     }
@@ -238,7 +243,7 @@ impl OpenedStore {
         }
         let failed_shards = self.failed_shards.iter();
         let failed_shards: Vec<String> = failed_shards
-            .map(|(path, why)| format!("\n{path}: {why}"))
+            .map(|(path, reason)| format!("\n{path}: {reason}"))
             .collect();
         Err(Failure::Report(format!(
             "failed to read these shards of the store:{}",
@@ -247,19 +252,19 @@ impl OpenedStore {
     }
 
     /// The logs of a topic, in order of partitions.
-    fn topic(&self, name: &str, part: &LogRange) -> Result<Vec<(&Shard, &OfflineLog)>, Failure> {
+    fn topic(&self, name: &str, range: &LogRange) -> Result<Vec<(&Shard, &OfflineLog)>, Failure> {
         let mut logs = Vec::new();
         for shard in &self.shards {
             let of_topic = shard.logs().into_iter().filter(|log| log.name == name);
-            let wanted =
-                of_topic.filter(|log| part.partition.is_none_or(|n| n == log.id.partition));
-            logs.extend(wanted.map(|log| (shard, log)));
+            let selected =
+                of_topic.filter(|log| range.partition.is_none_or(|n| n == log.id.partition));
+            logs.extend(selected.map(|log| (shard, log)));
         }
         logs.sort_by_key(|(_, log)| (log.id.topic, log.id.partition));
         if logs.is_empty() {
             // The topic may be in a shard that failed to open.
             self.check_complete()?;
-            let partition = part
+            let partition = range
                 .partition
                 .map(|n| format!(", partition {n},"))
                 .unwrap_or_default();
@@ -279,40 +284,40 @@ async fn ensure_stopped(
 ) -> Result<(), Failure> {
     let names = match volume.list(&brokers_dir()).await {
         Err(error) if error.is_not_found() => return Ok(()),
-        names => names.map_err(|error| failed(&error))?,
+        names => names.map_err(|error| to_failure(&error))?,
     };
-    let mut torn = Vec::new();
+    let mut unparsable = Vec::new();
     for entry in names {
         let path = brokers_dir().join(&entry.name);
         let bytes = match volume.read(&path, REGISTRATION_MAX).await {
             Err(VolumeError::NotFound { .. }) => continue,
-            bytes => bytes.map_err(|error| failed(&error))?,
+            bytes => bytes.map_err(|error| to_failure(&error))?,
         };
-        let Ok(found) = decode::<Registration>(&bytes) else {
-            torn.push((path, bytes));
+        let Ok(broker) = decode::<Registration>(&bytes) else {
+            unparsable.push((path, bytes));
             continue;
         };
-        let here = found.host == host.name() && found.boot_id == host.boot_id();
-        let runs = if here {
-            host.is_running(found.pid, found.start_time)
+        let is_local = broker.host == host.name() && broker.boot_id == host.boot_id();
+        let is_running = if is_local {
+            host.is_running(broker.pid, broker.start_time)
         } else {
             // A process on another host cannot be checked, so assume that it runs.
             true
         };
-        if runs && !found.stopped {
-            let (id, pid) = (found.id.0, found.pid);
-            let host = found.host;
+        if is_running && !broker.stopped {
+            let (id, pid) = (broker.id.0, broker.pid);
+            let host = broker.host;
             return Err(Failure::Rejected(format!(
                 "broker {id} is using this store (process {pid} on {host}); {advice}"
             )));
         }
     }
-    if torn.is_empty() {
+    if unparsable.is_empty() {
         return Ok(());
     }
     // A running broker keeps rewriting its registration.
-    env.clock.sleep(WATCH).await;
-    for (path, before) in torn {
+    env.clock.sleep(HEARTBEAT_WAIT).await;
+    for (path, before) in unparsable {
         let now = volume.read(&path, REGISTRATION_MAX).await;
         if now.is_ok_and(|now| now != before) {
             return Err(Failure::Rejected(format!(
@@ -323,7 +328,7 @@ async fn ensure_stopped(
     Ok(())
 }
 
-fn failed(error: &dyn std::fmt::Display) -> Failure {
+fn to_failure(error: &dyn std::fmt::Display) -> Failure {
     Failure::Rejected(error.to_string())
 }
 
@@ -339,6 +344,6 @@ fn print(value: &serde_json::Value) -> Result<bool, Failure> {
     match writeln!(out, "{value}") {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(failed(&error)),
+        Err(error) => Err(to_failure(&error)),
     }
 }

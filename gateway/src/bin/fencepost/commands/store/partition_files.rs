@@ -17,92 +17,96 @@ use super::shard::Shard;
 use super::{OpenedStore, log_name};
 
 /// Finds corrupt files, and logs that are missing or hold less than these files record.
-pub(super) async fn findings(opened: &OpenedStore) -> Vec<Finding> {
+pub(super) async fn findings(store: &OpenedStore) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for log in opened.shards.iter().flat_map(Shard::logs) {
+    for log in store.shards.iter().flat_map(Shard::logs) {
         // On a live store, these files may be newer than the log that was read.
-        let is_comparable = !opened.live && log.damaged.is_none();
-        let place = |of: fn(String, u32) -> StateFile| of(log.name.clone(), log.id.partition);
-        let manifest = place(StateFile::Manifest);
-        match read::<Manifest>(opened, &manifest).await {
-            Ok(found) => {
-                let found = found.filter(|found| is_comparable && belongs_to(log, found.topic_id));
-                let problem = found.and_then(|found| contradiction(log, &found));
-                findings.extend(problem.map(|what| finding(&manifest, what)));
+        let is_comparable = !store.live && log.damaged.is_none();
+        let state_file =
+            |kind: fn(String, u32) -> StateFile| kind(log.name.clone(), log.id.partition);
+        let manifest = state_file(StateFile::Manifest);
+        match read::<Manifest>(store, &manifest).await {
+            Ok(file) => {
+                let file = file.filter(|file| is_comparable && belongs_to(log, file.topic_id));
+                let problem = file.and_then(|file| contradiction(log, &file));
+                findings.extend(problem.map(|detail| finding(&manifest, detail)));
             }
             Err(corrupt) => findings.push(corrupt),
         }
-        let producers = place(StateFile::ProducerState);
-        match read::<ProducerSnapshot>(opened, &producers).await {
-            Ok(found) => {
-                let found = found.filter(|found| is_comparable && belongs_to(log, found.topic_id));
-                let problem = found.and_then(|found| lost_tail(log, found.log_end_offset?));
-                findings.extend(problem.map(|what| finding(&producers, what)));
+        let producers = state_file(StateFile::ProducerState);
+        match read::<ProducerSnapshot>(store, &producers).await {
+            Ok(file) => {
+                let file = file.filter(|file| is_comparable && belongs_to(log, file.topic_id));
+                let problem = file.and_then(|file| lost_tail(log, file.log_end_offset?));
+                findings.extend(problem.map(|detail| finding(&producers, detail)));
             }
             Err(corrupt) => findings.push(corrupt),
         }
-        let txns = read::<TxnIndexSnapshot>(opened, &place(StateFile::TxnIndex)).await;
+        let txns = read::<TxnIndexSnapshot>(store, &state_file(StateFile::TxnIndex)).await;
         findings.extend(txns.err());
     }
     // A log that seems missing may be in a shard that failed to open.
-    if !opened.live && opened.failed_shards.is_empty() {
-        findings.extend(lost_logs(opened).await);
-        findings.extend(unknown_logs(opened).await);
+    if !store.live && store.failed_shards.is_empty() {
+        findings.extend(lost_logs(store).await);
+        findings.extend(unknown_logs(store).await);
     }
     findings
 }
 
 /// Finds topics on a server that the data directory lacks because it is older than the store.
-async fn unknown_logs(opened: &OpenedStore) -> Vec<Finding> {
-    let remote = opened
+async fn unknown_logs(store: &OpenedStore) -> Vec<Finding> {
+    let remote = store
         .shards
         .iter()
         .filter(|it| matches!(it, Shard::Remote { .. }));
     let logs = remote.flat_map(Shard::logs);
     let mut unknown: BTreeMap<Uuid, _> = logs.map(|log| (log.id.topic, &log.name)).collect();
-    for topic in dirs(opened, &VolumePath::root(), &mut Vec::new()).await {
-        if let Ok(Some(found)) = read::<TopicIdFile>(opened, &StateFile::TopicId(topic)).await {
-            unknown.remove(&found.topic_id);
+    for topic in dirs(store, &VolumePath::root(), &mut Vec::new()).await {
+        if let Ok(Some(file)) = read::<TopicIdFile>(store, &StateFile::TopicId(topic)).await {
+            unknown.remove(&file.topic_id);
         }
     }
     let mut findings = Vec::new();
     for (id, name) in unknown {
-        if opened
+        if store
             .volume
             .open(&StateFile::TopicDeleted(id).path())
             .await
             .is_err()
         {
-            let what = "the store has a topic that the data directory lacks; restore both from the \
-                        same backup";
-            findings.push(finding(&StateFile::TopicId(name.clone()), what.to_owned()));
+            let detail = "the store has a topic that the data directory lacks; restore both from \
+                        the same backup";
+            findings.push(finding(
+                &StateFile::TopicId(name.clone()),
+                detail.to_owned(),
+            ));
         }
     }
     findings
 }
 
 /// Finds partitions whose manifest shows durable records but whose log is missing.
-async fn lost_logs(opened: &OpenedStore) -> Vec<Finding> {
-    let logs = opened.shards.iter().flat_map(Shard::logs);
+async fn lost_logs(store: &OpenedStore) -> Vec<Finding> {
+    let logs = store.shards.iter().flat_map(Shard::logs);
     let known: BTreeSet<LogId> = logs.map(|log| log.id).collect();
     let mut findings = Vec::new();
-    for topic in dirs(opened, &VolumePath::root(), &mut findings).await {
+    for topic in dirs(store, &VolumePath::root(), &mut findings).await {
         if is_reserved(&topic) {
             continue;
         }
-        let id = match read::<TopicIdFile>(opened, &StateFile::TopicId(topic.clone())).await {
-            Ok(Some(found)) if !found.deleted => found.topic_id,
+        let id = match read::<TopicIdFile>(store, &StateFile::TopicId(topic.clone())).await {
+            Ok(Some(file)) if !file.deleted => file.topic_id,
             Ok(_) => continue,
             Err(corrupt) => {
                 findings.push(corrupt);
                 continue;
             }
         };
-        let gone = StateFile::TopicDeleted(id).path();
-        if opened.volume.open(&gone).await.is_ok() {
+        let deletion_marker = StateFile::TopicDeleted(id).path();
+        if store.volume.open(&deletion_marker).await.is_ok() {
             continue;
         }
-        for partition in dirs(opened, &topic_dir(&topic), &mut findings).await {
+        for partition in dirs(store, &topic_dir(&topic), &mut findings).await {
             let Some(partition) = partition_of(&partition) else {
                 continue;
             };
@@ -111,7 +115,7 @@ async fn lost_logs(opened: &OpenedStore) -> Vec<Finding> {
                 partition,
             };
             let manifest = StateFile::Manifest(topic.clone(), partition);
-            let recorded = match read::<Manifest>(opened, &manifest).await {
+            let recorded = match read::<Manifest>(store, &manifest).await {
                 Ok(Some(recorded)) if !known.contains(&log) => recorded,
                 // `findings` has already reported the corrupt manifests of existing logs.
                 _ => continue,
@@ -132,8 +136,8 @@ async fn lost_logs(opened: &OpenedStore) -> Vec<Finding> {
 }
 
 /// Lists the subdirectories of `dir`.
-async fn dirs(opened: &OpenedStore, dir: &VolumePath, findings: &mut Vec<Finding>) -> Vec<String> {
-    match opened.volume.list(dir).await {
+async fn dirs(store: &OpenedStore, dir: &VolumePath, findings: &mut Vec<Finding>) -> Vec<String> {
+    match store.volume.list(dir).await {
         Ok(entries) => {
             let dirs = entries.into_iter().filter(|entry| entry.is_dir);
             dirs.map(|entry| entry.name).collect()
@@ -151,22 +155,25 @@ async fn dirs(opened: &OpenedStore, dir: &VolumePath, findings: &mut Vec<Finding
 }
 
 /// Decodes a file as a broker would; `None` if it is missing or empty.
-async fn read<T: Format>(opened: &OpenedStore, place: &StateFile) -> Result<Option<T>, Finding> {
-    match opened.volume.read(&place.path(), T::LEN_MAX).await {
+async fn read<T: Format>(
+    store: &OpenedStore,
+    state_file: &StateFile,
+) -> Result<Option<T>, Finding> {
+    match store.volume.read(&state_file.path(), T::LEN_MAX).await {
         Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(finding(place, error.to_string())),
+        Err(error) => Err(finding(state_file, error.to_string())),
         // Other writers use an empty file to mean "none".
         Ok(bytes) if bytes.is_empty() => Ok(None),
         Ok(bytes) => decode(&bytes)
             .map(Some)
-            .map_err(|error| finding(place, error.to_string())),
+            .map_err(|error| finding(state_file, error.to_string())),
     }
 }
 
-fn finding(place: &StateFile, what: String) -> Finding {
+fn finding(state_file: &StateFile, detail: String) -> Finding {
     Finding {
-        path: place.path().to_string(),
-        what,
+        path: state_file.path().to_string(),
+        what: detail,
     }
 }
 

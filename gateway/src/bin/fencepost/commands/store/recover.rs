@@ -19,8 +19,8 @@ use store_adapter::runtime::Env;
 use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::{MemoryVolume, Overlay, PosixVolume, Volume};
 
-use super::shard::{Shard, cluster_id, server};
-use super::{failed, log_name};
+use super::shard::{Shard, cluster_id, parse_server};
+use super::{log_name, to_failure};
 use crate::output::{Failure, Format, Row, help, render};
 
 #[derive(Debug, Clone, Args)]
@@ -58,45 +58,49 @@ impl Recover {
 
     pub(super) async fn run(&self, env: &Env, dir: &Path, url: &str) -> Result<String, Failure> {
         let existing: Arc<dyn Volume> = if dir.exists() {
-            Arc::new(PosixVolume::existing(dir).map_err(|error| failed(&error))?)
+            Arc::new(PosixVolume::existing(dir).map_err(|error| to_failure(&error))?)
         } else {
             Arc::new(MemoryVolume::new())
         };
-        let embedded = layouts(&existing).await.map_err(|error| failed(&error))?;
-        if !embedded.is_empty() {
-            return Err(failed(&"this data directory keeps its records itself"));
+        let local_shards = layouts(&existing)
+            .await
+            .map_err(|error| to_failure(&error))?;
+        if !local_shards.is_empty() {
+            return Err(to_failure(&"this data directory keeps its records itself"));
         }
         let cluster = self.cluster(cluster_id(&*existing).await?)?;
         let run = async |volume, contents: &StoreContents| {
             let changes = recover(env, (&volume, Arc::new(ProcHost)), &cluster, contents);
-            changes.await.map_err(|error| failed(&error))
+            changes.await.map_err(|error| to_failure(&error))
         };
         // An overlay keeps all writes in memory, which gives a dry run.
         let overlay = || -> Arc<dyn Volume> { Arc::new(Overlay::new(Arc::clone(&existing))) };
         // Fail on a running broker or a corrupt file now, before the long scan or any change.
         run(overlay(), &StoreContents::default()).await?;
-        let (shards, disagreements) = Shard::remote(env, &cluster, url, Some(&existing)).await?;
-        let (mut contents, mut open) = (StoreContents::default(), Vec::new());
+        let (shards, mismatches) = Shard::remote(env, &cluster, url, Some(&existing)).await?;
+        let (mut contents, mut open_txns) = (StoreContents::default(), Vec::new());
         for shard in &shards {
             for log in shard.logs() {
-                open.extend(scan(shard, log, &mut contents).await?);
+                open_txns.extend(scan(shard, log, &mut contents).await?);
             }
         }
         let changes = if self.execute {
-            let store = server(url)?.store(env.clone(), true);
-            let store = store.map_err(|error| failed(&error))?;
+            let store = parse_server(url)?.store(env.clone(), true);
+            let store = store.map_err(|error| to_failure(&error))?;
             for shard in shards.iter().map(Shard::id) {
-                let epoch = claim(&store, shard).await.map_err(|error| failed(&error))?;
+                let epoch = fence_owner(&store, shard)
+                    .await
+                    .map_err(|error| to_failure(&error))?;
                 contents.add_shard(shard, epoch);
             }
             let volume = PosixVolume::open(dir)
-                .map_err(|error| failed(&error))?
+                .map_err(|error| to_failure(&error))?
                 .into_volume();
             let changes = run(volume.clone(), &contents).await?;
             // Brokers leave a shard offline if the volume's count of its commits differs from the
             // store's (INV-S7). Removing the counts accepts the store as it is.
             let forgotten = forget_commit_counts(&*volume).await;
-            forgotten.map_err(|error| failed(&error))?;
+            forgotten.map_err(|error| to_failure(&error))?;
             changes
         } else {
             run(overlay(), &contents).await?
@@ -106,12 +110,12 @@ impl Recover {
             name: it.name,
             what: it.what,
         });
-        let disagreements = disagreements.into_iter().map(|(shard, what)| Change {
+        let mismatches = mismatches.into_iter().map(|(shard, what)| Change {
             kind: "shard",
             name: shard.0.to_string(),
             what,
         });
-        let rows: Vec<_> = disagreements.chain(changes).chain(open).collect();
+        let rows: Vec<_> = mismatches.chain(changes).chain(open_txns).collect();
         let mut text = render(&rows, self.format)?;
         if matches!(self.format, Format::Table | Format::Wide) {
             text.push_str(if self.execute {
@@ -123,15 +127,17 @@ impl Recover {
         Ok(text)
     }
 
-    fn cluster(&self, found: Option<String>) -> Result<String, Failure> {
-        match (found, &self.cluster_id) {
-            (Some(found), Some(given)) if found != *given => Err(Failure::Usage(format!(
-                "the data directory belongs to cluster {found}, not to {given}; if a rejected \
-                 startup created it, empty it and retry"
-            ))),
-            (found, given) => found.or(given.clone()).ok_or_else(|| {
-                let why = "the data directory holds no cluster; pass the store's --cluster-id";
-                Failure::Usage(why.to_owned())
+    fn cluster(&self, stored_id: Option<String>) -> Result<String, Failure> {
+        match (stored_id, &self.cluster_id) {
+            (Some(stored_id), Some(flag_id)) if stored_id != *flag_id => {
+                Err(Failure::Usage(format!(
+                    "the data directory belongs to cluster {stored_id}, not to {flag_id}; if a \
+                 rejected startup created it, empty it and retry"
+                )))
+            }
+            (stored_id, flag_id) => stored_id.or(flag_id.clone()).ok_or_else(|| {
+                let reason = "the data directory holds no cluster; pass the store's --cluster-id";
+                Failure::Usage(reason.to_owned())
             }),
         }
     }
@@ -139,7 +145,7 @@ impl Recover {
 
 /// Fences the broker that last owned the shard, by opening it with a higher owner epoch, which is
 /// returned. The last epoch is unknown, so the guess doubles until the store accepts it.
-async fn claim(store: &dyn LogStore, shard: ShardId) -> Result<u32, StoreError> {
+async fn fence_owner(store: &dyn LogStore, shard: ShardId) -> Result<u32, StoreError> {
     let mut owner = OwnerEpoch::default();
     loop {
         let higher = owner.assignment.checked_mul(2).ok_or(StoreError::Fenced)?;
@@ -160,11 +166,11 @@ async fn scan(
 ) -> Result<Vec<Change>, Failure> {
     let (epoch, end) = (log.epoch.map_or(0, |it| it.0), log.bounds.end);
     contents.add_log((log.id, shard.id()), &log.name, epoch, end);
-    let (mut open, mut next) = (BTreeMap::new(), log.bounds.start);
+    let (mut open_txns, mut next) = (BTreeMap::new(), log.bounds.start);
     while next < end {
-        let read_failed = |why: &dyn std::fmt::Display| {
+        let read_failed = |reason: &dyn std::fmt::Display| {
             Failure::Rejected(format!(
-                "failed to read {} at offset {next}: {why}",
+                "failed to read {} at offset {next}: {reason}",
                 log_name(log)
             ))
         };
@@ -177,9 +183,9 @@ async fn scan(
             let txn_seq = header.is_transactional().then_some(txn_seq);
             contents.add_batch(id, header.producer_epoch, txn_seq);
             if marker.is_some() {
-                open.remove(&id);
+                open_txns.remove(&id);
             } else if header.is_transactional() && header.records_count > 0 {
-                open.entry(id).or_insert(header.base_offset);
+                open_txns.entry(id).or_insert(header.base_offset);
             }
         }
         let last = batches
@@ -187,7 +193,7 @@ async fn scan(
             .ok_or_else(|| read_failed(&"no batch found"))?;
         next = last.last_offset + 1;
     }
-    for id in open.keys() {
+    for id in open_txns.keys() {
         contents.add_open_transaction(*id);
     }
     let unknown = |(id, offset): (ProducerId, i64)| Change {
@@ -195,5 +201,5 @@ async fn scan(
         name: format!("{}-{}", log.name, log.id.partition),
         what: format!("outcome unknown: producer {}, start offset {offset}", id.0),
     };
-    Ok(open.into_iter().map(unknown).collect())
+    Ok(open_txns.into_iter().map(unknown).collect())
 }

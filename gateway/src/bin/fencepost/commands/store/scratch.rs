@@ -42,28 +42,28 @@ impl Scratch {
         }
         let parent = std::env::temp_dir();
         remove_stale(&parent);
-        let mut last = None;
+        let mut last_error = None;
         for n in 0..NAMES_MAX {
             let name = format!("{PREFIX}{}-{n}", std::process::id());
             let path = parent.join(name);
-            let made = fs::DirBuilder::new().mode(0o700).create(&path);
-            match made.and_then(|()| lock(&path)) {
+            let created = fs::DirBuilder::new().mode(0o700).create(&path);
+            match created.and_then(|()| lock(&path)) {
                 Ok(lock) => {
                     *state = State::Created(path.clone(), lock);
                     return Ok(path);
                 }
-                Err(error) => last = Some((path, error)),
+                Err(error) => last_error = Some((path, error)),
             }
-            let taken = last.as_ref().map(|(_, error)| error.kind());
-            if taken != Some(io::ErrorKind::AlreadyExists) {
+            let error_kind = last_error.as_ref().map(|(_, error)| error.kind());
+            if error_kind != Some(io::ErrorKind::AlreadyExists) {
                 break;
             }
         }
-        let why = last.map(|(path, error)| format!("{}: {error}", path.display()));
+        let reason = last_error.map(|(path, error)| format!("{}: {error}", path.display()));
         Err(Failure::Rejected(format!(
             "failed to create a directory for a temporary copy of the database: {}; set TMPDIR to \
              a writable directory",
-            why.unwrap_or_default()
+            reason.unwrap_or_default()
         )))
     }
 
@@ -76,8 +76,8 @@ impl Scratch {
         let mut removed = Ok(());
         for _ in 0..REMOVALS_MAX {
             removed = fs::remove_dir_all(&path);
-            let full = |error: &io::Error| error.kind() == io::ErrorKind::DirectoryNotEmpty;
-            if !removed.as_ref().is_err_and(full) {
+            let is_not_empty = |error: &io::Error| error.kind() == io::ErrorKind::DirectoryNotEmpty;
+            if !removed.as_ref().is_err_and(is_not_empty) {
                 break;
             }
         }
@@ -94,11 +94,11 @@ impl Scratch {
     reason = "it is in a local directory for temporary files"
 )]
 fn lock(dir: &Path) -> io::Result<File> {
-    let begun = dir.join("begun");
-    let file = File::create_new(&begun)?;
+    let temp_path = dir.join("begun");
+    let file = File::create_new(&temp_path)?;
     file.try_lock()?;
     // Rename after locking, so that other processes never see the lock file unlocked.
-    fs::rename(begun, dir.join(LOCK))?;
+    fs::rename(temp_path, dir.join(LOCK))?;
     Ok(file)
 }
 

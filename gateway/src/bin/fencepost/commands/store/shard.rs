@@ -8,13 +8,13 @@ use coordinator::volume::layout::StateFile;
 use gateway::config::{Config, Origin, Settings, StoreKind};
 use store_adapter::ids::{LogId, ShardId};
 use store_adapter::offline::{Finding, Layout, OfflineFile, OfflineLog, StoredShard};
-use store_adapter::remote::{Head, RemoteStore};
+use store_adapter::remote::{LogMetadata, RemoteStore};
 use store_adapter::runtime::Env;
 use store_adapter::server::Server;
-use store_adapter::store::{LogStore as _, Piece, StoreError, StoredBatch};
+use store_adapter::store::{BatchRange, LogStore as _, StoreError, StoredBatch};
 use store_adapter::volume::Volume;
 
-use super::{failed, log_name};
+use super::{log_name, to_failure};
 use crate::output::Failure;
 
 const READ_BYTES: usize = 1 << 20;
@@ -31,10 +31,12 @@ pub(super) enum Shard {
 }
 
 /// Summarizes a log on a server from its metadata and its stored ranges of batches.
-fn offline((head, parts): (Head, Vec<Piece>)) -> OfflineLog {
-    let parts = parts.iter().filter(|part| part.last >= head.bounds.start);
+fn to_offline_log((head, ranges): (LogMetadata, Vec<BatchRange>)) -> OfflineLog {
+    let ranges = ranges
+        .iter()
+        .filter(|range| range.last >= head.bounds.start);
     OfflineLog {
-        bytes: parts.map(|part| part.bytes).sum(),
+        bytes: ranges.map(|range| range.bytes).sum(),
         id: head.id,
         name: head.name,
         bounds: head.bounds,
@@ -44,7 +46,7 @@ fn offline((head, parts): (Head, Vec<Piece>)) -> OfflineLog {
     }
 }
 
-pub(super) fn server(url: &str) -> Result<Server, Failure> {
+pub(super) fn parse_server(url: &str) -> Result<Server, Failure> {
     let mut settings = Settings::default();
     settings.set("store", url, Origin::Flag("--store"));
     let config = Config::new(&settings).map_err(|error| Failure::Usage(error.to_string()))?;
@@ -63,9 +65,9 @@ pub(super) async fn cluster_id(volume: &dyn Volume) -> Result<Option<String>, Fa
         .await
     {
         Err(error) if error.is_not_found() => return Ok(None),
-        bytes => bytes.map_err(|error| failed(&error))?,
+        bytes => bytes.map_err(|error| to_failure(&error))?,
     };
-    let cluster = decode::<ClusterFile>(&bytes).map_err(|error| failed(&error))?;
+    let cluster = decode::<ClusterFile>(&bytes).map_err(|error| to_failure(&error))?;
     Ok(Some(cluster.cluster_id))
 }
 
@@ -78,24 +80,24 @@ impl Shard {
         url: &str,
         volume: Option<&Arc<dyn Volume>>,
     ) -> Result<(Vec<Self>, Vec<(ShardId, String)>), Failure> {
-        let server = server(url)?;
+        let server = parse_server(url)?;
         let store = Arc::new(
             server
                 .store(env.clone(), true)
-                .map_err(|error| failed(&error))?,
+                .map_err(|error| to_failure(&error))?,
         );
         let shards = store
             .inspect(cluster)
             .await
-            .map_err(|error| failed(&error))?;
+            .map_err(|error| to_failure(&error))?;
         let ids: Vec<ShardId> = shards.iter().map(|it| it.0).collect();
-        let disagreements = match volume {
+        let mismatches = match volume {
             Some(volume) => store.disagreements(volume, &ids).await,
             None => Ok(Vec::new()),
         };
-        let disagreements = disagreements.map_err(|error| failed(&error))?;
+        let mismatches = mismatches.map_err(|error| to_failure(&error))?;
         let shards = shards.into_iter().map(|(id, logs)| {
-            let mut logs: Vec<_> = logs.into_iter().map(offline).collect();
+            let mut logs: Vec<_> = logs.into_iter().map(to_offline_log).collect();
             logs.sort_by_key(|log| log.id);
             let (store, label) = (Arc::clone(&store), server.label());
             Self::Remote {
@@ -105,7 +107,7 @@ impl Shard {
                 logs,
             }
         });
-        Ok((shards.collect(), disagreements))
+        Ok((shards.collect(), mismatches))
     }
 
     fn local(&self) -> Option<&StoredShard> {
@@ -174,7 +176,7 @@ impl Shard {
             // Skip the stored range that holds `offset`. `pieces` lists such ranges; if that fails,
             // `parts` lists coarser ones without I/O.
             Self::Remote { store, .. } => match store.pieces(id, offset, 1).await {
-                Ok(pieces) => Some(pieces.first()?.last + 1),
+                Ok(ranges) => Some(ranges.first()?.last + 1),
                 Err(_) => Some(store.parts(id, offset)?.first()?.last + 1),
             },
         }

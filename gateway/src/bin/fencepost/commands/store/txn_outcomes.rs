@@ -62,14 +62,14 @@ impl<'a> TxnOutcomes<'a> {
     }
 
     /// The outcome of a batch's transaction; `None` if the batch is not transactional.
-    pub(super) async fn of(&mut self, header: &BatchHeader) -> Option<TxnOutcome> {
+    pub(super) async fn for_batch(&mut self, header: &BatchHeader) -> Option<TxnOutcome> {
         if !header.is_transactional() {
             return None;
         }
         loop {
             match (self.next_marker(header), self.next_unreadable(header)) {
                 // After an unreadable range, the marker may belong to a later transaction.
-                (Some((at, _)), Some(unreadable)) if unreadable < at => {
+                (Some((offset, _)), Some(unreadable)) if unreadable < offset => {
                     return Some(TxnOutcome::Unknown);
                 }
                 (Some((_, true)), _) => return Some(TxnOutcome::Committed),
@@ -86,15 +86,15 @@ impl<'a> TxnOutcomes<'a> {
     /// The producer's first scanned marker after a batch, and whether it is a commit.
     fn next_marker(&mut self, header: &BatchHeader) -> Option<(i64, bool)> {
         let markers = self.markers.get_mut(&header.producer_id)?;
-        let passed = |(at, _): &mut (i64, bool)| *at < header.base_offset;
-        while markers.pop_front_if(passed).is_some() {}
+        let is_earlier = |(offset, _): &mut (i64, bool)| *offset < header.base_offset;
+        while markers.pop_front_if(is_earlier).is_some() {}
         markers.front().copied()
     }
 
     /// The start of the first unreadable range found so far after a batch.
     fn next_unreadable(&mut self, header: &BatchHeader) -> Option<i64> {
-        let passed = |at: &mut i64| *at <= header.base_offset;
-        while self.unreadable.pop_front_if(passed).is_some() {}
+        let is_earlier = |offset: &mut i64| *offset <= header.base_offset;
+        while self.unreadable.pop_front_if(is_earlier).is_some() {}
         self.unreadable.front().copied()
     }
 

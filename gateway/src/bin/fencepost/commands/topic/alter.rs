@@ -68,7 +68,7 @@ impl Row for Alteration {
 #[derive(Debug, Clone, Copy)]
 struct Op<'a> {
     code: i8,
-    word: &'static str,
+    name: &'static str,
     key: &'a str,
     value: Option<&'a str>,
 }
@@ -77,8 +77,8 @@ impl Alter {
     pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<Alteration>, Failure> {
         if self.partitions.is_none() && self.ops().is_empty() {
             let allowed = "--partitions, --set, --delete, --append, --subtract";
-            let why = format!("nothing to alter; pass at least one of {allowed}");
-            return Err(Failure::Usage(why));
+            let reason = format!("nothing to alter; pass at least one of {allowed}");
+            return Err(Failure::Usage(reason));
         }
         let mut outcome = Outcome::new();
         for topic in &self.topics {
@@ -90,12 +90,12 @@ impl Alter {
             return Ok(outcome);
         }
         for topic in &self.topics {
-            let done = if self.dry_run {
+            let result = if self.dry_run {
                 Ok(())
             } else {
                 self.change(client, topic, false).await
             };
-            match done {
+            match result {
                 Ok(()) => outcome.succeeded.extend(self.rows(topic)),
                 Err(failure) => outcome.failures.push(failure),
             }
@@ -108,18 +108,18 @@ impl Alter {
         let delete = self.delete.iter();
         ops.extend(delete.map(|key| Op {
             code: 1,
-            word: "delete",
+            name: "delete",
             key,
             value: None,
         }));
-        for (code, word, pairs) in [
+        for (code, name, pairs) in [
             (0, "set", &self.set),
             (2, "append", &self.append),
             (3, "subtract", &self.subtract),
         ] {
             ops.extend(pairs.iter().map(|(key, value)| Op {
                 code,
-                word,
+                name,
                 key,
                 value: Some(value),
             }));
@@ -129,8 +129,8 @@ impl Alter {
 
     fn rows(&self, topic: &str) -> Vec<Alteration> {
         let configs = self.ops().into_iter().map(|op| match op.value {
-            Some(value) => format!("{} {}={value}", op.word, op.key),
-            None => format!("{} {}", op.word, op.key),
+            Some(value) => format!("{} {}={value}", op.name, op.key),
+            None => format!("{} {}", op.name, op.key),
         });
         let partitions = self.partitions.map(|count| format!("partitions {count}"));
         let changes = configs.chain(partitions);
@@ -143,13 +143,13 @@ impl Alter {
     }
 
     /// Changes configs, then the partition count. With `dry_run`, only validates the changes.
-    async fn change(&self, client: &mut Client, topic: &str, dry: bool) -> Result<(), Failure> {
+    async fn change(&self, client: &mut Client, topic: &str, dry_run: bool) -> Result<(), Failure> {
         let ops = self.ops();
         if !ops.is_empty() {
-            change_configs(client, topic, &ops, dry).await?;
+            change_configs(client, topic, &ops, dry_run).await?;
         }
         match self.partitions {
-            Some(count) => add_partitions(client, topic, count, dry).await,
+            Some(count) => add_partitions(client, topic, count, dry_run).await,
             None => Ok(()),
         }
     }
@@ -159,7 +159,7 @@ async fn change_configs(
     client: &mut Client,
     topic: &str,
     ops: &[Op<'_>],
-    dry: bool,
+    dry_run: bool,
 ) -> Result<(), Failure> {
     let configs = ops.iter().map(|op| {
         AlterableConfig::default()
@@ -173,19 +173,19 @@ async fn change_configs(
         .with_configs(configs.collect());
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![resource])
-        .with_validate_only(dry);
+        .with_validate_only(dry_run);
     let response = client.call(None, |_| request).await?;
-    let what = || format!("configs of topic {topic}");
+    let context = || format!("configs of topic {topic}");
     let result = response.responses.first();
-    let result = result.ok_or_else(|| missing_result(&what()))?;
-    check_with_message(result.error_code, result.error_message.as_ref(), what)
+    let result = result.ok_or_else(|| missing_result(&context()))?;
+    check_with_message(result.error_code, result.error_message.as_ref(), context)
 }
 
 async fn add_partitions(
     client: &mut Client,
     topic: &str,
     count: i32,
-    dry: bool,
+    dry_run: bool,
 ) -> Result<(), Failure> {
     let requested = CreatePartitionsTopic::default()
         .with_name(TopicName(str_bytes(topic)))
@@ -194,10 +194,10 @@ async fn add_partitions(
     let request = CreatePartitionsRequest::default()
         .with_topics(vec![requested])
         .with_timeout_ms(client.timeout_ms())
-        .with_validate_only(dry);
+        .with_validate_only(dry_run);
     let response = client.call(None, |_| request).await?;
-    let what = || format!("partitions of topic {topic}");
+    let context = || format!("partitions of topic {topic}");
     let result = response.results.first();
-    let result = result.ok_or_else(|| missing_result(&what()))?;
-    check_with_message(result.error_code, result.error_message.as_ref(), what)
+    let result = result.ok_or_else(|| missing_result(&context()))?;
+    check_with_message(result.error_code, result.error_message.as_ref(), context)
 }

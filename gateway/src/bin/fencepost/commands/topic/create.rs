@@ -91,9 +91,9 @@ impl Create {
             let topic = result.name.to_string();
             let already_exists = result.error_code == TOPIC_ALREADY_EXISTS && self.if_not_exists;
             let code = if already_exists { 0 } else { result.error_code };
-            let what = || format!("topic {topic}");
-            let checked = check_with_message(code, result.error_message.as_ref(), what);
-            outcome.put(checked.map(|()| Creation {
+            let context = || format!("topic {topic}");
+            let checked = check_with_message(code, result.error_message.as_ref(), context);
+            outcome.add(checked.map(|()| Creation {
                 partitions: (result.num_partitions > 0).then_some(result.num_partitions),
                 replication_factor:
                     (result.replication_factor > 0).then_some(result.replication_factor),

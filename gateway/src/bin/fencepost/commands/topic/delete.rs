@@ -26,12 +26,12 @@ pub(super) struct Delete {
 /// The result of deleting a topic.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Deleted {
+pub(super) struct DeletedTopic {
     topic: String,
     deleted: bool,
 }
 
-impl Row for Deleted {
+impl Row for DeletedTopic {
     const HEADINGS: &'static [&'static str] = &["TOPIC", "DELETED"];
 
     fn cells(&self) -> Vec<String> {
@@ -40,7 +40,7 @@ impl Row for Deleted {
 }
 
 impl Delete {
-    pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<Deleted>, Failure> {
+    pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<DeletedTopic>, Failure> {
         let names = || self.topics.iter().map(|topic| TopicName(str_bytes(topic)));
         let request = DeleteTopicsRequest::default().with_timeout_ms(client.timeout_ms());
         let build = |version| {
@@ -57,13 +57,13 @@ impl Delete {
         for result in &response.responses {
             let topic = result.name.as_ref().map(|name| name.to_string());
             let topic = topic.unwrap_or_default();
-            let is_gone = result.error_code == UNKNOWN_TOPIC_OR_PARTITION && self.if_exists;
-            let code = if is_gone { 0 } else { result.error_code };
-            let what = || format!("topic {topic}");
-            let checked = check_with_message(code, result.error_message.as_ref(), what);
-            outcome.put(checked.map(|()| Deleted {
+            let is_missing = result.error_code == UNKNOWN_TOPIC_OR_PARTITION && self.if_exists;
+            let code = if is_missing { 0 } else { result.error_code };
+            let context = || format!("topic {topic}");
+            let checked = check_with_message(code, result.error_message.as_ref(), context);
+            outcome.add(checked.map(|()| DeletedTopic {
                 topic,
-                deleted: !is_gone,
+                deleted: !is_missing,
             }));
         }
         Ok(outcome)

@@ -75,14 +75,14 @@ impl Topic {
 impl Verb {
     fn help(&self) -> Result<String, Failure> {
         match self {
-            Self::List(_) => help::<show::Listed>(),
+            Self::List(_) => help::<show::TopicListing>(),
             Self::Create(_) => help::<create::Creation>(),
-            Self::Describe(_) => help::<show::Described>(),
+            Self::Describe(_) => help::<show::TopicDescription>(),
             Self::Partitions(_) => help::<show::PartitionState>(),
             Self::Configs(_) => help::<gateway::client::configs::Config>(),
             Self::Alter(_) => help::<alter::Alteration>(),
-            Self::Delete(_) => help::<delete::Deleted>(),
-            Self::DeleteRecords(_) => help::<records::Trimmed>(),
+            Self::Delete(_) => help::<delete::DeletedTopic>(),
+            Self::DeleteRecords(_) => help::<records::DeletionRow>(),
         }
     }
 }
@@ -102,8 +102,8 @@ impl<R: Row> Outcome<R> {
         }
     }
 
-    fn put(&mut self, one: Result<R, Failure>) {
-        match one {
+    fn add(&mut self, result: Result<R, Failure>) {
+        match result {
             Ok(row) => self.succeeded.push(row),
             Err(failure) => self.failures.push(failure),
         }
@@ -115,11 +115,11 @@ impl<R: Row> Outcome<R> {
             return render(&self.succeeded, format);
         }
         let reasons: Vec<String> = self.failures.iter().map(ToString::to_string).collect();
-        let why = Failure::Rejected(reasons.join("; "));
+        let reason = Failure::Rejected(reasons.join("; "));
         if self.succeeded.is_empty() {
-            return Err(why);
+            return Err(reason);
         }
-        Err(why.with_output(render(&self.succeeded, format)?))
+        Err(reason.with_output(render(&self.succeeded, format)?))
     }
 }
 

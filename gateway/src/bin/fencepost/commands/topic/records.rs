@@ -55,8 +55,8 @@ pub(super) struct DeleteRecords {
     dry_run: bool,
 }
 
-fn before(given: &str) -> Result<i64, String> {
-    match given {
+fn before(text: &str) -> Result<i64, String> {
+    match text {
         "end" | "-1" => Ok(HIGH_WATERMARK),
         number => match number.parse() {
             Ok(offset) if offset >= 0 => Ok(offset),
@@ -68,7 +68,7 @@ fn before(given: &str) -> Result<i64, String> {
 /// A partition's log start offset before and after the deletion.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Trimmed {
+pub(super) struct DeletionRow {
     topic: String,
     partition: i32,
     log_start_offset: i64,
@@ -76,7 +76,7 @@ pub(super) struct Trimmed {
     deleted: bool,
 }
 
-impl Row for Trimmed {
+impl Row for DeletionRow {
     const HEADINGS: &'static [&'static str] = &[
         "TOPIC",
         "PARTITION",
@@ -97,22 +97,22 @@ impl Row for Trimmed {
 }
 
 impl DeleteRecords {
-    pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<Trimmed>, Failure> {
-        let (cluster, wanted) = self.wanted(client).await?;
+    pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<DeletionRow>, Failure> {
+        let (cluster, targets) = self.target_offsets(client).await?;
         let leaders = cluster.leaders();
         // Fail before any deletion if a partition is unknown or has no leader.
-        for topic_partition in wanted.keys() {
+        for topic_partition in targets.keys() {
             cluster.leader(topic_partition)?;
         }
-        let starts = offsets_at(client, &leaders, wanted.keys(), EARLIEST).await?;
-        let ends = offsets_at(client, &leaders, wanted.keys(), LATEST).await?;
+        let starts = offsets_at(client, &leaders, targets.keys(), EARLIEST).await?;
+        let ends = offsets_at(client, &leaders, targets.keys(), LATEST).await?;
         let mut outcome = Outcome::new();
-        for (topic_partition, offset) in &wanted {
-            let found = |offsets: &BTreeMap<PartitionId, Option<i64>>| {
+        for (topic_partition, offset) in &targets {
+            let lookup = |offsets: &BTreeMap<PartitionId, Option<i64>>| {
                 offsets.get(topic_partition).copied().flatten().unwrap_or(0)
             };
-            let (start, end) = (found(&starts), found(&ends));
-            let trimmed = if *offset > end {
+            let (start, end) = (lookup(&starts), lookup(&ends));
+            let result = if *offset > end {
                 let (topic, partition) = topic_partition;
                 Err(Failure::Rejected(format!(
                     "offset {offset} is past the end of {topic}-{partition}, which is at {end}"
@@ -133,7 +133,7 @@ impl DeleteRecords {
                 )
                 .await
             };
-            outcome.put(trimmed.map(|low_watermark| Trimmed {
+            outcome.add(result.map(|low_watermark| DeletionRow {
                 topic: topic_partition.0.clone(),
                 partition: topic_partition.1,
                 log_start_offset: start,
@@ -145,15 +145,15 @@ impl DeleteRecords {
     }
 
     /// The offset below which to delete records, by partition.
-    async fn wanted(
+    async fn target_offsets(
         &self,
         client: &mut Client,
     ) -> Result<(Cluster, BTreeMap<PartitionId, i64>), Failure> {
         if let Some(path) = &self.offset_json_file {
-            let wanted = read(path)?;
-            let mut topics: Vec<String> = wanted.keys().map(|(topic, _)| topic.clone()).collect();
+            let targets = read_offset_file(path)?;
+            let mut topics: Vec<String> = targets.keys().map(|(topic, _)| topic.clone()).collect();
             topics.dedup();
-            return Ok((Cluster::load_checked(client, Some(&topics)).await?, wanted));
+            return Ok((Cluster::load_checked(client, Some(&topics)).await?, targets));
         }
         let (Some(topic), Some(offset)) = (&self.topic, self.before) else {
             return Err(Failure::Usage("TOPIC and --before are required".to_owned()));
@@ -173,10 +173,10 @@ impl DeleteRecords {
             let partitions = self.partitions.iter();
             partitions.map(|p| (topic.clone(), *p)).collect()
         };
-        let wanted = topic_partitions
+        let targets = topic_partitions
             .into_iter()
             .map(|topic_partition| (topic_partition, offset));
-        Ok((cluster, wanted.collect()))
+        Ok((cluster, targets.collect()))
     }
 }
 
@@ -197,13 +197,13 @@ async fn delete(
         .with_topics(vec![topic])
         .with_timeout_ms(client.timeout_ms());
     let response = client.call(Some(leader), |_| request).await?;
-    let what = || format!("{}-{}", topic_partition.0, topic_partition.1);
+    let context = || format!("{}-{}", topic_partition.0, topic_partition.1);
     let result = response
         .topics
         .first()
         .and_then(|topic| topic.partitions.first());
-    let result = result.ok_or_else(|| missing_result(&what()))?;
-    check(result.error_code, what)?;
+    let result = result.ok_or_else(|| missing_result(&context()))?;
+    check(result.error_code, context)?;
     Ok(result.low_watermark)
 }
 
@@ -219,26 +219,26 @@ struct OffsetFileEntry {
     offset: i64,
 }
 
-fn read(path: &Path) -> Result<BTreeMap<PartitionId, i64>, Failure> {
-    let invalid = |why: &dyn std::fmt::Display| {
-        Failure::Usage(format!("--offset-json-file {}: {why}", path.display()))
+fn read_offset_file(path: &Path) -> Result<BTreeMap<PartitionId, i64>, Failure> {
+    let invalid = |reason: &dyn std::fmt::Display| {
+        Failure::Usage(format!("--offset-json-file {}: {reason}", path.display()))
     };
     let json = read_text(path, FILE_MIB_MAX).map_err(|error| invalid(&error))?;
     let file: OffsetFile = serde_json::from_str(&json).map_err(|error| invalid(&error))?;
-    let mut wanted = BTreeMap::new();
-    for one in file.partitions {
-        if one.offset < HIGH_WATERMARK {
+    let mut targets = BTreeMap::new();
+    for entry in file.partitions {
+        if entry.offset < HIGH_WATERMARK {
             return Err(invalid(&format!(
                 "invalid offset {} for {}-{}: must be non-negative, or -1 for the end",
-                one.offset, one.topic, one.partition
+                entry.offset, entry.topic, entry.partition
             )));
         }
-        let topic_partition = (one.topic, one.partition);
-        if wanted.contains_key(&topic_partition) {
+        let topic_partition = (entry.topic, entry.partition);
+        if targets.contains_key(&topic_partition) {
             let (topic, partition) = topic_partition;
             return Err(invalid(&format!("{topic}-{partition} is listed twice")));
         }
-        wanted.insert(topic_partition, one.offset);
+        targets.insert(topic_partition, entry.offset);
     }
-    Ok(wanted)
+    Ok(targets)
 }

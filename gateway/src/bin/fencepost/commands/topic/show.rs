@@ -22,7 +22,7 @@ pub(super) struct List {
 /// A topic.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Listed {
+pub(super) struct TopicListing {
     topic: String,
     partitions: usize,
     replication_factor: usize,
@@ -32,7 +32,7 @@ pub(super) struct Listed {
     error_code: i16,
 }
 
-impl Row for Listed {
+impl Row for TopicListing {
     const HEADINGS: &'static [&'static str] = &["TOPIC", "PARTITIONS", "REPLICATION-FACTOR"];
     const WIDE: &'static [&'static str] = &["TOPIC-ID", "INTERNAL", "ERROR-CODE"];
 
@@ -54,21 +54,21 @@ impl Row for Listed {
 }
 
 impl List {
-    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Listed>, Failure> {
+    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<TopicListing>, Failure> {
         let cluster = Cluster::load(client, None, false).await?;
         let topics = cluster.topics.iter();
-        let shown = topics.filter(|(_, topic)| !(self.exclude_internal && topic.is_internal));
-        Ok(shown.map(|(name, _)| listed(&cluster, name)).collect())
+        let selected = topics.filter(|(_, topic)| !(self.exclude_internal && topic.is_internal));
+        Ok(selected.map(|(name, _)| listing(&cluster, name)).collect())
     }
 }
 
-fn listed(cluster: &Cluster, name: &str) -> Listed {
+fn listing(cluster: &Cluster, name: &str) -> TopicListing {
     let topic = cluster.topics.get(name).cloned().unwrap_or_default();
     let metadata: Vec<&PartitionMetadata> = cluster
         .partitions_of(name)
         .map(|(_, metadata)| metadata)
         .collect();
-    Listed {
+    TopicListing {
         topic: name.to_owned(),
         partitions: metadata.len(),
         replication_factor: metadata
@@ -90,16 +90,16 @@ pub(super) struct Describe {
 /// A topic and its config overrides.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Described {
+pub(super) struct TopicDescription {
     #[serde(flatten)]
-    listed: Listed,
+    listed: TopicListing,
     configs: BTreeMap<String, Option<String>>,
 }
 
-impl Row for Described {
+impl Row for TopicDescription {
     const HEADINGS: &'static [&'static str] =
         &["TOPIC", "PARTITIONS", "REPLICATION-FACTOR", "CONFIGS"];
-    const WIDE: &'static [&'static str] = Listed::WIDE;
+    const WIDE: &'static [&'static str] = TopicListing::WIDE;
 
     fn cells(&self) -> Vec<String> {
         let configs = self.configs.iter();
@@ -121,19 +121,19 @@ impl Row for Described {
 }
 
 impl Describe {
-    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Described>, Failure> {
+    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<TopicDescription>, Failure> {
         let cluster = Cluster::load_checked(client, topic_filter(&self.topics)).await?;
         let topics: Vec<String> = cluster.topics.keys().cloned().collect();
-        let mut set: BTreeMap<String, BTreeMap<String, Option<String>>> = BTreeMap::new();
+        let mut overrides: BTreeMap<String, BTreeMap<String, Option<String>>> = BTreeMap::new();
         for config in configs::list_for_topics(client, &topics, false).await? {
             if config.source == Source::Topic {
-                let of_topic = set.entry(config.topic).or_default();
+                let of_topic = overrides.entry(config.topic).or_default();
                 of_topic.insert(config.key, config.value);
             }
         }
-        let rows = topics.iter().map(|name| Described {
-            listed: listed(&cluster, name),
-            configs: set.remove(name).unwrap_or_default(),
+        let rows = topics.iter().map(|name| TopicDescription {
+            listed: listing(&cluster, name),
+            configs: overrides.remove(name).unwrap_or_default(),
         });
         Ok(rows.collect())
     }
@@ -216,8 +216,8 @@ impl Partitions {
             let topic_partitions = topic_partitions.iter().copied();
             offsets.push(query_offsets(client, &leaders, topic_partitions, time, isolation).await?);
         }
-        let of = |which: usize, topic_partition: &PartitionId| {
-            let (code, offset) = offsets.get(which)?.get(topic_partition)?;
+        let offset_of = |query: usize, topic_partition: &PartitionId| {
+            let (code, offset) = offsets.get(query)?.get(topic_partition)?;
             offset.filter(|_| *code == 0)
         };
         let rows = cluster
@@ -230,9 +230,9 @@ impl Partitions {
                 leader_epoch: (metadata.leader_epoch >= 0).then_some(metadata.leader_epoch),
                 replicas: metadata.replicas.clone(),
                 isr: metadata.in_sync.clone(),
-                log_start_offset: of(0, topic_partition),
-                last_stable_offset: of(1, topic_partition),
-                high_watermark: of(2, topic_partition),
+                log_start_offset: offset_of(0, topic_partition),
+                last_stable_offset: offset_of(1, topic_partition),
+                high_watermark: offset_of(2, topic_partition),
             });
         Ok(rows.collect())
     }

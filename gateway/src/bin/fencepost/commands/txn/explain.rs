@@ -60,33 +60,38 @@ fn text(value: &Value) -> &str {
 impl Finding {
     fn lines(&self) -> Vec<String> {
         let mut lines = vec![self.summary.clone()];
-        lines.extend(self.partitions.iter().map(|it| {
-            let (topic, partition) = (text(&it["topic"]), &it["partition"]);
-            let first = it["firstOffset"]
+        lines.extend(self.partitions.iter().map(|entry| {
+            let (topic, partition) = (text(&entry["topic"]), &entry["partition"]);
+            let first = entry["firstOffset"]
                 .as_i64()
-                .max(it["lastStableOffset"].as_i64());
-            let (first, end) = (first.unwrap_or_default(), &it["highWatermark"]);
+                .max(entry["lastStableOffset"].as_i64());
+            let (first, end) = (first.unwrap_or_default(), &entry["highWatermark"]);
             format!("  partition {topic}-{partition}: from offset {first} to {end}")
         }));
-        lines.extend(self.groups.iter().map(|it| {
-            let staged = if it["staged"] == true {
+        lines.extend(self.groups.iter().map(|entry| {
+            let staged = if entry["staged"] == true {
                 ", offsets staged"
             } else {
                 ""
             };
             format!(
                 "  group {}: {} held back{staged}",
-                text(&it["group"]),
-                it["heldBack"]
+                text(&entry["group"]),
+                entry["heldBack"]
             )
         }));
         for remedy in &self.remedies {
             lines.push(format!("  - {}", text(&remedy["text"])));
-            let how = match remedy["command"].as_str() {
+            let action = match remedy["command"].as_str() {
                 Some(command) => [Some(command), None],
                 None => [remedy["request"].as_str(), remedy["body"].as_str()],
             };
-            lines.extend(how.iter().flatten().map(|how| format!("      {how}")));
+            lines.extend(
+                action
+                    .iter()
+                    .flatten()
+                    .map(|action| format!("      {action}")),
+            );
         }
         lines.push(String::new());
         lines
@@ -94,15 +99,15 @@ impl Finding {
 }
 
 /// Why the response of `/api/v1/stuck` may lack findings.
-async fn incomplete_reason(admin: &Admin, found: &Value) -> Result<Option<String>, Failure> {
-    if let Some(broker) = found["missingBrokers"].get(0) {
+async fn incomplete_reason(admin: &Admin, response: &Value) -> Result<Option<String>, Failure> {
+    if let Some(broker) = response["missingBrokers"].get(0) {
         return Ok(Some(format!("broker {broker} did not respond")));
     }
     // A slot is a share of the coordinator state, like a partition of `__transaction_state`.
-    if !found["missingSlots"][0].is_null() || found["truncated"] != false {
+    if !response["missingSlots"][0].is_null() || response["truncated"] != false {
         return Ok(Some("see /api/v1/stuck".to_owned()));
     }
-    if let Some(count @ 1..) = found["missingPartitions"].as_u64() {
+    if let Some(count @ 1..) = response["missingPartitions"].as_u64() {
         return Ok(Some(format!("offline partitions: {count}")));
     }
     // The search does not report topics and groups whose files are corrupt.
@@ -110,8 +115,8 @@ async fn incomplete_reason(admin: &Admin, found: &Value) -> Result<Option<String
     let mut reasons = checks
         .into_iter()
         .filter_map(|it| Some((it.check, it.reason?)));
-    let hiding = reasons.find(|(check, _)| check == "files");
-    Ok(hiding.map(|(check, reason)| format!("{check}: {reason}")))
+    let file_problem = reasons.find(|(check, _)| check == "files");
+    Ok(file_problem.map(|(check, reason)| format!("{check}: {reason}")))
 }
 
 impl Explain {
@@ -148,10 +153,10 @@ impl Explain {
         let is_exact = self.transactional_id.is_some() || self.partition.is_some();
         let age = self.min_age_ms.or(is_exact.then_some(0));
         let age = age.map(|it| format!("min_age_ms={it}")).unwrap_or_default();
-        let found = admin.get(&format!("stuck?{age}{filters}")).await?;
-        let findings: Vec<Finding> = admin.parse(found["findings"].clone())?;
-        let gap = incomplete_reason(&admin, &found).await?;
-        let is_complete = gap.is_none();
+        let response = admin.get(&format!("stuck?{age}{filters}")).await?;
+        let findings: Vec<Finding> = admin.parse(response["findings"].clone())?;
+        let incomplete = incomplete_reason(&admin, &response).await?;
+        let is_complete = incomplete.is_none();
         let output = if matches!(format, Format::Table | Format::Wide) {
             let all_clear = (findings.is_empty() && is_complete).then_some(all_clear);
             let lines = findings.iter().flat_map(Finding::lines).chain(all_clear);
@@ -159,16 +164,16 @@ impl Explain {
         } else {
             render(&findings, format)?
         };
-        match (findings.len(), gap) {
+        match (findings.len(), incomplete) {
             (0, None) => Ok(output),
-            (0, Some(gap)) => {
-                let why = format!("the search is incomplete: {gap}");
-                Err(Failure::Inconclusive(why).with_output(output))
+            (0, Some(incomplete)) => {
+                let reason = format!("the search is incomplete: {incomplete}");
+                Err(Failure::Inconclusive(reason).with_output(output))
             }
             (count, _) => {
                 let also = if is_complete { "" } else { " or more" };
-                let why = format!("transactions that block consumers: {count}{also}");
-                Err(Failure::Rejected(why).with_output(output))
+                let reason = format!("transactions that block consumers: {count}{also}");
+                Err(Failure::Rejected(reason).with_output(output))
             }
         }
     }

@@ -36,7 +36,7 @@ pub(super) struct FindHanging {
 /// A transaction that hangs, in the columns of `kafka-transactions find-hanging`.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Hanging {
+pub(super) struct OpenTxn {
     topic: String,
     partition: i32,
     producer_id: i64,
@@ -47,7 +47,7 @@ pub(super) struct Hanging {
     duration_minutes: i64,
 }
 
-impl Row for Hanging {
+impl Row for OpenTxn {
     const HEADINGS: &'static [&'static str] = &[
         "TOPIC",
         "PARTITION",
@@ -74,7 +74,7 @@ impl Row for Hanging {
 }
 
 /// Prints the hanging transactions and fails if there are any, so cron jobs can use the exit code.
-pub(super) fn report(hanging: &[Hanging], format: Format) -> Result<String, Failure> {
+pub(super) fn report(hanging: &[OpenTxn], format: Format) -> Result<String, Failure> {
     let output = render(hanging, format)?;
     match hanging.len() {
         0 => Ok(output),
@@ -86,7 +86,7 @@ pub(super) fn report(hanging: &[Hanging], format: Format) -> Result<String, Fail
 }
 
 impl FindHanging {
-    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Hanging>, Failure> {
+    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<OpenTxn>, Failure> {
         let topics = self.topic.clone().map(|topic| vec![topic]);
         let cluster = Cluster::load_checked(client, topics.as_deref()).await?;
         let topic_partitions = self.selected_partitions(&cluster)?;
@@ -103,16 +103,16 @@ impl FindHanging {
             return Ok(hanging);
         }
         let producers: Vec<i64> = producers.into_iter().collect();
-        let mut known: BTreeMap<i64, BTreeSet<PartitionId>> = BTreeMap::new();
-        for listed in ids::of_producers(client, &producers).await? {
-            let state = ids::describe(client, &listed.transactional_id).await?;
+        let mut coordinated: BTreeMap<i64, BTreeSet<PartitionId>> = BTreeMap::new();
+        for listing in ids::list_by_producers(client, &producers).await? {
+            let state = ids::describe(client, &listing.transactional_id).await?;
             if ids::is_missing(&state) {
                 continue;
             }
             // Without the coordinator's state, the transaction cannot be called hanging.
-            let id = &listed.transactional_id;
+            let id = &listing.transactional_id;
             check(state.error_code, || format!("transactional ID {id}"))?;
-            let topic_partitions = known.entry(listed.producer_id).or_default();
+            let topic_partitions = coordinated.entry(listing.producer_id).or_default();
             for topic in &state.topics {
                 let name = topic.topic.to_string();
                 topic_partitions.extend(topic.partitions.iter().map(|p| (name.clone(), *p)));
@@ -120,18 +120,18 @@ impl FindHanging {
         }
         hanging.retain(|open| {
             let topic_partition = (open.topic.clone(), open.partition);
-            let known = known.get(&open.producer_id);
-            !known.is_some_and(|topic_partitions| topic_partitions.contains(&topic_partition))
+            let coordinated = coordinated.get(&open.producer_id);
+            !coordinated.is_some_and(|topic_partitions| topic_partitions.contains(&topic_partition))
         });
         // The coordinators were queried after the partitions. Check the partitions again to exclude
         // transactions that completed in between.
         let topic_partitions: BTreeSet<PartitionId> =
-            hanging.iter().map(Hanging::topic_partition).collect();
+            hanging.iter().map(OpenTxn::topic_partition).collect();
         let topic_partitions = topic_partitions.into_iter().collect();
-        let now = self
+        let still_open = self
             .open_transactions(client, &cluster, topic_partitions)
             .await?;
-        hanging.retain(|open| now.iter().any(|one| one.is_same(open)));
+        hanging.retain(|open| still_open.iter().any(|txn| txn.is_same(open)));
         Ok(hanging)
     }
 
@@ -141,7 +141,7 @@ impl FindHanging {
         client: &mut Client,
         cluster: &Cluster,
         topic_partitions: Vec<PartitionId>,
-    ) -> Result<Vec<Hanging>, Failure> {
+    ) -> Result<Vec<OpenTxn>, Failure> {
         let mut found = Vec::new();
         for topic_partition in topic_partitions {
             let address = match self.broker_id {
@@ -152,9 +152,9 @@ impl FindHanging {
             let open = partitions::producers(client, address, &topic_partition).await?;
             let open = open
                 .iter()
-                .filter_map(|one| one.open_transaction(&topic_partition, now_ms));
+                .filter_map(|producer| producer.open_transaction(&topic_partition, now_ms));
             let timeout_ms = self.max_transaction_timeout.saturating_mul(MINUTE_MS);
-            found.extend(open.filter(|one| now_ms - one.last_timestamp > timeout_ms));
+            found.extend(open.filter(|txn| now_ms - txn.last_timestamp > timeout_ms));
         }
         Ok(found)
     }
@@ -178,22 +178,22 @@ impl FindHanging {
     }
 }
 
-impl Hanging {
+impl OpenTxn {
     fn topic_partition(&self) -> PartitionId {
         (self.topic.clone(), self.partition)
     }
 
     /// Whether it is the same transaction.
     fn is_same(&self, other: &Self) -> bool {
-        let of = |one: &Self| (one.partition, one.producer_id, one.start_offset);
-        self.topic == other.topic && of(self) == of(other)
+        let key = |txn: &Self| (txn.partition, txn.producer_id, txn.start_offset);
+        self.topic == other.topic && key(self) == key(other)
     }
 }
 
 impl ActiveProducer {
     /// The producer's open transaction on a partition, if any.
-    fn open_transaction(&self, topic_partition: &PartitionId, now_ms: i64) -> Option<Hanging> {
-        Some(Hanging {
+    fn open_transaction(&self, topic_partition: &PartitionId, now_ms: i64) -> Option<OpenTxn> {
+        Some(OpenTxn {
             topic: topic_partition.0.clone(),
             partition: topic_partition.1,
             producer_id: self.producer_id,

@@ -126,7 +126,7 @@ struct Printer {
 }
 
 impl Printer {
-    fn take(&mut self, chunk: &[u8]) -> ControlFlow<()> {
+    fn push(&mut self, chunk: &[u8]) -> ControlFlow<()> {
         self.rest.extend_from_slice(chunk);
         let complete = self.rest.windows(2).rposition(|it| it == b"\n\n");
         let complete: Vec<_> = self
@@ -146,18 +146,18 @@ impl Printer {
         ControlFlow::Continue(())
     }
 
-    fn print(&mut self, it: Transition) -> ControlFlow<()> {
+    fn print(&mut self, event: Transition) -> ControlFlow<()> {
         let text = match self.format {
             Format::Table | Format::Wide => {
-                let id = printable(&it.transactional_id);
-                format!("{}  {:<14}  {id}  {}\n", it.at, it.to, it.text)
+                let id = printable(&event.transactional_id);
+                format!("{}  {:<14}  {id}  {}\n", event.at, event.to, event.text)
             }
             // A JSON list would never be closed.
-            Format::Json => render(&[it], Format::Jsonl).unwrap_or_default(),
-            format => render(&[it], format).unwrap_or_default(),
+            Format::Json => render(&[event], Format::Jsonl).unwrap_or_default(),
+            format => render(&[event], format).unwrap_or_default(),
         };
-        let is_read = io::stdout().write_all(text.as_bytes()).is_ok();
-        self.remaining = if is_read { self.remaining - 1 } else { 0 };
+        let is_written = io::stdout().write_all(text.as_bytes()).is_ok();
+        self.remaining = if is_written { self.remaining - 1 } else { 0 };
         if self.remaining == 0 {
             ControlFlow::Break(())
         } else {
@@ -176,7 +176,7 @@ impl Watch {
             .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         tokio::select! {
             _ = signals.next() => Ok(String::new()),
-            ended = self.follow(connect, format) => ended.map(|()| String::new()),
+            result = self.follow(connect, format) => result.map(|()| String::new()),
         }
     }
 
@@ -205,27 +205,31 @@ impl Watch {
             ..Printer::default()
         };
         loop {
-            let mut head = admin.request_builder(Method::GET, &self.path());
+            let mut request = admin.request_builder(Method::GET, &self.path());
             if let Some(id) = &printer.last_id {
-                head = head.header("last-event-id", id);
+                request = request.header("last-event-id", id);
             }
             printer.rest.clear();
-            let take = |chunk: &[u8]| printer.take(chunk);
-            let ended = http::stream(&admin.address, (head, String::new()), u64::MAX, take).await;
-            match (ended, printer.last_id.is_some()) {
+            let on_chunk = |chunk: &[u8]| printer.push(chunk);
+            let result =
+                http::stream(&admin.address, (request, String::new()), u64::MAX, on_chunk).await;
+            match (result, printer.last_id.is_some()) {
                 _ if printer.remaining == 0 => return Ok(()),
                 (Ok((200, _)), true) => {
                     is_down = false;
                     print_diagnostic(&"the stream ended; reconnecting");
                 }
                 // A proxy in front of a restarting broker responds with 502 or 504.
-                (ended @ (Ok((500.., _)) | Err(_)), true) => {
-                    let why = ended.map_or_else(|it| it, |it| admin.failure(it.0, &printer.rest));
+                (result @ (Ok((500.., _)) | Err(_)), true) => {
+                    let reason =
+                        result.map_or_else(|it| it, |it| admin.status_error(it.0, &printer.rest));
                     if !std::mem::replace(&mut is_down, true) {
-                        print_diagnostic(&format!("warning: {why}; retrying"));
+                        print_diagnostic(&format!("warning: {reason}; retrying"));
                     }
                 }
-                (Ok((status, _)), _) => return Err(admin.failure(status, &printer.rest).into()),
+                (Ok((status, _)), _) => {
+                    return Err(admin.status_error(status, &printer.rest).into());
+                }
                 (Err(failure), false) => return Err(failure.into()),
             }
             Env::real().clock.sleep(RECONNECT_PAUSE).await;

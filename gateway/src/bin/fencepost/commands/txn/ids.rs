@@ -15,10 +15,10 @@ use serde::Serialize;
 use super::or_none;
 use crate::output::{Failure, Row, check};
 
-const NOT_FOUND: i16 = 105;
-const INVALID_TIMEOUT: i16 = 50;
+const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
+const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
 /// A timeout, in milliseconds, that every broker allows.
-const TIMEOUT_ALLOWED_MS: i32 = 1_000;
+const FALLBACK_TIMEOUT_MS: i32 = 1_000;
 
 /// Arguments of `fencepost txn list`.
 #[derive(Debug, Clone, Args)]
@@ -34,14 +34,14 @@ pub(super) struct List {
 /// A transactional id, in the columns of `kafka-transactions list`.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Listed {
+pub(super) struct TxnListing {
     pub(super) transactional_id: String,
     coordinator: i32,
     pub(super) producer_id: i64,
     transaction_state: String,
 }
 
-impl Row for Listed {
+impl Row for TxnListing {
     const HEADINGS: &'static [&'static str] = &[
         "TRANSACTIONAL-ID",
         "COORDINATOR",
@@ -60,16 +60,16 @@ impl Row for Listed {
 }
 
 impl List {
-    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Listed>, Failure> {
+    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<TxnListing>, Failure> {
         list(client, &self, &[]).await
     }
 }
 
 /// Lists the transactional IDs of these producers, or all IDs if `producers` is empty.
-pub(super) async fn of_producers(
+pub(super) async fn list_by_producers(
     client: &mut Client,
     producers: &[i64],
-) -> Result<Vec<Listed>, Failure> {
+) -> Result<Vec<TxnListing>, Failure> {
     let all = List {
         duration_filter: None,
         transactional_id_pattern: None,
@@ -78,24 +78,25 @@ pub(super) async fn of_producers(
 }
 
 /// Finds this producer's ongoing transaction on a partition, and returns the command to abort it.
-pub(super) async fn ongoing(
+pub(super) async fn find_ongoing(
     client: &mut Client,
     (pid, epoch): (i64, i16),
     (topic, partition): (&str, i32),
 ) -> Result<Option<ForceTerminate>, Failure> {
-    for listed in of_producers(client, &[pid]).await? {
-        let state = describe(client, &listed.transactional_id).await?;
+    for listing in list_by_producers(client, &[pid]).await? {
+        let state = describe(client, &listing.transactional_id).await?;
         if !is_missing(&state) {
             check(state.error_code, || {
-                format!("transactional ID {}", listed.transactional_id)
+                format!("transactional ID {}", listing.transactional_id)
             })?;
         }
         let mut topics = state.topics.iter();
         if state.transaction_state.as_str() == "Ongoing"
             && (state.producer_id.0, state.producer_epoch) == (pid, epoch)
-            && topics.any(|one| one.topic.as_str() == topic && one.partitions.contains(&partition))
+            && topics
+                .any(|entry| entry.topic.as_str() == topic && entry.partitions.contains(&partition))
         {
-            let transactional_id = listed.transactional_id;
+            let transactional_id = listing.transactional_id;
             return Ok(Some(ForceTerminate { transactional_id }));
         }
     }
@@ -107,7 +108,7 @@ async fn list(
     client: &mut Client,
     filter: &List,
     producers: &[i64],
-) -> Result<Vec<Listed>, Failure> {
+) -> Result<Vec<TxnListing>, Failure> {
     let mut rows = Vec::new();
     for (coordinator, address) in client.brokers().await? {
         let mut unsupported = None;
@@ -139,11 +140,11 @@ async fn list(
         check(response.error_code, || {
             format!("failed to list transactions on {address}")
         })?;
-        rows.extend(response.transaction_states.iter().map(|one| Listed {
-            transactional_id: one.transactional_id.to_string(),
+        rows.extend(response.transaction_states.iter().map(|entry| TxnListing {
+            transactional_id: entry.transactional_id.to_string(),
             coordinator,
-            producer_id: one.producer_id.0,
-            transaction_state: one.transaction_state.to_string(),
+            producer_id: entry.producer_id.0,
+            transaction_state: entry.transaction_state.to_string(),
         }));
     }
     rows.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
@@ -161,7 +162,7 @@ pub(super) struct Describe {
 /// A transaction, in the columns of `kafka-transactions describe`.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Described {
+pub(super) struct TxnDescription {
     coordinator_id: i32,
     transactional_id: String,
     producer_id: i64,
@@ -173,7 +174,7 @@ pub(super) struct Described {
     topic_partitions: Vec<String>,
 }
 
-impl Row for Described {
+impl Row for TxnDescription {
     const HEADINGS: &'static [&'static str] = &[
         "COORDINATOR-ID",
         "TRANSACTIONAL-ID",
@@ -202,7 +203,7 @@ impl Row for Described {
 }
 
 impl Describe {
-    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Described>, Failure> {
+    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<TxnDescription>, Failure> {
         let id = &self.transactional_id;
         let (coordinator_id, _) = client.coordinator(CoordinatorKey::Transaction(id)).await?;
         let state = describe(client, id).await?;
@@ -210,7 +211,7 @@ impl Describe {
         let start = state.transaction_start_time_ms;
         let start = (start >= 0).then_some(start);
         let now_ms = client.now_ms();
-        Ok(vec![Described {
+        Ok(vec![TxnDescription {
             coordinator_id,
             transactional_id: id.clone(),
             producer_id: state.producer_id.0,
@@ -258,7 +259,7 @@ pub(super) async fn describe(client: &mut Client, id: &str) -> Result<Transactio
 
 /// Whether the coordinator has no such id.
 pub(super) fn is_missing(state: &TransactionState) -> bool {
-    state.error_code == NOT_FOUND
+    state.error_code == TRANSACTIONAL_ID_NOT_FOUND
 }
 
 /// Arguments of `fencepost txn force-terminate`.
@@ -277,13 +278,13 @@ pub(super) struct ForceTerminate {
 /// The result of `force-terminate`.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Terminated {
+pub(super) struct FencedProducer {
     transactional_id: String,
     producer_id: i64,
     producer_epoch: i16,
 }
 
-impl Row for Terminated {
+impl Row for FencedProducer {
     const HEADINGS: &'static [&'static str] =
         &["TRANSACTIONAL-ID", "PRODUCER-ID", "PRODUCER-EPOCH"];
 
@@ -300,16 +301,16 @@ impl ForceTerminate {
     /// Fences the producer with InitProducerId, as Kafka's tool does. That request would create a
     /// missing ID, so the ID is described first. It also sets the transaction timeout, so the
     /// current timeout is sent unless the broker no longer allows it.
-    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Terminated>, Failure> {
+    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<FencedProducer>, Failure> {
         let id = &self.transactional_id;
         let state = describe(client, id).await?;
         check(state.error_code, || format!("transactional ID {id}"))?;
         let mut response = init_producer_id(client, id, state.transaction_timeout_ms).await?;
-        if response.error_code == INVALID_TIMEOUT {
-            response = init_producer_id(client, id, TIMEOUT_ALLOWED_MS).await?;
+        if response.error_code == INVALID_TRANSACTION_TIMEOUT {
+            response = init_producer_id(client, id, FALLBACK_TIMEOUT_MS).await?;
         }
         check(response.error_code, || format!("transactional ID {id}"))?;
-        Ok(vec![Terminated {
+        Ok(vec![FencedProducer {
             transactional_id: id.clone(),
             producer_id: response.producer_id.0,
             producer_epoch: response.producer_epoch,

@@ -78,12 +78,12 @@ impl Txn {
 impl Verb {
     fn help(&self) -> Result<String, Failure> {
         match self {
-            Self::List(_) => help::<ids::Listed>(),
-            Self::Describe(_) => help::<ids::Described>(),
+            Self::List(_) => help::<ids::TxnListing>(),
+            Self::Describe(_) => help::<ids::TxnDescription>(),
             Self::DescribeProducers(_) => help::<partitions::ActiveProducer>(),
-            Self::FindHanging(_) => help::<hanging::Hanging>(),
-            Self::Abort(_) => help::<partitions::Aborted>(),
-            Self::ForceTerminate(_) => help::<ids::Terminated>(),
+            Self::FindHanging(_) => help::<hanging::OpenTxn>(),
+            Self::Abort(_) => help::<partitions::AbortedTxn>(),
+            Self::ForceTerminate(_) => help::<ids::FencedProducer>(),
             Self::Explain(_) => help::<explain::Finding>(),
             Self::History(_) | Self::Watch(_) => help::<history::Transition>(),
         }

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 };
 use serde::Serialize;
 
-use super::ids::ongoing;
+use super::ids::find_ongoing;
 use super::or_none;
 use crate::output::{Failure, Row, check, print_diagnostic};
 
@@ -72,7 +72,7 @@ impl Row for ActiveProducer {
 }
 
 impl ActiveProducer {
-    fn of(state: &ProducerState) -> Self {
+    fn from_state(state: &ProducerState) -> Self {
         let start = state.current_txn_start_offset;
         Self {
             producer_id: state.producer_id.0,
@@ -114,15 +114,15 @@ pub(super) async fn producers(
         .with_partition_indexes(vec![*partition]);
     let request = DescribeProducersRequest::default().with_topics(vec![requested]);
     let response = client.call(Some(address), |_| request).await?;
-    let found = response.topics.first().and_then(|it| it.partitions.first());
-    let found = found.ok_or_else(|| omitted_error(topic_partition))?;
-    check(found.error_code, || {
+    let result = response.topics.first().and_then(|it| it.partitions.first());
+    let result = result.ok_or_else(|| omitted_error(topic_partition))?;
+    check(result.error_code, || {
         format!("failed to describe the producers of {topic}-{partition}")
     })?;
-    let mut rows: Vec<_> = found
+    let mut rows: Vec<_> = result
         .active_producers
         .iter()
-        .map(ActiveProducer::of)
+        .map(ActiveProducer::from_state)
         .collect();
     rows.sort_by_key(|producer| producer.producer_id);
     Ok(rows)
@@ -165,7 +165,7 @@ pub(super) struct Abort {
 /// The transaction that was aborted.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Aborted {
+pub(super) struct AbortedTxn {
     topic: String,
     partition: i32,
     producer_id: i64,
@@ -173,7 +173,7 @@ pub(super) struct Aborted {
     coordinator_epoch: i32,
 }
 
-impl Row for Aborted {
+impl Row for AbortedTxn {
     const HEADINGS: &'static [&'static str] = &[
         "TOPIC",
         "PARTITION",
@@ -195,53 +195,54 @@ impl Row for Aborted {
 
 impl Abort {
     /// Retries on transient errors. Each attempt looks up the leader and the transaction again.
-    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Aborted>, Failure> {
+    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<AbortedTxn>, Failure> {
         let deadline = client.monotonic() + client.timeout();
         loop {
-            let (aborted, code) = self.try_abort(client).await?;
+            let (txn, code) = self.try_abort(client).await?;
             if !RETRIABLE_ERRORS.contains(&code) || client.monotonic() >= deadline {
                 check(code, || {
-                    let (topic, partition) = (&aborted.topic, aborted.partition);
+                    let (topic, partition) = (&txn.topic, txn.partition);
                     format!("failed to abort the transaction on {topic}-{partition}")
                 })?;
-                return Ok(vec![aborted]);
+                return Ok(vec![txn]);
             }
             client.sleep(RETRY_BACKOFF).await;
         }
     }
 
     /// Makes one attempt. Returns the transaction and the first error code, or `NONE (0)`.
-    async fn try_abort(&self, client: &mut Client) -> Result<(Aborted, i16), Failure> {
+    async fn try_abort(&self, client: &mut Client) -> Result<(AbortedTxn, i16), Failure> {
         let topics = [self.topic.clone()];
         let cluster = Cluster::load_checked(client, Some(&topics)).await?;
         let leader = cluster.leader(&(self.topic.clone(), self.partition))?;
-        let aborted = self.resolve_transaction(client, leader).await?;
-        let producer = (aborted.producer_id, aborted.producer_epoch);
+        let txn = self.resolve_transaction(client, leader).await?;
+        let producer = (txn.producer_id, txn.producer_epoch);
         // With only a marker, the producer could still commit the rest of the transaction.
         if self.start_offset.is_some()
-            && let Some(owner) = ongoing(client, producer, (&self.topic, self.partition)).await?
+            && let Some(terminate) =
+                find_ongoing(client, producer, (&self.topic, self.partition)).await?
         {
-            owner.run(client).await?;
+            terminate.run(client).await?;
             print_diagnostic(
                 &"the transaction was ongoing; fenced its producer and aborted all of it",
             );
-            return Ok((aborted, 0));
+            return Ok((txn, 0));
         }
         let topic = WritableTxnMarkerTopic::default()
-            .with_name(TopicName(str_bytes(&aborted.topic)))
-            .with_partition_indexes(vec![aborted.partition]);
+            .with_name(TopicName(str_bytes(&txn.topic)))
+            .with_partition_indexes(vec![txn.partition]);
         let marker = WritableTxnMarker::default()
-            .with_producer_id(ProducerId(aborted.producer_id))
-            .with_producer_epoch(aborted.producer_epoch)
+            .with_producer_id(ProducerId(txn.producer_id))
+            .with_producer_epoch(txn.producer_epoch)
             .with_transaction_result(false)
-            .with_coordinator_epoch(aborted.coordinator_epoch)
+            .with_coordinator_epoch(txn.coordinator_epoch)
             .with_topics(vec![topic]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
         let response = client.call(Some(leader), |_| request).await?;
         let topics = response.markers.iter().flat_map(|marker| &marker.topics);
         let result = topics.flat_map(|topic| &topic.partitions).next();
         let result = result.ok_or_else(|| omitted_error(&(self.topic.clone(), self.partition)))?;
-        Ok((aborted, result.error_code))
+        Ok((txn, result.error_code))
     }
 
     /// The transaction that the arguments name.
@@ -249,32 +250,32 @@ impl Abort {
         &self,
         client: &mut Client,
         leader: &str,
-    ) -> Result<Aborted, Failure> {
+    ) -> Result<AbortedTxn, Failure> {
         let topic_partition = (self.topic.clone(), self.partition);
         let (producer_id, producer_epoch, coordinator_epoch) =
             if let Some(start) = self.start_offset {
                 let open = producers(client, leader, &topic_partition).await?;
                 let mut open = open.iter();
-                let begun = open.find(|one| one.current_transaction_start_offset == Some(start));
-                let begun = begun.ok_or_else(|| {
+                let producer = open.find(|one| one.current_transaction_start_offset == Some(start));
+                let producer = producer.ok_or_else(|| {
                     let (topic, partition) = &topic_partition;
                     Failure::Rejected(format!(
                         "no open transaction starts at offset {start} on {topic}-{partition}"
                     ))
                 })?;
-                let epoch = i16::try_from(begun.producer_epoch);
+                let epoch = i16::try_from(producer.producer_epoch);
                 let epoch = epoch.map_err(|error| Failure::Rejected(error.to_string()))?;
-                (begun.producer_id, epoch, begun.coordinator_epoch())
+                (producer.producer_id, epoch, producer.coordinator_epoch())
             } else {
-                let named = self
+                let flags = self
                     .producer_id
                     .zip(self.producer_epoch)
                     .zip(self.coordinator_epoch);
-                let why = "--start-offset or --producer-id is required";
-                let ((id, epoch), coordinator) = named.ok_or(Failure::Usage(why.to_owned()))?;
+                let reason = "--start-offset or --producer-id is required";
+                let ((id, epoch), coordinator) = flags.ok_or(Failure::Usage(reason.to_owned()))?;
                 (id, epoch, coordinator.max(0))
             };
-        Ok(Aborted {
+        Ok(AbortedTxn {
             topic: topic_partition.0,
             partition: topic_partition.1,
             producer_id,

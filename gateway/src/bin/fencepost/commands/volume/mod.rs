@@ -60,11 +60,11 @@ impl VolumeCommand {
         let other = check.other_mount.as_ref().map_or(Ok(own.clone()), open)?;
         let mut checks = probes::run(&*own, &*other).map_err(failed)?;
         checks.extend(mounts);
-        let shown = render(&checks, check.format)?;
+        let output = render(&checks, check.format)?;
         if checks.iter().any(|check| check.state == State::Failed) {
-            let why = format!("{} is not safe as a shared volume", data_dir.display());
-            return Err(Failure::Rejected(why).with_output(shown));
+            let reason = format!("{} is not safe as a shared volume", data_dir.display());
+            return Err(Failure::Rejected(reason).with_output(output));
         }
-        Ok(shown)
+        Ok(output)
     }
 }

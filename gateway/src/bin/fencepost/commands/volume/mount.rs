@@ -26,8 +26,8 @@ fn classify(mount: &Mount) -> (State, String) {
             format!("{kind} must be mounted with {options}"),
         );
     }
-    if let Some(why) = mount.slow_takeover() {
-        return (State::Degraded, why.to_owned());
+    if let Some(reason) = mount.slow_takeover() {
+        return (State::Degraded, reason.to_owned());
     }
     match kind {
         _ if mount.is_nfs() => (

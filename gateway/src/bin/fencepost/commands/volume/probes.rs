@@ -13,7 +13,7 @@ use crate::commands::health::{CheckResult, State};
 /// How often each probe is repeated.
 const REPETITIONS: u32 = 100;
 /// Longer than the granularity of file timestamps on a Linux server.
-const TICK: Duration = Duration::from_millis(20);
+const TIMESTAMP_TICK: Duration = Duration::from_millis(20);
 
 /// Whether the guarantee held.
 type Outcome = Result<bool, VolumeError>;
@@ -94,9 +94,9 @@ pub(super) fn run(own: &dyn Volume, other: &dyn Volume) -> Result<Vec<CheckResul
     block_on(own.create_dir_all(&dir))?;
     let prober = Prober { own, other, dir };
     let checks = probes().map(|(name, probe, severity, message)| {
-        let rounds = (0..REPETITIONS)
-            .map(|round| probe(&prober, &prober.dir.join(&format!("{name}-{round}"))));
-        let (state, reason) = match rounds.into_iter().find(|outcome| *outcome != Ok(true)) {
+        let outcomes = (0..REPETITIONS)
+            .map(|attempt| probe(&prober, &prober.dir.join(&format!("{name}-{attempt}"))));
+        let (state, reason) = match outcomes.into_iter().find(|outcome| *outcome != Ok(true)) {
             None => (State::Ok, None),
             Some(Ok(_)) => (severity, Some(message.to_owned())),
             Some(Err(error)) => (State::Failed, Some(error.to_string())),
@@ -135,7 +135,7 @@ impl Prober<'_> {
         }
     }
 
-    fn reads(&self, path: &VolumePath, content: &str) -> Outcome {
+    fn has_content(&self, path: &VolumePath, content: &str) -> Outcome {
         Ok(self.read(path)?.is_some_and(|read| read == content))
     }
 
@@ -143,7 +143,7 @@ impl Prober<'_> {
         self.write(path, "new")?;
         block_on(block_on(self.own.open_write(path))?.sync_data())?;
         block_on(self.own.sync_dir(&self.dir))?;
-        self.reads(path, "new")
+        self.has_content(path, "new")
     }
 
     #[allow(clippy::disallowed_methods, reason = "a race needs real threads")]
@@ -166,7 +166,7 @@ impl Prober<'_> {
     fn new_file(&self, path: &VolumePath) -> Outcome {
         self.read(path)?;
         self.write(path, "new")?;
-        self.reads(path, "new")
+        self.has_content(path, "new")
     }
 
     fn replace(&self, path: &VolumePath) -> Outcome {
@@ -174,7 +174,7 @@ impl Prober<'_> {
         self.read(path)?;
         self.write(&with_suffix(path, ".next"), "newer")?;
         block_on(self.own.rename(&with_suffix(path, ".next"), path))?;
-        self.reads(path, "newer")
+        self.has_content(path, "newer")
     }
 
     /// Brokers replace a journal file while it is open, and `assignment.json` while others poll it.
@@ -182,20 +182,20 @@ impl Prober<'_> {
     fn replace_open(&self, path: &VolumePath) -> Outcome {
         self.write(path, "old")?;
         self.write(&with_suffix(path, ".next"), "newer")?;
-        let held = block_on(self.own.open(path))?;
+        let open_file = block_on(self.own.open(path))?;
         std::thread::scope(|scope| {
-            let replacing = scope.spawn(|| {
+            let replacer = scope.spawn(|| {
                 block_on(self.own.rename(&with_suffix(path, ".next"), path))?;
-                let is_kept = block_on(held.read_at(0, 64))? == "old";
-                drop(held);
-                Ok(is_kept)
+                let has_old_content = block_on(open_file.read_at(0, 64))? == "old";
+                drop(open_file);
+                Ok(has_old_content)
             });
-            while !replacing.is_finished() {
+            while !replacer.is_finished() {
                 if !matches!(self.read(path)?.as_deref(), Some(b"old" | b"newer")) {
                     return Ok(false);
                 }
             }
-            replacing.join().unwrap_or(Ok(false))
+            replacer.join().unwrap_or(Ok(false))
         })
     }
 
@@ -203,17 +203,17 @@ impl Prober<'_> {
     /// may miss a second write within one timestamp tick, but must show the next.
     #[allow(clippy::disallowed_methods, reason = "waits for the server's clock")]
     fn overwrite(&self, path: &VolumePath) -> Outcome {
-        let shows = |content: &'static str| {
+        let write_is_visible = |content: &'static str| {
             block_on(block_on(self.own.open_write(path))?.write_at(0, &[Bytes::from(content)]))?;
-            self.reads(path, content)
+            self.has_content(path, content)
         };
         self.write(path, "old")?;
         self.read(path)?;
-        if shows("one")? {
+        if write_is_visible("one")? {
             return Ok(true);
         }
-        std::thread::sleep(TICK);
-        shows("two")
+        std::thread::sleep(TIMESTAMP_TICK);
+        write_is_visible("two")
     }
 
     /// A broker fences the former owner of a file by removing the temporary files that it was about

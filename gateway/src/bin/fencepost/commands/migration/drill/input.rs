@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use gateway::client::batch_builder::{BatchBuilder, Producer, partition_of};
-use gateway::client::remote::{Remote, all};
+use gateway::client::remote::{ClusterClient, all};
 use gateway::client::topics::PartitionId;
 use gateway::config::read_text;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
@@ -41,7 +41,7 @@ pub(super) fn topic_and_file(text: &str) -> Result<(String, PathBuf), &'static s
     Ok((topic.to_owned(), file.into()))
 }
 
-fn generated(seed: u64) -> Vec<Record> {
+fn default_records(seed: u64) -> Vec<Record> {
     let record = |id: u64| {
         let random = XxHash64::oneshot(seed, &id.to_be_bytes());
         let (user, amount) = (format!("user-{}", random % 50), (random >> 32) % 1_000);
@@ -74,47 +74,48 @@ fn parse(text: &str, delimiter: Option<&str>) -> Result<Vec<Record>, &'static st
 
 impl Input {
     pub(super) fn read(drill: &Drill) -> Result<Self, Failure> {
-        let mut all: BTreeMap<String, Vec<Record>> = BTreeMap::new();
+        let mut by_topic: BTreeMap<String, Vec<Record>> = BTreeMap::new();
         let delimiter = drill
             .key_delimiter
             .as_ref()
             .map(|it| it.replace("\\t", "\t"));
         for (topic, path) in &drill.input {
-            let failed =
-                |why: &dyn std::fmt::Display| Failure::Usage(format!("{}: {why}", path.display()));
+            let failed = |reason: &dyn std::fmt::Display| {
+                Failure::Usage(format!("{}: {reason}", path.display()))
+            };
             let text = read_text(path, FILE_MIB_MAX).map_err(|error| failed(&error))?;
-            let records = parse(&text, delimiter.as_deref()).map_err(|why| failed(&why))?;
-            all.entry(topic.clone()).or_default().extend(records);
+            let records = parse(&text, delimiter.as_deref()).map_err(|reason| failed(&reason))?;
+            by_topic.entry(topic.clone()).or_default().extend(records);
         }
-        let has_keys = all.values().flatten().any(|(key, _)| key.is_some());
+        let has_keys = by_topic.values().flatten().any(|(key, _)| key.is_some());
         if let Some(delimiter) = drill.key_delimiter.as_ref().filter(|_| !has_keys) {
-            let why =
+            let reason =
                 format!("no line of an --input file contains the key delimiter '{delimiter}'");
-            return Err(Failure::Usage(why));
+            return Err(Failure::Usage(reason));
         }
-        if all.is_empty() {
-            all.insert("input".to_owned(), generated(drill.seed));
+        if by_topic.is_empty() {
+            by_topic.insert("input".to_owned(), default_records(drill.seed));
         }
         Ok(Self {
-            slices: slices(&all, drill.partitions.into()),
-            topics: all.into_keys().collect(),
+            slices: slices(&by_topic, drill.partitions.into()),
+            topics: by_topic.into_keys().collect(),
         })
     }
 }
 
 /// Builds the batches once, so that every run gets the same timestamps.
-fn slices(all: &BTreeMap<String, Vec<Record>>, partitions: u32) -> Vec<Slice> {
+fn slices(by_topic: &BTreeMap<String, Vec<Record>>, partitions: u32) -> Vec<Slice> {
     let now_ms = Env::real().clock.wall_ms();
     let mut slices: [Slice; SLICES] = Default::default();
-    for (topic, records) in all {
-        for ((at, (key, value)), round_robin) in
+    for (topic, records) in by_topic {
+        for ((index, (key, value)), round_robin) in
             records.iter().enumerate().zip((0..partitions).cycle())
         {
             let key = key.as_ref().map(String::as_bytes);
             let partition = key
                 .map_or(round_robin, |key| partition_of(key, partitions))
                 .cast_signed();
-            let batch = slices[at * SLICES / records.len()].entry((topic.clone(), partition));
+            let batch = slices[index * SLICES / records.len()].entry((topic.clone(), partition));
             batch
                 .or_default()
                 .push(0, now_ms, (key, Some(value.as_bytes())), &[]);
@@ -124,7 +125,7 @@ fn slices(all: &BTreeMap<String, Vec<Record>>, partitions: u32) -> Vec<Slice> {
 }
 
 /// Writes a slice with `acks=all`, as a producer without idempotence.
-pub(super) async fn write(remote: &mut Remote, slice: &Slice) -> Result<(), Failure> {
+pub(super) async fn write(remote: &mut ClusterClient, slice: &Slice) -> Result<(), Failure> {
     let producer = Producer {
         id: ProducerId(-1),
         epoch: ProducerEpoch(-1),
@@ -140,7 +141,10 @@ pub(super) async fn write(remote: &mut Remote, slice: &Slice) -> Result<(), Fail
 }
 
 /// Writes the records in transactions that are aborted, one for each topic.
-pub(super) async fn write_aborted(remote: &mut Remote, slice: &Slice) -> Result<(), Failure> {
+pub(super) async fn write_aborted(
+    remote: &mut ClusterClient,
+    slice: &Slice,
+) -> Result<(), Failure> {
     let mut topics: BTreeMap<&str, BTreeMap<i32, BatchBuilder>> = BTreeMap::new();
     for ((topic, partition), records) in slice {
         let batches = topics.entry(topic).or_default();
@@ -150,7 +154,7 @@ pub(super) async fn write_aborted(remote: &mut Remote, slice: &Slice) -> Result<
     for (topic, batches) in topics {
         let session = Session::begin(client, topic, Some(ABORTING_PRODUCER)).await?;
         let mut sender = Sender::new(topic, session, (*remote.cluster).clone());
-        sender.send(client, batches).await.map_err(|it| it.why)?;
+        sender.send(client, batches).await.map_err(|it| it.reason)?;
         sender.end(client, false).await?;
     }
     Ok(())

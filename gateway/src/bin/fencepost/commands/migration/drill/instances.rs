@@ -10,7 +10,7 @@ use kafka_protocol::messages::{GroupId, LeaveGroupRequest};
 
 use super::preset::Preset;
 use super::processes::{Process, instance_log, last_line};
-use super::run::{POLL, Run};
+use super::run::{POLL_INTERVAL, Run};
 use crate::commands::migration::report::Level;
 use crate::output::Failure;
 
@@ -23,8 +23,8 @@ impl Run<'_> {
     pub(super) async fn begin_rebalance(&mut self) -> Result<(), Failure> {
         let before = self.members().await?;
         if before.is_empty() {
-            let why = "the application is not a member of a consumer group";
-            self.verdict = (Level::Note, why.to_owned());
+            let reason = "the application is not a member of a consumer group";
+            self.verdict = (Level::Note, reason.to_owned());
             return Ok(());
         }
         self.inject(Preset::Rebalance).await?;
@@ -42,10 +42,10 @@ impl Run<'_> {
             if (listed.iter()).all(|it| matches!(&*it.state, "Stable" | "Empty")) {
                 return Ok(());
             }
-            self.remote.client.sleep(POLL).await;
+            self.remote.client.sleep(POLL_INTERVAL).await;
         }
-        let why = "the rebalance did not end within --stuck-after";
-        self.verdict = (Level::Fail, why.to_owned());
+        let reason = "the rebalance did not end within --stuck-after";
+        self.verdict = (Level::Fail, reason.to_owned());
         Ok(())
     }
 
@@ -59,7 +59,7 @@ impl Run<'_> {
         }
         let has_taken_over = async |run: &mut Self| {
             let state = run.state().await?;
-            Ok(run.uncommitted(&state).await.is_none())
+            Ok(run.uncommitted_input(&state).await.is_none())
         };
         self.add_instance(Preset::Zombie, "take over", has_taken_over)
             .await?;
@@ -72,7 +72,7 @@ impl Run<'_> {
     pub(super) async fn is_replaced(&mut self, instance: usize) -> Result<bool, Failure> {
         let other = self.instances[1 - instance].as_mut();
         let other_runs = other.is_some_and(|other| other.exit_status().is_none());
-        Ok(other_runs && self.transactional_ids().await? <= self.first_instance_txn_ids)
+        Ok(other_runs && self.txn_id_count().await? <= self.first_instance_txn_ids)
     }
 
     /// Starts the second instance, and waits until `is_reached`. `goal` describes that condition
@@ -83,34 +83,34 @@ impl Run<'_> {
         goal: &str,
         is_reached: impl AsyncFn(&mut Self) -> Result<bool, Failure>,
     ) -> Result<(), Failure> {
-        self.first_instance_txn_ids = self.transactional_ids().await?;
+        self.first_instance_txn_ids = self.txn_id_count().await?;
         self.start_instance(1)?;
         let timeout = self.drill.stuck_after;
         let deadline = self.remote.client.monotonic() + timeout;
         self.verdict = loop {
-            self.remote.client.sleep(POLL).await;
+            self.remote.client.sleep(POLL_INTERVAL).await;
             if is_reached(self).await? {
                 self.verdict = preset.pass_verdict();
                 return Ok(());
             }
             if let Some(status) = self.instances[1].as_mut().and_then(Process::exit_status) {
                 let last_log_line = last_line(&instance_log(self.dir.path(), 1));
-                let why = format!(
+                let reason = format!(
                     "a second instance exited ({status}): {last_log_line}; use {{instance}} to \
                      give each its own ports and IDs"
                 );
-                break (Level::Note, why);
+                break (Level::Note, reason);
             }
             if self.remote.client.monotonic() >= deadline {
-                let why = format!("a second instance did not {goal} within {timeout:?}");
-                break (Level::Unknown, why);
+                let reason = format!("a second instance did not {goal} within {timeout:?}");
+                break (Level::Unknown, reason);
             }
         };
         self.instances[1] = None;
         Ok(())
     }
 
-    async fn transactional_ids(&self) -> Result<u64, Failure> {
+    async fn txn_id_count(&self) -> Result<u64, Failure> {
         let admin = self.admin();
         Ok(admin.parse(admin.get("transactions").await?["matched"].take())?)
     }

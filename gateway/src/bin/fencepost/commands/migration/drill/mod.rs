@@ -21,7 +21,7 @@ use self::output::{Compare, Output};
 use self::preset::Preset;
 use self::run::{Run, RunResult};
 use super::report::{Level, Report, Reporting};
-use super::{duration, incomplete, pluralize};
+use super::{as_inconclusive, duration, pluralize};
 use crate::output::{Failure, print_diagnostic};
 use crate::signals::SignalsWithHangUp;
 
@@ -74,12 +74,12 @@ pub(crate) struct Drill {
 impl Drill {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
-        self.reporting.begin()?;
+        self.reporting.clear_output()?;
         let mut signals =
             SignalsWithHangUp::new().map_err(|it| Failure::Inconclusive(it.to_string()))?;
         // Dropping a run kills its processes.
         let report = tokio::select! {
-            report = Box::pin(self.run_all()) => report.map_err(incomplete)?,
+            report = Box::pin(self.run_all()) => report.map_err(as_inconclusive)?,
             signal = signals.next() => {
                 return Err(Failure::Inconclusive(format!("ended by {signal}")));
             }
@@ -93,8 +93,8 @@ impl Drill {
         let mut report = Report::new(title, ["failed", "inconclusive", "skipped", "passed"]);
         let expected = match self.baseline(&input).await? {
             Ok(expected) => expected,
-            Err(why) => {
-                report.add(Level::Unknown, "baseline", "output", why);
+            Err(reason) => {
+                report.add(Level::Unknown, "baseline", "output", reason);
                 return Ok(report);
             }
         };
@@ -113,8 +113,8 @@ impl Drill {
             report.add(level, preset.name(), "output", detail);
         }
         if is_all_skipped {
-            let why = "every preset was skipped, so no fault was tested";
-            report.add(Level::Unknown, "presets", "output", why);
+            let reason = "every preset was skipped, so no fault was tested";
+            report.add(Level::Unknown, "presets", "output", reason);
         }
         Ok(report)
     }
@@ -126,8 +126,8 @@ impl Drill {
         expected: &Output,
     ) -> Result<(Level, String), Failure> {
         print_diagnostic(&format!("running {}", preset.name()));
-        let ended = Run::execute(self, input, Some(preset)).await?;
-        let problem = match &ended.output {
+        let result = Run::execute(self, input, Some(preset)).await?;
+        let problem = match &result.output {
             // Nothing fails in this run, so a duplicate is an aborted record, not a retry.
             Ok(output) if preset == Preset::AbortedInput => {
                 let advice = "Check that the consumer has isolation.level=read_committed";
@@ -137,12 +137,13 @@ impl Drill {
             Ok(output) => output.compare(expected, self.at_least_once),
             Err(stuck) => Some(format!("stuck: {stuck}")),
         };
-        let (level, why) = problem.map_or_else(|| ended.verdict.clone(), |why| (Level::Fail, why));
+        let (level, reason) =
+            problem.map_or_else(|| result.verdict.clone(), |reason| (Level::Fail, reason));
         if matches!(level, Level::Pass | Level::Note) {
-            return Ok((level, why));
+            return Ok((level, reason));
         }
-        let (logs, repeat) = (ended.keep_logs(), self.rerun_command(preset));
-        Ok((level, format!("{why}. {logs} Repeat with: {repeat}")))
+        let (logs, repeat) = (result.keep_logs(), self.rerun_command(preset));
+        Ok((level, format!("{reason}. {logs} Repeat with: {repeat}")))
     }
 
     /// The output that two runs without faults agree on, or why there is none.
@@ -150,8 +151,8 @@ impl Drill {
         let mut first: Option<Output> = None;
         loop {
             print_diagnostic(&"running without faults");
-            let ended: RunResult = Run::execute(self, input, None).await?;
-            let why = match (&ended.output, &first) {
+            let result: RunResult = Run::execute(self, input, None).await?;
+            let reason = match (&result.output, &first) {
                 (Err(stuck), _) => format!("stuck without any fault: {stuck}"),
                 (Ok(output), _) if output.len() == 0 => {
                     "the application wrote no output".to_owned()
@@ -161,27 +162,27 @@ impl Drill {
                     continue;
                 }
                 (Ok(output), Some(first)) => match output.compare(first, false) {
-                    None => return Ok(ended.output),
-                    Some(why) => format!(
-                        "two runs without faults differ ({why}); try --ignore-json PATH or \
+                    None => return Ok(result.output),
+                    Some(reason) => format!(
+                        "two runs without faults differ ({reason}); try --ignore-json PATH or \
                          --compare last-per-key"
                     ),
                 },
             };
-            return Ok(Err(format!("{why}. {}", ended.keep_logs())));
+            return Ok(Err(format!("{reason}. {}", result.keep_logs())));
         }
     }
 
     /// This command line, for one preset only.
     fn rerun_command(&self, preset: Preset) -> String {
-        let mut given = std::env::args_os()
+        let mut args = std::env::args_os()
             .skip(1)
             .map(|it| it.to_string_lossy().into_owned());
         let mut words = vec!["fencepost".to_owned()];
         let replaced = ["--preset", "--seed", "--output"];
-        while let Some(word) = given.next().filter(|word| word != "--") {
+        while let Some(word) = args.next().filter(|word| word != "--") {
             if replaced.contains(&word.as_str()) {
-                given.next();
+                args.next();
             } else if !word
                 .split_once('=')
                 .is_some_and(|(flag, _)| replaced.contains(&flag))

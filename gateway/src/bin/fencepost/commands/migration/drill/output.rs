@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::Drill;
 
 /// Bytes of a key or value that a report shows.
-const SHOWN_MAX: usize = 80;
+const PREVIEW_LEN_MAX: usize = 80;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Compare {
@@ -28,13 +28,13 @@ pub(super) struct Output {
 
 impl Output {
     pub(super) fn add(&mut self, drill: &Drill, topic: &str, entry: &Entry) {
-        let reduced = entry
+        let masked_value = entry
             .value
             .as_deref()
             .and_then(|value| without_fields(value, &drill.ignore_json));
         let (key, value) = (
             entry.key.as_deref(),
-            reduced.as_deref().or(entry.value.as_deref()),
+            masked_value.as_deref().or(entry.value.as_deref()),
         );
         let record = hash([Some(topic.as_bytes()), key, value]);
         if drill.compare == Compare::LastPerKey {
@@ -43,14 +43,15 @@ impl Output {
                 .insert(hash([Some(topic.as_bytes()), key]), record);
             replaced.and_then(|replaced| self.records.remove(&replaced));
         }
-        let shown = |bytes: Option<&[u8]>| {
-            let start = bytes.map(|it| String::from_utf8_lossy(&it[..it.len().min(SHOWN_MAX)]));
+        let preview = |bytes: Option<&[u8]>| {
+            let start =
+                bytes.map(|it| String::from_utf8_lossy(&it[..it.len().min(PREVIEW_LEN_MAX)]));
             start.map_or("null".to_owned(), Into::into)
         };
         let new = || {
             (
                 0,
-                format!("{topic}: key {}, value {}", shown(key), shown(value)),
+                format!("{topic}: key {}, value {}", preview(key), preview(value)),
             )
         };
         self.records.entry(record).or_insert_with(new).0 += 1;
@@ -63,20 +64,21 @@ impl Output {
     /// How this output differs from `expected`, with an example of each kind.
     pub(super) fn compare(&self, expected: &Self, allows_duplicates: bool) -> Option<String> {
         let mut kinds: BTreeMap<&str, (u64, &String)> = BTreeMap::new();
-        let count = |of: &Self, record| of.records.get(record).map_or(0, |(count, _)| *count);
+        let count =
+            |output: &Self, record| output.records.get(record).map_or(0, |(count, _)| *count);
         let unexpected = self
             .records
             .iter()
             .filter(|(it, _)| !expected.records.contains_key(it));
         for (record, (_, example)) in expected.records.iter().chain(unexpected) {
-            let (wanted, found) = (count(expected, record), count(self, record));
-            let kind = match wanted {
+            let (baseline, actual) = (count(expected, record), count(self, record));
+            let kind = match baseline {
                 0 => "unexpected",
-                _ if found < wanted => "lost",
-                _ if found > wanted && !allows_duplicates => "duplicated",
+                _ if actual < baseline => "lost",
+                _ if actual > baseline && !allows_duplicates => "duplicated",
                 _ => continue,
             };
-            kinds.entry(kind).or_insert((0, example)).0 += wanted.abs_diff(found);
+            kinds.entry(kind).or_insert((0, example)).0 += baseline.abs_diff(actual);
         }
         let kinds = kinds
             .iter()
@@ -126,7 +128,7 @@ mod tests {
                 timestamp: 0,
                 key,
                 value,
-                headers: 0,
+                headers_hash: 0,
                 is_aborted: false,
             };
             output.add(&drill, "out", &entry);

@@ -31,7 +31,7 @@ pub(super) struct Addresses {
     pub(super) admin: String,
 }
 
-fn log(path: &Path) -> io::Result<File> {
+fn open_log(path: &Path) -> io::Result<File> {
     File::options().create(true).append(true).open(path)
 }
 
@@ -93,7 +93,7 @@ impl Process {
         command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(log(&dir.join(BROKER_LOG))?);
+            .stderr(open_log(&dir.join(BROKER_LOG))?);
         let mut broker = Self(command.process_group(0).spawn()?);
         let mut line = String::new();
         if let Some(stdout) = &mut broker.0.stdout {
@@ -110,16 +110,16 @@ impl Process {
         bootstrap: &str,
         instance: usize,
     ) -> io::Result<Self> {
-        let own = instance_dir(dir, instance);
-        std::fs::create_dir_all(&own)?;
-        let fill = |word: &String| {
+        let state_dir = instance_dir(dir, instance);
+        std::fs::create_dir_all(&state_dir)?;
+        let expand = |word: &String| {
             word.replace("{bootstrap}", bootstrap)
                 .replace("{instance}", &instance.to_string())
-                .replace("{dir}", &own.to_string_lossy())
+                .replace("{dir}", &state_dir.to_string_lossy())
         };
-        let mut words = drill.command.iter().map(fill);
+        let mut words = drill.command.iter().map(expand);
         let mut command = Command::new(words.next().unwrap_or_default());
-        let log = log(&instance_log(dir, instance))?;
+        let log = open_log(&instance_log(dir, instance))?;
         command
             .args(words)
             .env("DRILL_INSTANCE", instance.to_string())

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use gateway::client::admin::Admin;
 use gateway::client::cursor::Cursor;
-use gateway::client::remote::{Bounds, Remote, all};
+use gateway::client::remote::{Bounds, ClusterClient, all};
 use gateway::client::topics::PartitionId;
-use gateway::client::{Connect, groups};
+use gateway::client::{ConnectOptions, groups};
 use tempfile::TempDir;
 
 use super::Drill;
@@ -24,7 +24,7 @@ use crate::commands::migration::report::Level;
 use crate::commands::migration::{TIMEOUT_MS, pluralize, select};
 use crate::output::Failure;
 
-pub(super) const POLL: Duration = Duration::from_millis(50);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum restarts of an application that keeps exiting without making progress.
 const RESTARTS_MAX: u32 = 5;
 const NOT_FIRED: &str = "the application sent no request that it applies to";
@@ -38,9 +38,9 @@ pub(super) struct Run<'a> {
     pub(super) first_instance_txn_ids: u64,
     broker: Option<Process>,
     addresses: Addresses,
-    pub(super) remote: Remote,
+    pub(super) remote: ClusterClient,
     /// The preset, from when it is injected until it has fired.
-    armed: Option<Preset>,
+    armed_preset: Option<Preset>,
     /// The verdict to report if the output is correct.
     pub(super) verdict: (Level, String),
     restarts: u32,
@@ -96,14 +96,15 @@ impl<'a> Run<'a> {
         let (broker, addresses) =
             Process::broker(drill, dir.path(), "127.0.0.1:0").map_err(broker_start_failed)?;
         let mut run = Self {
-            remote: Remote::open(&Connect::to(&addresses.kafka, None, TIMEOUT_MS)).await?,
+            remote: ClusterClient::open(&ConnectOptions::to(&addresses.kafka, None, TIMEOUT_MS))
+                .await?,
             drill,
             input,
             instances: [None, None],
             first_instance_txn_ids: 0,
             broker: Some(broker),
             addresses,
-            armed: None,
+            armed_preset: None,
             verdict: (Level::Note, NOT_FIRED.to_owned()),
             restarts: 0,
             dir,
@@ -133,7 +134,7 @@ impl<'a> Run<'a> {
                 &BTreeMap::new(),
             )
             .await;
-            created.map_err(|why| Failure::Usage(why.to_string()))?;
+            created.map_err(|reason| Failure::Usage(reason.to_string()))?;
         }
         self.remote.refresh().await?;
         self.start_instance(0)?;
@@ -141,16 +142,18 @@ impl<'a> Run<'a> {
         // Inject after the first slice if possible, so that the application has state to lose. A
         // rebalance leaves one slice for the new assignment.
         let last = SLICES - 1 - usize::from(preset == Some(Preset::Rebalance));
-        let faulty =
+        let fault_slice =
             (1 + usize::try_from(self.drill.seed % last as u64).unwrap_or(0)).min(slices.len() - 1);
         for (number, slice) in slices.iter().enumerate() {
             match preset {
                 Some(Preset::AbortedInput) => input::write_aborted(&mut self.remote, slice).await?,
-                Some(Preset::Rebalance) if number == faulty => self.begin_rebalance().await?,
-                Some(Preset::Rebalance) if number == faulty + 1 => self.end_rebalance().await?,
-                Some(preset) if number == faulty => {
+                Some(Preset::Rebalance) if number == fault_slice => self.begin_rebalance().await?,
+                Some(Preset::Rebalance) if number == fault_slice + 1 => {
+                    self.end_rebalance().await?;
+                }
+                Some(preset) if number == fault_slice => {
                     self.inject(preset).await?;
-                    self.armed = Some(preset);
+                    self.armed_preset = Some(preset);
                 }
                 _ => {}
             }
@@ -191,7 +194,7 @@ impl<'a> Run<'a> {
 
     /// Waits first, so that a stopped instance's in-flight request still triggers the fault.
     pub(super) async fn remove_faults_after_last_request(&self) -> Result<(), Failure> {
-        self.remote.client.sleep(POLL * 4).await;
+        self.remote.client.sleep(POLL_INTERVAL * 4).await;
         self.remove_faults().await
     }
 
@@ -208,41 +211,41 @@ impl<'a> Run<'a> {
     /// Waits until all input is processed and the state is stable for `quiet`. `Some` if stuck.
     async fn wait(&mut self, quiet: Duration) -> Result<Option<String>, Failure> {
         let clock = self.remote.client.fork();
-        let (mut last, mut changed, mut advanced) =
+        let (mut last, mut changed_at, mut progress_at) =
             (State::default(), clock.monotonic(), clock.monotonic());
         loop {
-            clock.sleep(POLL).await;
+            clock.sleep(POLL_INTERVAL).await;
             if self.poll_fault().await? {
-                advanced = clock.monotonic();
+                progress_at = clock.monotonic();
             }
             let (state, now) = (self.state().await?, clock.monotonic());
             // Output alone is not progress: an application may write and abort forever.
             if state.committed != last.committed {
-                (advanced, self.restarts) = (now, 0);
+                (progress_at, self.restarts) = (now, 0);
             }
             if state != last {
-                (last, changed) = (state, now);
+                (last, changed_at) = (state, now);
             }
-            let pending = self.pending(&last).await;
-            if pending.is_none() && now >= changed + quiet {
+            let pending = self.pending_work(&last).await;
+            if pending.is_none() && now >= changed_at + quiet {
                 return Ok(None);
             }
-            let why = || {
+            let reason = || {
                 pending
                     .clone()
                     .unwrap_or_else(|| "the output never stops".to_owned())
             };
-            if now > advanced + self.drill.stuck_after + quiet {
+            if now > progress_at + self.drill.stuck_after + quiet {
                 return Ok(Some(format!(
                     "no progress for {:?}: {}",
                     self.drill.stuck_after,
-                    why()
+                    reason()
                 )));
             }
             if pending.is_some()
                 && let Some(exiting) = self.restart_exited().await?
             {
-                return Ok(Some(format!("{}; {exiting}", why())));
+                return Ok(Some(format!("{}; {exiting}", reason())));
             }
         }
     }
@@ -260,8 +263,8 @@ impl<'a> Run<'a> {
                 self.instances[instance] = None;
             } else if self.restarts == RESTARTS_MAX {
                 let last_log_line = last_line(&instance_log(self.dir.path(), instance));
-                let why = format!("the application keeps exiting ({status}): {last_log_line}");
-                return Ok(Some(why));
+                let reason = format!("the application keeps exiting ({status}): {last_log_line}");
+                return Ok(Some(reason));
             } else {
                 self.restarts += 1;
                 self.start_instance(instance)?;
@@ -273,14 +276,14 @@ impl<'a> Run<'a> {
     /// Returns whether the preset's fault has just fired. If so, restarts or pauses the process
     /// that the preset targets.
     async fn poll_fault(&mut self) -> Result<bool, Failure> {
-        let Some(preset) = self.armed else {
+        let Some(preset) = self.armed_preset else {
             return Ok(false);
         };
         let faults = fault::list(&self.admin()).await?;
         if faults.iter().all(|fault| fault.fired == 0) {
             return Ok(false);
         }
-        (self.armed, self.verdict) = (None, preset.pass_verdict());
+        (self.armed_preset, self.verdict) = (None, preset.pass_verdict());
         match preset.victim() {
             None => {}
             Some(Victim::Broker) => {
@@ -301,13 +304,13 @@ impl<'a> Run<'a> {
 
     pub(super) async fn state(&mut self) -> Result<State, Failure> {
         let mut committed: BTreeMap<PartitionId, i64> = BTreeMap::new();
-        for listed in select::list(&mut self.remote).await? {
-            let offsets = self
-                .remote
-                .with_retries(async |it| groups::committed(it, &listed.group, false).await);
-            for (topic_partition, it) in offsets.await? {
-                let lowest = committed.entry(topic_partition).or_insert(it.offset);
-                *lowest = it.offset.min(*lowest);
+        for listing in select::list(&mut self.remote).await? {
+            let offsets = self.remote.with_retries(async |it| {
+                groups::committed_offsets(it, &listing.group, false).await
+            });
+            for (topic_partition, commit) in offsets.await? {
+                let lowest = committed.entry(topic_partition).or_insert(commit.offset);
+                *lowest = commit.offset.min(*lowest);
             }
         }
         // Read the bounds after the offsets, so that they include all output for those offsets.
@@ -323,20 +326,20 @@ impl<'a> Run<'a> {
     }
 
     /// Describes an open transaction or unprocessed input, if there is any.
-    async fn pending(&mut self, state: &State) -> Option<String> {
+    async fn pending_work(&mut self, state: &State) -> Option<String> {
         match state.bounds.iter().find(|(_, it)| it.stable < it.end) {
             Some(((topic, partition), _)) => {
                 Some(format!("a transaction is open on {topic}-{partition}"))
             }
-            None => self.uncommitted(state).await,
+            None => self.uncommitted_input(state).await,
         }
     }
 
     /// Describes records that the application can read but has not committed an offset for, if any.
-    pub(super) async fn uncommitted(&mut self, state: &State) -> Option<String> {
+    pub(super) async fn uncommitted_input(&mut self, state: &State) -> Option<String> {
         for (topic_partition, bounds) in &state.bounds {
             let (topic, partition) = topic_partition;
-            let is_read = self.input.topics.contains(topic)
+            let is_consumed = self.input.topics.contains(topic)
                 || is_repartition(topic)
                 || state.committed.keys().any(|(read, _)| read == topic);
             let from = state
@@ -346,7 +349,7 @@ impl<'a> Run<'a> {
             let unread = Cursor::new(
                 &mut self.remote,
                 topic_partition,
-                from..if is_read { bounds.stable } else { 0 },
+                from..if is_consumed { bounds.stable } else { 0 },
                 false,
             );
             // Kafka Streams may purge repartition records during the read; the next poll retries.
@@ -358,7 +361,7 @@ impl<'a> Run<'a> {
                         "no group has committed the last {records} of {topic}-{partition}"
                     ));
                 }
-                Err(why) => return Some(why.to_string()),
+                Err(reason) => return Some(reason.to_string()),
             }
         }
         None

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use gateway::client::RETRY_BACKOFF;
 use gateway::client::batches::split;
 use gateway::client::cursor::SLOW_STORAGE_HINT;
-use gateway::client::fetch::{Fetched, OFFSET_OUT_OF_RANGE};
+use gateway::client::fetch::{FetchedPartition, OFFSET_OUT_OF_RANGE};
 use gateway::client::list_offsets::Isolation;
-use gateway::client::remote::{PerPartition, Remote};
+use gateway::client::remote::{ClusterClient, PerPartition};
 use gateway::client::topics::PartitionId;
 use gateway::import::{ACKS, LOG_START_TAG};
 use kafka_protocol::error::ResponseError;
@@ -24,7 +24,7 @@ const EMPTY_FETCHES_MAX: u32 = 3;
 
 /// The result of one fetch.
 #[derive(Default)]
-struct Fetch {
+struct FetchResult {
     imports: BTreeMap<PartitionId, Import>,
     /// A partition has records to import, or its last batch was found on the source.
     has_advanced: bool,
@@ -33,8 +33,8 @@ struct Fetch {
 }
 
 pub(super) struct Worker<'a> {
-    pub(super) source: Remote,
-    pub(super) target: Remote,
+    pub(super) source: ClusterClient,
+    pub(super) target: ClusterClient,
     pub(super) skips_deleted: bool,
     pub(super) progress: &'a Progress,
 }
@@ -65,16 +65,16 @@ impl PartitionCopy {
 
 impl Worker<'_> {
     /// Copies up to the current high watermarks. Returns whether every partition caught up.
-    pub(super) async fn copy_pass(&mut self, mut copies: Vec<&mut PartitionCopy>) -> bool {
-        let began_ms = self.source.client.now_ms();
+    pub(super) async fn copy_to_end(&mut self, mut copies: Vec<&mut PartitionCopy>) -> bool {
+        let start_ms = self.source.client.now_ms();
         // Read the target before the source, because another mirror may be advancing it.
-        self.load(&mut copies).await;
-        let mut goals = self
+        self.load_target_logs(&mut copies).await;
+        let mut bounds = self
             .source
             .bounds(copies.iter().map(|copy| &copy.topic_partition))
             .await;
         for copy in &mut copies {
-            copy.source_bounds = copy.take_result(&mut goals).unwrap_or_default();
+            copy.source_bounds = copy.take_result(&mut bounds).unwrap_or_default();
             self.adjust_remaining(copy, 1);
         }
         let (mut deadline, mut is_stalled) = (self.source.deadline(), false);
@@ -97,21 +97,21 @@ impl Worker<'_> {
             self.adjust_remaining(copy, -1);
             copy.empty_fetches = 0;
             if copy.active_log().is_some() {
-                (copy.caught_up_ms, copy.first_import_ms) = (Some(began_ms), None);
+                (copy.caught_up_ms, copy.first_import_ms) = (Some(start_ms), None);
             }
         }
         copies.iter().all(|copy| copy.active_log().is_some())
     }
 
     /// `None` if the copy has stopped.
-    fn next(&self, copy: &PartitionCopy) -> Option<Result<Step, String>> {
+    fn next_step(&self, copy: &PartitionCopy) -> Option<Result<Step, String>> {
         let epoch = self.source.cluster.leader_epoch(&copy.topic_partition);
-        Some(copy.next(copy.active_log()?, epoch, self.skips_deleted))
+        Some(copy.next_step(copy.active_log()?, epoch, self.skips_deleted))
     }
 
     /// Stops a copy that is waiting for records.
     fn give_up(&self, copy: &mut PartitionCopy) {
-        if let Some(Ok(Step::Fetch(offset))) = self.next(copy) {
+        if let Some(Ok(Step::Fetch(offset))) = self.next_step(copy) {
             let ((topic, partition), end) = (&copy.topic_partition, copy.source_bounds.end);
             copy.failure = Some(Failure::Inconclusive(format!(
                 "{topic}-{partition}: the source returns no records from offset {offset}, below \
@@ -131,7 +131,7 @@ impl Worker<'_> {
     }
 
     /// Reads the bounds and last batch of each target log that is not loaded yet.
-    async fn load(&mut self, copies: &mut [&mut PartitionCopy]) {
+    async fn load_target_logs(&mut self, copies: &mut [&mut PartitionCopy]) {
         let mut copies: Vec<_> = copies
             .iter_mut()
             .filter(|copy| copy.log.is_none())
@@ -142,12 +142,12 @@ impl Worker<'_> {
             .map(|it| (it.topic_partition.clone(), PartitionProduceData::default()));
         let mut probed = self.target.produce(ACKS, &probes.collect()).await;
         for copy in &mut copies {
-            let Some(found) = copy.take_result(&mut probed) else {
+            let Some(response) = copy.take_result(&mut probed) else {
                 continue;
             };
-            let (start, end) = (found.log_start_offset, found.base_offset);
+            let (start, end) = (response.log_start_offset, response.base_offset);
             if end > 0 && copy.caught_up_ms.is_none() {
-                copy.caught_up_ms = Some(found.log_append_time_ms);
+                copy.caught_up_ms = Some(response.log_append_time_ms);
             }
             let mut log = TargetLog {
                 start,
@@ -156,8 +156,11 @@ impl Worker<'_> {
                 verified_epoch: None,
             };
             if start < end {
-                let wanted = BTreeMap::from([(copy.topic_partition.clone(), end - 1)]);
-                let mut last = self.target.fetch(&wanted, Isolation::ReadUncommitted).await;
+                let offsets = BTreeMap::from([(copy.topic_partition.clone(), end - 1)]);
+                let mut last = self
+                    .target
+                    .fetch(&offsets, Isolation::ReadUncommitted)
+                    .await;
                 let records = copy
                     .take_result(&mut last)
                     .and_then(|last| last.data.records);
@@ -182,38 +185,38 @@ impl Worker<'_> {
         &mut self,
         copies: &mut [&mut PartitionCopy],
         is_stalled: bool,
-    ) -> Option<Fetch> {
-        let (mut wanted, mut fetch) = (BTreeMap::new(), Fetch::default());
+    ) -> Option<FetchResult> {
+        let (mut offsets, mut fetch) = (BTreeMap::new(), FetchResult::default());
         for copy in copies.iter_mut() {
-            match self.next(copy) {
+            match self.next_step(copy) {
                 None | Some(Ok(Step::Done)) => {}
                 Some(Ok(Step::Fetch(offset))) => {
-                    wanted.insert(copy.topic_partition.clone(), offset);
+                    offsets.insert(copy.topic_partition.clone(), offset);
                 }
                 Some(Ok(Step::Trim(import))) => {
                     fetch.imports.insert(copy.topic_partition.clone(), import);
                 }
-                Some(Err(why)) => copy.stop(&why),
+                Some(Err(reason)) => copy.stop(&reason),
             }
         }
-        if wanted.is_empty() && fetch.imports.is_empty() {
+        if offsets.is_empty() && fetch.imports.is_empty() {
             return None;
         }
         if is_stalled {
             let waiting = copies
                 .iter()
-                .filter(|it| wanted.contains_key(&it.topic_partition));
+                .filter(|it| offsets.contains_key(&it.topic_partition));
             let chosen = waiting.min_by_key(|it| it.empty_fetches);
-            wanted.retain(|place, _| chosen.is_some_and(|it| it.topic_partition == *place));
+            offsets.retain(|tp, _| chosen.is_some_and(|it| it.topic_partition == *tp));
         }
         let source = &mut self.source;
-        let mut all = source
-            .fetch_stored(&wanted, Isolation::ReadUncommitted)
+        let mut responses = source
+            .fetch_existing(&offsets, Isolation::ReadUncommitted)
             .await;
         // `None` disables the check for lost tombstones.
         let now_ms = (!self.skips_deleted).then(|| self.source.client.now_ms());
         for copy in copies {
-            let (Some(fetched), Some(log)) = (copy.take_result(&mut all), copy.log) else {
+            let (Some(fetched), Some(log)) = (copy.take_result(&mut responses), copy.log) else {
                 continue;
             };
             if fetched.data.error_code == OFFSET_OUT_OF_RANGE {
@@ -222,14 +225,14 @@ impl Worker<'_> {
                 copy.log = None;
                 continue;
             }
-            let is_empty = wanted.len() == 1 && fetched.is_empty();
+            let is_empty = offsets.len() == 1 && fetched.is_empty();
             if is_empty {
                 copy.empty_fetches += 1;
                 fetch.was_attempt = copy.empty_fetches <= EMPTY_FETCHES_MAX;
             }
             let planned = match self.probe_tail(copy, is_empty).await {
                 Some(last) => copy.plan_empty_tail(log, &last, self.skips_deleted),
-                None => copy.plan(log, (wanted[&copy.topic_partition], fetched), now_ms),
+                None => copy.plan(log, (offsets[&copy.topic_partition], fetched), now_ms),
             };
             match planned {
                 Ok(import) if import.records.is_empty() => {
@@ -237,7 +240,7 @@ impl Worker<'_> {
                     copy.log = Some(import.log);
                 }
                 Ok(import) => drop(fetch.imports.insert(copy.topic_partition.clone(), import)),
-                Err(why) => copy.stop(&why),
+                Err(reason) => copy.stop(&reason),
             }
         }
         fetch.has_advanced |= !fetch.imports.is_empty();
@@ -246,7 +249,11 @@ impl Worker<'_> {
 
     /// Fetches the last offset of a compacted partition that has used up its attempts. If records
     /// are there, the source is only slow.
-    async fn probe_tail(&mut self, copy: &PartitionCopy, is_empty: bool) -> Option<Fetched> {
+    async fn probe_tail(
+        &mut self,
+        copy: &PartitionCopy,
+        is_empty: bool,
+    ) -> Option<FetchedPartition> {
         if !is_empty || copy.empty_fetches < EMPTY_FETCHES_MAX || copy.delete_retention_ms.is_none()
         {
             return None;

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
-use gateway::client::remote::Remote;
+use gateway::client::remote::ClusterClient;
 use gateway::client::security::Security;
 use gateway::client::topics::PartitionId;
-use gateway::client::{Connect, acls, configs};
+use gateway::client::{ConnectOptions, acls, configs};
 use gateway::import::HOSTS_CONFIG;
 use kafka_protocol::error::ResponseError;
 use serde::Serialize;
@@ -33,7 +33,7 @@ use super::{TIMEOUT_MS, WORKERS, timeout_as_unreachable};
 use crate::output::{Failure, Format, MESSAGE_SEPARATOR, Row, help, print_diagnostic, render};
 use crate::signals::Signals;
 
-const PASS_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between refreshes of topics, configs and group offsets with `--follow`.
 const SYNC_INTERVAL: Duration = Duration::from_secs(2);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -85,14 +85,14 @@ pub(crate) struct Mirror {
 /// The result of a run for one topic.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Mirrored {
+struct MirrorRow {
     topic: String,
     partitions: usize,
     copied_bytes: u64,
     state: &'static str,
 }
 
-impl Row for Mirrored {
+impl Row for MirrorRow {
     const HEADINGS: &'static [&'static str] = &["TOPIC", "PARTITIONS", "COPIED-BYTES", "STATE"];
 
     fn cells(&self) -> Vec<String> {
@@ -111,33 +111,34 @@ struct Progress {
 /// One run of the command.
 struct Run<'a> {
     arguments: &'a Mirror,
-    source: Remote,
-    target: Remote,
+    source: ClusterClient,
+    target: ClusterClient,
     /// The selected topics, as of the last refresh.
     topics: BTreeMap<String, Topic>,
     copies: BTreeMap<PartitionId, PartitionCopy>,
     workers: Vec<Worker<'a>>,
     /// Warnings that were printed.
-    warned: BTreeSet<String>,
+    printed_warnings: BTreeSet<String>,
 }
 
 impl Mirror {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         if self.format == Format::Help {
-            return help::<Mirrored>();
+            return help::<MirrorRow>();
         }
         match Box::pin(self.mirror()).await {
             Ok(rows) => render(&rows, self.format),
             // An incomplete copy is a failure (exit code 1), not an inconclusive result.
-            Err(Failure::Inconclusive(why)) => Err(Failure::Rejected(why)),
+            Err(Failure::Inconclusive(reason)) => Err(Failure::Rejected(reason)),
             Err(failure) => Err(timeout_as_unreachable(failure)),
         }
     }
 
-    async fn mirror(&self) -> Result<Vec<Mirrored>, Failure> {
-        let connect = |to, config: &Option<_>| Connect::to(to, config.as_ref(), self.timeout);
-        let mut target = Remote::open(&connect(&self.to, &self.to_config)).await?;
+    async fn mirror(&self) -> Result<Vec<MirrorRow>, Failure> {
+        let connect =
+            |to, config: &Option<_>| ConnectOptions::to(to, config.as_ref(), self.timeout);
+        let mut target = ClusterClient::open(&connect(&self.to, &self.to_config)).await?;
         // Only a Fencepost broker that supports mirrors reports this config.
         if !target
             .with_retries(configs::for_any_broker)
@@ -158,13 +159,13 @@ impl Mirror {
             }
             return promote::force_promote(&self.selection, &mut target).await;
         };
-        let mut source = Remote::open(&connect(from, &self.from_config)).await?;
+        let mut source = ClusterClient::open(&connect(from, &self.from_config)).await?;
         if source.cluster.id == target.cluster.id {
-            let why = format!(
+            let reason = format!(
                 "--from and --to have the same cluster id, {}",
                 source.cluster.id
             );
-            return Err(Failure::Usage(why));
+            return Err(Failure::Usage(reason));
         }
         self.selection.required_topics(&mut source).await?;
         if self.acls {
@@ -186,7 +187,7 @@ impl Mirror {
             target,
             topics: BTreeMap::new(),
             copies: BTreeMap::new(),
-            warned: BTreeSet::new(),
+            printed_warnings: BTreeSet::new(),
         };
         let mut signals = Signals::new().map_err(|error| Failure::Rejected(error.to_string()))?;
         tokio::select! {
@@ -214,17 +215,17 @@ fn is_transient(failure: &Failure) -> bool {
 
 impl Progress {
     async fn show(&self) -> std::convert::Infallible {
-        let (clock, mut shown) = (Env::real().clock, 0);
+        let (clock, mut reported_bytes) = (Env::real().clock, 0);
         loop {
             clock.sleep(PROGRESS_INTERVAL).await;
             let bytes = self.bytes.get();
-            if bytes > shown {
-                let rate = (bytes - shown) / PROGRESS_INTERVAL.as_secs() / 1_000;
+            if bytes > reported_bytes {
+                let rate = (bytes - reported_bytes) / PROGRESS_INTERVAL.as_secs() / 1_000;
                 let (copied, left) = (bytes / 1_000, self.remaining.get().max(0));
                 print_diagnostic(&format!(
                     "copied {copied} kB at {rate} kB/s; {left} offsets to go"
                 ));
-                shown = bytes;
+                reported_bytes = bytes;
             }
         }
     }
@@ -271,10 +272,10 @@ impl Run<'_> {
         if self.mirrors().is_empty() && !self.topics.is_empty() {
             return Ok(true);
         }
-        let due = self.source.client.monotonic() + SYNC_INTERVAL;
-        while self.source.client.monotonic() < due {
-            self.source.client.sleep(PASS_INTERVAL).await;
-            self.copy_pass().await?;
+        let deadline = self.source.client.monotonic() + SYNC_INTERVAL;
+        while self.source.client.monotonic() < deadline {
+            self.source.client.sleep(POLL_INTERVAL).await;
+            self.copy_to_end().await?;
         }
         Ok(false)
     }
@@ -285,16 +286,16 @@ impl Run<'_> {
         // Read the group offsets before the records, so that the copy reaches every offset.
         let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
         let groups = selection.groups(&mut self.source, &mirrors, false).await?;
-        while !self.copy_pass().await? {
-            self.source.client.sleep(PASS_INTERVAL).await;
+        while !self.copy_to_end().await? {
+            self.source.client.sleep(POLL_INTERVAL).await;
             self.sync_topics().await?;
         }
         self.commit_offsets(&groups).await.map(drop)
     }
 
     /// Copies up to the current high watermarks. Returns whether every partition caught up.
-    async fn copy_pass(&mut self) -> Result<bool, Failure> {
-        let mut shares: Vec<Vec<&mut PartitionCopy>> =
+    async fn copy_to_end(&mut self) -> Result<bool, Failure> {
+        let mut assignments: Vec<Vec<&mut PartitionCopy>> =
             self.workers.iter().map(|_| Vec::new()).collect();
         let copies = self.copies.values_mut();
         let copies = copies.filter(|it| {
@@ -303,14 +304,18 @@ impl Run<'_> {
                 .is_some_and(|it| !it.is_promoted)
         });
         for (number, copy) in copies.enumerate() {
-            shares[number % WORKERS].push(copy);
+            assignments[number % WORKERS].push(copy);
         }
-        let passes = self.workers.iter_mut().zip(shares).map(|(worker, share)| {
-            worker.source.cluster = self.source.cluster.clone();
-            worker.target.cluster = self.target.cluster.clone();
-            Box::pin(worker.copy_pass(share))
-        });
-        let is_complete = join_all(passes).await.into_iter().all(|complete| complete);
+        let tasks = self
+            .workers
+            .iter_mut()
+            .zip(assignments)
+            .map(|(worker, assignment)| {
+                worker.source.cluster = self.source.cluster.clone();
+                worker.target.cluster = self.target.cluster.clone();
+                Box::pin(worker.copy_to_end(assignment))
+            });
+        let is_complete = join_all(tasks).await.into_iter().all(|complete| complete);
         let mut failures: Vec<_> = self
             .copies
             .values_mut()
@@ -328,8 +333,9 @@ impl Run<'_> {
         if !permanent.is_empty() {
             return Err(Failure::Rejected(joined(&permanent)));
         }
-        let lost = transient.iter().find(|it| it.is_connection_error());
-        Err(lost.map_or_else(|| Failure::Inconclusive(joined(&transient)), Clone::clone))
+        let connection_error = transient.iter().find(|it| it.is_connection_error());
+        Err(connection_error
+            .map_or_else(|| Failure::Inconclusive(joined(&transient)), Clone::clone))
     }
 
     /// The selected topics that have not been promoted.
@@ -339,19 +345,19 @@ impl Run<'_> {
     }
 
     fn warn(&mut self, text: &str) {
-        if self.warned.insert(text.to_owned()) {
+        if self.printed_warnings.insert(text.to_owned()) {
             print_diagnostic(&format!("warning: {text}"));
         }
     }
 
-    fn rows(&self) -> Vec<Mirrored> {
+    fn rows(&self) -> Vec<MirrorRow> {
         let rows = self.topics.iter().map(|(name, topic)| {
             let topic_partitions = || self.target.cluster.partitions_of(name);
-            Mirrored {
+            MirrorRow {
                 topic: name.clone(),
                 partitions: topic_partitions().count(),
                 copied_bytes: topic_partitions()
-                    .filter_map(|(at, _)| Some(self.copies.get(at)?.bytes))
+                    .filter_map(|(tp, _)| Some(self.copies.get(tp)?.bytes))
                     .sum(),
                 state: match (topic.is_promoted, self.arguments.detach) {
                     (false, _) => "mirror",

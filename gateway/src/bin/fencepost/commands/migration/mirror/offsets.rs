@@ -21,15 +21,15 @@ impl Run<'_> {
     ) -> Result<Vec<String>, Failure> {
         let mut skipped = Vec::new();
         for (name, group) in groups {
-            let offsets = group.as_ref().map_err(|why| {
-                Failure::Rejected(format!("{why}; leave the group out with --groups"))
+            let offsets = group.as_ref().map_err(|reason| {
+                Failure::Rejected(format!("{reason}; leave the group out with --groups"))
             })?;
             let on_target = self
                 .target
-                .with_retries(async |it| groups::committed(it, name, false).await)
+                .with_retries(async |it| groups::committed_offsets(it, name, false).await)
                 .await?;
-            let mut wanted = Vec::new();
-            for (topic_partition, it) in offsets {
+            let mut to_commit = Vec::new();
+            for (topic_partition, commit) in offsets {
                 let topic = self.topics.get(&topic_partition.0);
                 // A promoted topic is already writable on the target, and is no longer copied.
                 let is_mirror = topic.is_some_and(|topic| !topic.is_promoted);
@@ -37,10 +37,11 @@ impl Run<'_> {
                 let log = copy.and_then(|copy| copy.log).filter(|_| is_mirror);
                 let Some(log) = log else { continue };
                 let (topic, partition) = topic_partition;
-                let offset = it.offset;
-                let why = match on_target.get(topic_partition) {
+                let offset = commit.offset;
+                let reason = match on_target.get(topic_partition) {
                     Some(on_target)
-                        if (on_target.offset, &on_target.metadata) == (offset, &it.metadata) =>
+                        if (on_target.offset, &on_target.metadata)
+                            == (offset, &commit.metadata) =>
                     {
                         continue;
                     }
@@ -53,26 +54,27 @@ impl Run<'_> {
                         "it is past the end of the log; reset it on the source"
                     }
                     _ => {
-                        wanted.push((topic_partition, offset, it.metadata.as_str()));
+                        to_commit.push((topic_partition, offset, commit.metadata.as_str()));
                         continue;
                     }
                 };
-                let why =
-                    format!("group {name}: the offset on {topic}-{partition} is not copied: {why}");
-                self.warn(skipped.push_mut(why));
+                let reason = format!(
+                    "group {name}: the offset on {topic}-{partition} is not copied: {reason}"
+                );
+                self.warn(skipped.push_mut(reason));
             }
-            if wanted.is_empty() {
+            if to_commit.is_empty() {
                 continue;
             }
             let commit = self
                 .target
-                .with_retries(async |it| groups::commit(it, name, wanted.clone()).await);
+                .with_retries(async |it| groups::commit(it, name, to_commit.clone()).await);
             match commit.await?.into_values().next() {
                 Some(code) if GROUP_ACTIVE_ERRORS.contains(&code) => {
-                    let why = format!(
+                    let reason = format!(
                         "group {name} is active on the target, so its offsets are not copied"
                     );
-                    self.warn(skipped.push_mut(why));
+                    self.warn(skipped.push_mut(reason));
                 }
                 Some(METADATA_TOO_LARGE) => {
                     return Err(Failure::Rejected(format!(
@@ -97,12 +99,14 @@ impl Run<'_> {
         let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
         let mut reasons = Vec::new();
         for (name, offsets) in selection.groups(&mut self.target, &mirrors, false).await? {
-            let known = source.get(&name).and_then(|group| group.as_ref().ok());
-            let surplus: Vec<_> = (offsets?.into_keys())
-                .filter(|topic_partition| known.is_none_or(|it| !it.contains_key(topic_partition)))
+            let on_source = source.get(&name).and_then(|group| group.as_ref().ok());
+            let target_only: Vec<_> = (offsets?.into_keys())
+                .filter(|topic_partition| {
+                    on_source.is_none_or(|it| !it.contains_key(topic_partition))
+                })
                 .map(|(topic, partition)| format!("{topic}-{partition}"))
                 .collect();
-            if surplus.is_empty() {
+            if target_only.is_empty() {
                 continue;
             }
             let described =
@@ -111,7 +115,7 @@ impl Run<'_> {
                 reasons.push(format!(
                     "group {name}: only the target has an offset on {}; keep it by leaving the \
                      group out, or delete it with `fencepost group delete-offsets`",
-                    surplus.join(", ")
+                    target_only.join(", ")
                 ));
             }
         }

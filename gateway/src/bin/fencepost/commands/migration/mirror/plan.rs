@@ -4,7 +4,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use gateway::client::batches::split;
-use gateway::client::fetch::Fetched;
+use gateway::client::fetch::FetchedPartition;
 use gateway::client::remote::Bounds;
 use gateway::client::topics::PartitionId;
 use store_adapter::batch::{Batch, BatchHeader};
@@ -17,7 +17,7 @@ use crate::output::Failure;
 pub(in crate::commands::migration) const BATCH_LEN_MAX: usize = 64 << 20;
 /// The largest offset gap. It needs about 65,536 fillers.
 const GAP_MAX: i64 = 1 << 47;
-const START_OVER: &str = "delete the topic on the target to copy it again";
+const RECOPY_ADVICE: &str = "delete the topic on the target to copy it again";
 
 /// The copy of one partition.
 #[derive(Debug)]
@@ -86,9 +86,9 @@ impl PartitionCopy {
         }
     }
 
-    pub(super) fn stop(&mut self, why: &str) {
+    pub(super) fn stop(&mut self, reason: &str) {
         self.failure = Some(Failure::Rejected(format!(
-            "{}-{}: {why}",
+            "{}-{}: {reason}",
             self.topic_partition.0, self.topic_partition.1
         )));
     }
@@ -101,7 +101,7 @@ impl PartitionCopy {
     }
 
     /// Decides the next step. `epoch` is the source's current leader epoch.
-    pub(super) fn next(
+    pub(super) fn next_step(
         &self,
         log: TargetLog,
         epoch: i32,
@@ -111,7 +111,7 @@ impl PartitionCopy {
         if copied > end {
             return Err(format!(
                 "the source was truncated: it ends at offset {end}, but {copied} was reached; \
-                 {START_OVER}"
+                 {RECOPY_ADVICE}"
             ));
         }
         if copied < start && self.caught_up_ms.is_some() && !skips_deleted {
@@ -130,7 +130,7 @@ impl PartitionCopy {
                 records: BytesMut::new(),
                 log,
             };
-            import.fill(start, -1)?;
+            import.fill_gap(start, -1)?;
             Step::Trim(import)
         } else {
             Step::Done
@@ -142,12 +142,12 @@ impl PartitionCopy {
     pub(super) fn plan(
         &mut self,
         log: TargetLog,
-        (from, fetched): (i64, Fetched),
+        (from, fetched): (i64, FetchedPartition),
         now_ms: Option<i64>,
     ) -> Result<Import, String> {
         if fetched.topic_id != self.source_id {
             return Err(format!(
-                "the topic was deleted and recreated on the source; {START_OVER}"
+                "the topic was deleted and recreated on the source; {RECOPY_ADVICE}"
             ));
         }
         let mut import = Import {
@@ -163,13 +163,13 @@ impl PartitionCopy {
         if !rest.is_empty() {
             self.empty_fetches = 0;
         }
-        let mut reached = log.end;
+        let mut fetched_end = log.end;
         while let Some(batch) = split(&mut rest)? {
             let header = *batch.header();
             if std::mem::take(&mut is_unchecked) {
                 self.check_divergence(log, &header)?;
             }
-            reached = reached.max(
+            fetched_end = fetched_end.max(
                 header
                     .last_offset()
                     .saturating_add(1)
@@ -183,9 +183,9 @@ impl PartitionCopy {
                 import.push(&batch)?;
             }
         }
-        self.check_gap(import.log, reached, now_ms)?;
-        import.fill(
-            reached,
+        self.check_gap(import.log, fetched_end, now_ms)?;
+        import.fill_gap(
+            fetched_end,
             import.log.last.map_or(-1, |last| last.max_timestamp),
         )?;
         if !is_unchecked {
@@ -203,7 +203,7 @@ impl PartitionCopy {
     pub(super) fn plan_empty_tail(
         &mut self,
         log: TargetLog,
-        last: &Fetched,
+        last: &FetchedPartition,
         skips_deleted: bool,
     ) -> Result<Import, String> {
         let mut import = Import {
@@ -222,7 +222,7 @@ impl PartitionCopy {
                 end - 1
             ));
         }
-        import.fill(end, log.last.map_or(-1, |last| last.max_timestamp))?;
+        import.fill_gap(end, log.last.map_or(-1, |last| last.max_timestamp))?;
         import.log.verified_epoch = Some(last.leader_epoch);
         self.empty_fetches = 0;
         Ok(import)
@@ -241,7 +241,7 @@ impl PartitionCopy {
         is_same.then_some(()).ok_or_else(|| {
             let offset = log.end - 1;
             format!(
-                "the source was truncated and has other records at offset {offset}; {START_OVER}"
+                "the source was truncated and has other records at offset {offset}; {RECOPY_ADVICE}"
             )
         })
     }
@@ -263,7 +263,7 @@ impl PartitionCopy {
         Err(format!(
             "the copy fell behind by more than delete.retention.ms, and the source has compacted \
              offset {}, so tombstones may be lost; raise that config on the source and \
-             {START_OVER}, or pass --skip-deleted and verify the copy",
+             {RECOPY_ADVICE}, or pass --skip-deleted and verify the copy",
             log.end
         ))
     }
@@ -275,7 +275,7 @@ impl Import {
         let offset = header.base_offset;
         if offset < self.log.end {
             return Err(format!(
-                "the source's batch at offset {offset} overlaps the copy; {START_OVER}"
+                "the source's batch at offset {offset} overlaps the copy; {RECOPY_ADVICE}"
             ));
         }
         if batch.bytes().len() > BATCH_LEN_MAX {
@@ -283,14 +283,14 @@ impl Import {
                 "the batch at offset {offset} is larger than 64 MiB"
             ));
         }
-        self.fill(offset, header.max_timestamp)?;
+        self.fill_gap(offset, header.max_timestamp)?;
         self.records.put_slice(batch.bytes());
         (self.log.end, self.log.last) = (header.last_offset().saturating_add(1), Some(header));
         Ok(())
     }
 
     /// Covers the gap up to `end` with empty batches. Retention expires them by `timestamp`.
-    fn fill(&mut self, end: i64, timestamp: i64) -> Result<(), String> {
+    fn fill_gap(&mut self, end: i64, timestamp: i64) -> Result<(), String> {
         if end.saturating_sub(self.log.end) > GAP_MAX {
             return Err(format!(
                 "the gap before offset {end} is larger than 2^47 offsets"

@@ -21,8 +21,8 @@ fn batch(offset: i64, number: u8) -> Bytes {
         .to_bytes()
 }
 
-fn fetched(batches: &[Bytes]) -> Fetched {
-    Fetched {
+fn fetched(batches: &[Bytes]) -> FetchedPartition {
+    FetchedPartition {
         data: PartitionData::default()
             .with_high_watermark(20)
             .with_records(Some(batches.concat().into())),
@@ -91,13 +91,19 @@ fn gaps_get_empty_batches_and_copy_stops_at_high_watermark() {
 #[test]
 fn divergence_is_checked_at_startup_and_after_leader_change() {
     let mut copy = copy(0, 12, None);
-    assert!(matches!(copy.next(resumed(), 5, false), Ok(Step::Fetch(9))));
+    assert!(matches!(
+        copy.next_step(resumed(), 5, false),
+        Ok(Step::Fetch(9))
+    ));
     let import = copy
         .plan(resumed(), (9, fetched(&[batch(8, 1), batch(10, 2)])), None)
         .unwrap();
-    assert!(matches!(copy.next(import.log, 5, false), Ok(Step::Done)));
     assert!(matches!(
-        copy.next(import.log, 6, false),
+        copy.next_step(import.log, 5, false),
+        Ok(Step::Done)
+    ));
+    assert!(matches!(
+        copy.next_step(import.log, 6, false),
         Ok(Step::Fetch(11))
     ));
     assert_eq!(batch_ranges(import), [(10, 11, 2)]);
@@ -119,7 +125,7 @@ fn divergence_is_checked_at_startup_and_after_leader_change() {
 fn truncation_deletion_or_legacy_format_stops_the_copy() {
     assert!(
         copy(0, 9, None)
-            .next(resumed(), 5, true)
+            .next_step(resumed(), 5, true)
             .unwrap_err()
             .contains("truncated")
     );
@@ -127,12 +133,12 @@ fn truncation_deletion_or_legacy_format_stops_the_copy() {
     trimmed.caught_up_ms = Some(0);
     assert!(
         trimmed
-            .next(resumed(), 5, false)
+            .next_step(resumed(), 5, false)
             .unwrap_err()
             .contains("offsets 10 to 13")
     );
     assert!(matches!(
-        trimmed.next(resumed(), 5, true),
+        trimmed.next_step(resumed(), 5, true),
         Ok(Step::Fetch(14))
     ));
     let legacy = Bytes::from([&[0; 16][..], &[1]].concat());
@@ -165,7 +171,7 @@ fn empty_tail_is_filled_only_with_skip_deleted() {
         let import = copy.plan(resumed(), (9, fetched(&[])), None);
         assert_eq!(batch_ranges(import.unwrap()), []);
     }
-    let mut tail = |last: Fetched, skips| {
+    let mut tail = |last: FetchedPartition, skips| {
         copy.plan_empty_tail(resumed(), &last, skips)
             .map(batch_ranges)
     };

@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use gateway::client::configs;
 use gateway::client::groups::describe;
-use gateway::client::remote::{Bounds, Remote, all};
+use gateway::client::remote::{Bounds, ClusterClient, all};
 use gateway::client::topics::PartitionId;
 use gateway::import::{ABORT_TAG, ACKS, COPIED_CONFIG, PROMOTED_CONFIG, SOURCE_CONFIG};
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 
 use super::topics::{set_configs, sum_of_ends};
-use super::{Mirrored, Run};
+use super::{MirrorRow, Run};
 use crate::commands::migration::select::Selection;
 use crate::output::{Failure, MESSAGE_SEPARATOR, print_diagnostic};
 
@@ -28,12 +28,16 @@ impl Run<'_> {
         let mirrors = self.mirrors();
         self.source.client.sleep(QUIET_PERIOD).await;
         let mut reasons = self.unfinished_partitions(&mirrors).await?;
-        let mut new = self
+        let mut new_topics = self
             .arguments
             .selection
             .matching_topics(&self.source.cluster);
-        new.retain(|name| !self.topics.contains_key(name));
-        reasons.extend(new.iter().map(|it| format!("topic {it} was just created")));
+        new_topics.retain(|name| !self.topics.contains_key(name));
+        reasons.extend(
+            new_topics
+                .iter()
+                .map(|it| format!("topic {it} was just created")),
+        );
         let groups = self
             .arguments
             .selection
@@ -51,7 +55,7 @@ impl Run<'_> {
                 group
                     .as_ref()
                     .err()
-                    .map(|why| format!("group {name}: {why}")),
+                    .map(|reason| format!("group {name}: {reason}")),
             );
         }
         let advice = "nothing was promoted; stop those clients and run the command again";
@@ -122,8 +126,8 @@ fn fail_if_any(mut reasons: Vec<String>, advice: &str) -> Result<(), Failure> {
 /// Promotes the target's selected mirrors as they are, without contacting the source.
 pub(super) async fn force_promote(
     selection: &Selection,
-    target: &mut Remote,
-) -> Result<Vec<Mirrored>, Failure> {
+    target: &mut ClusterClient,
+) -> Result<Vec<MirrorRow>, Failure> {
     let names = selection.required_topics(target).await?;
     let mut mirrors = Vec::new();
     for (name, configs) in target
@@ -138,7 +142,7 @@ pub(super) async fn force_promote(
         ));
     }
     promote(target, &mirrors).await?;
-    let rows = mirrors.into_iter().map(|topic| Mirrored {
+    let rows = mirrors.into_iter().map(|topic| MirrorRow {
         partitions: target.cluster.partitions_of(&topic).count(),
         topic,
         copied_bytes: 0,
@@ -149,7 +153,7 @@ pub(super) async fn force_promote(
 
 /// Marks the topics as promoted, then aborts their open copied transactions. A promoted topic
 /// accepts no more copied batches, so none can open a transaction after the abort.
-async fn promote(target: &mut Remote, topics: &[String]) -> Result<(), Failure> {
+async fn promote(target: &mut ClusterClient, topics: &[String]) -> Result<(), Failure> {
     for (name, configs) in target
         .with_retries(async |it| configs::by_topic(it, topics).await)
         .await?

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use gateway::client::configs::{self, ConfigMap, Source, TOPIC_RESOURCE};
-use gateway::client::remote::{Bounds, Remote, all};
+use gateway::client::remote::{Bounds, ClusterClient, all};
 use gateway::client::topics::{PartitionId, str_bytes};
 use gateway::import::{COPIED_CONFIG, SOURCE_CONFIG};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -17,8 +17,8 @@ use kafka_protocol::messages::{
 };
 
 use super::plan::PartitionCopy;
-use super::{PASS_INTERVAL, Run, is_transient};
-use crate::commands::migration::portable::{self, Configs, Portable, portable};
+use super::{POLL_INTERVAL, Run, is_transient};
+use crate::commands::migration::portable::{self, Configs, PortableConfigs, portable};
 use crate::output::{Failure, check, check_with_message};
 
 /// `REQUEST_TIMED_OUT (7)`, `TOPIC_ALREADY_EXISTS (36)` and `INVALID_PARTITIONS (37)`: the change
@@ -41,13 +41,13 @@ impl Run<'_> {
                     Failure::TimedOut("the target has not applied a topic change".to_owned())
                 }
                 // A topic is being created or deleted. A lost connection was retried already.
-                Err(why) if is_transient(&why) && !why.is_connection_error() => why,
-                Err(why) => return Err(why),
+                Err(reason) if is_transient(&reason) && !reason.is_connection_error() => reason,
+                Err(reason) => return Err(reason),
             };
             if self.target.client.monotonic() > *deadline.get_or_insert(self.target.deadline()) {
                 return Err(failure);
             }
-            self.target.client.sleep(PASS_INTERVAL / 4).await;
+            self.target.client.sleep(POLL_INTERVAL / 4).await;
         }
     }
 
@@ -59,15 +59,15 @@ impl Run<'_> {
             .arguments
             .selection
             .matching_topics(&self.source.cluster);
-        let mut present = names.clone();
-        present.retain(|name| self.target.cluster.topics.contains_key(name));
+        let mut existing = names.clone();
+        existing.retain(|name| self.target.cluster.topics.contains_key(name));
         let source = self
             .source
             .with_retries(async |it| configs::by_topic(it, &names).await)
             .await?;
         let target = self
             .target
-            .with_retries(async |it| configs::by_topic(it, &present).await)
+            .with_retries(async |it| configs::by_topic(it, &existing).await)
             .await?;
         // Every topic is checked before any is changed.
         let mut checked = Vec::new();
@@ -88,33 +88,33 @@ impl Run<'_> {
             }
             let configs = configs?;
             if on_target.is_none_or(configs::is_mirror)
-                && let Some(why) = portable(&configs).blockers.pop()
+                && let Some(reason) = portable(&configs).blockers.pop()
             {
                 return Err(Failure::Rejected(format!(
-                    "topic {name}: {why}, or leave the topic out with --topics"
+                    "topic {name}: {reason}, or leave the topic out with --topics"
                 )));
             }
             checked.push((name, configs, on_target));
         }
-        let gone = (self.topics).extract_if(.., |name, _| names.binary_search(name).is_err());
-        for (name, _) in gone.collect::<Vec<_>>() {
-            let why = format!("topic {name} was deleted on the source; its mirror is kept");
+        let deleted = (self.topics).extract_if(.., |name, _| names.binary_search(name).is_err());
+        for (name, _) in deleted.collect::<Vec<_>>() {
+            let reason = format!("topic {name} was deleted on the source; its mirror is kept");
             if !self.arguments.follow {
                 return Err(Failure::Rejected(format!(
-                    "{why}, but may be incomplete. Run the command again for the other topics"
+                    "{reason}, but may be incomplete. Run the command again for the other topics"
                 )));
             }
-            self.warn(&why);
+            self.warn(&reason);
         }
-        let mut is_settled = true;
+        let mut is_in_sync = true;
         for (name, configs, on_target) in checked {
             let is_promoted = on_target.is_some_and(|on_target| !configs::is_mirror(on_target));
             self.topics.insert(name.clone(), Topic { is_promoted });
             if !is_promoted {
-                is_settled &= self.sync_topic(&name, &configs, on_target).await?;
+                is_in_sync &= self.sync_topic(&name, &configs, on_target).await?;
             }
         }
-        Ok(is_settled)
+        Ok(is_in_sync)
     }
 
     /// The value of [`SOURCE_CONFIG`], which ties a mirror to its source cluster and topic ID.
@@ -128,7 +128,7 @@ impl Run<'_> {
 
     fn check_identity(&self, name: &str, on_target: &ConfigMap) -> Result<(), Failure> {
         let found = configs::value(on_target, SOURCE_CONFIG);
-        let why = match found.map(|found| (found, found.rsplit_once('/'))) {
+        let reason = match found.map(|found| (found, found.rsplit_once('/'))) {
             Some((found, _)) if found == self.identity(name) => return Ok(()),
             Some((_, Some((cluster, _)))) if cluster == self.source.cluster.id => {
                 "was deleted and recreated on the source since it was mirrored".to_owned()
@@ -137,7 +137,7 @@ impl Run<'_> {
             None => "already exists on the target and is not a mirror".to_owned(),
         };
         Err(Failure::Rejected(format!(
-            "topic {name} {why}; delete it on the target, or leave it out with --topics"
+            "topic {name} {reason}; delete it on the target, or leave it out with --topics"
         )))
     }
 
@@ -167,22 +167,23 @@ impl Run<'_> {
         source: &ConfigMap,
         on_target: Option<&ConfigMap>,
     ) -> Result<bool, Failure> {
-        let Portable {
-            kept: mut wanted,
+        let PortableConfigs {
+            configs: mut to_set,
             skipped,
             ..
         } = portable(source);
-        for why in skipped {
-            self.warn(&format!("topic {name}: a config is not copied: {why}"));
+        for reason in skipped {
+            self.warn(&format!("topic {name}: a config is not copied: {reason}"));
         }
-        let count =
-            |of: &Remote| i32::try_from(of.cluster.partitions_of(name).count()).unwrap_or(i32::MAX);
+        let count = |remote: &ClusterClient| {
+            i32::try_from(remote.cluster.partitions_of(name).count()).unwrap_or(i32::MAX)
+        };
         let partitions = count(&self.source);
         let Some(on_target) = on_target else {
             self.copies
                 .retain(|topic_partition, _| topic_partition.0 != name);
-            wanted.insert(SOURCE_CONFIG.to_owned(), self.identity(name));
-            return create(&mut self.target, name, partitions, &wanted)
+            to_set.insert(SOURCE_CONFIG.to_owned(), self.identity(name));
+            return create(&mut self.target, name, partitions, &to_set)
                 .await
                 .map(|()| false);
         };
@@ -191,9 +192,9 @@ impl Run<'_> {
                 .get(key)
                 .is_some_and(|it| it.source == Source::Topic && it.value.as_ref() == Some(value))
         };
-        wanted.retain(|key, value| !is_set(key, value));
-        if !wanted.is_empty() {
-            return set_configs(&mut self.target, name, &wanted)
+        to_set.retain(|key, value| !is_set(key, value));
+        if !to_set.is_empty() {
+            return set_configs(&mut self.target, name, &to_set)
                 .await
                 .map(|()| false);
         }
@@ -240,7 +241,7 @@ fn check_change(
 }
 
 pub(in crate::commands::migration) async fn create(
-    target: &mut Remote,
+    target: &mut ClusterClient,
     name: &str,
     partitions: i32,
     configs: &Configs,
@@ -263,7 +264,11 @@ pub(in crate::commands::migration) async fn create(
     results.try_for_each(|it| check_change(it.error_code, it.error_message.as_ref(), name))
 }
 
-async fn add_partitions(target: &mut Remote, name: &str, partitions: i32) -> Result<(), Failure> {
+async fn add_partitions(
+    target: &mut ClusterClient,
+    name: &str,
+    partitions: i32,
+) -> Result<(), Failure> {
     let topic = CreatePartitionsTopic::default()
         .with_name(TopicName(str_bytes(name)))
         .with_count(partitions)
@@ -277,7 +282,7 @@ async fn add_partitions(target: &mut Remote, name: &str, partitions: i32) -> Res
 }
 
 pub(super) async fn set_configs(
-    target: &mut Remote,
+    target: &mut ClusterClient,
     name: &str,
     configs: &Configs,
 ) -> Result<(), Failure> {

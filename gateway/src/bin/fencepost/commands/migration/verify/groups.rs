@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use gateway::client::cursor::Cursor;
-use gateway::client::remote::{Remote, all};
+use gateway::client::remote::{ClusterClient, all};
 use gateway::client::topics::PartitionId;
 
 use super::partition::{Outcome, PartitionPair};
@@ -27,24 +27,24 @@ pub(super) struct GroupComparison {
 
 async fn read(
     verify: &Verify,
-    remote: &mut Remote,
+    remote: &mut ClusterClient,
     topics: &[String],
     prefix: &str,
 ) -> Result<Offsets, Failure> {
-    let named: Vec<String> = topics
+    let names: Vec<String> = topics
         .iter()
         .map(|topic| format!("{prefix}{topic}"))
         .collect();
     let groups = verify
         .selection
-        .groups(remote, &named, false)
+        .groups(remote, &names, false)
         .await?
         .into_iter();
     let groups = groups.map(|(name, group)| {
         let offsets = group.map(|offsets| {
             let offsets = offsets.into_iter();
             offsets
-                .map(|(at, it)| ((at.0[prefix.len()..].to_owned(), at.1), it.offset))
+                .map(|(tp, it)| ((tp.0[prefix.len()..].to_owned(), tp.1), it.offset))
                 .collect()
         });
         (name, offsets)
@@ -64,12 +64,12 @@ fn find(offsets: &Offsets, group: &str, topic_partition: &PartitionId) -> Option
 impl GroupComparison {
     pub(super) async fn read(
         verify: &Verify,
-        sides: &mut Clusters,
+        clusters: &mut Clusters,
         topics: &[String],
     ) -> Result<Self, Failure> {
         Ok(Self {
-            right: read(verify, &mut sides.right, topics, &verify.right_topic("")).await?,
-            left: read(verify, &mut sides.left, topics, "").await?,
+            right: read(verify, &mut clusters.right, topics, &verify.right_topic("")).await?,
+            left: read(verify, &mut clusters.left, topics, "").await?,
             has_right_moved: false,
         })
     }
@@ -77,10 +77,10 @@ impl GroupComparison {
     pub(super) async fn refresh(
         &mut self,
         verify: &Verify,
-        sides: &mut Clusters,
+        clusters: &mut Clusters,
         topics: &[String],
     ) -> Result<(), Failure> {
-        let right = read(verify, &mut sides.right, topics, &verify.right_topic("")).await?;
+        let right = read(verify, &mut clusters.right, topics, &verify.right_topic("")).await?;
         self.has_right_moved |= right != self.right;
         self.right = right;
         Ok(())
@@ -97,10 +97,10 @@ impl GroupComparison {
     }
 
     /// Registers LEFT's committed offsets with the sorted `pairs`, for translation to RIGHT.
-    pub(super) fn watch(&self, pairs: &mut [PartitionPair]) {
+    pub(super) fn register_offsets(&self, pairs: &mut [PartitionPair]) {
         for (_, topic_partition, offset) in self.commits() {
-            if let Ok(at) = pairs.binary_search_by(|pair| pair.left.cmp(topic_partition)) {
-                pairs[at].translated_offsets.insert(offset, None);
+            if let Ok(index) = pairs.binary_search_by(|pair| pair.left.cmp(topic_partition)) {
+                pairs[index].translated_offsets.insert(offset, None);
             }
         }
     }
@@ -115,17 +115,17 @@ impl GroupComparison {
     pub(super) async fn compare(
         &self,
         verify: &Verify,
-        sides: &mut Clusters,
+        clusters: &mut Clusters,
         (topics, pairs): (&[String], &[PartitionPair]),
         report: &mut Report,
     ) -> Result<String, Failure> {
-        let latest = read(verify, &mut sides.left, topics, "").await?;
-        let mut reset = Vec::new();
+        let latest = read(verify, &mut clusters.left, topics, "").await?;
+        let mut csv_rows = Vec::new();
         for (group, offsets) in &self.left {
             let subject = &format!("group {group}");
             let offsets = match (offsets, self.right.get(group)) {
-                (Err(why), _) | (_, Some(Err(why))) => {
-                    report.add(Level::Unknown, subject, "offsets", why.to_string());
+                (Err(reason), _) | (_, Some(Err(reason))) => {
+                    report.add(Level::Unknown, subject, "offsets", reason.to_string());
                     continue;
                 }
                 (Ok(offsets), _) => offsets,
@@ -136,7 +136,7 @@ impl GroupComparison {
                 // A partition that is missing on one side is reported separately.
                 let Ok(pair) = pairs
                     .binary_search_by(|it| it.left.cmp(topic_partition))
-                    .map(|at| &pairs[at])
+                    .map(|index| &pairs[index])
                 else {
                     continue;
                 };
@@ -149,19 +149,21 @@ impl GroupComparison {
                     },
                     found: find(&self.right, group, topic_partition),
                 };
-                let line =
-                    |offset| plan::line(Some(group), &pair.right.0, topic_partition.1, offset);
-                reset.extend(commit.expected.map(line));
+                let line = |offset| {
+                    plan::format_row(Some(group), &pair.right.0, topic_partition.1, offset)
+                };
+                csv_rows.extend(commit.expected.map(line));
                 let problem = self
-                    .check_commit(verify.pairing, &mut sides.right, pair, commit)
+                    .check_commit(verify.pairing, &mut clusters.right, pair, commit)
                     .await;
-                let problem = problem.unwrap_or_else(|why| Some((Level::Unknown, why.to_string())));
-                if let Some((level, why)) = problem {
+                let problem =
+                    problem.unwrap_or_else(|reason| Some((Level::Unknown, reason.to_string())));
+                if let Some((level, reason)) = problem {
                     report.add(
                         level,
                         subject,
                         "offsets",
-                        format!("{}-{}: {why}", topic_partition.0, topic_partition.1),
+                        format!("{}-{}: {reason}", topic_partition.0, topic_partition.1),
                     );
                 } else {
                     equal += 1;
@@ -179,13 +181,13 @@ impl GroupComparison {
         }
         self.add_extra(&latest, report);
         let is_complete =
-            reset.len() == self.commits().count() && self.left.values().all(Result::is_ok);
+            csv_rows.len() == self.commits().count() && self.left.values().all(Result::is_ok);
         if verify.offsets_out.is_some() && !is_complete {
             print_diagnostic(
                 &"warning: --offsets-out lacks offsets that could not be read or located",
             );
         }
-        Ok(reset.concat())
+        Ok(csv_rows.concat())
     }
 
     /// Notes the offsets that only RIGHT has, such as those that were deleted on LEFT.
@@ -209,7 +211,7 @@ impl GroupComparison {
     async fn check_commit(
         &self,
         pairing: Match,
-        right: &mut Remote,
+        right: &mut ClusterClient,
         pair: &PartitionPair,
         commit: Commit,
     ) -> Result<Option<(Level, String)>, Failure> {
@@ -231,9 +233,9 @@ impl GroupComparison {
             )));
         };
         let Some(expected) = expected else {
-            let why =
+            let reason =
                 format!("offset {offset} of LEFT cannot be located, as the logs differ before it");
-            return Ok(Some((Level::Unknown, why)));
+            return Ok(Some((Level::Unknown, reason)));
         };
         let by_offset = pairing == Match::Offset;
         // The same offset is no longer the same record if only LEFT has deleted it.
@@ -256,9 +258,12 @@ impl GroupComparison {
             .await?;
         // Outside the log, a consumer's auto.offset.reset decides where it resumes.
         let is_inside = |offset| (bounds.start..=bounds.end).contains(&offset);
-        let at = format!("offset {offset} on LEFT, {found} on RIGHT");
+        let positions = format!("offset {offset} on LEFT, {found} on RIGHT");
         Ok(Some(if is_inside(expected) && !is_inside(found) {
-            (Level::Fail, format!("{at}, which is outside its log"))
+            (
+                Level::Fail,
+                format!("{positions}, which is outside its log"),
+            )
         } else if count > 0 {
             let verb = if found > expected { "skip" } else { "replay" };
             let level = if pairing == Match::Content && latest != offset {
@@ -269,7 +274,7 @@ impl GroupComparison {
             (
                 level,
                 format!(
-                    "{at}; the group would {verb} {}",
+                    "{positions}; the group would {verb} {}",
                     pluralize(count, "record")
                 ),
             )
@@ -278,7 +283,7 @@ impl GroupComparison {
         } else {
             (
                 Level::Unknown,
-                format!("{at}; the records between them cannot be compared"),
+                format!("{positions}; the records between them cannot be compared"),
             )
         }))
     }

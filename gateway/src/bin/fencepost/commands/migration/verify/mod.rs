@@ -13,18 +13,18 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use gateway::client::Connect;
-use gateway::client::remote::Remote;
+use gateway::client::ConnectOptions;
+use gateway::client::remote::ClusterClient;
 use gateway::client::security::Security;
 
 use self::groups::GroupComparison;
 use self::partition::{Outcome, PartitionPair};
 use super::report::{Level, Report, Reporting, write_file};
 use super::select::Selection;
-use super::{TIMEOUT_MS, WORKERS, duration, incomplete, pluralize};
+use super::{TIMEOUT_MS, WORKERS, as_inconclusive, duration, pluralize};
 use crate::output::Failure;
 
-const POLL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Arguments of `fencepost verify`.
 #[derive(Debug, Clone, Args)]
@@ -76,19 +76,19 @@ enum Match {
 
 /// Connections to both clusters.
 struct Clusters {
-    left: Remote,
-    right: Remote,
+    left: ClusterClient,
+    right: ClusterClient,
 }
 
 impl Verify {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
-        self.reporting.begin()?;
+        self.reporting.clear_output()?;
         if let Some(path) = &self.offsets_out {
             // If this run fails, no offsets of an earlier run are left to be applied.
             write_file(path, "")?;
         }
-        let report = Box::pin(self.compare()).await.map_err(incomplete)?;
+        let report = Box::pin(self.compare()).await.map_err(as_inconclusive)?;
         self.reporting.finish(report)
     }
 
@@ -100,10 +100,11 @@ impl Verify {
     }
 
     async fn compare(&self) -> Result<Report, Failure> {
-        let connect = |to, config: &Option<_>| Connect::to(to, config.as_ref(), self.timeout);
+        let connect =
+            |to, config: &Option<_>| ConnectOptions::to(to, config.as_ref(), self.timeout);
         let clusters = &mut Clusters {
-            left: Remote::open(&connect(&self.left, &self.left_config)).await?,
-            right: Remote::open(&connect(&self.right, &self.right_config)).await?,
+            left: ClusterClient::open(&connect(&self.left, &self.left_config)).await?,
+            right: ClusterClient::open(&connect(&self.right, &self.right_config)).await?,
         };
         let title = format!("fencepost verify {} {}", self.left, self.right);
         let mut report = Report::new(title, ["different", "inconclusive", "note", "equal"]);
@@ -114,33 +115,33 @@ impl Verify {
         // Read the group offsets before the bounds, so that each is within the compared range.
         let mut groups = GroupComparison::read(self, clusters, &topics).await?;
         let mut pairs = topics::compare(self, clusters, &topics, &mut report).await?;
-        groups.watch(&mut pairs);
+        groups.register_offsets(&mut pairs);
         // `--settle` is the time that RIGHT gets to catch up.
         let deadline = clusters.left.client.monotonic() + self.settle;
-        let mut all: Vec<&mut PartitionPair> = pairs.iter_mut().collect();
-        partition::refresh_bounds(clusters, &mut all).await;
+        let mut pending: Vec<&mut PartitionPair> = pairs.iter_mut().collect();
+        partition::refresh_bounds(clusters, &mut pending).await;
         while self.pairing == Match::Offset
             && clusters.left.client.monotonic() < deadline
-            && !(all.iter().all(|pair| pair.has_caught_up()) && groups.have_caught_up())
+            && !(pending.iter().all(|pair| pair.has_caught_up()) && groups.have_caught_up())
         {
-            clusters.left.client.sleep(POLL).await;
-            partition::refresh_bounds(clusters, &mut all).await;
+            clusters.left.client.sleep(POLL_INTERVAL).await;
+            partition::refresh_bounds(clusters, &mut pending).await;
             groups.refresh(self, clusters, &topics).await?;
         }
-        self.compare_all(clusters, &mut all).await;
+        self.compare_all(clusters, &mut pending).await;
         // With `--match content`, lag on RIGHT is detected only now. Compare those partitions
         // again, and also those whose records retention deleted during the read.
-        all.retain(|pair| pair.is_worth_retrying(self.pairing));
-        if !all.is_empty() {
+        pending.retain(|pair| pair.is_worth_retrying(self.pairing));
+        if !pending.is_empty() {
             let client = &clusters.left.client;
             client
                 .sleep(deadline.saturating_sub(client.monotonic()))
                 .await;
-            let before: Vec<_> = all.iter().map(|pair| pair.bounds.clone()).collect();
-            partition::refresh_bounds(clusters, &mut all).await;
+            let before: Vec<_> = pending.iter().map(|pair| pair.bounds.clone()).collect();
+            partition::refresh_bounds(clusters, &mut pending).await;
             let mut before = before.into_iter();
-            all.retain(|pair| before.next().as_ref() != Some(&pair.bounds));
-            self.compare_all(clusters, &mut all).await;
+            pending.retain(|pair| before.next().as_ref() != Some(&pair.bounds));
+            self.compare_all(clusters, &mut pending).await;
         }
         add_partitions(&pairs, &mut report);
         groups.refresh(self, clusters, &topics).await?;
@@ -174,18 +175,18 @@ fn compare_identities(clusters: &Clusters, report: &mut Report) {
     let (left, right) = (&clusters.left.cluster, &clusters.right.cluster);
     let is_shared = |address: &&String| right.brokers.values().any(|it| it == *address);
     if let Some(address) = left.brokers.values().find(is_shared) {
-        let why = format!("both sides advertise {address}, so a broker is compared with itself");
-        report.add(Level::Unknown, "cluster", "id", why);
+        let reason = format!("both sides advertise {address}, so a broker is compared with itself");
+        report.add(Level::Unknown, "cluster", "id", reason);
     } else if left.id == right.id {
-        let why = "both sides have the same cluster id";
-        report.add(Level::Note, "cluster", "id", why);
+        let reason = "both sides have the same cluster id";
+        report.add(Level::Note, "cluster", "id", reason);
     }
 }
 
 /// One finding for the equal partitions of each topic, and one for each other partition. A topic is
 /// equal only if all of it is.
 fn add_partitions(pairs: &[PartitionPair], report: &mut Report) {
-    let is_moving = pairs.iter().any(PartitionPair::has_right_moved);
+    let is_right_active = pairs.iter().any(PartitionPair::has_right_moved);
     for pairs in pairs.chunk_by(|a, b| a.left.0 == b.left.0) {
         let (mut equal, mut records) = (0, 0);
         for pair in pairs {
@@ -198,13 +199,15 @@ fn add_partitions(pairs: &[PartitionPair], report: &mut Report) {
                     (equal, records) = (equal + 1, records + count);
                     continue;
                 }
-                Outcome::Behind(why) if is_moving => (
+                Outcome::Lagging(reason) if is_right_active => (
                     Level::Unknown,
-                    format!("{why}; RIGHT is still being written to"),
+                    format!("{reason}; RIGHT is still being written to"),
                 ),
-                Outcome::Different(why) | Outcome::Behind(why) => (Level::Fail, why.clone()),
-                Outcome::OpenTransaction(why) | Outcome::Unreadable(why) => {
-                    (Level::Unknown, why.clone())
+                Outcome::Different(reason) | Outcome::Lagging(reason) => {
+                    (Level::Fail, reason.clone())
+                }
+                Outcome::OpenTransaction(reason) | Outcome::Unreadable(reason) => {
+                    (Level::Unknown, reason.clone())
                 }
             };
             report.add(level, subject, "records", detail);

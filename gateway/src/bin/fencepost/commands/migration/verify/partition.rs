@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use gateway::client::remote::Bounds;
 use gateway::client::topics::PartitionId;
 
-use super::records::{Comparison, Stopped};
+use super::records::{Comparison, StopReason};
 use super::{Clusters, Match, Verify};
 use crate::output::Failure;
 
@@ -16,7 +16,7 @@ pub(super) enum Outcome {
     Equal(u64),
     Different(String),
     /// RIGHT lacks the newest records: a difference, unless it is catching up.
-    Behind(String),
+    Lagging(String),
     /// An open transaction hides records.
     OpenTransaction(String),
     Unreadable(String),
@@ -32,7 +32,7 @@ pub(super) struct PartitionPair {
     /// The latest bounds of LEFT and RIGHT. RIGHT's are read first, so it cannot be ahead.
     pub(super) bounds: Result<[Bounds; 2], Failure>,
     /// The first bounds read. Records appended to LEFT later need not be on RIGHT.
-    initial: Option<[Bounds; 2]>,
+    initial_bounds: Option<[Bounds; 2]>,
     /// Group offsets on LEFT, each with the offset of the same record on RIGHT once it is known.
     pub(super) translated_offsets: BTreeMap<i64, Option<i64>>,
     pub(super) outcome: Outcome,
@@ -55,7 +55,7 @@ pub(super) async fn refresh_bounds(clusters: &mut Clusters, pairs: &mut [&mut Pa
             .0
             .and_then(|left| Ok([left, both.1?]))
             .map_err(Failure::from);
-        pair.initial = pair.initial.or(pair.bounds.clone().ok());
+        pair.initial_bounds = pair.initial_bounds.or(pair.bounds.clone().ok());
     }
 }
 
@@ -68,7 +68,7 @@ impl PartitionPair {
             is_compacted: false,
             ignores_timestamps: false,
             bounds: Err(Failure::Rejected(unread.clone())),
-            initial: None,
+            initial_bounds: None,
             translated_offsets: BTreeMap::new(),
             outcome: Outcome::Unreadable(unread),
             note: None,
@@ -77,7 +77,7 @@ impl PartitionPair {
 
     /// LEFT's high watermark when the check began.
     pub(super) fn initial_high_watermark(&self) -> i64 {
-        self.initial.map_or(0, |[left, _]| left.end)
+        self.initial_bounds.map_or(0, |[left, _]| left.end)
     }
 
     pub(super) fn has_caught_up(&self) -> bool {
@@ -88,13 +88,16 @@ impl PartitionPair {
     }
 
     pub(super) fn has_right_moved(&self) -> bool {
-        matches!((&self.bounds, self.initial), (Ok(now), Some(first)) if now[1].end != first[1].end)
+        matches!(
+            (&self.bounds, self.initial_bounds),
+            (Ok(now), Some(first)) if now[1].end != first[1].end
+        )
     }
 
     /// Whether comparing again later may give another outcome.
     pub(super) fn is_worth_retrying(&self, pairing: Match) -> bool {
         match self.outcome {
-            Outcome::Behind(_) | Outcome::OpenTransaction(_) => pairing == Match::Content,
+            Outcome::Lagging(_) | Outcome::OpenTransaction(_) => pairing == Match::Content,
             Outcome::Unreadable(_) => self.bounds.is_ok(),
             Outcome::Equal(_) | Outcome::Different(_) => false,
         }
@@ -149,15 +152,15 @@ impl PartitionPair {
             compared => compared.map(|(paired, _)| paired),
         };
         Ok(match (compared, by_bounds) {
-            (Err(why), _) => Outcome::Different(why),
+            (Err(reason), _) => Outcome::Different(reason),
             (Ok(records), None) => Outcome::Equal(records),
-            (Ok(_), Some(Outcome::Different(why))) => {
+            (Ok(_), Some(Outcome::Different(reason))) => {
                 let extra = left.end.max(right.start)..right.stable;
-                Outcome::Different(why + &comparison.show_first([0..0, extra]).await)
+                Outcome::Different(reason + &comparison.show_first([0..0, extra]).await)
             }
-            (Ok(_), Some(Outcome::Behind(why))) => {
+            (Ok(_), Some(Outcome::Lagging(reason))) => {
                 let missing = right.end.max(left.start)..left.stable;
-                Outcome::Behind(why + &comparison.show_first([missing, 0..0]).await)
+                Outcome::Lagging(reason + &comparison.show_first([missing, 0..0]).await)
             }
             (Ok(_), Some(outcome)) => outcome,
         })
@@ -179,54 +182,57 @@ impl PartitionPair {
             pair: self,
             ranges,
         };
-        let (stopped, first) = match comparison.in_order().await? {
+        let (stop_reason, first) = match comparison.in_order().await? {
             Ok(records) => {
                 // A busy copy always has an open transaction. Ignore it if it follows all compared
                 // records and LEFT is still being written to.
-                let hides = left.stable < self.initial_high_watermark()
+                let hides_records = left.stable < self.initial_high_watermark()
                     || left.end == self.initial_high_watermark();
-                return Ok(open.filter(|_| hides).unwrap_or(Outcome::Equal(records)));
+                return Ok(open
+                    .filter(|_| hides_records)
+                    .unwrap_or(Outcome::Equal(records)));
             }
             Err(difference) => difference,
         };
-        if let (Some(open), true) = (open, is_compacted || stopped != Stopped::Difference) {
+        if let (Some(open), true) = (open, is_compacted || stop_reason != StopReason::Difference) {
             return Ok(open);
         }
         if is_compacted {
             return Ok(comparison
                 .by_key(0)
                 .await?
-                .map_or_else(Outcome::Behind, Outcome::Equal));
+                .map_or_else(Outcome::Lagging, Outcome::Equal));
         }
-        let why = format!("{first}; {}", comparison.count_differences().await?);
-        Ok(match stopped {
-            Stopped::EndOfRight => Outcome::Behind(why),
-            Stopped::EndOfLeft | Stopped::Difference => Outcome::Different(why),
+        let reason = format!("{first}; {}", comparison.count_differences().await?);
+        Ok(match stop_reason {
+            StopReason::EndOfRight => Outcome::Lagging(reason),
+            StopReason::EndOfLeft | StopReason::Difference => Outcome::Different(reason),
         })
     }
 }
 
 /// The outcome that the bounds imply if all compared records are equal; `None` if they agree.
-fn compare_bounds(goal: i64, left: Bounds, right: Bounds) -> Option<Outcome> {
+fn compare_bounds(required_end: i64, left: Bounds, right: Bounds) -> Option<Outcome> {
     let ends = format!("LEFT ends at offset {}, RIGHT at {}", left.end, right.end);
     if right.end > left.end {
         Some(Outcome::Different(format!(
             "RIGHT has extra offsets: {ends}"
         )))
-    } else if right.end < goal {
-        Some(Outcome::Behind(format!(
+    } else if right.end < required_end {
+        Some(Outcome::Lagging(format!(
             "offset {} is missing on RIGHT: {ends}",
             right.end
         )))
     } else {
-        open_transaction([(left, goal), (right, goal)])
+        open_transaction([(left, required_end), (right, required_end)])
     }
 }
 
 /// Finds a side whose last stable offset is below the required offset given with its bounds.
 fn open_transaction(sides: [(Bounds, i64); 2]) -> Option<Outcome> {
     let mut named = sides.into_iter().zip(["LEFT", "RIGHT"]);
-    let ((bounds, _), side) = named.find(|((bounds, goal), _)| bounds.stable < *goal)?;
+    let ((bounds, _), side) =
+        named.find(|((bounds, required_end), _)| bounds.stable < *required_end)?;
     let offset = bounds.stable;
     Some(Outcome::OpenTransaction(format!(
         "a transaction is open on {side} from offset {offset}; verify again after it ends"

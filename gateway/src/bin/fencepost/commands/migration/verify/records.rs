@@ -15,14 +15,14 @@ use crate::commands::migration::{WORKERS, pluralize};
 use crate::output::Failure;
 
 /// Bytes of a key or value that a report shows.
-const SHOWN_MAX: usize = 200;
+const PREVIEW_LEN_MAX: usize = 200;
 
 /// The number of equal committed records, or the first difference.
-type Compared<D = String> = Result<Result<u64, D>, Failure>;
+type CompareResult<D = String> = Result<Result<u64, D>, Failure>;
 
 /// Where a comparison in order stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stopped {
+pub(super) enum StopReason {
     Difference,
     EndOfLeft,
     EndOfRight,
@@ -45,7 +45,7 @@ struct Rules {
 
 /// The last committed record of a key on each side, as offset and hash; `None` after a tombstone.
 #[derive(Debug, Default)]
-struct Latest {
+struct LatestRecords {
     records: [Option<(i64, u128)>; 2],
     /// Whether LEFT got a new record for the key during the check.
     is_rewritten: bool,
@@ -58,7 +58,7 @@ impl Rules {
         hash([
             entry.key.as_deref(),
             entry.value.as_deref(),
-            Some(&entry.headers.to_le_bytes()),
+            Some(&entry.headers_hash.to_le_bytes()),
             time,
         ])
     }
@@ -71,11 +71,11 @@ impl Rules {
                 "committed"
             }
         };
-        let what = if left.key != right.key {
+        let detail = if left.key != right.key {
             "the key differs".to_owned()
         } else if left.value != right.value {
             "the value differs".to_owned()
-        } else if left.headers != right.headers {
+        } else if left.headers_hash != right.headers_hash {
             "the headers differ".to_owned()
         } else if left.timestamp != right.timestamp && !self.ignores_timestamps {
             format!(
@@ -92,7 +92,7 @@ impl Rules {
             return None;
         };
         Some(format!(
-            "{what}{}{}",
+            "{detail}{}{}",
             self.show("LEFT", left),
             self.show("RIGHT", right)
         ))
@@ -101,12 +101,12 @@ impl Rules {
     fn show(self, side: &str, entry: &Entry) -> String {
         let text = |bytes: Option<&Bytes>| {
             bytes.map_or("null".to_owned(), |bytes| {
-                let (shown, more) = bytes.split_at(bytes.len().min(SHOWN_MAX));
-                let shown = str::from_utf8(shown).map_or_else(
-                    |_| format!("\"{}\"", shown.escape_ascii()),
+                let (preview, more) = bytes.split_at(bytes.len().min(PREVIEW_LEN_MAX));
+                let preview = str::from_utf8(preview).map_or_else(
+                    |_| format!("\"{}\"", preview.escape_ascii()),
                     |it| format!("{it:?}"),
                 );
-                shown + if more.is_empty() { "" } else { "..." }
+                preview + if more.is_empty() { "" } else { "..." }
             })
         };
         if !self.shows_records {
@@ -159,16 +159,16 @@ impl Comparison<'_> {
 
     /// For `--show-records`: the first record in each of these ranges, if it can be read.
     pub(super) async fn show_first(&mut self, ranges: [Range<i64>; 2]) -> String {
-        let (rules, mut shown) = (self.rules(), String::new());
+        let (rules, mut preview) = (self.rules(), String::new());
         if rules.shows_records {
             self.ranges = ranges;
             for (side, mut cursor) in ["LEFT", "RIGHT"].into_iter().zip(self.cursors()) {
                 if let Ok(Some(entry)) = cursor.next().await {
-                    shown += &rules.show(side, &entry);
+                    preview += &rules.show(side, &entry);
                 }
             }
         }
-        shown
+        preview
     }
 
     /// A hash table within this worker's memory budget. It may hold only a range of the hashes, so
@@ -188,32 +188,32 @@ impl Comparison<'_> {
                 records += count;
                 continue;
             }
-            let (one, two) = (left.next().await?, right.next().await?);
+            let (lhs, rhs) = (left.next().await?, right.next().await?);
             let offset = |entry: &Option<Entry>| entry.as_ref().map_or(i64::MAX, |it| it.offset);
-            match (offset(&one).cmp(&offset(&two)), &one, &two) {
-                (Ordering::Equal, Some(one), Some(two)) => {
-                    if let Some(what) = rules.difference(one, two) {
-                        return Ok(Err(format!("offset {}: {what}", one.offset)));
+            match (offset(&lhs).cmp(&offset(&rhs)), &lhs, &rhs) {
+                (Ordering::Equal, Some(lhs), Some(rhs)) => {
+                    if let Some(detail) = rules.difference(lhs, rhs) {
+                        return Ok(Err(format!("offset {}: {detail}", lhs.offset)));
                     }
-                    records += u64::from(!one.is_aborted);
+                    records += u64::from(!lhs.is_aborted);
                     continue;
                 }
                 (Ordering::Equal, ..) => return Ok(Ok((records, has_gaps))),
-                (Ordering::Less, Some(one), _) if !is_compacted => {
-                    return Ok(Err(rules.missing(one)));
+                (Ordering::Less, Some(lhs), _) if !is_compacted => {
+                    return Ok(Err(rules.missing(lhs)));
                 }
-                (Ordering::Greater, _, Some(two)) if !is_compacted => {
-                    return Ok(Err(rules.extra(two)));
+                (Ordering::Greater, _, Some(rhs)) if !is_compacted => {
+                    return Ok(Err(rules.extra(rhs)));
                 }
-                (Ordering::Less, ..) => right.put_back(two),
-                (Ordering::Greater, ..) => left.put_back(one),
+                (Ordering::Less, ..) => right.put_back(rhs),
+                (Ordering::Greater, ..) => left.put_back(lhs),
             }
             has_gaps = true;
         }
     }
 
     /// Pairs committed records by their order, and translates LEFT's group offsets to RIGHT.
-    pub(super) async fn in_order(&mut self) -> Compared<(Stopped, String)> {
+    pub(super) async fn in_order(&mut self) -> CompareResult<(StopReason, String)> {
         self.align().await?;
         let (rules, high_watermark, right_end) = (
             self.rules(),
@@ -222,37 +222,38 @@ impl Comparison<'_> {
         );
         let mut untranslated: Vec<i64> =
             self.pair.translated_offsets.keys().rev().copied().collect();
-        let (mut found, mut records) = (Vec::new(), 0);
+        let (mut translated, mut records) = (Vec::new(), 0);
         let [mut left, mut right] = self.cursors();
         let outcome = loop {
-            let (one, two) = (left.next_committed().await?, right.next_committed().await?);
-            let difference = match (&one, &two) {
-                (Some(one), Some(two)) => rules.difference(one, two).map(|what| {
-                    let at = format!("offset {} of LEFT, {} of RIGHT", one.offset, two.offset);
-                    (Stopped::Difference, format!("{at}: {what}"))
+            let (lhs, rhs) = (left.next_committed().await?, right.next_committed().await?);
+            let difference = match (&lhs, &rhs) {
+                (Some(lhs), Some(rhs)) => rules.difference(lhs, rhs).map(|detail| {
+                    let location =
+                        format!("offset {} of LEFT, {} of RIGHT", lhs.offset, rhs.offset);
+                    (StopReason::Difference, format!("{location}: {detail}"))
                 }),
-                (Some(one), None) if one.offset < high_watermark => {
-                    Some((Stopped::EndOfRight, rules.missing(one)))
+                (Some(lhs), None) if lhs.offset < high_watermark => {
+                    Some((StopReason::EndOfRight, rules.missing(lhs)))
                 }
-                (None, Some(two)) => Some((Stopped::EndOfLeft, rules.extra(two))),
+                (None, Some(rhs)) => Some((StopReason::EndOfLeft, rules.extra(rhs))),
                 (_, None) => None,
             };
             if let Some(difference) = difference {
                 break Err(difference);
             }
-            let reached = |offset: &mut i64| one.as_ref().is_none_or(|one| *offset <= one.offset);
+            let reached = |offset: &mut i64| lhs.as_ref().is_none_or(|lhs| *offset <= lhs.offset);
             while let Some(offset) = untranslated.pop_if(reached) {
-                found.push((
+                translated.push((
                     offset,
-                    Some(two.as_ref().map_or(right_end, |two| two.offset)),
+                    Some(rhs.as_ref().map_or(right_end, |rhs| rhs.offset)),
                 ));
             }
-            if two.is_none() {
+            if rhs.is_none() {
                 break Ok(records);
             }
             records += 1;
         };
-        self.pair.translated_offsets.extend(found);
+        self.pair.translated_offsets.extend(translated);
         Ok(outcome)
     }
 
@@ -267,8 +268,8 @@ impl Comparison<'_> {
         let mut skipped = 0;
         let start = loop {
             match (&first, right.next_committed().await?) {
-                (Some(one), Some(two)) if rules.difference(one, &two).is_none() => {
-                    break two.offset;
+                (Some(lhs), Some(rhs)) if rules.difference(lhs, &rhs).is_none() => {
+                    break rhs.offset;
                 }
                 (_, Some(_)) => skipped += 1,
                 (Some(_), None) => return Ok(()),
@@ -323,27 +324,30 @@ impl Comparison<'_> {
 
     /// Compares the last committed record of each key. A tombstone equals absence. `paired` records
     /// were found equal before.
-    pub(super) async fn by_key(&mut self, paired: u64) -> Compared {
+    pub(super) async fn by_key(&mut self, paired: u64) -> CompareResult {
         let by_offset = self.verify.pairing == Match::Offset;
-        let mut table = self.table::<Latest>();
+        let mut table = self.table::<LatestRecords>();
         let (mut equal, mut rewritten, mut differing, mut first) = (0, 0, 0, None);
         loop {
             self.read_keys(&mut table).await?;
-            for Latest {
+            for LatestRecords {
                 records,
                 is_rewritten,
             } in table.take()
             {
-                let [one, two] =
-                    records.map(|it| it.map(|(at, hash)| (by_offset.then_some(at), hash)));
+                let [lhs, rhs] =
+                    records.map(|it| it.map(|(offset, hash)| (by_offset.then_some(offset), hash)));
                 if is_rewritten {
                     rewritten += 1;
-                } else if one == two {
-                    equal += u64::from(one.is_some());
+                } else if lhs == rhs {
+                    equal += u64::from(lhs.is_some());
                 } else {
                     let offsets = records.map(|record| record.map(|(offset, _)| offset));
-                    let this = (offsets[0].or(offsets[1]), offsets);
-                    (differing, first) = (differing + 1, Some(first.unwrap_or(this).min(this)));
+                    let candidate = (offsets[0].or(offsets[1]), offsets);
+                    (differing, first) = (
+                        differing + 1,
+                        Some(first.unwrap_or(candidate).min(candidate)),
+                    );
                 }
             }
             if !table.advance() {
@@ -358,8 +362,8 @@ impl Comparison<'_> {
         }
         let Some((_, offsets)) = first else {
             if rewritten > 0 && equal + paired == 0 {
-                let why = "every key changed during the check, so none was compared";
-                return Err(Failure::Inconclusive(why.to_owned()));
+                let reason = "every key changed during the check, so none was compared";
+                return Err(Failure::Inconclusive(reason.to_owned()));
             }
             return Ok(Ok(if rewritten > 0 {
                 equal.max(paired)
@@ -367,18 +371,18 @@ impl Comparison<'_> {
                 equal
             }));
         };
-        let [one, two] =
+        let [lhs, rhs] =
             offsets.map(|it| it.map_or("absent".to_owned(), |it| format!("at offset {it}")));
         let keys = pluralize(differing, "key");
-        let ranges = offsets.map(|it| it.map_or(0..0, |at| at..at.saturating_add(1)));
-        let shown = self.show_first(ranges).await;
+        let ranges = offsets.map(|it| it.map_or(0..0, |offset| offset..offset.saturating_add(1)));
+        let preview = self.show_first(ranges).await;
         Ok(Err(format!(
-            "the last record differs for {keys}; the first is {one} on LEFT and {two} on \
-             RIGHT{shown}"
+            "the last record differs for {keys}; the first is {lhs} on LEFT and {rhs} on \
+             RIGHT{preview}"
         )))
     }
 
-    async fn read_keys(&mut self, table: &mut Table<Latest>) -> Result<(), Failure> {
+    async fn read_keys(&mut self, table: &mut Table<LatestRecords>) -> Result<(), Failure> {
         let (rules, high_watermark) = (self.rules(), self.pair.initial_high_watermark());
         let mut put = |side: usize, entry: Entry| {
             let record = rules.hash(&entry);

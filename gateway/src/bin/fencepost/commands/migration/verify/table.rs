@@ -32,8 +32,8 @@ impl<V: Default> Table<V> {
             self.entries.split_off(&cut);
             self.high = cut - 1;
         }
-        let is_in_pass = (self.low..=self.high).contains(&hash);
-        is_in_pass.then(|| self.entries.entry(hash).or_default())
+        let is_in_range = (self.low..=self.high).contains(&hash);
+        is_in_range.then(|| self.entries.entry(hash).or_default())
     }
 
     /// Removes and returns the values of the current range.

@@ -47,8 +47,9 @@ pub(super) async fn compare(
         let Some(right_topic) = clusters.right.cluster.topics.get(copy) else {
             // Metadata hides a topic from a client that may not describe it.
             match &right[copy] {
-                Err(why) if why.is(ResponseError::TopicAuthorizationFailed) => {
-                    report.add(Level::Unknown, subject, "exists", format!("RIGHT: {why}"));
+                Err(reason) if reason.is(ResponseError::TopicAuthorizationFailed) => {
+                    let detail = format!("RIGHT: {reason}");
+                    report.add(Level::Unknown, subject, "exists", detail);
                 }
                 _ => report.add(
                     Level::Fail,
@@ -59,16 +60,12 @@ pub(super) async fn compare(
             }
             continue;
         };
-        let left_code = clusters
-            .left
-            .cluster
-            .topics
-            .get(topic)
-            .map_or(0, |named| named.code);
-        let known = check(left_code, || "LEFT".to_owned())
+        let left_topic = clusters.left.cluster.topics.get(topic);
+        let left_code = left_topic.map_or(0, |metadata| metadata.code);
+        let status = check(left_code, || "LEFT".to_owned())
             .and(check(right_topic.code, || "RIGHT".to_owned()));
-        if let Err(why) = known {
-            report.add(Level::Unknown, subject, "exists", why.to_string());
+        if let Err(reason) = status {
+            report.add(Level::Unknown, subject, "exists", reason.to_string());
             continue;
         }
         let counts = (
@@ -82,18 +79,19 @@ pub(super) async fn compare(
         let both = [&left[topic], &right[copy]];
         match both {
             [Ok(left), Ok(right)] => compare_configs([left, right], subject, report),
-            [Err(why), _] | [_, Err(why)] => {
-                report.add(Level::Unknown, subject, "configs", why.to_string());
+            [Err(reason), _] | [_, Err(reason)] => {
+                report.add(Level::Unknown, subject, "configs", reason.to_string());
             }
         }
-        let either = |is: fn(&ConfigMap) -> bool| both.into_iter().flatten().any(is);
-        let appends_time = either(|it| configs::value(it, TIMESTAMP_TYPE) == Some("LogAppendTime"));
+        let either = |test: fn(&ConfigMap) -> bool| both.into_iter().flatten().any(test);
+        let has_append_time =
+            either(|it| configs::value(it, TIMESTAMP_TYPE) == Some("LogAppendTime"));
         for (topic_partition, _) in clusters.left.cluster.partitions_of(topic).take(counts.1) {
             let mut pair =
                 PartitionPair::new(topic_partition.clone(), (copy.clone(), topic_partition.1));
             pair.is_compacted = either(configs::is_compacted);
             // With LogAppendTime, records that were produced again have new timestamps.
-            pair.ignores_timestamps = appends_time && verify.pairing == Match::Content;
+            pair.ignores_timestamps = has_append_time && verify.pairing == Match::Content;
             pairs.push(pair);
         }
     }
@@ -101,11 +99,14 @@ pub(super) async fn compare(
 }
 
 fn compare_configs(both: [&ConfigMap; 2], subject: &str, report: &mut Report) {
-    let set = both
+    let overrides = both
         .into_iter()
         .flatten()
         .filter(|(_, config)| config.source == Source::Topic);
-    let keys: BTreeSet<&str> = set.map(|(key, _)| key.as_str()).chain(ESSENTIAL).collect();
+    let keys: BTreeSet<&str> = overrides
+        .map(|(key, _)| key.as_str())
+        .chain(ESSENTIAL)
+        .collect();
     // `import::CONFIGS` hold the state of `fencepost mirror`, so they are expected to differ.
     for key in keys
         .into_iter()
@@ -118,8 +119,8 @@ fn compare_configs(both: [&ConfigMap; 2], subject: &str, report: &mut Report) {
         }
         let values = values.map(|value| value.unwrap_or("absent"));
         // The order of a list does not matter.
-        let [one, two] = values.map(|it| it.split(',').map(str::trim).collect::<BTreeSet<_>>());
-        if one != two {
+        let [left, right] = values.map(|it| it.split(',').map(str::trim).collect::<BTreeSet<_>>());
+        if left != right {
             let level = if ESSENTIAL.contains(&key) {
                 Level::Fail
             } else {
