@@ -5,12 +5,12 @@
 mod alter;
 mod catalogue;
 mod compaction;
+mod disk_usage;
 mod error;
 pub mod fetch_session;
 mod group_configs;
 mod hosted;
 pub(crate) mod link;
-mod measure;
 mod node;
 mod opening;
 mod ownership;
@@ -18,7 +18,7 @@ mod peers;
 mod placement;
 mod repair;
 mod retention;
-mod stopping;
+mod shutdown;
 pub mod txns;
 
 use std::collections::BTreeMap;
@@ -272,7 +272,7 @@ impl Broker {
         let changed = changed.filter(|(bytes, _)| *bytes > 0).collect();
         let write = async |partition: Arc<Partition>| partition.snapshot_if_changed().await;
         let clock = || self.env.clock.monotonic();
-        let skipped = stopping::write_largest_first(changed, write, clock).await;
+        let skipped = shutdown::write_largest_first(changed, write, clock).await;
         if skipped > 0 {
             let message = "the disk is too slow to snapshot every partition at shutdown; the next \
                         startup will replay the remaining partitions from their previous snapshots";

@@ -8,8 +8,8 @@ use store_adapter::batch::{Batch, StampedBatch};
 use store_adapter::store::{Append, Op};
 use tokio::sync::oneshot;
 
+use super::completion::{Entry, QueuedBatch, Work};
 use super::inspect::TxnWrite;
-use super::lane::{Entry, QueuedBatch, Work};
 use super::{AppendError, Partition, State, Status, TxnStart};
 use crate::protocol::admitted::RequestMemory;
 

@@ -16,13 +16,13 @@ mod append;
 #[cfg(test)]
 mod cleanup_check_tests;
 mod compaction;
+mod completion;
 mod epochs;
 mod error;
 mod guard;
 mod import;
 mod inspect;
 mod lagging_read;
-mod lane;
 mod marker;
 mod offload;
 mod open;
@@ -61,12 +61,12 @@ pub use compaction::{
     LastProducerBatch, NewestOffsets, PassLookup, Plan, Planner, PlannerInput, RATIO_ONE, Scan,
     compact_together, last_batches,
 };
+pub use completion::CompletionQueue;
 pub use epochs::EpochEnd;
 pub use error::{AppendError, ReadError};
 pub use guard::{Guard, TxnStart};
 pub(crate) use import::ImportError;
 pub(crate) use inspect::BatchStatus;
-pub use lane::CompletionQueue;
 pub use marker::Marker;
 pub use offload::DECOMPRESSED_ON_WORKER_MAX;
 pub use open::Recovery;

@@ -10,11 +10,11 @@
 //! effects. They therefore apply in memory immediately, and are saved with the slot's next write or
 //! by [`Txns::flush`].
 
+mod background;
 mod decide;
 mod files;
 mod ids;
 pub(super) mod last_use;
-mod passes;
 mod ports;
 pub(super) mod queue_name;
 mod slot;
@@ -31,8 +31,8 @@ use store_adapter::ids::OwnerEpoch;
 use store_adapter::runtime::{BoxFuture, Env};
 use tokio::sync::Notify;
 
+pub use self::background::PendingQueueFile;
 pub use self::files::{SlotFileError, SlotFiles};
-pub use self::passes::PendingQueueFile;
 pub use self::ports::{
     FenceSink, GroupDecisions, HistorySink, MarkerQueue, MarkerSink, OwnerLookup, PortError,
     PortFuture, ProducerIdSource, TxnPorts,

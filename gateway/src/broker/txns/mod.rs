@@ -8,8 +8,8 @@ pub mod history;
 pub mod hold;
 mod markers;
 mod owner_lookup;
-mod passes;
 mod queue;
+mod tasks;
 mod verify;
 
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use coordinator::service::txns::{HistorySink, TxnPorts};
 
 pub use self::markers::LocalMarkers;
 pub use self::owner_lookup::NodeOwnerLookup;
-pub(crate) use self::passes::spawn;
-pub use self::passes::start_txn_tasks;
 pub use self::queue::MarkerQueuePoller;
+pub(crate) use self::tasks::spawn;
+pub use self::tasks::start_txn_tasks;
 pub(crate) use self::verify::{
     Precheck, TxnBatch, Verification, VerifyError, VerifyRequest, precheck,
 };

@@ -20,7 +20,7 @@
 //!
 //! The writer's queue and the other parts shared with the kv store are in `backends/embedded`.
 
-mod catalog;
+mod catalogue;
 mod files;
 pub(super) mod format;
 mod offline;

@@ -12,7 +12,7 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use super::JournalCounters;
-use super::catalog::{Catalogue, Replay};
+use super::catalogue::{Catalogue, Replay};
 use super::files::{JournalFiles, path};
 use super::format::extents::{LogIndex, Segment};
 use super::format::file_header::FileId;

@@ -13,13 +13,13 @@
 //! Any corruption takes the whole shard offline, with an error that names its path. See `keys.rs`
 //! and docs/kv-format.md for the layout, and `recovery.rs` for recovery.
 
+mod commit_counter;
 mod compaction;
 mod db;
 mod keys;
 mod offline;
 mod reader;
 mod recovery;
-mod rounds;
 mod shard;
 mod space;
 mod state;

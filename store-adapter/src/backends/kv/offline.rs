@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::commit_counter::{check_no_commit_lost, read_acknowledged, reject_newer_format};
 use super::db::{Db, OpenError};
 use super::reader::Reader;
 use super::recovery::{copy, exists, load_metadata, open_panicked, reject_journal_layout};
-use super::rounds::{check_no_commit_lost, read_acknowledged, reject_newer_format};
 use super::shard::{Log, LogRegistry, Shard};
 use super::state::LogEntry;
 use super::{kv_dir, sled_dir};

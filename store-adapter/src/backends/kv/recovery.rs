@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::commit_counter::{CommitCounter, corruption, counter_path, reject_newer_format};
 use super::db::{Db, OpenError};
 use super::keys::{self, BatchMeta};
-use super::rounds::{CommitCounter, corruption, counter_path, reject_newer_format};
 use super::state::{LogEntry, LogTable};
 use super::{KvConfig, kv_dir, sled_dir};
 use crate::backends::embedded::dirs::journal_dir;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 
 use super::KvConfig;
+use super::commit_counter::CommitCounter;
 use super::db::{Changes, Db};
 use super::recovery::OpenedShard;
-use super::rounds::CommitCounter;
 use super::shard::{Log, LogRegistry, Shard, size};
 use super::space::SpaceEstimate;
 use super::state::{CommitPlan, GroupCommit, LogEntry, LogTable, PendingReply};

@@ -114,7 +114,7 @@ pub(super) async fn inspect(
         .map_err(store_error)?
     {
         let shard: i64 = row.get(0);
-        let logs = super::rounds::logs(&txn, shard)
+        let logs = super::commits::logs(&txn, shard)
             .await
             .map_err(store_error)?;
         shards.push((ShardId(shard.try_into().unwrap_or(u32::MAX)), logs));

@@ -4,11 +4,11 @@
 //! SQL.
 
 mod attach;
+mod commits;
 mod config;
 mod connection;
 mod connector;
 mod pool;
-mod rounds;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -159,12 +159,12 @@ impl Engine for Postgres {
     }
 
     fn claim(&self, claim: Claim) -> StoreFuture<'_, (i64, Logs)> {
-        let work = async move |session: &mut Session| rounds::claim(session, claim).await;
+        let work = async move |session: &mut Session| commits::claim(session, claim).await;
         Box::pin(self.pool.with_session(Purpose::Write, work))
     }
 
     fn commit<'a>(&'a self, group_commit: &'a GroupCommit) -> StoreFuture<'a, ()> {
-        let work = async move |session: &mut Session| rounds::commit(session, group_commit).await;
+        let work = async move |session: &mut Session| commits::commit(session, group_commit).await;
         Box::pin(self.pool.with_session(Purpose::Write, work))
     }
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::file_header::FileId;
-use crate::backends::journal::catalog::Catalogue;
+use crate::backends::journal::catalogue::Catalogue;
 use crate::backends::journal::recovery::file_scan::FileScan;
 use crate::backends::journal::recovery::source_files::SourceFile;
 

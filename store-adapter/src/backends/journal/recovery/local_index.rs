@@ -23,7 +23,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 
-use crate::backends::journal::catalog::{Catalogue, from_stored_entry};
+use crate::backends::journal::catalogue::{Catalogue, from_stored_entry};
 use crate::backends::journal::format::extents::{Extent, FileIndex};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::format::frame::{FRAME_HEADER_LEN, Frame, Kind};

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::open_shard::init_file;
 use crate::backends::embedded::dirs::journal_dir;
-use crate::backends::journal::catalog::{Catalogue, LogEntry};
+use crate::backends::journal::catalogue::{Catalogue, LogEntry};
 use crate::backends::journal::files::path;
 use crate::backends::journal::format::extents::{Extent, FileIndex};
 use crate::backends::journal::format::file_header::{FILE_HEADER_LEN, FileHeader, FileId};

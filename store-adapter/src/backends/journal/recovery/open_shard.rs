@@ -19,7 +19,7 @@ use super::source_files::{newer_format, open_sources, read_source};
 use crate::backends::embedded::dirs::{journal_dir, shard_dir};
 use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::backends::embedded::flush::FlushPolicy;
-use crate::backends::journal::catalog::{Catalogue, Replay};
+use crate::backends::journal::catalogue::{Catalogue, Replay};
 use crate::backends::journal::files::{JournalFiles, path};
 use crate::backends::journal::format::extents::{LogIndex, Segment};
 use crate::backends::journal::format::file_header::{

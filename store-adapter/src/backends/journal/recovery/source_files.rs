@@ -12,7 +12,7 @@ use super::file_scan::FileScan;
 use super::local_index::{CommitRef, IndexStore, ReplayHint, stored_index};
 use super::scanner::{CHECKPOINT_COPIES, ScannedCommit, ScannedFrame, Scanner, Step};
 use crate::backends::embedded::errors::volume_error;
-use crate::backends::journal::catalog::Replay;
+use crate::backends::journal::catalogue::Replay;
 use crate::backends::journal::files::{ClosedFile, path, read_footer};
 use crate::backends::journal::format::extents::FileIndex;
 use crate::backends::journal::format::file_header::{

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::{SmallVec, smallvec};
 
 use crate::backends::embedded::queue::{Command, QueuedCommand, Reply, respond};
-use crate::backends::journal::catalog::{Catalogue, LogEntry, StagedChanges, to_stored_entry};
+use crate::backends::journal::catalogue::{Catalogue, LogEntry, StagedChanges, to_stored_entry};
 use crate::backends::journal::format::file_header::Seed;
 use crate::backends::journal::format::frame::{
     BATCH_PREFIX_LEN, CONTROL_PAYLOAD_MAX, FRAME_HEADER_LEN, Frame, Kind, NO_LOG,

@@ -12,7 +12,7 @@ use super::group_commit::{CommitPlan, EncodedCommit, PendingReply};
 use super::housekeeping::Job;
 use super::writer::Writer;
 use crate::backends::embedded::queue::respond;
-use crate::backends::journal::catalog::{LogEntry, to_stored_entry};
+use crate::backends::journal::catalogue::{LogEntry, to_stored_entry};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::recovery::local_index::Changes;
 use crate::backends::journal::shard::{Log, Shard};

@@ -20,7 +20,7 @@ use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::backends::embedded::flush::FlushPolicy;
 use crate::backends::embedded::queue::{Command, QueuedCommand};
 use crate::backends::journal::JournalConfig;
-use crate::backends::journal::catalog::Catalogue;
+use crate::backends::journal::catalogue::Catalogue;
 use crate::backends::journal::files::{JournalFiles, path};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::reclaim::rewriter::Rewriter;
