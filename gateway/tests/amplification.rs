@@ -64,7 +64,7 @@ fn decoding_allocates_at_most_128_times_the_frame_size() {
     assert!(
         inputs
             .iter()
-            .filter(|(name, _)| name.starts_with("crowd-"))
+            .filter(|(name, _)| name.starts_with("dense-"))
             .count()
             > 50
     );

@@ -257,7 +257,7 @@ pub(super) fn timeline(timeline: &Timeline) -> Markup {
             span.key.round.(scale.tone()) { "First write" }
             span.key.dashed { "Decision" }
             span.key.(scale.tone()) { "Marker" }
-            @if hidden > 0 { span { (pluralize(hidden, "more lane")) " not drawn" } }
+            @if hidden > 0 { span { (pluralize(hidden, "more row")) " not drawn" } }
         }
     }
 }

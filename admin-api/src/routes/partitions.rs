@@ -168,7 +168,7 @@ pub(crate) async fn aborted(
         ("partition" = i32, Path, description = "Partition number."),
         ("offset" = Option<u64>, Query, description = "First offset. Default: the log start."),
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 500,
-            description = "Most records, 1 to 500. Default 50."),
+            description = "Maximum records, 1 to 500. Default 50."),
         ("isolation" = Option<String>, Query, pattern = "^read_(un)?committed$",
             description = "`read_uncommitted` (default) shows everything. `read_committed` shows \
                            only committed records before the last stable offset.")

@@ -25,7 +25,7 @@ const MIN_AGE_MS: i64 = 5_000;
     path = "/api/v1/stuck",
     tag = "transactions",
     params(
-        ("min_age_ms" = Option<u64>, Query, description = "Least age, in ms. Default 5000."),
+        ("min_age_ms" = Option<u64>, Query, description = "Minimum age, in ms. Default 5000."),
         ("transactional_id" = Option<String>, Query, description = "Only this id."),
         ("topic" = Option<String>, Query, description = "Only what blocks this topic."),
         ("partition" = Option<u32>, Query, description = "Only partitions with this number.")
@@ -56,7 +56,7 @@ pub(crate) async fn stuck(State(app): State<App>, uri: Uri) -> ApiResult<Finding
     tag = "transactions",
     params(
         ("max_timeout_ms" = Option<u64>, Query,
-            description = "Leave out transactions that wrote within this many ms. Default 0.")
+            description = "Omit transactions that wrote within this many ms. Default 0.")
     ),
     responses(
         (status = 200, body = Findings)

@@ -149,7 +149,7 @@ impl Broker {
     /// The shard's queue that applies the results of writes in order, started on first use.
     fn completion_queue(&self, shard: ShardId) -> CompletionQueue {
         let mut queues = self.registry.completion_queues.lock();
-        let new = || CompletionQueue::start(&self.env, &format!("lane-{}", shard.0)).0;
+        let new = || CompletionQueue::start(&self.env, &format!("completions-{}", shard.0)).0;
         queues.entry(shard).or_insert_with(new).clone()
     }
 }

@@ -62,7 +62,7 @@ impl Authenticator {
         let (jobs, mut queue) = mpsc::unbounded_channel();
         let all = stream::poll_fn(move |cx| queue.poll_recv(cx));
         let all = all.for_each_concurrent(None, |job: BoxFuture<'static, ()>| job);
-        drop(runtime.spawn_io("entrance", Box::pin(all)));
+        drop(runtime.spawn_io("authenticator", Box::pin(all)));
         Some(Self {
             security,
             jobs,

@@ -299,7 +299,7 @@ fn open(
     if !(shared.authenticator.as_ref()).is_some_and(|it| it.is_secured(listener)) {
         return serve((Stream::Left(stream), None), context, stack, permit);
     }
-    shared.spawn("connection-entrance", async move {
+    shared.spawn("connection-auth", async move {
         let stop = server.stop_accepting.child_token();
         if let Some(authenticator) = &server.authenticator
             && let Some((stream, session)) = authenticator

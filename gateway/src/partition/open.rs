@@ -277,7 +277,7 @@ impl Partition {
     pub(super) fn start_log_end_recovery(self: &Arc<Self>) {
         let partition = self.clone();
         let task = Box::pin(async move { partition.recover_log_end().await });
-        drop(self.deps.env.runtime.spawn("settle", task));
+        drop(self.deps.env.runtime.spawn("recover-log-end", task));
     }
 
     async fn recover_log_end(&self) {

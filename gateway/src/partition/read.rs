@@ -362,7 +362,7 @@ impl Partition {
             // The request may have been dropped.
             sender.send(found).unwrap_or_default();
         });
-        drop(self.deps.env.runtime.spawn_io("unpack", job));
+        drop(self.deps.env.runtime.spawn_io("decompress", job));
         found.await.ok()
     }
 

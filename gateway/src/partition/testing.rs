@@ -101,7 +101,7 @@ pub(super) async fn lead_on(
     fences: Arc<FenceTable>,
 ) -> Arc<Partition> {
     let deps = PartitionDeps {
-        lane: CompletionQueue::start(&env, "lane").0,
+        lane: CompletionQueue::start(&env, "completions").0,
         env,
         store,
         snapshots: Arc::new(NoSnapshots),

@@ -152,7 +152,7 @@ impl Turn {
             // The connection may have closed.
             sender.send(response).unwrap_or_default();
         };
-        drop(runtime.spawn("settle", Box::pin(task)));
+        drop(runtime.spawn("finish-request", Box::pin(task)));
         Staged::Later(Box::pin(async move {
             match receiver.await {
                 Ok(Ok(response)) => response,

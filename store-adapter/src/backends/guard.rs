@@ -20,7 +20,7 @@ pub fn is_catching_panics() -> bool {
 /// Drops `value`. Returns `false` if that panicked.
 #[cfg_attr(
     not(feature = "sled"),
-    allow(dead_code, reason = "nothing else is dropped so")
+    allow(dead_code, reason = "only the sled store uses it")
 )]
 pub(crate) fn try_drop<T>(value: T) -> bool {
     let was_dropping = DROPPING.replace(true);

@@ -97,7 +97,7 @@ impl Gate {
 }
 
 fn failed(fault: StepFault) -> VolumeError {
-    fault.error(&VolumePath::root().join("told-to-fail"))
+    fault.error(&VolumePath::root().join("injected-fault"))
 }
 
 impl GateVolume {

@@ -233,7 +233,7 @@ impl SpaceWatch {
             // The caller may have been canceled.
             done.send(()).unwrap_or_default();
         });
-        drop(self.0.env.runtime.spawn_io("room", task));
+        drop(self.0.env.runtime.spawn_io("disk-reserve", task));
         ended.await.unwrap_or_default();
     }
 

@@ -312,7 +312,7 @@ async fn in_doubt_rename_is_resolved_by_the_next_compaction() {
         assert_eq!(all.upto, BATCHES - 1, "{outcome:?}");
         assert_eq!(check(&store, &sent, "settled").await, KEPT, "{outcome:?}");
         for _ in 0..volume.delayed_steps().len() {
-            // A delayed rename fails if its ticket file is gone.
+            // A delayed rename fails if its temp file is gone.
             volume.run_delayed(0).ok();
         }
         assert_eq!(check(&store, &sent, "late").await, KEPT, "{outcome:?}");

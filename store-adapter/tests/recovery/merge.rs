@@ -323,7 +323,7 @@ async fn in_doubt_merge_restores_no_compacted_batch() {
         // Simulate a kill.
         std::mem::forget(store);
         for _ in 0..volume.delayed_steps().len() {
-            // A delayed rename fails if its ticket file is gone.
+            // A delayed rename fails if its temp file is gone.
             volume.run_delayed(0).ok();
         }
         let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));

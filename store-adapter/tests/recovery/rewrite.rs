@@ -178,10 +178,10 @@ impl StopAt {
 }
 
 fn is_rewrite_step(step: &Step) -> bool {
-    let ticket = step.path.file_name().starts_with("t-");
+    let temp = step.path.file_name().starts_with("t-");
     let dir = step.op == StepOp::SyncDir && step.path.file_name() == "journal";
     let removed = step.op == StepOp::Remove;
-    (ticket || dir || removed) && step.op.is_mutation()
+    (temp || dir || removed) && step.op.is_mutation()
 }
 
 impl StepHook for StopAt {
@@ -375,7 +375,7 @@ async fn reads_succeed_while_a_rename_is_in_doubt() {
         hook.resume.close();
         store.close().await.unwrap();
         for _ in 0..volume.delayed_steps().len() {
-            // A delayed rename fails if its ticket file is gone.
+            // A delayed rename fails if its temp file is gone.
             volume.run_delayed(0).ok();
         }
         let new_owner = store_on(&volume, &Arc::new(MemoryIndex::new()));

@@ -89,9 +89,9 @@ struct State {
     armed: Option<Armed>,
     /// The instance to pause when this one claims the given area.
     victim: Option<(Arc<Disk>, String)>,
-    /// The number of tickets (temporary files) that this instance has created. `replacing` is the
+    /// The number of temp files that this instance has created. `replacing` is the
     /// area of a replace that has passed its owner check but is not yet renamed.
-    tickets: u64,
+    temps: u64,
     replacing: Option<String>,
     /// Fault injection has ended.
     faults_stopped: bool,
@@ -128,7 +128,7 @@ impl Disk {
                 rates,
                 armed: None,
                 victim: None,
-                tickets: 0,
+                temps: 0,
                 replacing: None,
                 faults_stopped: false,
                 assignment_unreadable: false,
@@ -167,7 +167,7 @@ impl Disk {
     }
 
     /// Pauses `victim` when this instance claims `area`. If possible, the pause lands in the middle
-    /// of a replace that the victim began after this instance scanned for tickets.
+    /// of a replace that the victim began after this instance scanned for temp files.
     pub(crate) fn pause_at_claim(&self, victim: &Arc<Self>, area: &str) {
         self.state.lock().victim = Some((victim.clone(), area.to_owned()));
     }
@@ -178,11 +178,11 @@ impl Disk {
         let Some((victim, area)) = victim.filter(|(_, area)| is_owner_file(target, area)) else {
             return;
         };
-        let tickets = victim.state.lock().tickets;
+        let temps = victim.state.lock().temps;
         for _ in 0..CLAIM_WAITS {
             let in_the_middle = {
                 let state = victim.state.lock();
-                state.tickets > tickets && state.replacing.as_ref() == Some(&area)
+                state.temps > temps && state.replacing.as_ref() == Some(&area)
             };
             if in_the_middle || !self.world.is_alive(victim.node) {
                 return;
@@ -208,7 +208,7 @@ impl Disk {
         let mut state = self.state.lock();
         match step.op {
             StepOp::CreateNew if step.path.file_name().starts_with("t-") => {
-                state.tickets += 1;
+                state.temps += 1;
                 state.replacing = None;
             }
             StepOp::Read if step.path.file_name() == "current.json" => {

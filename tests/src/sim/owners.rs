@@ -44,8 +44,8 @@ impl Owners {
     /// Records a rename; `server` is `None` for a delayed one. Returns a violation if a fenced
     /// owner replaced a file.
     pub(crate) fn renamed(&mut self, server: Option<u64>, from: &str, to: &str) -> Option<String> {
-        let (area, ticket) = from.strip_prefix(OWNERS)?.split_once('/')?;
-        let (epoch, _) = ticket.strip_prefix("t-")?.rsplit_once('-')?;
+        let (area, temp) = from.strip_prefix(OWNERS)?.split_once('/')?;
+        let (epoch, _) = temp.strip_prefix("t-")?.rsplit_once('-')?;
         let epoch: OwnerEpoch = epoch.parse().ok()?;
         if to.strip_prefix(OWNERS) == Some(&format!("{area}/current.json")) {
             let owner = Owner {
@@ -74,17 +74,13 @@ mod tests {
     fn stale_write_after_takeover_is_detected() {
         let mut owners = Owners::default();
         let controller = |name: &str| format!("{OWNERS}controller/{name}");
-        let claim = |owners: &mut Owners, server, ticket: &str| {
-            owners.renamed(
-                Some(server),
-                &controller(ticket),
-                &controller("current.json"),
-            )
+        let claim = |owners: &mut Owners, server, temp: &str| {
+            owners.renamed(Some(server), &controller(temp), &controller("current.json"))
         };
         assert_eq!(claim(&mut owners, 1, "t-1-aa"), None);
         owners.step(1, "a/.topic-id.json");
-        let write = |owners: &mut Owners, ticket: &str| {
-            owners.renamed(Some(1), &controller(ticket), "a/.topic-id.json")
+        let write = |owners: &mut Owners, temp: &str| {
+            owners.renamed(Some(1), &controller(temp), "a/.topic-id.json")
         };
         assert_eq!(write(&mut owners, "t-1-bb"), None);
         assert_eq!(claim(&mut owners, 2, "t-2-aa"), None);

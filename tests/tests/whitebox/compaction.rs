@@ -495,7 +495,7 @@ async fn compact_shared_files(handle: &tokio::runtime::Handle, budget: usize) {
 fn deps(env: &Env, store: Arc<dyn LogStore>, snapshots: Arc<MemorySnapshots>) -> PartitionDeps {
     PartitionDeps {
         snapshot_pace: Arc::default(),
-        lane: CompletionQueue::start(env, "lane").0,
+        lane: CompletionQueue::start(env, "completions").0,
         env: env.clone(),
         store,
         snapshots,

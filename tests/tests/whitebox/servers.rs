@@ -17,7 +17,7 @@ const LOG: LogId = LogId {
     topic: Uuid::from_u128(1),
     partition: 0,
 };
-/// The topic of `World`'s logs. Its name appears in every group commit that changes one.
+/// The topic of `Fixture`'s logs. Its name appears in every group commit that changes one.
 const TOPIC: &str = "orders";
 
 #[derive(Debug)]

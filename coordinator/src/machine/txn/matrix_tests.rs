@@ -252,7 +252,7 @@ fn transitions_match_the_golden_matrix() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         #[allow(
             clippy::disallowed_methods,
-            reason = "a golden file is no file of the volume"
+            reason = "a golden file is not on the volume"
         )]
         fs::write(&file, &text).unwrap();
     }

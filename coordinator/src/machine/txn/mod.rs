@@ -162,7 +162,7 @@ pub enum AfterPersist<R> {
     /// Respond when the transaction is complete, or with the error after [`END_WAIT_MS`].
     Finish(R, TxnError),
     /// Evaluate the request again when the transaction is complete, or respond with the error after
-    /// [`GATE_WAIT_MS`].
+    /// [`PREVIOUS_TXN_WAIT_MS`].
     AskAgain(TxnError),
 }
 

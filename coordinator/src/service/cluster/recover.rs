@@ -102,7 +102,7 @@ impl StoreContents {
     fn conflict(&self, entry: &TxnEntryFile) -> Option<&'static str> {
         let (epoch, txn_seq) = *self.sessions.get(&entry.pid)?;
         if epoch > entry.epoch || txn_seq > entry.txn_seq {
-            return Some("the store has later transactions of it");
+            return Some("the store has newer transactions for it");
         }
         // Any other marker of this producer would end the open transaction with a wrong outcome.
         let is_decided = matches!(

@@ -40,7 +40,7 @@ impl Groups {
         &self.shared.consumers
     }
 
-    /// Handles ConsumerGroupHeartbeat. Respond only once the [`Pending`] is durable (INV-G3).
+    /// Handles ConsumerGroupHeartbeat. Respond only once the [`PendingWrite`] is durable (INV-G3).
     ///
     /// # Errors
     /// As [`ConsumerGroup::heartbeat`] and [`Groups::admit`].

@@ -71,10 +71,7 @@ impl Waiter {
 
 /// A group's offsets and file state. The number of waiters is bounded by the admitted requests.
 #[derive(Debug, Default)]
-#[allow(
-    clippy::struct_excessive_bools,
-    reason = "each is true or not whatever the others are"
-)]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct OffsetState {
     /// The durable offsets, and the numbered changes that are not written yet.
     pub book: OffsetBook,

@@ -137,7 +137,7 @@ impl Writer {
             backoff.await;
             queue.push(slot);
         };
-        drop(self.env.runtime.spawn("txn-slot-again", Box::pin(task)));
+        drop(self.env.runtime.spawn("txn-slot-retry", Box::pin(task)));
     }
 
     /// Applies the result of a claim or read. Returns `false` if it must be retried.

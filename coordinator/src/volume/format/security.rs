@@ -38,7 +38,9 @@ impl<T: Ord + Serialize + DeserializeOwned> Format for SecurityFile<T> {
     fn check(&self) -> Result<(), FormatError> {
         match self.version {
             VERSION => Ok(()),
-            other => Err(FormatError(format!("its version is {other}"))),
+            other => Err(FormatError(format!(
+                "unsupported version {other}; expected 1"
+            ))),
         }
     }
 }

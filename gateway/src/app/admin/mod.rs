@@ -87,7 +87,7 @@ impl Health {
     /// Runs a heartbeat task on the workers until `stop`.
     pub(crate) fn start_heartbeat(self: &Arc<Self>, stop: CancellationToken) {
         let beats = Box::pin(Arc::clone(self).heartbeat_until(stop));
-        drop(self.deps.env.runtime.spawn("beat", beats));
+        drop(self.deps.env.runtime.spawn("heartbeat", beats));
     }
 
     async fn heartbeat_until(self: Arc<Self>, stop: CancellationToken) {

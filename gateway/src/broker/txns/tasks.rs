@@ -69,7 +69,7 @@ pub fn start_txn_tasks(broker: &Arc<Broker>, queues: MarkerQueuePoller) {
     let (poller, in_flight) = (queues.clone(), InFlightIds::default());
     spawn_periodic(
         broker,
-        "txn-settle",
+        "txn-confirmations",
         poll(&wakeups.confirmations),
         move |broker| poll_confirmations(broker, poller.clone(), in_flight.clone()),
     );
@@ -315,7 +315,7 @@ async fn for_each_id<F>(
                 continue;
             }
             let (work, in_flight) = (work(broker.txns().clone(), id.clone()), in_flight.clone());
-            running.push(spawn(broker, "txn-pass", async move {
+            running.push(spawn(broker, "txn-task", async move {
                 work.await;
                 in_flight.lock().remove(&id);
             }));

@@ -88,7 +88,7 @@ pub(super) const KEYS: &[Key] = &[
         "group.consumer.assignment.interval.ms",
         GROUP_MILLIS,
         "1000",
-        "The least time between two assignments of a consumer group.",
+        "The minimum time between two assignments of a consumer group.",
     ),
     used(
         "group.consumer.min.assignment.interval.ms",
@@ -112,7 +112,7 @@ pub(super) const KEYS: &[Key] = &[
         "group.consumer.assignors",
         Kind::Text,
         "uniform,range",
-        "The assignors that members may ask for. The first is the default. Custom classes are \
+        "The assignors that members may request. The first is the default. Custom classes are \
          ignored.",
     ),
     used(

@@ -86,7 +86,7 @@ pub(super) const KEYS: &[Key] = &[
         "ssl.enabled.protocols",
         Kind::Text,
         "TLSv1.2,TLSv1.3",
-        "The allowed TLS versions. Older ones in the list are left out.",
+        "The allowed TLS versions. Older ones in the list are ignored.",
     ),
     used(
         "ssl.cipher.suites",

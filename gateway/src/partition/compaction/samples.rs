@@ -112,7 +112,7 @@ pub(super) fn stored(batch: &Bytes) -> StoredBatch {
 /// Formats a batch's offset range, producer and delete horizon, and each record's offset,
 /// timestamp, key and value.
 pub(super) fn describe(batch: &Bytes) -> String {
-    let batch = Batch::parse(batch.clone()).expect("a batch that is right");
+    let batch = Batch::parse(batch.clone()).expect("a valid batch");
     let header = batch.header();
     let mut text = format!("{}..{}", header.base_offset, header.last_offset());
     if header.producer_id.0 >= 0 {

@@ -68,7 +68,7 @@ pub(super) fn dense_requests() -> Vec<(String, i16, i16, Vec<u8>)> {
                 if writer.arrays_until_target.is_some() {
                     break;
                 }
-                let name = format!("crowd-{}-v{version}-{target}", row.name);
+                let name = format!("dense-{}-v{version}-{target}", row.name);
                 found.push((name, row.key, version, writer.body));
             }
         }

@@ -45,7 +45,7 @@ pub(super) async fn run_shard(
             respond(reply, Ok(info));
             let reclaim = Arc::clone(&writer.reclaim);
             let rewriter = Box::pin(writer.rewriter().run());
-            let name = format!("journal-space-{}", shard_id.0);
+            let name = format!("journal-rewrite-{}", shard_id.0);
             let rewriter_task = runtime.spawn_io(&name, rewriter);
             writer.run(unused_files).await;
             // Wait for the rewriter, so that no rewrite is in flight when the shard is reopened.

@@ -145,7 +145,7 @@ impl JournalStore {
             Arc::clone(&needs_all_logs),
             queue,
         ));
-        let name = format!("journal-keep-{}", id.0);
+        let name = format!("journal-housekeeping-{}", id.0);
         // The task exits when the writer and rewriter drop their senders.
         drop(self.env.runtime.spawn_io(&name, housekeeping));
         let deps = WriterDeps {

@@ -111,7 +111,7 @@ impl Core {
             let filtered = filter_rows(&request, log_number, from, &rows);
             drop(reply.send(filtered.map(|it| (it.rows != rows, it))));
         };
-        drop(self.env.runtime.spawn_io("store-sift", Box::pin(work)));
+        drop(self.env.runtime.spawn_io("store-compact", Box::pin(work)));
         let failed = |_| StoreError::Unavailable("failed to run the compaction".to_owned());
         let (is_changed, replace) = filtered.await.map_err(failed)??;
         // `stands` returns whether the compaction should continue.

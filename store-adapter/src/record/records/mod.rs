@@ -261,7 +261,7 @@ pub fn max_timestamp_offset(batch: &Bytes, from: i64) -> Option<(i64, i64)> {
 /// any. The outer `None` means CreateTime.
 #[allow(
     clippy::option_option,
-    reason = "whether they are alike, and whether there is one"
+    reason = "outer: LogAppendTime; inner: a record matches"
 )]
 fn log_append_time_match(header: &BatchHeader, from: i64) -> Option<Option<(i64, i64)>> {
     let last = header

@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn epoch_is_parsed_from_claim_and_ticket_names() {
+    fn epoch_is_parsed_from_claim_and_temp_names() {
         assert_eq!(claim_epoch("own-12"), Some(OwnerEpoch::single(12)));
         assert_eq!(temp_file_epoch("t-3.4-00ff").unwrap().to_string(), "3.4");
         assert_eq!(temp_file_epoch("t-3-00ff"), Some(OwnerEpoch::single(3)));

@@ -21,7 +21,7 @@ use super::owned::{Claim, OwnedError};
 use super::{MemoryVolume, Overlay, PosixVolume, Volume, VolumePath};
 use crate::runtime::Random;
 
-/// A counter in place of random numbers, so that ticket names are predictable and unique.
+/// A counter in place of random numbers, so that temp file names are predictable and unique.
 #[derive(Debug, Default)]
 pub(super) struct Counter(pub(super) AtomicU64);
 

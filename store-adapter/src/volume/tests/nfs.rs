@@ -117,9 +117,9 @@ fn takeover_survives_a_retransmitted_rename_and_removes_nfs_leftovers() {
         let files = OwnedFiles::new(client, counter(0));
         let mut taking = pin!(files.take_over(AREA, owner(1, 1)));
         assert!(taking.as_mut().now_or_never().is_none());
-        let [ticket, current, left] =
+        let [temp, current, left] =
             ["t-1.1-0000000000000000", "current.json", ".nfs01"].map(|it| AREA.dir().join(it));
-        server.rename(&ticket, &current).await.unwrap();
+        server.rename(&temp, &current).await.unwrap();
         server.create_new(&left).await.unwrap();
         permits.add_permits(2);
         assert!(matches!(taking.await, Err(OwnedError::MaybeApplied(_))));

@@ -104,7 +104,7 @@ fn the_same_instance_may_take_over_again() {
             .replace(&target, Bytes::from_static(b"1"))
             .await
             .unwrap();
-        // A ticket left by an earlier attempt.
+        // A temp file left by an earlier attempt.
         let left = shard.dir().join("t-1.1-00000000000000ff");
         volume.create_new(&left).await.unwrap();
         let again = files.take_over(shard, owner(1, 1)).await.unwrap();
@@ -252,7 +252,7 @@ fn corrupt_or_missing_current_json_blocks_writes() {
             "{outcome:?}"
         );
         assert!(volume.open(&target).await.unwrap_err().is_not_found());
-        // The tickets of the rejected writes were removed.
+        // The temp files of the rejected writes were removed.
         assert_eq!(names(&volume, &SLOT.dir()).await, ["own-1.1"]);
     });
 }

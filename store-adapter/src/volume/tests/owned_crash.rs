@@ -253,7 +253,7 @@ fn delayed_rename_has_no_effect() {
         for step in world.volume.delayed_steps() {
             let executed = world.volume.run_delayed(0);
             if step.op == StepOp::Rename {
-                // The ticket was unlinked, so the delayed rename has no source.
+                // The temp file was unlinked, so the delayed rename has no source.
                 assert!(executed.unwrap_err().is_not_found());
             }
         }

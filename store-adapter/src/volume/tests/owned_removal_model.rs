@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 /// Maximum number of owners.
 const OWNERS: usize = 3;
-/// Maximum number of tickets per owner.
+/// Maximum number of temp files per owner.
 const SERIALS: usize = 16;
 /// Number of alternative names for the target.
 const NAMES: usize = 6;
@@ -28,7 +28,7 @@ struct Bounds {
 struct Rule {
     /// An intent is written before any unlink.
     writes_intent: bool,
-    /// A new owner lists the area again if its second sweep removed a ticket.
+    /// A new owner lists the area again if its second sweep removed a temp file.
     lists_after_sweep: bool,
     /// A condemnation is recorded on the volume, so that it is permanent.
     records: bool,
@@ -50,7 +50,7 @@ enum Choice {
     Execute,
 }
 
-/// The purpose of a ticket.
+/// The purpose of a temp file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Kind {
     Intent,
@@ -62,7 +62,7 @@ enum Kind {
 /// The steps of writing one owned file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Step {
-    Ticket,
+    Temp,
     Check,
     DiscardFenced,
     Rename,
@@ -74,7 +74,7 @@ enum Step {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Phase {
     Claim,
-    Ticket,
+    Temp,
     List,
     Sweep { again: bool },
     AbandonTakeover,
@@ -100,7 +100,7 @@ enum Late {
 struct Owner {
     at: Phase,
     serials: usize,
-    tickets_seen: u64,
+    temps_seen: u64,
     /// Names that it knows to be condemned, and those that it has yet to condemn.
     condemned: u8,
     to_condemn: u8,
@@ -116,7 +116,7 @@ struct Model {
     owners: [Owner; OWNERS],
     claims: u8,
     current: Option<usize>,
-    tickets: u64,
+    temps: u64,
     content: [u8; OWNERS * SERIALS],
     intents: [u8; OWNERS],
     records: u8,
@@ -141,7 +141,7 @@ impl Model {
                 Phase::Done
             },
             serials: 0,
-            tickets_seen: 0,
+            temps_seen: 0,
             condemned: 0,
             to_condemn: 0,
             name: 0,
@@ -153,7 +153,7 @@ impl Model {
             owners: std::array::from_fn(owner),
             claims: 0,
             current: None,
-            tickets: 0,
+            temps: 0,
             content: [0; OWNERS * SERIALS],
             intents: [0; OWNERS],
             records: 0,
@@ -205,8 +205,8 @@ impl Model {
                 if let [Some(late), second] = self.waiting {
                     self.waiting = [second, None];
                     match late {
-                        Late::Rename(ticket, kind, name) => {
-                            self.rename(ticket, kind, name);
+                        Late::Rename(temp, kind, name) => {
+                            self.rename(temp, kind, name);
                         }
                         Late::Unlink(name) => self.targets[name] = None,
                         Late::DropIntent(index, name) => self.intents[index] &= !(1 << name),
@@ -220,7 +220,7 @@ impl Model {
         let mut owner = self.owners[index];
         let (late, at) = match owner.at {
             Phase::Put(kind, _) => {
-                let late = Late::Rename(ticket_of(index, &owner), kind, put_name(&owner, kind));
+                let late = Late::Rename(temp_of(index, &owner), kind, put_name(&owner, kind));
                 (late, Phase::Put(kind, Step::Undo))
             }
             Phase::Unlink => (Late::Unlink(owner.name), mark_uncertain(bounds, &mut owner)),
@@ -235,27 +235,27 @@ impl Model {
         self.owners[index] = owner;
     }
 
-    fn make_ticket(&mut self, index: usize, owner: &mut Owner, content: u8) {
+    fn make_temp(&mut self, index: usize, owner: &mut Owner, content: u8) {
         owner.serials += 1;
-        let ticket = ticket_of(index, owner);
-        self.tickets |= 1 << ticket;
-        self.content[ticket] = content;
+        let temp = temp_of(index, owner);
+        self.temps |= 1 << temp;
+        self.content[temp] = content;
     }
 
-    /// Removes the ticket, and returns whether it existed.
-    fn take_ticket(&mut self, ticket: usize) -> bool {
-        let there = self.tickets & (1 << ticket) != 0;
-        self.tickets &= !(1 << ticket);
+    /// Removes the temp file, and returns whether it existed.
+    fn take_temp(&mut self, temp: usize) -> bool {
+        let there = self.temps & (1 << temp) != 0;
+        self.temps &= !(1 << temp);
         there
     }
 
-    fn rename(&mut self, ticket: usize, kind: Kind, name: usize) -> bool {
-        let content = self.content[ticket];
-        if !self.take_ticket(ticket) {
+    fn rename(&mut self, temp: usize, kind: Kind, name: usize) -> bool {
+        let content = self.content[temp];
+        if !self.take_temp(temp) {
             return false;
         }
         match kind {
-            Kind::Intent => self.intents[ticket / SERIALS] |= 1 << name,
+            Kind::Intent => self.intents[temp / SERIALS] |= 1 << name,
             Kind::Record => self.records |= 1 << name,
             Kind::Write | Kind::Delete => self.targets[name] = Some(content),
         }
@@ -266,16 +266,16 @@ impl Model {
         match owner.at {
             Phase::Claim => {
                 self.claims |= 1 << index;
-                Phase::Ticket
+                Phase::Temp
             }
-            Phase::Ticket => {
-                self.make_ticket(index, owner, 0);
+            Phase::Temp => {
+                self.make_temp(index, owner, 0);
                 Phase::List
             }
             Phase::List | Phase::ListAgain => {
                 let lower = (1_u64 << ((index + 1) * SERIALS)) - 1;
-                let own = 1 << ticket_of(index, owner);
-                owner.tickets_seen = self.tickets & lower & !own;
+                let own = 1 << temp_of(index, owner);
+                owner.temps_seen = self.temps & lower & !own;
                 if owner.at == Phase::ListAgain {
                     self.load_condemned(bounds, owner);
                     return Self::after_sweep(bounds, owner, true, false);
@@ -286,16 +286,16 @@ impl Model {
                 Self::after_sweep(bounds, owner, false, false)
             }
             Phase::Sweep { again } => {
-                self.take_ticket(owner.tickets_seen.trailing_zeros() as usize);
-                owner.tickets_seen &= owner.tickets_seen - 1;
+                self.take_temp(owner.temps_seen.trailing_zeros() as usize);
+                owner.temps_seen &= owner.temps_seen - 1;
                 Self::after_sweep(bounds, owner, again, true)
             }
             Phase::AbandonTakeover => {
-                self.take_ticket(ticket_of(index, owner));
+                self.take_temp(temp_of(index, owner));
                 Phase::Done
             }
             Phase::RenameCurrent => {
-                if !self.take_ticket(ticket_of(index, owner)) {
+                if !self.take_temp(temp_of(index, owner)) {
                     return Phase::Done;
                 }
                 self.current = Some(index);
@@ -312,7 +312,7 @@ impl Model {
                 self.misread |= is_current && self.acknowledged & !owner.known != 0;
                 match self.targets[owner.name] {
                     Some(0) => removal(bounds),
-                    _ => Phase::Put(Kind::Write, Step::Ticket),
+                    _ => Phase::Put(Kind::Write, Step::Temp),
                 }
             }
             Phase::Put(kind, step) => self.put(bounds, index, owner, kind, step),
@@ -321,12 +321,12 @@ impl Model {
                 if bounds.rule.writes_intent {
                     Phase::DropIntent
                 } else {
-                    Phase::Put(Kind::Write, Step::Ticket)
+                    Phase::Put(Kind::Write, Step::Temp)
                 }
             }
             Phase::DropIntent => {
                 self.intents[index] &= !(1 << owner.name);
-                Phase::Put(Kind::Write, Step::Ticket)
+                Phase::Put(Kind::Write, Step::Temp)
             }
             Phase::Done => Phase::Done,
         }
@@ -344,7 +344,7 @@ impl Model {
     }
 
     fn after_sweep(bounds: &Bounds, owner: &mut Owner, again: bool, removed_any: bool) -> Phase {
-        match (owner.tickets_seen, again) {
+        match (owner.temps_seen, again) {
             (0, false) => Phase::RenameCurrent,
             (0, true) if removed_any && bounds.rule.lists_after_sweep => Phase::ListAfterSweep,
             (0, true) => begin(owner),
@@ -362,7 +362,7 @@ impl Model {
     ) -> Phase {
         let is_current = self.current == Some(index);
         match step {
-            Step::Ticket => {
+            Step::Temp => {
                 if kind == Kind::Delete {
                     // Once the deletion begins, earlier writes may disappear.
                     self.acknowledged = 0;
@@ -371,18 +371,18 @@ impl Model {
                     Kind::Write => owner.known | next_write_bit(index, owner),
                     _ => 0,
                 };
-                self.make_ticket(index, owner, content);
+                self.make_temp(index, owner, content);
                 Phase::Put(kind, Step::Check)
             }
             Step::Check if is_current => Phase::Put(kind, Step::Rename),
             Step::Check => Phase::Put(kind, Step::DiscardFenced),
             Step::DiscardFenced => {
-                self.take_ticket(ticket_of(index, owner));
+                self.take_temp(temp_of(index, owner));
                 Phase::Done
             }
             Step::Rename => {
                 let name = put_name(owner, kind);
-                if self.rename(ticket_of(index, owner), kind, name) {
+                if self.rename(temp_of(index, owner), kind, name) {
                     self.after_rename(bounds, index, owner, kind)
                 } else {
                     Phase::Put(kind, Step::CheckAgain)
@@ -391,10 +391,10 @@ impl Model {
             Step::CheckAgain if is_current => Phase::Put(kind, Step::Undo),
             Step::CheckAgain => Phase::Done,
             Step::Undo => {
-                let certainly_not = self.take_ticket(ticket_of(index, owner));
+                let certainly_not = self.take_temp(temp_of(index, owner));
                 match kind {
-                    Kind::Record => Phase::Put(kind, Step::Ticket),
-                    Kind::Intent if certainly_not => Phase::Put(Kind::Write, Step::Ticket),
+                    Kind::Record => Phase::Put(kind, Step::Temp),
+                    Kind::Intent if certainly_not => Phase::Put(Kind::Write, Step::Temp),
                     Kind::Intent => mark_uncertain(bounds, owner),
                     Kind::Write | Kind::Delete => Phase::Open,
                 }
@@ -402,7 +402,7 @@ impl Model {
         }
     }
 
-    /// The next step after a ticket was renamed successfully.
+    /// The next step after a temp file was renamed successfully.
     fn after_rename(
         &mut self,
         bounds: &Bounds,
@@ -426,7 +426,7 @@ impl Model {
                     return Phase::Done;
                 }
                 owner.deletes_left -= 1;
-                Phase::Put(Kind::Delete, Step::Ticket)
+                Phase::Put(Kind::Delete, Step::Temp)
             }
             Kind::Delete => {
                 owner.known = 0;
@@ -436,7 +436,7 @@ impl Model {
     }
 }
 
-fn ticket_of(index: usize, owner: &Owner) -> usize {
+fn temp_of(index: usize, owner: &Owner) -> usize {
     index * SERIALS + owner.serials - 1
 }
 
@@ -445,7 +445,7 @@ fn next_write_bit(index: usize, owner: &Owner) -> u8 {
     1 << (2 * index + usize::from(owner.writes))
 }
 
-/// The target name that a ticket of this kind refers to.
+/// The target name that a temp file of this kind refers to.
 fn put_name(owner: &Owner, kind: Kind) -> usize {
     match kind {
         Kind::Record => lowest(owner.to_condemn),
@@ -455,7 +455,7 @@ fn put_name(owner: &Owner, kind: Kind) -> usize {
 
 fn removal(bounds: &Bounds) -> Phase {
     if bounds.rule.writes_intent {
-        Phase::Put(Kind::Intent, Step::Ticket)
+        Phase::Put(Kind::Intent, Step::Temp)
     } else {
         Phase::Unlink
     }
@@ -474,7 +474,7 @@ fn mark_uncertain(bounds: &Bounds, owner: &mut Owner) -> Phase {
 /// Records pending condemnations, and then opens the first name that is not condemned.
 fn begin(owner: &mut Owner) -> Phase {
     if owner.to_condemn != 0 {
-        return Phase::Put(Kind::Record, Step::Ticket);
+        return Phase::Put(Kind::Record, Step::Temp);
     }
     owner.name = lowest(!owner.condemned);
     Phase::Open

@@ -498,7 +498,7 @@ fn state_request_matrix_matches_golden_file() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         #[allow(
             clippy::disallowed_methods,
-            reason = "a golden file is no file of the volume"
+            reason = "a golden file is not on the volume"
         )]
         fs::write(&file, &text).unwrap();
     }

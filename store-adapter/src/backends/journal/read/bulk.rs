@@ -162,7 +162,7 @@ pub(crate) fn start(
     let (batches, receiver) = mpsc::channel(BUFFERED_COMMITS);
     let task = run(Arc::clone(files), plan, batches);
     // The task ends when the plan is done or the receiver is dropped.
-    drop(env.runtime.spawn_io("journal-through", Box::pin(task)));
+    drop(env.runtime.spawn_io("journal-bulk-read", Box::pin(task)));
     Some(receiver)
 }
 

@@ -79,7 +79,7 @@ impl ScannedCommit {
 
 /// How a file ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(clippy::struct_field_names, reason = "where the data ends is its name")]
+#[allow(clippy::struct_field_names, reason = "`data_end` is the clearest name")]
 pub(crate) struct ScanEnd {
     /// End position of the last accepted group commit.
     pub(crate) data_end: u64,

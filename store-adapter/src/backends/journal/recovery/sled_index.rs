@@ -230,7 +230,7 @@ fn is_busy(error: &std::io::Error) -> bool {
 
 #[allow(
     clippy::disallowed_methods,
-    reason = "the index is no part of the volume"
+    reason = "the index is not part of the volume"
 )]
 fn quarantine(dir: &Path, reason: &str) {
     let name = |n: u32| dir.join(format!("index.bad-{n}"));

@@ -50,7 +50,7 @@ struct GateState {
     seen: u64,
 }
 
-/// Whether another owner can observe this step. Syncs matter only in a power cut. A ticket's
+/// Whether another owner can observe this step. Syncs matter only in a power cut. A temp file's
 /// content is visible only after its rename, and does not change afterwards. The target's mark and
 /// all directories exist from the start.
 fn is_seen_by_others(step: &Step) -> bool {
@@ -217,7 +217,7 @@ impl World {
         self.model.apply(&self.bounds, choice);
         let go = match choice {
             Choice::Execute => {
-                // The rename fails if its ticket was removed. That is the fencing under test.
+                // The rename fails if its temp file was removed. That is the fencing under test.
                 drop(self.volume.run_delayed(0));
                 None
             }
@@ -317,7 +317,7 @@ fn bounds(owners: usize, writes: u8, late: u8) -> Bounds {
     }
 }
 
-/// With new tickets, and with reused ones.
+/// With new temp files, and with reused ones.
 fn both(bounds: Bounds) -> [Bounds; 2] {
     [false, true].map(|reuses| Bounds { reuses, ..bounds })
 }
@@ -330,7 +330,7 @@ fn code_loses_no_write_with_two_owners() {
 }
 
 #[test]
-fn code_loses_no_write_with_reused_tickets() {
+fn code_loses_no_write_with_reused_temps() {
     let [_, reusing] = both(bounds(2, 2, 0));
     assert_eq!(search_code(reusing), Ok(4));
 }

@@ -9,7 +9,7 @@ use crate::volume::memory::StepOp;
 
 /// Maximum number of owners.
 pub(super) const OWNERS: usize = 3;
-/// Maximum number of tickets per owner.
+/// Maximum number of temp files per owner.
 const SERIALS: usize = 8;
 
 /// The parameters of a search.
@@ -21,7 +21,7 @@ pub(super) struct Bounds {
     /// How many renames may return an error and be executed later, or never.
     pub(super) late: u8,
     pub(super) second_sweep: bool,
-    /// Whether writes exchange their ticket with the target, and overwrite it next time.
+    /// Whether writes exchange their temp file with the target, and overwrite it next time.
     pub(super) reuses: bool,
 }
 
@@ -40,9 +40,9 @@ pub(super) enum Choice {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Phase {
     Claim,
-    Ticket,
+    Temp,
     List,
-    /// Unlinks the listed tickets. `again` is set in the second sweep.
+    /// Unlinks the listed temp files. `again` is set in the second sweep.
     Sweep {
         again: bool,
     },
@@ -51,21 +51,21 @@ pub(super) enum Phase {
     /// That rename had no source, and the listing shows a higher claim.
     Superseded,
     ListAgain,
-    /// Lists a third time, because the second sweep removed a ticket.
+    /// Lists a third time, because the second sweep removed a temp file.
     ListAfterSweep,
     RemoveOldClaims,
     Open,
-    WriteTicket,
-    /// Opens the ticket that the last write left.
+    WriteTemp,
+    /// Opens the temp file that the last write left.
     Recycle,
-    /// That ticket was swept.
+    /// That temp file was swept.
     DropSpare,
     Check,
     DiscardFenced,
     RenameTarget,
     /// The rename had no source, so check ownership again.
     CheckAgain,
-    /// Unlinks the ticket of a rename that failed.
+    /// Unlinks the temp file of a rename that failed.
     Undo {
         taking: bool,
     },
@@ -75,11 +75,11 @@ pub(super) enum Phase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Owner {
     at: Phase,
-    /// Number of tickets created so far; the last one is in use.
+    /// Number of temp files created so far; the last one is in use.
     serials: usize,
     /// Bit sets of the entries of the last listing that are yet to be removed.
     claims_seen: u8,
-    tickets_seen: u32,
+    temps_seen: u32,
     known: u8,
     writes_left: u8,
 }
@@ -89,12 +89,12 @@ struct Owner {
 pub(super) struct Model {
     owners: [Owner; OWNERS],
     claims: u8,
-    tickets: u32,
+    temps: u32,
     content: [u8; OWNERS * SERIALS],
     current: Option<usize>,
     pub(super) target: u8,
     pub(super) acknowledged: u8,
-    /// Queued renames, oldest first: the ticket, and whether it replaces the target.
+    /// Queued renames, oldest first: the temp file, and whether it replaces the target.
     waiting: [Option<(usize, bool)>; 2],
     late_left: u8,
 }
@@ -114,14 +114,14 @@ impl Model {
             },
             serials: 0,
             claims_seen: 0,
-            tickets_seen: 0,
+            temps_seen: 0,
             known: 0,
             writes_left: bounds.writes,
         };
         Self {
             owners: std::array::from_fn(owner),
             claims: 0,
-            tickets: 0,
+            temps: 0,
             content: [0; OWNERS * SERIALS],
             current: None,
             target: 0,
@@ -153,27 +153,27 @@ impl Model {
         choices
     }
 
-    fn ticket(&self, index: usize) -> usize {
+    fn temp(&self, index: usize) -> usize {
         index * SERIALS + self.owners[index].serials - 1
     }
 
     /// An owner's next step, and the name of the file that it acts on.
     pub(super) fn next(&self, index: usize) -> Option<(StepOp, String)> {
         let owner = &self.owners[index];
-        let own_ticket = || ticket_name(self.ticket(index));
+        let own_temp = || temp_name(self.temp(index));
         let step = match owner.at {
             Phase::Done => return None,
             Phase::Claim => (StepOp::CreateNew, format!("own-1.{}", index + 1)),
-            Phase::Ticket | Phase::WriteTicket => (
+            Phase::Temp | Phase::WriteTemp => (
                 StepOp::CreateNew,
-                ticket_name(index * SERIALS + owner.serials),
+                temp_name(index * SERIALS + owner.serials),
             ),
             Phase::List | Phase::Superseded | Phase::ListAgain | Phase::ListAfterSweep => {
                 (StepOp::List, "txn-slot-0".to_owned())
             }
             Phase::Sweep { .. } => {
-                let first = owner.tickets_seen.trailing_zeros() as usize;
-                (StepOp::Remove, ticket_name(first))
+                let first = owner.temps_seen.trailing_zeros() as usize;
+                (StepOp::Remove, temp_name(first))
             }
             Phase::RemoveOldClaims => {
                 let first = owner.claims_seen.trailing_zeros() + 1;
@@ -182,31 +182,32 @@ impl Model {
             Phase::AbandonTakeover
             | Phase::DiscardFenced
             | Phase::DropSpare
-            | Phase::Undo { .. } => (StepOp::Remove, own_ticket()),
-            Phase::Recycle => (StepOp::CreateNew, own_ticket()),
-            Phase::RenameCurrent | Phase::RenameTarget => (StepOp::Rename, own_ticket()),
+            | Phase::Undo { .. } => (StepOp::Remove, own_temp()),
+            Phase::Recycle => (StepOp::CreateNew, own_temp()),
+            Phase::RenameCurrent | Phase::RenameTarget => (StepOp::Rename, own_temp()),
             Phase::Open => (StepOp::Open, "slot-0.json".to_owned()),
             Phase::Check | Phase::CheckAgain => (StepOp::Read, "current.json".to_owned()),
         };
         Some(step)
     }
 
-    fn remove_ticket(&mut self, ticket: usize) {
-        self.tickets &= !(1 << ticket);
-        self.content[ticket] = 0;
+    fn remove_temp(&mut self, temp: usize) {
+        self.temps &= !(1 << temp);
+        self.content[temp] = 0;
     }
 
-    /// Renames a ticket over `current.json` or the target. Returns `false` if the ticket is gone.
-    fn rename(&mut self, ticket: usize, over_target: bool) -> bool {
-        if self.tickets & (1 << ticket) == 0 {
+    /// Renames a temp file over `current.json` or the target. Returns `false` if the temp file is
+    /// gone.
+    fn rename(&mut self, temp: usize, over_target: bool) -> bool {
+        if self.temps & (1 << temp) == 0 {
             return false;
         }
         if over_target {
-            self.target = self.content[ticket];
+            self.target = self.content[temp];
         } else {
-            self.current = Some(ticket / SERIALS);
+            self.current = Some(temp / SERIALS);
         }
-        self.remove_ticket(ticket);
+        self.remove_temp(temp);
         true
     }
 
@@ -216,16 +217,16 @@ impl Model {
             Choice::Late(index) => {
                 let over_target = self.owners[index].at == Phase::RenameTarget;
                 let free = usize::from(self.waiting[0].is_some());
-                self.waiting[free] = Some((self.ticket(index), over_target));
+                self.waiting[free] = Some((self.temp(index), over_target));
                 self.late_left -= 1;
                 self.owners[index].at = Phase::Undo {
                     taking: !over_target,
                 };
             }
             Choice::Execute => {
-                if let [Some((ticket, over_target)), second] = self.waiting {
+                if let [Some((temp, over_target)), second] = self.waiting {
                     self.waiting = [second, None];
-                    self.rename(ticket, over_target);
+                    self.rename(temp, over_target);
                 }
             }
         }
@@ -235,7 +236,7 @@ impl Model {
         let mut owner = self.owners[index];
         owner.at = match owner.at {
             Phase::Claim
-            | Phase::Ticket
+            | Phase::Temp
             | Phase::List
             | Phase::Sweep { .. }
             | Phase::AbandonTakeover
@@ -249,23 +250,23 @@ impl Model {
         self.owners[index] = owner;
     }
 
-    fn make_ticket(&mut self, index: usize, owner: &mut Owner, content: u8) {
-        let ticket = index * SERIALS + owner.serials;
+    fn make_temp(&mut self, index: usize, owner: &mut Owner, content: u8) {
+        let temp = index * SERIALS + owner.serials;
         owner.serials += 1;
-        self.tickets |= 1 << ticket;
-        self.content[ticket] = content;
+        self.temps |= 1 << temp;
+        self.content[temp] = content;
     }
 
     fn take_over(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner) -> Phase {
         match owner.at {
-            Phase::Ticket => {
-                self.make_ticket(index, owner, 0);
+            Phase::Temp => {
+                self.make_temp(index, owner, 0);
                 Phase::List
             }
             at @ (Phase::List | Phase::ListAgain) => {
-                let own = self.ticket(index);
+                let own = self.temp(index);
                 let lower = (1_u32 << ((index + 1) * SERIALS)) - 1;
-                owner.tickets_seen = self.tickets & lower & !(1 << own);
+                owner.temps_seen = self.temps & lower & !(1 << own);
                 owner.claims_seen = self.claims & ((1 << index) - 1);
                 let higher = self.claims >> (index + 1) != 0;
                 if higher && at == Phase::List {
@@ -275,8 +276,8 @@ impl Model {
                 }
             }
             Phase::Sweep { again } => {
-                self.remove_ticket(owner.tickets_seen.trailing_zeros() as usize);
-                owner.tickets_seen &= owner.tickets_seen - 1;
+                self.remove_temp(owner.temps_seen.trailing_zeros() as usize);
+                owner.temps_seen &= owner.temps_seen - 1;
                 match after_sweep(owner, again) {
                     Phase::Sweep { again } => Phase::Sweep { again },
                     _ if again => Phase::ListAfterSweep,
@@ -288,10 +289,10 @@ impl Model {
                 after_claims(owner)
             }
             Phase::AbandonTakeover => {
-                self.remove_ticket(self.ticket(index));
+                self.remove_temp(self.temp(index));
                 Phase::Done
             }
-            Phase::RenameCurrent => match self.rename(self.ticket(index), false) {
+            Phase::RenameCurrent => match self.rename(self.temp(index), false) {
                 false => Phase::Superseded,
                 true if bounds.second_sweep => Phase::ListAgain,
                 true => after_claims(owner),
@@ -305,7 +306,7 @@ impl Model {
             // `Phase::Claim`.
             _ => {
                 self.claims |= 1 << index;
-                Phase::Ticket
+                Phase::Temp
             }
         }
     }
@@ -313,7 +314,7 @@ impl Model {
     fn read_or_write(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner) -> Phase {
         let next_write = |owner: &Owner| match owner.writes_left {
             0 => Phase::Done,
-            _ => Phase::WriteTicket,
+            _ => Phase::WriteTemp,
         };
         let write = || bit(index, bounds.writes - owner.writes_left);
         match owner.at {
@@ -321,32 +322,32 @@ impl Model {
                 owner.known = self.target;
                 next_write(owner)
             }
-            Phase::WriteTicket => {
+            Phase::WriteTemp => {
                 owner.known |= write();
-                self.make_ticket(index, owner, owner.known);
+                self.make_temp(index, owner, owner.known);
                 Phase::Check
             }
-            Phase::Recycle if self.tickets & (1 << self.ticket(index)) != 0 => {
+            Phase::Recycle if self.temps & (1 << self.temp(index)) != 0 => {
                 owner.known |= bit(index, bounds.writes - owner.writes_left);
-                self.content[self.ticket(index)] = owner.known;
+                self.content[self.temp(index)] = owner.known;
                 Phase::Check
             }
             Phase::Recycle => Phase::DropSpare,
-            Phase::DropSpare => Phase::WriteTicket,
+            Phase::DropSpare => Phase::WriteTemp,
             Phase::Check if self.current == Some(index) => Phase::RenameTarget,
             Phase::Check => Phase::DiscardFenced,
             Phase::DiscardFenced => {
-                self.remove_ticket(self.ticket(index));
+                self.remove_temp(self.temp(index));
                 Phase::Done
             }
-            Phase::RenameTarget if self.rename(self.ticket(index), true) => {
+            Phase::RenameTarget if self.rename(self.temp(index), true) => {
                 self.acknowledged |= write();
                 owner.writes_left -= 1;
                 if !bounds.reuses {
                     return next_write(owner);
                 }
-                // The ticket's name now holds the replaced content, which is never read.
-                self.tickets |= 1 << self.ticket(index);
+                // The temp file's name now holds the replaced content, which is never read.
+                self.temps |= 1 << self.temp(index);
                 match next_write(owner) {
                     Phase::Done => Phase::Done,
                     _ => Phase::Recycle,
@@ -355,7 +356,7 @@ impl Model {
             Phase::RenameTarget => Phase::CheckAgain,
             Phase::CheckAgain if self.current == Some(index) => Phase::Undo { taking: false },
             Phase::Undo { taking } => {
-                self.remove_ticket(self.ticket(index));
+                self.remove_temp(self.temp(index));
                 owner.writes_left -= u8::from(!taking);
                 if taking { Phase::Claim } else { Phase::Open }
             }
@@ -367,7 +368,7 @@ impl Model {
 }
 
 fn after_sweep(owner: &Owner, again: bool) -> Phase {
-    match (owner.tickets_seen, again) {
+    match (owner.temps_seen, again) {
         (0, true) => after_claims(owner),
         (0, false) => Phase::RenameCurrent,
         _ => Phase::Sweep { again },
@@ -382,9 +383,9 @@ fn after_claims(owner: &Owner) -> Phase {
     }
 }
 
-pub(super) fn ticket_name(ticket: usize) -> String {
-    let owner = ticket / SERIALS;
-    let nonce = ((owner as u64) << 32) + (ticket % SERIALS) as u64;
+pub(super) fn temp_name(temp: usize) -> String {
+    let owner = temp / SERIALS;
+    let nonce = ((owner as u64) << 32) + (temp % SERIALS) as u64;
     format!("t-1.{}-{nonce:016x}", owner + 1)
 }
 

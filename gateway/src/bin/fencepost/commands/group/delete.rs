@@ -27,7 +27,7 @@ pub(super) struct Delete {
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[allow(clippy::struct_field_names, reason = "the names of the document")]
+#[allow(clippy::struct_field_names, reason = "JSON field names")]
 pub(super) struct DeletedGroup {
     group: String,
     deleted: bool,

@@ -163,7 +163,7 @@ impl Store {
         }
         if !shard_layouts.is_empty() && self.url.is_some() {
             return Err(Failure::Rejected(format!(
-                "{dir} keeps its records itself; omit --store"
+                "{dir} has a local store; omit --store"
             )));
         }
         // With `layout=kv`, a copy of the database is read. It cannot be copied while it is

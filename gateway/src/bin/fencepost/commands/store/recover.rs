@@ -66,7 +66,7 @@ impl Recover {
             .await
             .map_err(|error| to_failure(&error))?;
         if !local_shards.is_empty() {
-            return Err(to_failure(&"this data directory keeps its records itself"));
+            return Err(to_failure(&"this data directory has a local store"));
         }
         let cluster = self.cluster(cluster_id(&*existing).await?)?;
         let run = async |volume, contents: &StoreContents| {

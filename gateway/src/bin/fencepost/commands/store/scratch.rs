@@ -29,7 +29,10 @@ enum State {
     #[default]
     Unused,
     /// The directory and its locked file.
-    Created(PathBuf, #[allow(dead_code, reason = "it is held")] File),
+    Created(
+        PathBuf,
+        #[allow(dead_code, reason = "keeps the file locked")] File,
+    ),
     Removed,
 }
 

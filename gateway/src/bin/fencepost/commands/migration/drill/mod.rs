@@ -57,7 +57,7 @@ pub(crate) struct Drill {
     /// Accept duplicated output records
     #[arg(long)]
     at_least_once: bool,
-    /// How long the output must stand still before a run is complete
+    /// How long the output must stay unchanged before a run is complete
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
     quiet_time: Duration,
     /// How long the application may make no progress
