@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::run::{Harness, installed};
-use super::{Outcome, Suite};
+use super::{ALLOW_EVERYONE, AUTHORIZER, Outcome, Suite};
 
 const LIMIT: Duration = Duration::from_mins(15);
 /// How often a failed test is retried on its own.
@@ -24,6 +24,8 @@ pub const SUITE: Suite = Suite {
         "group.min.session.timeout.ms=1000",
         // Set explicitly, so that DescribeConfigs reports it as a static broker config.
         "advertised.listeners=PLAINTEXT://127.0.0.1:0",
+        AUTHORIZER,
+        ALLOW_EVERYONE,
     ],
     note: "",
     tests: || TESTS.to_vec(),
@@ -85,6 +87,8 @@ const TESTS: &[&str] = &[
     "test_admin::test_list_partition_offsets",
     "test_admin::test_describe_log_dirs",
     "test_admin::test_list_config_resources",
+    "test_admin::test_create_describe_delete_acls",
+    "test_admin::test_describe_metadata_quorum",
 ];
 
 const SKIPPED: &[(&str, &str)] = &[
@@ -93,16 +97,8 @@ const SKIPPED: &[(&str, &str)] = &[
         "skips itself: applies only to Kafka versions before 0.10.1",
     ),
     (
-        "test_admin::test_create_describe_delete_acls",
-        "requires an authorizer",
-    ),
-    (
         "test_admin::test_alter_replica_log_dirs",
         "AlterReplicaLogDirs (34) is not supported: Fencepost has one data directory",
-    ),
-    (
-        "test_admin::test_describe_metadata_quorum",
-        "DescribeQuorum (55) is not supported: Fencepost has no metadata quorum",
     ),
 ];
 

@@ -1,11 +1,15 @@
 //! librdkafka's own `test-runner`, including the slow sub-tests. Its quick mode is never used,
 //! because that skips most of them and still reports success.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use super::run::{Harness, ProgramOutput, in_parallel, installed};
-use super::{Outcome, Suite};
+use super::{ALLOW_EVERYONE, AUTHORIZER, Outcome, Suite};
+use crate::oracle::class_path;
 
 /// Version in `scripts/setup-clients.sh`.
 const VERSION: &str = "2.15.1";
@@ -23,7 +27,7 @@ pub const SUITE: Suite = Suite {
     description: "test-runner: producers, consumers, groups, offsets, transactions, admin",
     settings: &["num.partitions=4", "group.initial.rebalance.delay.ms=0"],
     note: "Test 0103 also uses `virtual.replicas=3`. Tests 0102, 0113 and 0118 use\n\
-              `group.initial.rebalance.delay.ms=3000`",
+              `group.initial.rebalance.delay.ms=3000`. Test 0109 and the ACL tests use an authorizer",
     tests: || CASES.iter().map(|case| case.name).collect(),
     skipped: SKIPPED,
     run: || in_parallel(PARALLELISM, CASES, |case| run(case, "classic")),
@@ -87,6 +91,7 @@ const fn emulated(name: &'static str, passes: usize) -> Case {
     }
 }
 
+const ACLS: &[&str] = &[AUTHORIZER, ALLOW_EVERYONE];
 const VIRTUAL: &[&str] = &["virtual.replicas=3"];
 /// Kafka's default. These tests count on members that join one generation together.
 const DELAY: &[&str] = &["group.initial.rebalance.delay.ms=3000"];
@@ -102,6 +107,7 @@ const CASES: &[Case] = &[
     with("0113 s_subscribe_when_rebalancing", 6, DELAY),
     with("0113 t_max_poll_interval_exceeded", 3, DELAY),
     with("0113 v_commit_during_rebalance", 3, DELAY),
+    with("0109", 0, ACLS),
     case("0026", 4),
     case("0137", 6),
     case("0122", 2),
@@ -161,6 +167,9 @@ const CASES: &[Case] = &[
     case("0081 do_test_DescribeTopics", 8),
     case("0081 do_test_DescribeCluster", 8),
     case("0081 do_test_ListOffsets", 4),
+    with("0081 do_test_CreateAcls", 4, ACLS),
+    with("0081 do_test_DescribeAcls", 4, ACLS),
+    with("0081 do_test_DeleteAcls", 4, ACLS),
 ];
 
 const CONSUMER_CASES: &[Case] = &[
@@ -174,6 +183,7 @@ const CONSUMER_CASES: &[Case] = &[
     case("0113 s_subscribe_when_rebalancing", 6),
     case("0113 t_max_poll_interval_exceeded", 3),
     case("0113 v_commit_during_rebalance", 3),
+    with("0109", 0, ACLS),
     case("0026", 4),
     case("0137", 6),
     case("0122", 2),
@@ -209,10 +219,6 @@ const SKIPPED: &[(&str, &str)] = &[
     ),
     ("0081 do_test_CreateTopics", "not attempted"),
     (
-        "0081 do_test_CreateAcls, do_test_DescribeAcls, do_test_DeleteAcls",
-        "require an authorizer",
-    ),
-    (
         "0081 do_test_UserScramCredentials",
         "not run; the security tests cover these APIs",
     ),
@@ -224,7 +230,6 @@ const SKIPPED: &[(&str, &str)] = &[
         "0092",
         "sets `message.format.version`, which Kafka 4 also rejects with `INVALID_CONFIG (40)`",
     ),
-    ("0109", "requires an authorizer"),
     ("0113 o_java_interop", "compiles its own Java program"),
     ("0127", "depends on timing; also fails on Kafka under load"),
 ];
@@ -250,6 +255,9 @@ fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
     command.env("TEST_KAFKA_VERSION", "4.1.0");
     command.env("TEST_CONSUMER_GROUP_PROTOCOL", protocol);
     command.env("BROKERS", &address);
+    if number == "0109" {
+        provide_kafka_acls(&mut command, harness.dir())?;
+    }
     let libraries = ["src", "src-cpp"].map(|dir| tests.join("..").join(dir));
     command.env("LD_LIBRARY_PATH", std::env::join_paths(libraries)?);
     if !part.is_empty() {
@@ -268,6 +276,19 @@ fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
         }
     }
     harness.end(outcome)
+}
+
+/// Lets the runner call `$KAFKA_PATH/bin/kafka-acls.sh`. Only Kafka's jars are installed.
+fn provide_kafka_acls(runner: &mut Command, dir: &Path) -> anyhow::Result<()> {
+    let script = dir.join("bin/kafka-acls.sh");
+    std::fs::create_dir(dir.join("bin"))?;
+    let text = "#!/bin/sh\nexec java org.apache.kafka.tools.AclCommand \"$@\"\n";
+    std::fs::write(&script, text)?;
+    std::fs::set_permissions(&script, Permissions::from_mode(0o755))?;
+    runner
+        .env("KAFKA_PATH", dir)
+        .env("CLASSPATH", class_path()?);
+    Ok(())
 }
 
 /// Why a run failed, if it did. Local and mock variants are skipped and reported as such.

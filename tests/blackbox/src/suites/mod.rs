@@ -43,6 +43,12 @@ pub struct Suite {
     pub run: fn() -> anyhow::Result<Outcome>,
 }
 
+/// The setting that enables ACLs.
+const AUTHORIZER: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+/// Keeps resources without ACLs open to the suites' anonymous clients.
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found=true";
+
 /// All suites, in the order of the page.
 pub const ALL: [Suite; 8] = [
     kafka_tools::SUITE,

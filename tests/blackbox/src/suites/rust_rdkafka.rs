@@ -73,6 +73,7 @@ const TESTS: &[&str] = &[
     "test_low_producers::test_custom_partitioner_threaded_producer",
     "test_low_producers::utils::tests::test_populate_topic",
     "test_admin::test_topics",
+    "test_admin::test_configs",
     "test_admin::test_delete_records",
     "test_admin::test_groups",
     "test_admin::test_event_errors",
@@ -91,10 +92,6 @@ const SKIPPED: &[(&str, &str)] = &[
     (
         "test_low_producers::test_base_producer_timeout",
         "expects topic creation to take more than 100 ms; Fencepost creates the topic sooner",
-    ),
-    (
-        "test_admin::test_configs",
-        "alters `log.flush.interval.messages`, which Fencepost rejects because it has no effect",
     ),
     (
         "test_metadata::test_metadata",
