@@ -18,10 +18,9 @@ pub struct BatchBuilder {
     scratch: BytesMut,
     /// How many records there are.
     pub count: i32,
-    /// The position of the first record in the caller's input, from 1, for error messages.
-    pub first_record: u64,
-    /// The position of the last record.
-    pub last_record: u64,
+    /// Each record's position in the caller's input, from 1, for error messages. They have gaps
+    /// if the input is spread over partitions.
+    numbers: Vec<u64>,
     base_timestamp: i64,
     max_timestamp: i64,
 }
@@ -44,6 +43,16 @@ impl BatchBuilder {
         self.records.is_empty()
     }
 
+    /// The input position of the record at `index` in the batch.
+    pub fn record_number(&self, index: i32) -> Option<u64> {
+        self.numbers.get(usize::try_from(index).ok()?).copied()
+    }
+
+    /// The input position of the first record, or 0 if there is none.
+    pub fn first_record(&self) -> u64 {
+        self.record_number(0).unwrap_or(0)
+    }
+
     /// Adds record `number` of the input.
     pub fn push(
         &mut self,
@@ -53,10 +62,10 @@ impl BatchBuilder {
         headers: &[Header],
     ) {
         if self.count == 0 {
-            (self.first_record, self.base_timestamp) = (number, timestamp);
+            self.base_timestamp = timestamp;
             self.max_timestamp = timestamp;
         }
-        self.last_record = number;
+        self.numbers.push(number);
         let body = &mut self.scratch;
         body.clear();
         // Record attributes, which Kafka does not use.
@@ -109,7 +118,7 @@ impl BatchBuilder {
         let batch = self.build(producer, Sequence(0));
         let records = Records::new(batch.header(), &self.records).ok()?;
         let (mut first_half, mut second_half) = (Self::default(), Self::default());
-        for (number, record) in (self.first_record..).zip(records) {
+        for (number, record) in self.numbers.iter().copied().zip(records) {
             let record = record.ok()?;
             let headers = record.headers();
             let headers: Vec<Header> = headers
@@ -226,8 +235,8 @@ mod tests {
         let batch = Batch::parse(batch.bytes().clone()).unwrap();
         assert_eq!(batch.header().max_timestamp, 990);
         let (one, two) = pending.halves(PRODUCER).unwrap();
-        assert_eq!((one.first_record, one.last_record, one.count), (10, 10, 1));
-        assert_eq!((two.first_record, two.last_record, two.count), (11, 12, 2));
+        assert_eq!(one.numbers, [10]);
+        assert_eq!(two.numbers, [11, 12]);
         assert!(one.halves(PRODUCER).is_none());
         let mut seen = Vec::new();
         for half in [&one, &two] {

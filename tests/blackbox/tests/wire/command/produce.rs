@@ -108,6 +108,19 @@ async fn missing_topic_is_auto_created() {
 }
 
 #[tokio::test]
+async fn rejected_record_keeps_its_input_number_across_partitions() {
+    let target = Target::shared();
+    let configs = [("max.message.bytes", "1000")];
+    target.with_configs("cli-spread", 2, &configs).await;
+    // The key 21 hashes to partition 0, and abc to partition 1.
+    let input = format!("21:a\nabc:b\nabc:c\n21:{}\n", "z".repeat(2_000));
+    let output = produce(&target, &["cli-spread", "-K", ":", "-q"], &input).await;
+    assert_eq!(output.code, Some(1));
+    let stderr = &output.err;
+    assert!(stderr.contains("record 4 was not written"), "{stderr}");
+}
+
+#[tokio::test]
 async fn oversized_batch_is_split_and_oversized_record_is_rejected() {
     let target = Target::shared();
     let configs = [("max.message.bytes", "1000")];

@@ -97,7 +97,7 @@ impl Sender {
         client: &mut Client,
         batches: BTreeMap<i32, BatchBuilder>,
     ) -> Result<(), SendError> {
-        let firsts = batches.values().map(|batch| batch.first_record);
+        let firsts = batches.values().map(BatchBuilder::first_record);
         let first = firsts.min().unwrap_or_default();
         let unsent = |reason| SendError {
             reason,
@@ -193,7 +193,7 @@ impl Sender {
             }
             queues.retain(|_, queue| !queue.is_empty());
             if let Some(rejection) = rejection {
-                let others = queues.values().flatten().map(|batch| batch.first_record);
+                let others = queues.values().flatten().map(BatchBuilder::first_record);
                 let record = others.min().unwrap_or(u64::MAX).min(rejection.record);
                 return Err(SendError {
                     record,
@@ -254,8 +254,8 @@ impl Sender {
         }
         let topic = &self.topic;
         let message = result.error_message.as_ref();
-        let checked = check_with_message(code, message, || match rejected_record(result) {
-            Some(position) => format!("{topic}-{index}, record {}", batch.first_record + position),
+        let checked = check_with_message(code, message, || match rejected_record(result, batch) {
+            Some(number) => format!("{topic}-{index}, record {number}"),
             None => format!("{topic}-{index}"),
         });
         let Err(failure) = checked else {
@@ -267,7 +267,7 @@ impl Sender {
             return Ok(BatchOutcome::Retry(failure));
         }
         Err(SendError {
-            record: batch.first_record,
+            record: batch.first_record(),
             reason: failure,
             is_unwritten: !*maybe_written && !AMBIGUOUS_ERRORS.contains(&code),
         })
@@ -287,16 +287,16 @@ impl Sender {
     }
 }
 
-/// Index of the record that caused a batch's rejection, if the response names one.
-fn rejected_record(result: &PartitionProduceResponse) -> Option<u64> {
+/// Input position of the record that caused a batch's rejection, if the response names one.
+fn rejected_record(result: &PartitionProduceResponse, batch: &BatchBuilder) -> Option<u64> {
     let first = result.record_errors.first()?;
-    u64::try_from(first.batch_index).ok()
+    batch.record_number(first.batch_index)
 }
 
 fn first_unacked(queues: &BTreeMap<i32, VecDeque<BatchBuilder>>) -> u64 {
     let batches = queues.values().flatten();
     batches
-        .map(|batch| batch.first_record)
+        .map(BatchBuilder::first_record)
         .min()
         .unwrap_or_default()
 }
