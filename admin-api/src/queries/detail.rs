@@ -139,14 +139,14 @@ pub(crate) fn local_states(
         });
         match view {
             Ok(view) => {
-                let starts_at_lso = first_offset == Some(view.last_stable);
+                // The last stable offset passes the first record once that record is deleted.
+                let holds_lso = first_offset.is_some_and(|first| first <= view.last_stable);
                 states.push(PartitionState {
                     topic,
                     partition,
                     open: first_offset.is_some(),
                     first_offset,
-                    holds_last_stable_offset: starts_at_lso
-                        && view.last_stable < view.high_watermark,
+                    holds_last_stable_offset: holds_lso && view.last_stable < view.high_watermark,
                     last_stable_offset: view.last_stable,
                     high_watermark: view.high_watermark,
                 });

@@ -209,6 +209,8 @@ async fn a_remedy_aborts_only_the_transaction_of_its_finding() {
     let find = |site: &Console| site.json("stuck?min_age_ms=0")["findings"][0].take();
     let stale = find(&site);
     assert_eq!(stale["heldBack"], 1);
+    let states = site.json("transactions/x")["partitionStates"].take();
+    assert_eq!(pluck(&states, "holdsLastStableOffset"), json!([true]));
     let next = site.end("x", session, true).await;
     site.write("x", next, 0, "a=4").await;
     let abort = |finding: &serde_json::Value, code| {
