@@ -13,6 +13,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `released` | former names of public methods |
 //! | `peers` | responses to the queries of other brokers |
 //! | `forward` | the layer that sends a request to the broker that owns its subject |
 //! | `health` | `/livez` and `/readyz` |
@@ -51,6 +52,7 @@ mod params;
 mod peers;
 mod problem;
 mod queries;
+mod released;
 mod routes;
 mod session;
 mod tls;

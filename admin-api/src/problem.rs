@@ -160,11 +160,6 @@ impl Problem {
         Self::new(StatusCode::NOT_FOUND, "Not found", detail)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn no_such(detail: impl Into<String>) -> Self {
-        Self::resource_not_found(detail)
-    }
-
     /// 405: the path does not support the method.
     pub fn method_not_allowed() -> Self {
         let detail = "this path does not support the HTTP method; see /openapi.json";
@@ -226,11 +221,6 @@ impl Problem {
         Self::new(status, "Precondition failed", detail)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn changed(detail: impl Into<String>) -> Self {
-        Self::precondition_failed(detail)
-    }
-
     /// 503: the broker cannot serve the request now.
     pub fn unavailable(title: &'static str, detail: String) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, title, detail)
@@ -242,11 +232,6 @@ impl Problem {
         problem.retriable = Some(true);
         problem.also = ExtraHeader::RetryAfter;
         problem
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn later(detail: impl Into<String>) -> Self {
-        Self::retry_later(detail)
     }
 
     /// 500: an internal error.

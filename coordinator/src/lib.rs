@@ -11,6 +11,7 @@
 
 #[doc(hidden)]
 pub mod machine;
+mod released;
 #[doc(hidden)]
 pub mod service;
 #[doc(hidden)]

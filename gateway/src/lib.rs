@@ -14,6 +14,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `released` | former names of public methods |
 //! | `app` | the whole process: startup, shutdown, the admin port |
 //! | `net` | listeners, connections, frames |
 //! | `stack` | the order of the layers |
@@ -49,6 +50,7 @@ mod net;
 #[doc(hidden)]
 pub mod partition;
 mod protocol;
+mod released;
 mod security;
 #[doc(hidden)]
 pub mod stack;

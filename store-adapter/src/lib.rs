@@ -31,6 +31,7 @@ pub mod conformance;
 pub mod fault;
 pub mod ids;
 mod record;
+mod released;
 pub mod runtime;
 pub mod store;
 #[cfg(feature = "tls")]

@@ -143,11 +143,6 @@ impl BootError {
             Self::Node(_) | Self::Shard { .. } => None,
         }
     }
-
-    #[doc(hidden)] // Released name.
-    pub fn no_space(&self) -> Option<&str> {
-        self.disk_full_path()
-    }
 }
 
 /// A started broker, without its listeners.

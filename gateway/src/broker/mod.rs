@@ -260,11 +260,6 @@ impl Broker {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn relinquish(&self) {
-        self.close().await;
-    }
-
     /// Writes snapshots of the partitions that changed, for a bounded time.
     pub(crate) async fn write_snapshots(&self) {
         let changed = self.registry.partitions().into_iter();
@@ -375,11 +370,6 @@ impl Broker {
         &self.response_budget
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn answers(&self) -> &ResponseBudget {
-        self.response_budget()
-    }
-
     /// The memory budget, in KiB, for waiting fetches that name many partitions.
     pub(crate) fn wide_fetch_budget(&self) -> &Arc<Semaphore> {
         &self.wide_fetch_budget
@@ -390,19 +380,9 @@ impl Broker {
         &self.produce_checks
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn produce_classified(&self) -> &Arc<ProduceCheckCounters> {
-        self.produce_checks()
-    }
-
     /// Counters of failed store operations, by cause.
     pub fn store_failures(&self) -> &Arc<StoreFailures> {
         &self.store_failures
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn store_refusals(&self) -> &Arc<StoreFailures> {
-        self.store_failures()
     }
 
     /// Compaction metrics.

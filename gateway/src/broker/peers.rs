@@ -219,14 +219,6 @@ impl Coordinators {
         Ok(report)
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn undecided(
-        &self,
-        producers: &BTreeSet<ProducerId>,
-    ) -> Result<PendingMarkerReport, TxnError> {
-        self.pending_markers(producers).await
-    }
-
     /// Adds a group to the transaction implicitly, for TxnOffsetCommit.
     ///
     /// # Errors

@@ -115,11 +115,6 @@ impl Broker {
         health
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn condition(&self) -> StorageHealth {
-        self.storage_health()
-    }
-
     pub(super) fn start_repair(self: &Arc<Self>) {
         let broker = Arc::downgrade(self);
         let (repair, stopping) = (self.repair.clone(), self.stopping.clone());

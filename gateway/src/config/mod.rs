@@ -190,11 +190,6 @@ impl Config {
         listeners::validate(settings, hostname).1
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn wrong_listeners(settings: &Settings) -> Vec<ConfigError> {
-        Self::listener_errors(settings)
-    }
-
     /// The durability of an acknowledged write: the `flush.policy` in effect, or `memory` for an
     /// in-memory store.
     pub fn durability(&self) -> &'static str {

@@ -38,11 +38,6 @@ impl TopicRules {
     pub fn must_decompress(&self) -> bool {
         self.unpack || self.compact
     }
-
-    #[doc(hidden)] // Released name.
-    pub fn look_inside(&self) -> bool {
-        self.must_decompress()
-    }
 }
 
 impl Default for TopicRules {
@@ -120,10 +115,5 @@ impl CompactionRules {
     /// Whether these rules allow removing every record that `other` allows removing.
     pub fn allow_removals_of(&self, other: &Self) -> bool {
         self.min_lag_ms <= other.min_lag_ms && self.delete_retention_ms <= other.delete_retention_ms
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn allow(&self, other: &Self) -> bool {
-        self.allow_removals_of(other)
     }
 }

@@ -326,11 +326,6 @@ impl Settings {
         self.security.listener_settings()
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn of_listeners(&self) -> impl Iterator<Item = (&str, Setting)> {
-        self.listener_settings()
-    }
-
     /// Warnings for the user, without duplicates.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
@@ -372,11 +367,6 @@ impl Settings {
         invalid.chain(ignored).chain(self.conflicts.iter().cloned())
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn wrong(&self) -> impl Iterator<Item = ConfigError> {
-        self.errors()
-    }
-
     /// Parses a value as an integer. [`Self::check`] validates the key's own range.
     ///
     /// # Errors
@@ -394,11 +384,6 @@ impl Settings {
         self.get(name).value.eq_ignore_ascii_case("true")
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn is(&self, name: &str) -> bool {
-        self.is_true(name)
-    }
-
     /// The error for the value of a key. `allowed` completes "must be".
     pub fn invalid_value(&self, name: &str, allowed: impl Into<String>) -> ConfigError {
         let Setting { value, origin } = self.get(name);
@@ -408,11 +393,6 @@ impl Settings {
             origin,
             allowed: allowed.into(),
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn refuse(&self, name: &str, allowed: impl Into<String>) -> ConfigError {
-        self.invalid_value(name, allowed)
     }
 }
 

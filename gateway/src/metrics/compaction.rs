@@ -42,11 +42,6 @@ impl CompactionMetrics {
         self.uncleanable.set(uncleanable);
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn looked(&self, duration: Duration, uncleanable: i64) {
-        self.record_pass(duration, uncleanable);
-    }
-
     pub(super) fn register(&self, r: &mut Registry) {
         let help = "Partitions that cannot be fully compacted due to corruption or lack of space";
         let uncleanable = self.uncleanable.clone();

@@ -109,11 +109,6 @@ impl ReadProgress {
         self.received_ms.load(Ordering::Relaxed)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn came_ms(&self) -> u64 {
-        self.last_received_ms()
-    }
-
     fn set(at: &AtomicU64, time: Option<Duration>) {
         let ms = time.map_or(0, |time| {
             u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1)
@@ -198,11 +193,6 @@ impl FrameReader {
         Ok(true)
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn begun(&mut self, can_start: bool) -> io::Result<bool> {
-        self.wait_for_frame(can_start).await
-    }
-
     /// Pauses reading while an earlier request finishes. Up to [`READ_MIN`] buffered bytes move to
     /// a small buffer, which releases the reservation. With more, the frame counts as making no
     /// progress, so the sweeper may evict the connection.
@@ -219,11 +209,6 @@ impl FrameReader {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn stand(&mut self) {
-        self.pause();
-    }
-
     /// Whether the buffer has a budget reservation.
     fn has_reservation(&self) -> bool {
         !self.shares.is_empty() || self.shared_reservation.is_some()
@@ -234,11 +219,6 @@ impl FrameReader {
         if self.checkpoint.take().is_some() {
             ReadProgress::set(&self.progress.deadline_ms, None);
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn go_on(&mut self) {
-        self.resume();
     }
 
     /// Reads the rest of the frame that [`FrameReader::wait_for_frame`] detected.

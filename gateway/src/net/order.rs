@@ -69,19 +69,9 @@ impl Pipeline {
         *self.ready_count.borrow() >= self.before_any
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn is_free(&self) -> bool {
-        self.can_overlap()
-    }
-
     /// Waits for [`Pipeline::can_overlap`]. Returns false if the writer has ended. Cancel safe.
     pub async fn wait_can_overlap(&mut self) -> bool {
         self.wait_for_count(self.before_any).await
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn free(&mut self) -> bool {
-        self.wait_can_overlap().await
     }
 
     /// Whether an exclusive request may start: all earlier responses are ready.
@@ -89,19 +79,9 @@ impl Pipeline {
         *self.ready_count.borrow() >= self.before_exclusive
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn is_settled(&self) -> bool {
-        self.is_idle()
-    }
-
     /// Waits for [`Pipeline::is_idle`]. Returns false if the writer has ended. Cancel safe.
     pub async fn wait_idle(&mut self) -> bool {
         self.wait_for_count(self.before_exclusive).await
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn settled(&mut self) -> bool {
-        self.wait_idle().await
     }
 
     async fn wait_for_count(&mut self, count: u64) -> bool {

@@ -68,16 +68,6 @@ impl Partition {
         ticket.unwrap_or(AppendTicket::Ready(Err(AppendError::OutOfOrderSequence)))
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn append_opening(
-        self: &Arc<Self>,
-        batch: &Batch,
-        txn_start: TxnStart<'_>,
-        permit: RequestMemory,
-    ) -> AppendTicket {
-        self.append_in_txn(batch, txn_start, permit)
-    }
-
     /// Like [`Partition::append_in_txn`], but returns [`SequenceReused`] for a reused sequence.
     pub(crate) fn produce(
         self: &Arc<Self>,

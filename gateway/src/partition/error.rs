@@ -55,22 +55,12 @@ impl AppendError {
         self.is_transient() || matches!(self, Self::Storage(_))
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn is_of_storage(&self) -> bool {
-        self.is_storage_error()
-    }
-
     /// Whether this is a transient storage error.
     pub fn is_transient(&self) -> bool {
         matches!(
             self,
             Self::Full | Self::Offline(_) | Self::Settling | Self::Uncertain
         )
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn may_pass(&self) -> bool {
-        self.is_transient()
     }
 }
 

@@ -79,11 +79,6 @@ impl Guard {
         self.txn_seq = Some(txn_seq);
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn approved_for(&mut self, txn_seq: u64) {
-        self.approve(txn_seq);
-    }
-
     pub(super) fn txn_seq(&self) -> Option<u64> {
         self.txn_seq
     }
@@ -172,11 +167,6 @@ impl Partition {
     pub fn record_rejection(&self, header: &BatchHeader) {
         let meta = self.batch_meta(header, false);
         self.state.lock().producers.record_rejection(&meta);
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn refuse_first(&self, header: &BatchHeader) {
-        self.record_rejection(header);
     }
 
     /// Like [`Partition::record_rejection`], for a retriable error that rejects the whole request.

@@ -220,11 +220,6 @@ impl Partition {
         (*self.visible.borrow(), read(&state.producers))
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn look<R>(&self, read: impl FnOnce(&ProducerStates) -> R) -> (VisibleOffsets, R) {
-        self.with_producers(read)
-    }
-
     /// Subscribes to changes of [`Partition::visible`].
     pub fn watch(&self) -> watch::Receiver<VisibleOffsets> {
         self.visible.subscribe()
@@ -245,19 +240,9 @@ impl Partition {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn unavailable(&self) -> Option<AppendError> {
-        self.storage_error()
-    }
-
     /// The number of durable offsets found missing from the end of the log on opening.
     pub fn lost_offsets(&self) -> i64 {
         self.state.lock().lost_offsets
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn missing(&self) -> i64 {
-        self.lost_offsets()
     }
 
     /// Returns [`AppendError::NotLeader`] if this is only a placeholder for a partition that
@@ -267,11 +252,6 @@ impl Partition {
         let is_placeholder =
             state.generation == 0 && state.status == Status::Closed(AppendError::NotLeader);
         is_placeholder.then_some(AppendError::NotLeader)
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn elsewhere(&self) -> Option<AppendError> {
-        self.not_leader_error()
     }
 
     /// Whether appends are rejected until the partition is reopened.

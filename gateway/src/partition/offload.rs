@@ -40,17 +40,6 @@ impl Partition {
         self.validate_on_thread(batch, rules, None, now_ms).await
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn judge_batch(
-        &self,
-        batch: &SingleBatch,
-        rules: &TopicRules,
-        now_ms: i64,
-        budget: &mut usize,
-    ) -> Result<ValidatedBatch, ValidateError> {
-        self.validate_batch(batch, rules, now_ms, budget).await
-    }
-
     /// Runs [`validate::batch`] on a blocking thread, and recompresses if `recompress` is given.
     pub(crate) async fn validate_on_thread(
         &self,

@@ -49,11 +49,6 @@ impl Recovery {
         (self.next_offset < self.bounds.end).then_some(self.next_offset)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn next(&self) -> Option<i64> {
-        self.next_offset()
-    }
-
     /// Replays the next batch. `log` identifies the partition in errors.
     ///
     /// # Errors
@@ -111,17 +106,6 @@ impl Partition {
             cleaner: Mutex::default(),
             first_timestamp_cache: FirstTimestampCache::default(),
         })
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn unopened(
-        id: LogId,
-        topic: Arc<str>,
-        epoch: LeaderEpoch,
-        expiration_ms: i64,
-        deps: PartitionDeps,
-    ) -> Arc<Self> {
-        Self::new_closed(id, topic, epoch, expiration_ms, deps)
     }
 
     /// Creates the placeholder for this partition while another broker leads it. It keeps only the
@@ -186,11 +170,6 @@ impl Partition {
             state.status = Status::Closed(AppendError::from(error.clone()));
             state.taking_over = false;
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn not_opened(&self, error: &StoreError) {
-        self.record_open_failure(error);
     }
 
     async fn load_snapshot(&self) -> Result<Recovery, StoreError> {

@@ -228,15 +228,6 @@ impl Partition {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn at_time(
-        &self,
-        timestamp_ms: i64,
-        isolation: Isolation,
-    ) -> Result<ListedOffset, ReadError> {
-        self.offset_for_timestamp(timestamp_ms, isolation).await
-    }
-
     /// The first record from `log_start` on that is not older than `timestamp_ms`.
     async fn search_timestamp(
         &self,

@@ -269,11 +269,6 @@ impl Partition {
         self.bytes_before(self.visible().log_start, size.from).await
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn cut_bytes(&self) -> Result<u64, TrimError> {
-        self.uncounted_bytes().await
-    }
-
     /// Total size of the ranges from `start` on that begin before `upto`.
     pub(super) async fn bytes_before(&self, start: i64, upto: i64) -> Result<u64, TrimError> {
         let (mut next, mut bytes) = (start, 0_u64);

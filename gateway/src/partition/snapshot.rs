@@ -153,11 +153,6 @@ impl Partition {
         self.state.lock().unsaved_bytes.bytes
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn unsaved(&self) -> u64 {
-        self.unsaved_bytes()
-    }
-
     /// Writes a final snapshot when leadership ends, if anything became durable since the last one.
     pub async fn snapshot_if_changed(&self) {
         let changed = self.state.lock().unsaved_bytes.clear();
@@ -167,11 +162,6 @@ impl Partition {
         if let Err(error) = self.write_snapshot().await {
             tracing::warn!(log = %self.id, %error, "failed to write producer snapshot");
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn relinquish(&self) {
-        self.snapshot_if_changed().await;
     }
 }
 

@@ -421,11 +421,6 @@ impl ApiResponse {
             .unwrap_or_default()
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn take_room(&mut self) -> ResponseReservation {
-        self.take_reservation()
-    }
-
     /// Attaches a share of the response memory budget, if this type of response can hold one.
     pub(crate) fn set_reservation(&mut self, reservation: ResponseReservation) {
         if let Some(field) = self.reservation_mut() {

@@ -74,11 +74,6 @@ impl PoolSet {
         self.0 & others.0 != 0
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn meets(self, others: Self) -> bool {
-        self.intersects(others)
-    }
-
     /// Whether the set contains each pool, in the order small, large, huge.
     pub(crate) fn flags(self) -> [bool; POOL_COUNT] {
         [PoolKind::Small, PoolKind::Large, PoolKind::Huge]
@@ -197,11 +192,6 @@ impl ByteBudget {
     /// Bytes currently reserved, excluding frames that are outside the budget.
     pub fn reserved_bytes(&self) -> usize {
         (self.0.small.reserved_units() + self.0.large.reserved_units()) * UNIT
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn taken(&self) -> usize {
-        self.reserved_bytes()
     }
 
     /// The pools that readers are waiting for.

@@ -71,11 +71,6 @@ impl ResponseBudget {
         self.0.usage.lock().bytes
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn taken(&self) -> usize {
-        self.reserved_bytes()
-    }
-
     /// Reserves up to `wanted` bytes, and at least `min`. If that does not fit, returns a share
     /// of 0 bytes that may exceed the budget, or `None` if another response already has that one.
     pub fn take(&self, wanted: usize, min: usize) -> Option<Reservation> {
@@ -108,11 +103,6 @@ impl ResponseBudget {
         })
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn take_beside(&self, wanted: usize, min: usize, overhead: usize) -> Option<Reservation> {
-        self.take_with_overhead(wanted, min, overhead)
-    }
-
     /// Waits until `bytes` can be reserved, and reserves them.
     pub async fn reserve(&self, bytes: usize) -> Reservation {
         loop {
@@ -123,11 +113,6 @@ impl ResponseBudget {
             }
             self.wait_for_release(&mut releases).await;
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn room(&self, bytes: usize) -> Reservation {
-        self.reserve(bytes).await
     }
 
     /// Subscribes to releases. Call it before [`ResponseBudget::take`], so that a release between
@@ -143,11 +128,6 @@ impl ResponseBudget {
             // Unreachable: `self` owns the sender.
             std::future::pending::<()>().await;
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn released(&self, releases: &mut watch::Receiver<()>) {
-        self.wait_for_release(releases).await;
     }
 
     /// Whether a response is waiting for a share, or has failed to get one since the last call.
@@ -185,11 +165,6 @@ impl Reservation {
             inner.reservation_failed.store(true, Ordering::Relaxed);
         }
         fits
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn fit(&mut self, bytes: usize) -> bool {
-        self.try_resize(bytes)
     }
 }
 

@@ -91,11 +91,6 @@ impl StrictStore {
         self.shared.injected_faults.lock().push_back(is_applied);
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn leave_uncertain(&self, is_applied: bool) {
-        self.inject_unknown_outcome(is_applied);
-    }
-
     /// Commits of this handle so far.
     pub fn commits(&self) -> u64 {
         self.shared.commits.load(Ordering::Relaxed)

@@ -45,11 +45,6 @@ impl Pace {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn of_bytes(clock: &Arc<dyn Clock>, bytes_per_second: Option<NonZeroU64>) -> Self {
-        Self::rate_only(clock, bytes_per_second)
-    }
-
     /// Records `bytes` as read or written, and pauses if necessary.
     pub async fn throttle(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_add(bytes);
@@ -59,11 +54,6 @@ impl Pace {
             self.clock.sleep(pause).await;
             (self.resumed_at, self.bytes) = (self.clock.monotonic(), 0);
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn after(&mut self, bytes: u64) {
-        self.throttle(bytes).await;
     }
 }
 

@@ -151,11 +151,6 @@ impl StoredShard {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn behind(&self, id: LogId, offset: i64) -> Option<i64> {
-        self.next_intact_offset(id, offset).await
-    }
-
     /// Reports corruption in the shard. With `deep`, also reads every byte of the journal files, or
     /// every batch of a database.
     pub async fn check(&self, deep: bool) -> Vec<Finding> {

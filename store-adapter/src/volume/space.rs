@@ -50,11 +50,6 @@ impl Reserve {
         space.free < self.bytes(space.total)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn is_touched(self, space: Space) -> bool {
-        self.is_breached(space)
-    }
-
     /// Whether there is space for a copy of `bytes` that may reclaim nothing. It must leave half of
     /// the reserve free.
     pub fn allows_copy(self, bytes: u64, space: Space) -> bool {
@@ -62,20 +57,10 @@ impl Reserve {
             || space.free >= bytes.saturating_add(self.bytes(space.total) / 2)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn has_room_for(self, bytes: u64, space: Space) -> bool {
-        self.allows_copy(bytes, space)
-    }
-
     /// Whether there is space for a copy of `bytes` that reclaims more than it uses. It may use the
     /// whole reserve, because nothing else would free space on a full volume.
     pub fn allows_reclaim(self, bytes: u64, space: Space) -> bool {
         bytes <= Self::SMALL_COPY_BYTES || space.free >= bytes
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn has_room_to_free(self, bytes: u64, space: Space) -> bool {
-        self.allows_reclaim(bytes, space)
     }
 
     /// The maximum size of a journal file. Reclaiming its space requires a copy, which on a full
@@ -149,11 +134,6 @@ impl SpaceWatch {
         self.run_in_io_task(task).await;
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn hold_room(&self, path: VolumePath) {
-        self.keep_reserve_file(path).await;
-    }
-
     async fn init_reserve_file(&self, path: VolumePath) {
         let volume = &self.0.volume;
         let (space, found) = (volume.space().await, volume.open(&path).await.is_ok());
@@ -194,11 +174,6 @@ impl SpaceWatch {
         let watch = self.clone();
         let task = Box::pin(async move { watch.remove_reserve_file_if_low().await });
         self.run_in_io_task(task).await;
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn make_way(&self) {
-        self.release_reserve_file().await;
     }
 
     async fn remove_reserve_file_if_low(&self) {
@@ -279,11 +254,6 @@ impl SpaceWatch {
             let task = Box::pin(async move { watch.until_free().await });
             drop(self.0.env.runtime.spawn_io("space", task));
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn refused(&self, path: &str) {
-        self.mark_full(path);
     }
 
     /// Polls the free space until the volume is no longer full.

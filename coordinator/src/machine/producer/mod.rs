@@ -8,7 +8,6 @@
 pub mod entry;
 pub mod id_block;
 pub mod rejected;
-mod released;
 mod reuse;
 mod states;
 pub mod txn_index;

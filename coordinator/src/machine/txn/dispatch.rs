@@ -164,11 +164,6 @@ impl Dispatch {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn owed(&self, entries: BTreeMap<BrokerId, PendingWork>) -> PendingDecision {
-        self.pending_decision(entries)
-    }
-
     /// The fence for the old epoch, if the markers bump it. The task that finishes the transaction
     /// publishes this fence again, so that every partition rejects that epoch.
     pub fn fence(&self) -> Option<Fence> {

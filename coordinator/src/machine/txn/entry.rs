@@ -214,20 +214,10 @@ impl TxnEntry {
         !self.owed.is_empty()
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn owes(&self) -> bool {
-        self.has_pending_work()
-    }
-
     /// Whether a new transaction or InitProducerId must wait for other brokers to confirm
     /// (`INV-T2`). The simulation can plant a bug that skips this wait.
     pub fn awaits_markers(&self) -> bool {
         self.has_pending_work() && !planted(Fault::GateLeftOut)
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn is_gated(&self) -> bool {
-        self.awaits_markers()
     }
 
     pub(super) fn clear_transaction(&mut self) {

@@ -277,11 +277,6 @@ impl CellState {
     pub fn pending_count(&self) -> usize {
         self.pending_requests.len()
     }
-
-    #[doc(hidden)] // Released name.
-    pub fn parked(&self) -> usize {
-        self.pending_count()
-    }
 }
 
 /// Logs a response that has no pending request. Returns false: it was not delivered.

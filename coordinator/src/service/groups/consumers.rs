@@ -75,11 +75,6 @@ impl Groups {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn resolve(&self, regex: Arc<str>, matches: impl Fn(&str) -> bool) -> ResolvedRegex {
-        self.resolve_regex(regex, matches)
-    }
-
     /// The stored members and assignments of a consumer group. `None` for a missing or classic
     /// group.
     ///

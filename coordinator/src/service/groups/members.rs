@@ -172,11 +172,6 @@ impl Groups {
         state.offsets.add_waiter(Ok(change)).ok()
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn emptied(&self, group: &str) -> Option<PendingWrite> {
-        self.pending_leave_write(group)
-    }
-
     /// Describes a classic group. Returns `None` for a missing group or a consumer group.
     ///
     /// # Errors

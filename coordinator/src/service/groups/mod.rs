@@ -304,11 +304,6 @@ impl Groups {
         false
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn forget(&self, group: &str) -> bool {
-        self.unload_if_idle(group)
-    }
-
     /// Creates the cell for a group that has a file, unless the cell exists, and queues the read.
     fn add_stored_group(&self, group: &str, mut offsets: OffsetState) -> Result<(), GroupError> {
         let now = self.now();

@@ -126,9 +126,4 @@ impl Offsets {
         };
         Some((slot, groups.shared.slots.epoch(slot)?))
     }
-
-    #[doc(hidden)] // Released name.
-    pub fn held_slot(&self, group: &str) -> Option<(u32, OwnerEpoch)> {
-        self.owned_slot(group)
-    }
 }

@@ -114,11 +114,6 @@ impl MarkerQueues {
         Ok(received)
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn received(&self) -> Result<Vec<ReceivedEntry>, QueueFileError> {
-        self.received_entries().await
-    }
-
     /// Durably acknowledges that an entry in this broker's queue has been applied.
     ///
     /// # Errors
@@ -127,11 +122,6 @@ impl MarkerQueues {
         let entry = entry.clone();
         self.run(Some(entry.pid), async move |files| files.done(&entry).await)
             .await
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn done(&self, entry: &ReceivedEntry) -> Result<(), QueueFileError> {
-        self.acknowledge(entry).await
     }
 
     /// The status of the entry for transaction `txn_seq`, which should list the work in `wanted`.
@@ -148,16 +138,6 @@ impl MarkerQueues {
             files.look(name, txn_seq, &wanted).await
         })
         .await
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn look(
-        &self,
-        name: QueueName,
-        txn_seq: u64,
-        wanted: MarkerQueueFile,
-    ) -> Result<QueueEntryStatus, QueueFileError> {
-        self.entry_status(name, txn_seq, wanted).await
     }
 
     /// Removes a done file after its acknowledgement has been recorded.
@@ -177,11 +157,6 @@ impl MarkerQueues {
     /// If a queue can't be read.
     pub async fn list_all(&self) -> Result<Vec<ListedFile>, QueueFileError> {
         self.run(None, async move |files| files.all().await).await
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn all(&self) -> Result<Vec<ListedFile>, QueueFileError> {
-        self.list_all().await
     }
 
     /// Removes an obsolete entry or done file.

@@ -37,17 +37,6 @@ impl MarkerQueues {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn settle(
-        &self,
-        txns: &Txns,
-        id: &str,
-        this_broker: BrokerId,
-        is_deleted: impl Fn(Uuid) -> bool,
-    ) {
-        self.reconcile(txns, id, this_broker, is_deleted).await;
-    }
-
     async fn try_reconcile(
         &self,
         txns: &Txns,
@@ -152,10 +141,5 @@ impl MarkerQueues {
             }
         }
         Ok(())
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn sweep(&self, txns: &Txns) -> Result<(), QueueFileError> {
-        self.remove_obsolete(txns).await
     }
 }

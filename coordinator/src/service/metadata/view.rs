@@ -84,19 +84,9 @@ impl TopicIndex {
         self.corrupt.contains(name)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn is_damaged(&self, name: &str) -> bool {
-        self.is_corrupt(name)
-    }
-
     /// The names of topics with corrupt files.
     pub fn corrupt_names(&self) -> impl Iterator<Item = &str> {
         self.corrupt.iter().map(String::as_str)
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn damaged(&self) -> impl Iterator<Item = &str> {
-        self.corrupt_names()
     }
 
     /// Whether a tombstone proves that this topic was deleted. An ID that is neither in the index

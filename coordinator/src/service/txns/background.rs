@@ -93,19 +93,9 @@ impl Txns {
         self.select(|entry| txn::is_timed_out(entry, now_ms))
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn overdue(&self, now_ms: i64) -> Vec<Arc<str>> {
-        self.timed_out_ids(now_ms)
-    }
-
     /// IDs whose transaction is in `PrepareCommit` or `PrepareAbort`.
     pub fn prepared_ids(&self) -> Vec<Arc<str>> {
         self.select(|entry| entry.state.prepared().is_some())
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn unfinished(&self) -> Vec<Arc<str>> {
-        self.prepared_ids()
     }
 
     /// IDs with markers or offset decisions that other brokers have not confirmed yet.
@@ -113,20 +103,10 @@ impl Txns {
         self.select(TxnEntry::has_pending_work)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn owed(&self) -> Vec<Arc<str>> {
-        self.ids_with_pending_markers()
-    }
-
     /// IDs that have been unused for `transactional.id.expiration.ms`.
     pub fn expired_ids(&self, now_ms: i64) -> Vec<Arc<str>> {
         let expiration_ms = self.shared.config.expiration_ms;
         self.select(|entry| txn::is_expired(entry, now_ms, expiration_ms))
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn expired(&self, now_ms: i64) -> Vec<Arc<str>> {
-        self.expired_ids(now_ms)
     }
 
     fn select(&self, predicate: impl Fn(&TxnEntry) -> bool) -> Vec<Arc<str>> {
@@ -155,11 +135,6 @@ impl Txns {
             None => Decision::Answer(false),
         })
         .await
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn reap(&self, id: &str) -> Result<bool, TxnError> {
-        self.abort_if_timed_out(id).await
     }
 
     /// Tries once to complete the ID's prepared transaction. Returns whether none remains.
@@ -241,11 +216,6 @@ impl Txns {
         Ok(entries)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn owed_entries(&self, id: &str) -> Result<Vec<PendingQueueFile>, TxnError> {
-        self.pending_entries(id)
-    }
-
     /// Reassigns the ID's pending markers and offset decisions to the current leaders and group
     /// coordinators. Returns whether any moved. The caller must write the new queue entries before
     /// it removes the obsolete ones.
@@ -271,11 +241,6 @@ impl Txns {
         let obsolete = seems_obsolete(&slot.lock(), name, file);
         // A replaced owner does not know which entries its successor has queued.
         obsolete && self.check_ownership(slot).await.is_ok()
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn is_void(&self, name: QueueName, file: &MarkerQueueFile) -> bool {
-        self.is_obsolete(name, file).await
     }
 
     /// Persists the change that `amend` returns, if any. Returns whether there was one.
@@ -321,11 +286,6 @@ impl Txns {
                  next startup"
             ),
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn flushed(&self, timeout: Duration) {
-        self.flush_and_wait(timeout).await;
     }
 
     /// Schedules a write and subscribes to the slot's changes. `None` if nothing is unsaved.

@@ -181,11 +181,6 @@ impl Txns {
         Box::pin(async move { slot_reloaded.notified().await })
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn reread(&self) -> BoxFuture<'static, ()> {
-        self.wait_for_reload()
-    }
-
     /// Updates the finalized `transaction.version`.
     pub fn set_version(&self, version: i8) {
         self.shared.version.store(version, Ordering::Relaxed);

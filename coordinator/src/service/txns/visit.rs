@@ -119,11 +119,6 @@ impl Txns {
         self.slot(id).ok()?.lock().finish_error(id).cloned()
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn why_stuck(&self, id: &str) -> Option<Arc<str>> {
-        self.finish_error(id)
-    }
-
     /// Whether this broker coordinates the ID, going by memory without an ownership check.
     pub fn coordinates(&self, id: &str) -> bool {
         let slot = self.slot(id);
@@ -186,14 +181,6 @@ impl Txns {
         Ok(report)
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn undecided(
-        &self,
-        wanted: &BTreeSet<ProducerId>,
-    ) -> Result<PendingMarkerReport, TxnError> {
-        self.pending_markers(wanted).await
-    }
-
     /// For each `wanted` producer, the partitions whose markers are still pending. `ids` are the
     /// transactional IDs of those producers.
     ///
@@ -219,15 +206,6 @@ impl Txns {
             }
         }
         Ok(partitions)
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn undecided_of(
-        &self,
-        ids: &[Arc<str>],
-        wanted: &BTreeSet<ProducerId>,
-    ) -> Result<BTreeMap<ProducerId, TopicPartitions>, TxnError> {
-        self.pending_markers_of(ids, wanted)
     }
 
     /// Number of transaction slots in the cluster.

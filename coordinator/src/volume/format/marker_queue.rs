@@ -95,11 +95,6 @@ impl MarkerQueueFile {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn asked(&self) -> PendingWork {
-        self.pending_work()
-    }
-
     /// A copy with the same decision that lists only the partitions and groups in `work`.
     #[must_use]
     pub fn with_work(&self, work: &PendingWork) -> Self {
@@ -109,11 +104,6 @@ impl MarkerQueueFile {
             groups: work.groups.iter().map(ToString::to_string).collect(),
             ..self.clone()
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn asking(&self, work: &PendingWork) -> Self {
-        self.with_work(work)
     }
 }
 

@@ -270,11 +270,6 @@ impl FetchSessions {
         changed || summary.has_records || summary.has_error
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn answer(&mut self, session_id: i32, key: &FetchKey, summary: ResponseSummary) -> bool {
-        self.record_response(session_id, key, summary)
-    }
-
     /// Creates a session and returns its ID, or 0 if it is empty or does not fit in the cache.
     fn open(&mut self, request: &SessionRequest, now_ms: u64, random: u64) -> i32 {
         let bytes = request.wishes.iter().map(|(key, _)| key.bytes()).sum();

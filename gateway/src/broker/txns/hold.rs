@@ -130,11 +130,6 @@ impl Holds {
         }
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn around(self: &Arc<Self>, ports: TxnPorts) -> TxnPorts {
-        self.wrap(ports)
-    }
-
     /// Extends the holds on a transactional ID to its producer ID `pid`.
     fn track_producer(&self, transactional_id: &str, pid: ProducerId) {
         let mut rules = self.rules.lock();

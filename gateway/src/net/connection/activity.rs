@@ -99,11 +99,6 @@ impl Activity {
         self.kill.clone()
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn ending(&self) -> CancellationToken {
-        self.close_token()
-    }
-
     /// Closes the connection if it is idle, stalled, or slow while it holds `contended` memory, and
     /// returns the reason. A connection with a pending response counts as idle only after its
     /// reader has ended.

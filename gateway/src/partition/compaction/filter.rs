@@ -49,11 +49,6 @@ impl NewestOffsets {
         self.offsets.insert(key.into(), offset);
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn note(&mut self, key: &[u8], offset: i64) {
-        self.insert(key, offset);
-    }
-
     /// Approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -85,11 +80,6 @@ impl AbortedIndex {
         let (id, offset) = (header.producer_id, header.base_offset);
         let mut ending = self.0.range((id, offset)..=(id, i64::MAX));
         ending.next().is_some_and(|(_, first)| *first <= offset)
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn has(&self, header: &BatchHeader) -> bool {
-        self.contains(header)
     }
 }
 
@@ -158,19 +148,9 @@ impl CleanerFilter {
         (self.aborted.0.len() + self.producers.len()) * ENTRY_BYTES
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn known_bytes(&self) -> usize {
-        self.producer_state_bytes()
-    }
-
     /// Returns what remains of a batch. A batch that can't be parsed is kept unchanged.
     pub fn apply(&self, batch: &Bytes) -> Retained {
         self.filter_batch(batch, self.tombstones_stay)
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn judge(&self, batch: &Bytes) -> Retained {
-        self.apply(batch)
     }
 
     fn filter_batch(&self, batch: &Bytes, keep_tombstones: bool) -> Retained {

@@ -114,29 +114,14 @@ impl Planner {
         self.first_timestamp = Some(timestamp);
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn begins(&mut self, timestamp: i64) {
-        self.set_first_dirty_timestamp(timestamp);
-    }
-
     /// Sets the timestamp of the first range in the active file.
     pub fn set_first_active_timestamp(&mut self, timestamp: i64) {
         self.active_timestamp = Some(timestamp);
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn opens(&mut self, timestamp: i64) {
-        self.set_first_active_timestamp(timestamp);
-    }
-
     /// Whether nothing is cleanable, regardless of further ranges.
     pub fn has_nothing_to_clean(&self) -> bool {
         self.reached_uncleanable && self.sealed_bytes == 0 && self.active_bytes == 0
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn is_idle(&self) -> bool {
-        self.has_nothing_to_clean()
     }
 
     /// Returns the plan if `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.

@@ -80,11 +80,6 @@ impl Scan {
         self.bytes() < self.budget
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn take(&mut self, batch: &StoredBatch) -> bool {
-        self.add_batch(batch)
-    }
-
     /// Approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         self.newest.bytes() + self.marker_bytes()

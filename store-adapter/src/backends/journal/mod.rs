@@ -83,11 +83,6 @@ impl JournalCounters {
         self.corrupt_paths.lock().iter().cloned().collect()
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn damaged_files(&self) -> Vec<String> {
-        self.corrupt_files()
-    }
-
     /// Whether a file is known to be corrupt.
     fn is_corrupt(&self, path: &str) -> bool {
         self.corrupt_paths.lock().contains(path)

@@ -53,11 +53,6 @@ impl OfflineKv {
         Ok(false)
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn lies_in(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<bool, StoreError> {
-        Self::exists_in(volume, shard).await
-    }
-
     /// Copies the shard's database to `scratch`, a private local directory, and opens the copy.
     /// Blocks the thread.
     ///

@@ -143,11 +143,6 @@ impl BatchHeader {
         self.records_count > 0 && self.max_timestamp >= timestamp_ms
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn reaches(&self, timestamp_ms: i64) -> bool {
-        self.has_timestamp_from(timestamp_ms)
-    }
-
     /// Whether timestamps were set by the log (LogAppendTime).
     pub fn is_log_append_time(&self) -> bool {
         self.attributes & ATTRIBUTE_TIMESTAMP_TYPE != 0
@@ -307,11 +302,6 @@ impl StampedBatch {
     /// The encoded header, as stamped.
     pub fn header_bytes(&self) -> &[u8; HEADER_LEN] {
         &self.header_bytes
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn head(&self) -> &[u8; HEADER_LEN] {
-        self.header_bytes()
     }
 
     /// The encoded records that follow the header.

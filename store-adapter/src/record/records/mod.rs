@@ -149,11 +149,6 @@ impl<'a> Records<'a> {
         })
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn unpacked(header: &BatchHeader, records: &'a [u8]) -> Result<Self, RecordError> {
-        Self::decompressed(header, records)
-    }
-
     fn record(&mut self) -> Result<Record<'a>, RecordFault> {
         let before = self.input.0;
         let length = self.input.varint()?;

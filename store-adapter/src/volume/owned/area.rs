@@ -66,11 +66,6 @@ impl Area {
         matches!(self, Self::Broker(_) | Self::Controller)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn counts_claims(self) -> bool {
-        self.has_counter_epoch()
-    }
-
     /// Formats `epoch` for this area's file names.
     pub fn epoch_text(self, epoch: OwnerEpoch) -> String {
         if self.has_counter_epoch() {

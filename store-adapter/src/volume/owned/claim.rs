@@ -355,11 +355,6 @@ impl Claim {
         Ok(targets)
     }
 
-    #[doc(hidden)] // Released name.
-    pub async fn written(&self) -> Result<Vec<VolumePath>, OwnedError> {
-        self.written_targets().await
-    }
-
     /// Durably records that `target` was written, so that its loss can be detected.
     ///
     /// Call it after the first rename and before acknowledging the write. If the mark came first, a
@@ -395,11 +390,6 @@ impl Claim {
     /// `MaybeApplied` on any failure; retry.
     pub async fn remove_unfenced(&self, target: &VolumePath) -> Result<(), OwnedError> {
         self.unlink(target).await.map_err(OwnedError::MaybeApplied)
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn forget(&self, target: &VolumePath) -> Result<(), OwnedError> {
-        self.remove_unfenced(target).await
     }
 
     fn temp_file_name(&self) -> String {

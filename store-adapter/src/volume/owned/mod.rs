@@ -129,11 +129,6 @@ impl OwnedFiles {
                 why: reason,
             })
     }
-
-    #[doc(hidden)] // Released name.
-    pub async fn present_owner(&self, area: Area) -> Result<Option<CurrentOwner>, OwnedError> {
-        self.current_owner(area).await
-    }
 }
 
 fn current_path(area: Area) -> VolumePath {

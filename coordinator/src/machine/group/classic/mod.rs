@@ -231,11 +231,6 @@ impl ClassicGroup {
         ctx.effects
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn die(&mut self, error: GroupError, now: Now) -> Effects {
-        self.mark_dead(error, now)
-    }
-
     /// Drops a member that has not rejoined with its new ID. `None` if it is no longer pending.
     pub fn forget_pending(
         &mut self,

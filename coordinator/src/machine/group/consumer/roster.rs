@@ -171,11 +171,6 @@ impl Member {
         self.assigned.keys().chain(self.revoking.keys()).copied()
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn holds(&self) -> impl Iterator<Item = Partition> {
-        self.owned_partitions()
-    }
-
     /// The epoch at which it received a partition that it holds.
     pub(super) fn owned_since(&self, partition: &Partition) -> Option<i32> {
         let found = self.assigned.get(partition);

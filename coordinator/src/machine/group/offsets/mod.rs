@@ -9,7 +9,6 @@
 //! outcome, no change is accepted until the file has been read and rewritten. The rewrite is needed
 //! because after one failed fsync, a later successful one does not prove durability.
 
-mod released;
 mod retention;
 mod size;
 mod table;

@@ -185,11 +185,6 @@ impl OffsetTable {
         &self.last_decisions
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn applied(&self) -> &BTreeMap<ProducerId, LastDecision> {
-        self.last_decisions()
-    }
-
     /// The ids that topics had when offsets were committed to them.
     pub fn topic_ids(&self) -> &BTreeMap<Arc<str>, Uuid> {
         &self.topic_ids
@@ -225,11 +220,6 @@ impl OffsetTable {
     pub fn is_group_absent(&self) -> bool {
         let never_used = self.next_seq == 0 && self.protocol_type.is_none();
         self.deleted || (self.has_no_offsets() && never_used)
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn is_nothing(&self) -> bool {
-        self.is_group_absent()
     }
 
     /// Upper bound of the length of the group's file, bytes.

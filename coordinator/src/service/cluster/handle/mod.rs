@@ -147,11 +147,6 @@ impl ClusterNode {
         self.state.failure().or_else(state)
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn refused(&self) -> Option<String> {
-        self.write_failure()
-    }
-
     /// The owner epoch with which to open a shard; `None` if this broker does not own it.
     pub fn shard_owner(&self, shard: ShardId) -> Option<OwnerEpoch> {
         let owner = self.view.borrow().assignment.shard(shard)?;
@@ -196,19 +191,9 @@ impl ClusterNode {
         (owner.broker == self.broker).then(|| owner.leader_epoch())
     }
 
-    #[doc(hidden)] // Released name.
-    pub fn leads(&self, log: LogId) -> Option<LeaderEpoch> {
-        self.leader_epoch(log)
-    }
-
     /// The corrupt files found so far.
     pub fn corrupt_files(&self) -> Vec<CorruptFile> {
         self.corruption_log.list()
-    }
-
-    #[doc(hidden)] // Released name.
-    pub fn damage(&self) -> Vec<CorruptFile> {
-        self.corrupt_files()
     }
 
     /// Reports a corrupt file found by the store. A JSON file is also copied to quarantine.
@@ -221,11 +206,6 @@ impl ClusterNode {
         {
             tracing::debug!("corruption not reported because the node has stopped");
         }
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn report_damage(&self, path: &str, reason: &str) {
-        self.report_corruption(path, reason).await;
     }
 
     /// The file in which this broker reserves blocks of producer IDs.
@@ -312,11 +292,6 @@ impl ClusterNode {
             .request(|reply| Command::FinalizeFeatures(levels, reply))
             .await;
         result.unwrap_or(Err(NodeError::Stopped))
-    }
-
-    #[doc(hidden)] // Released name.
-    pub async fn finalize(&self, levels: Levels) -> Result<(), NodeError> {
-        self.finalize_features(levels).await
     }
 
     /// Replaces the dynamic configs of the broker with ID `broker`, or the cluster-wide defaults if
