@@ -195,7 +195,8 @@ impl Connection {
         }
     }
 
-    /// With TLS, a flush or a shutdown can wait for the client too.
+    /// With TLS, a flush or a shutdown can wait for the client too. `result` is `None` until the
+    /// handshake is complete.
     fn apply_flush_timeouts(
         &mut self,
         cx: &mut Context<'_>,

@@ -94,6 +94,7 @@ impl PartitionSnapshot {
 struct TxnIdState {
     id: String,
     entry: Entry,
+    /// What happens to the ID next if no operator intervenes.
     next: Next,
     /// The ID of the injected fault that delays its markers, if any.
     held: Option<u64>,
@@ -139,6 +140,7 @@ impl CoordinatorState {
         let (responses, _) = app.query_peers::<Self>(Query::Owners(pids.clone())).await;
         let mut coordinators = app.run_blocking(move |app| Self::local(app, &pids)).await?;
         for response in responses {
+            // A slot stays missing only if no broker could read it.
             SlotGapView::merge(&mut coordinators.missing_slots, &response.missing_slots);
             for (pid, id_state) in response.owners {
                 // Two brokers may report a slot that has just moved. The newer entry wins.

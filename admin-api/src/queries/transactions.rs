@@ -35,7 +35,7 @@ const FILTERS: [&str; 14] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Order {
     Id,
-    /// The longest open first; those that never began last.
+    /// The longest open first; IDs without an active transaction last.
     Age,
     /// The most recently changed first.
     Updated,
@@ -245,6 +245,7 @@ pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<TransactionList, Prob
         for (state, count) in response.by_state {
             *list.by_state.entry(state).or_default() += count;
         }
+        // A slot stays missing only if no broker could read it.
         SlotGapView::merge(&mut list.missing_slots, &response.missing_slots);
         page.merge(
             response.transactions,

@@ -182,7 +182,8 @@ impl Abort {
         )
     }
 
-    /// Whether the request's `txnSeq` and `If-Match` preconditions hold.
+    /// Whether the request's `txnSeq` and `If-Match` preconditions hold. `txnSeq` numbers the
+    /// transactions of one transactional ID.
     fn preconditions_hold(&self, entry: &TxnEntry, etag: &str) -> bool {
         let seq = self.request.txn_seq;
         let mut tags = self.headers.get_all(IF_MATCH).iter().peekable();

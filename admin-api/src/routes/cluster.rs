@@ -1,5 +1,6 @@
 //! Routes about brokers: their health, their configuration, and the slots (partitions of
-//! coordinator state) and shards (sets of topic partitions) that each owns.
+//! coordinator state) and shards (sets of topic partitions) that each owns. A response's [`Source`]
+//! states whether its data comes from shared files or from the owning broker's memory.
 
 use axum::Json;
 use axum::extract::State;

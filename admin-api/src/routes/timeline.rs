@@ -37,8 +37,9 @@ fn lanes<'a>(
     (lanes, count)
 }
 
-/// The timeline without the times of its lanes, and the producer ID. `entry` is set if `txn_seq` is
-/// the ID's latest transaction; `lines` are the transitions of `txn_seq`.
+/// The timeline without the times of its lanes, and the producer ID. `txn_seq` numbers the
+/// transactions of one transactional ID. `entry` is set if `txn_seq` is the ID's latest
+/// transaction; `lines` are the transitions of `txn_seq`.
 fn coordinator_timeline(
     source: Source,
     txn_seq: u64,
@@ -48,6 +49,7 @@ fn coordinator_timeline(
     let last =
         |predicate: fn(&HistoryLine) -> bool| lines.iter().copied().rfind(|line| predicate(line));
     let begin = last(|it| it.to == TxnState::Ongoing);
+    // `prepared` and `completed` return `Some(is_commit)` in Prepare* and Complete* respectively.
     let decision = last(|it| it.to.prepared().is_some());
     let completion = last(|it| it.from.prepared().is_some() && it.to.completed().is_some());
     let current = entry.map(view_of);

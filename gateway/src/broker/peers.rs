@@ -159,10 +159,10 @@ impl Coordinators {
         partitions: &[RequestedPartition],
         client: Option<&Client>,
     ) -> Result<AddResult, TxnError> {
-        let class = AddKind::Implicit;
+        let kind = AddKind::Implicit;
         let local = self
             .local
-            .add_partitions(id, session, partitions, class, client);
+            .add_partitions(id, session, partitions, kind, client);
         match local.await {
             Err(TxnError::NotCoordinator) => {
                 let remote = self.peers.add_partitions(id, session, partitions, client);
@@ -172,7 +172,7 @@ impl Coordinators {
         }
     }
 
-    /// The open transaction's sequence number, if the group is in it.
+    /// The open transaction's number within its transactional ID, if the group is in it.
     ///
     /// # Errors
     /// As [`Txns::verify_group`].
@@ -230,8 +230,8 @@ impl Coordinators {
         group: &Arc<str>,
         client: Option<&Client>,
     ) -> Result<AddResult, TxnError> {
-        let class = AddKind::Implicit;
-        let local = self.local.add_groups(id, session, group, class, client);
+        let kind = AddKind::Implicit;
+        let local = self.local.add_groups(id, session, group, kind, client);
         match local.await {
             Err(TxnError::NotCoordinator) => {
                 let remote = self.peers.add_groups(id, session, group, client);

@@ -12,7 +12,7 @@ const TOKEN_FILE: &str = "admin.token.file";
 const READ_TOKEN_FILE: &str = "admin.read.token.file";
 const ANONYMOUS_ACCESS: &str = "admin.anonymous.access.enable";
 
-/// Reads the admin token from `admin.token.file`. Errors never include the token.
+/// Reads the admin token from `admin.token.file`, of at most 1 MiB. Errors never include the token.
 pub(super) fn token(settings: &Settings) -> Result<Option<Token>, ConfigError> {
     let invalid = |allowed: String| settings.invalid_value(TOKEN_FILE, allowed);
     let path = settings.get(TOKEN_FILE).value;

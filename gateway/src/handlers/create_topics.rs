@@ -83,6 +83,7 @@ async fn create(
     with_configs: bool,
 ) -> Result<CreatableTopicResult, Rejection> {
     let reject = |error: TopicError| Rejection::new(error_code::topic(&error), error.to_string());
+    // Configs that make the topic a mirror of another cluster's topic need extra authorization.
     mirror::authorize_configs(
         broker,
         context,
@@ -177,6 +178,7 @@ fn partitions(broker: &Broker, requested: &CreatableTopic) -> Result<u32, Reject
             "Partitions must be numbered consecutively, starting at 0.",
         ));
     }
+    // The broker IDs are only validated. They do not affect where partitions are placed.
     let is_valid = requested
         .assignments
         .iter()

@@ -35,6 +35,7 @@ pub(crate) fn handle(
     Staged::Later(Box::pin(async move {
         let space = broker.disk_space().await;
         let start_bytes = log_start_bytes(&broker, &requested).await;
+        // A large response first waits for space in the broker's response memory budget.
         build_within_budget(&broker, version, |broker| {
             let mut response = DescribeLogDirsResponse::default();
             response.results = vec![directory(broker, &requested, &start_bytes, space)];

@@ -38,6 +38,8 @@ pub(crate) fn handle(
             .partition_indexes
             .retain(|index| seen.insert((name.clone(), *index)));
     }
+    // Without a link to other brokers, only local state is used. On both paths, a large response
+    // waits for space in the broker's response memory budget.
     let Some(link) = broker.cluster_link().cloned() else {
         return stage_within_budget(broker, context, move |broker| {
             response(broker, &topics, &RemoteProducers::new())

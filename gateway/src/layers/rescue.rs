@@ -35,7 +35,8 @@ impl<S> Layer<S> for RescueLayer {
     }
 }
 
-/// The service of [`RescueLayer`].
+/// The service of [`RescueLayer`]. Its output, [`Ordered`], holds the response, a future for it, or
+/// the decision to send none.
 #[derive(Debug, Clone)]
 pub struct Rescue<S> {
     inner: S,

@@ -25,7 +25,7 @@ pub struct Dispatch {
     pub record_epoch: ProducerEpoch,
     /// `true` for a commit, `false` for an abort.
     pub commit: bool,
-    /// The transaction's sequence number.
+    /// The transaction's number within its transactional ID.
     pub txn_seq: u64,
     /// Partitions that need a marker.
     pub partitions: TopicPartitions,

@@ -78,6 +78,7 @@ pub fn init_producer_id(
 /// Gives an unknown transactional ID a fresh producer ID, ignoring any in the request.
 fn init_new_id(request: &InitProducerId, ctx: &Ctx) -> Decision<InitReply> {
     let Some(pid) = ctx.spare else {
+        // The caller allocates a producer ID, and calls again with it in `ctx.spare`.
         return Decision::NeedsId;
     };
     let mut next = TxnEntry::new(pid, request.timeout_ms, ctx.now_ms);
@@ -96,6 +97,8 @@ fn init_existing_id(
     request: &InitProducerId,
     ctx: &Ctx,
 ) -> Decision<InitReply> {
+    // A producer ID is replaced (rotated) at `EPOCH_LAST`, the highest usable epoch. The client may
+    // still hold the old ID, or already hold the next one if a crash followed its EndTxn response.
     let is_known_pid = |provided: Session| {
         let rotated = entry.prev_pid == Some(provided.pid) && provided.epoch.0 >= EPOCH_LAST;
         provided.pid == entry.pid || rotated || is_next_session(entry, provided)
@@ -129,6 +132,7 @@ fn init_existing_id(
 #[derive(Debug, Clone, Copy)]
 struct EpochBump {
     session: Session,
+    /// The previous epoch, if a request that carries it counts as a retry.
     last_epoch: Option<ProducerEpoch>,
     prev_pid: Option<ProducerId>,
 }

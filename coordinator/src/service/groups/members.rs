@@ -1,6 +1,11 @@
 //! The classic group APIs: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and DescribeGroups. Classic
 //! members may also belong to a consumer group (KIP-848), so their requests go to the state machine
 //! of the group's current type.
+//!
+//! Each request first checks that this broker coordinates the group (`admit`). `decide` then runs a
+//! closure under the group's lock, and returns `None` for an unknown group unless its flag allows
+//! creating one. Members are stored in the same file as offsets, so `state.offsets` reports whether
+//! that file has been read (`check_loaded`) and needs no reread or rewrite (`check_ready`).
 
 use std::sync::Arc;
 
@@ -53,9 +58,11 @@ impl Groups {
                 });
             match joined {
                 Some((Ok(response), effects)) => {
+                    // Respond once the member's epoch is durable.
                     return (Reply::Later(state.wait_for_epoch(response)), effects);
                 }
                 Some((rejected, effects)) => return (Reply::Now(rejected), effects),
+                // Not a consumer group.
                 None => {}
             }
             if !self.fits_member_budget(state.classic.join_growth(&join)) {
@@ -186,6 +193,8 @@ impl Groups {
         if state.is_missing() || state.consumer.is_some() {
             return Ok(None);
         }
+        // A loaded group is reported as rebalancing while it waits for members that its file does
+        // not list. End that wait if its deadline has passed.
         state.expire_rejoin_wait(self.now());
         Ok(Some(ClassicDescription {
             state: state.reported_state(),

@@ -3,6 +3,10 @@
 //! A change is validated and added to `offsets.book` under its group's lock, which fixes its order.
 //! It is acknowledged, and visible to OffsetFetch, only once the group's file is durable (INV-G2).
 //! Transactional offsets are staged: stored, but not visible until their transaction commits.
+//!
+//! `check_loaded` fails until the file has been read, and `check_ready` also while it must be
+//! reread or rewritten. A group is *awaiting rejoin* for a limited time after loading if it had
+//! members that the file does not list. Meanwhile it does not count as empty.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -246,6 +250,7 @@ impl Offsets {
                 return Err(GroupError::NonEmptyGroup);
             }
             if state.offsets.is_blank() {
+                // Nothing is stored or being written, so there is no file to change.
                 return Ok(PendingWrite::ready());
             }
             let prepared = state.offsets.book.delete_group();
@@ -343,7 +348,8 @@ impl Offsets {
         decided.unwrap_or(Err(GroupError::CoordinatorNotAvailable))
     }
 
-    /// Admits a request, and runs `decide` under the group's lock.
+    /// Checks that this broker coordinates the group, and runs `decide` under the group's lock.
+    /// Returns `None` for an unknown group, unless `create` is set.
     pub(super) fn with_cell<R>(
         &self,
         group: &str,

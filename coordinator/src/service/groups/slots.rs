@@ -153,7 +153,8 @@ impl Slots {
     }
 }
 
-/// Every name that the group's file may have.
+/// Every name that the group's file may have. Numbered alternatives are used after an interrupted
+/// removal, and the last one if the name differs only in case from that of another group.
 fn file_names(group: &str) -> impl Iterator<Item = String> {
     (0..=layout::OFFSETS_CASE_NAME).map(move |number| {
         let path = layout::offsets_path(group, number);

@@ -59,6 +59,8 @@ impl TopicDirs {
         if self.plain.contains(topic) || self.suffixed.0.contains_key(topic) {
             return;
         }
+        // Reserved names are the broker's own, such as `__cluster`. Foreign ones belong to other
+        // software, such as `.snapshot`.
         let is_free = |dir: &str| {
             let lower = dir.to_ascii_lowercase();
             !(self.used_names.contains(&lower)

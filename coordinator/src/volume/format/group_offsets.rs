@@ -47,7 +47,8 @@ pub struct GroupOffsetsFile {
     /// The group was deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
-    /// The next commit sequence number; absent in older files.
+    /// The next commit sequence number, which orders the group's plain and transactional offset
+    /// commits; absent in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seq: Option<u64>,
     /// The commit sequence number of each offset.

@@ -81,6 +81,7 @@ pub struct History {
     budget: Arc<Semaphore>,
     slot_epochs: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
     counters: Arc<HistoryCounters>,
+    /// Recent transitions in memory, and the transaction metrics.
     pub(crate) activity: Arc<Activity>,
 }
 

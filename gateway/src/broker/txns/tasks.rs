@@ -278,6 +278,7 @@ async fn poll_markers(broker: Arc<Broker>, queues: MarkerQueuePoller) {
     let on_acknowledged = move |id: &str| {
         let Some(link) = link else { return };
         if let Some((_, owner)) = link.node().view().assignment.txn_slot(id) {
+            // Notify the coordinator that its markers are written, ahead of its next poll.
             link.hint(owner.broker, Hint::Done);
         }
         // A poll may have skipped the producer's next entry meanwhile.

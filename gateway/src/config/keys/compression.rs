@@ -1,4 +1,5 @@
-//! How compressed batches are validated, and in which codec batches are stored.
+//! The broker configs for how compressed batches are validated, and in which codec batches are
+//! stored. `used` defines a key that has an effect: its name, type, default and description.
 
 use super::{Key, Kind, used};
 

@@ -1,5 +1,5 @@
-//! The broker configs for consumer groups and their offsets. Each row has a name, type, default and
-//! description.
+//! The broker configs for consumer groups and their offsets. `used` defines a key that has an
+//! effect: its name, type, default and description.
 
 use super::{COUNT, Key, Kind, MILLIS, used};
 

@@ -15,6 +15,7 @@ pub fn ignored_because(name: &str) -> Option<&'static str> {
             Effect::Used => None,
             Effect::Ignored(reason) => Some(reason),
         },
+        // Whole families of keys, such as `log.flush.*`, are ignored by prefix.
         None => FAMILIES
             .iter()
             .find(|(prefix, _)| name.starts_with(prefix))

@@ -140,6 +140,7 @@ struct Validator<'a> {
     position: usize,
     version: i16,
     flexible: bool,
+    /// Maximum number of array elements in the frame, summed over all arrays.
     element_limit: usize,
     elements: usize,
     unknown_tags: u32,

@@ -254,6 +254,7 @@ impl LogStore for KvStore {
         Box::pin(std::future::ready(Ok(infos.collect())))
     }
 
+    /// Makes `epoch` the log's leader epoch, which fences earlier leaders.
     fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
         Box::pin(async move {
             let log = self.log(id)?;

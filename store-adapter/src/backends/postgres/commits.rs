@@ -1,6 +1,7 @@
 //! The SQL with which a broker takes ownership of (*claims*) a shard, a set of logs, and writes
 //! group commits to it. Both lock the shard's row, so no former owner can commit after a claim. The
-//! row holds the owner's epoch and token, and in `round` the number of the last commit.
+//! row holds the owner's epoch, a token that distinguishes claims with the same epoch, and in
+//! `round` the number of the last commit.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -57,7 +58,8 @@ pub(super) async fn claim(client: &mut Session, claim: Claim) -> Result<(i64, Lo
         unblock(client, claim).await?;
         claimed = try_claim(client, claim).await;
     }
-    // The claim exposes the previous owner's last commit, so the standby must have both.
+    // The claim exposes the previous owner's last commit, so the standby must have both. Repeat it
+    // if the wait for the synchronous standby was canceled.
     while claimed.is_ok() && client.take_unreplicated() {
         claimed = try_claim(client, claim).await;
     }
@@ -152,8 +154,8 @@ fn items_by_log<'a, T>(
     group_commit.changes.iter().flat_map(with_log).collect()
 }
 
-/// The parameters of the commit statement, `round.sql`: one array per column. A row's `piece` is
-/// its offset range.
+/// The parameters of the commit statement, `round.sql`: one array per column. Each change has one
+/// log's new metadata (`head`) and its batches (`rows`). A row's `piece` is its offset range.
 fn parameters(group_commit: &GroupCommit) -> Vec<Parameter<'_>> {
     let metadata: Vec<&LogMetadata> = group_commit.changes.iter().map(|it| &it.head).collect();
     let (parts, rows) = (
@@ -205,6 +207,7 @@ fn parameters(group_commit: &GroupCommit) -> Vec<Parameter<'_>> {
 
 pub(super) async fn commit(client: &Session, group_commit: &GroupCommit) -> Result<(), StoreError> {
     apply(client, group_commit).await?;
+    // PostgreSQL reports success even if its wait for the synchronous standby was canceled.
     if client.take_unreplicated() {
         return Err(StoreError::Uncertain { fenced: false });
     }

@@ -135,6 +135,7 @@ impl CommitCounts {
     }
 
     /// Checks the store's last commit, `stored`, against the count, and resumes counting from it.
+    /// `claim` names the shard and this broker's owner epoch.
     pub(super) async fn open(&self, claim: Claim, stored: i64) -> Result<(), StoreError> {
         let owned_files = self.owned_files();
         let ((opened, outcome), (writer, updates)) =

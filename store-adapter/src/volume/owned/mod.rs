@@ -93,6 +93,7 @@ impl OwnedFiles {
     /// # Errors
     /// As [`Volume::sync_dir`].
     pub async fn sync_dir(&self, dir: &VolumePath) -> Result<(), VolumeError> {
+        // A deliberate bug that only the simulation enables, to prove that its checks catch it.
         if planted(Fault::DirectoryNotSynced) {
             return Ok(());
         }

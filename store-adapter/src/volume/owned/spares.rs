@@ -28,6 +28,7 @@ impl Claim {
         target: &VolumePath,
         bytes: Bytes,
     ) -> Result<(), OwnedError> {
+        // First unlink any temp file that an earlier, failed write left.
         self.remove_leftover().await?;
         let (temp, file) = self.temp_file_for(target, bytes.len() as u64).await?;
         let published = match self.check_and_write(file, bytes).await {

@@ -174,8 +174,10 @@ impl ClassicGroup {
             if id.as_str() != caller.member_id {
                 let member = self.members.get(id.as_str());
                 let replaced = member.and_then(|member| member.replaced_id.as_ref());
+                // `replaced_id` survives a restart. `is_renamed` means this process issued the ID.
                 let fenced = replaced.is_some_and(|id| id.as_str() == caller.member_id)
                     || member.is_some_and(|member| member.is_renamed);
+                // `had_members` refers to the time when the group was loaded.
                 let maybe_unstored = self.had_members && !fenced;
                 return Err(if maybe_unstored {
                     GroupError::UnknownMemberId

@@ -33,7 +33,7 @@ impl ClusterNode {
         self.state.is_current()
     }
 
-    /// The cluster's secret, once the volume is shared.
+    /// The key with which brokers authenticate each other, once the volume is shared.
     pub fn secret(&self) -> Option<Secret> {
         self.state.secret()
     }

@@ -172,6 +172,7 @@ impl Reader {
         let cluster = &leaders.cluster;
         let unread = self.partitions.iter().filter(|(_, it)| it.next < it.stop);
         let tps: Vec<_> = unread.map(|(it, _)| (self.topic.clone(), *it)).collect();
+        // Group the partitions into one request per leader and isolation level.
         let routes = leaders.route(&tps, |tp| {
             // Only `read_committed` responses list aborted transactions.
             let isolation = if self.shows_all && !self.partitions[&tp.1].reached_lso {

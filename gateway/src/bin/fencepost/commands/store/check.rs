@@ -60,6 +60,7 @@ impl Check {
     }
 
     pub(super) async fn run(self, env: &Env, store: &OpenedStore) -> Result<String, Failure> {
+        // With `--live`, a running broker may be changing the coordinator's files, so skip them.
         let mut findings = if store.live {
             Vec::new()
         } else {

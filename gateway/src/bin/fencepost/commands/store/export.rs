@@ -78,11 +78,13 @@ impl Export {
                             record["transaction"] = outcome.name().into();
                         }
                         if !print(&record)? {
+                            // The reader has closed the pipe.
                             return Ok(String::new());
                         }
                     }
                 }
             }
+            // A corrupt log may have lost records past its apparent end, so report that too.
             unreadable.check_tail(log, range.end);
         }
         unreadable.fail_if_any(store)?;

@@ -87,6 +87,7 @@ impl Run<'_> {
                 }
             }
             let configs = configs?;
+            // `portable` selects the configs to copy. Its blockers rule out mirroring the topic.
             if on_target.is_none_or(configs::is_mirror)
                 && let Some(reason) = portable(&configs).blockers.pop()
             {
