@@ -201,6 +201,7 @@ fn merge(findings: &mut Vec<Finding>) -> bool {
 pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, Problem> {
     let scope = search.clone();
     let take_snapshots = move |app: &App| {
+        // The partitions whose last stable offset an open transaction holds back.
         let (mut partitions, _) = app.gateway.held_back(usize::MAX);
         partitions.retain(|(topic, n)| scope.matches_partition(topic, *n));
         // A topic may have been deleted since.
@@ -330,12 +331,15 @@ fn summary(finding: &Finding) -> String {
 pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Problem> {
     let (min_age_ms, mut missing_brokers) = (search.min_age_ms, Vec::new());
     if search.topic.is_some() || search.partition.is_some() {
+        // A producer that staged an offset for a partition blocks its consumers even without
+        // writing a record there, so find those producers (`stagers`) first.
         let (query, scope) = (Query::Stagers(search.clone()), search.clone());
         let local_query = move |app: &App| staging_producers(app, &scope);
         let responses = query_groups(app, query, local_query, &mut missing_brokers).await?;
         search.stagers = Some(responses.into_iter().flatten().collect());
     }
-    // Counted first, so that a topic that is created meanwhile does not seem to be offline.
+    // Count the cluster's matching partitions, to report how many no broker searched. Do it first,
+    // so that a topic that is created meanwhile does not seem to be offline.
     let scope = search.clone();
     let (expected_count, _) = app
         .run_blocking(move |app| scope.count_partitions(app))

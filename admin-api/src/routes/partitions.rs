@@ -221,6 +221,8 @@ pub(crate) async fn records(
         }
     }
     records.truncate(limit);
+    // Keys, values and headers are omitted if this broker, or one that forwarded the request, is
+    // set to hide them.
     let contents_hidden = forwarder_hides.is_some() || app.hides_contents();
     for record in &mut records {
         record.contents.take_if(|_| contents_hidden);

@@ -47,7 +47,8 @@ pub(crate) async fn marker_queue(State(app): State<App>, uri: Uri) -> Result<Res
         for entry in
             queue_entries.filter(|entry| broker_filter.is_none_or(|wanted| wanted == entry.to.0))
         {
-            // `done` holds the transaction's sequence number once its markers are confirmed.
+            // `done` is set once the markers are confirmed. It holds the transaction's number
+            // within its transactional ID.
             confirmed += usize::from(entry.done.is_some());
             let (pid, epoch, confirmed_seq) = (entry.pid.0, entry.epoch.0, entry.done);
             let sort_key = format!(

@@ -38,7 +38,8 @@ pub trait DataViews: Send + Sync {
         None
     }
 
-    /// When a transaction wrote to a partition, if this broker saw that.
+    /// When a producer's transaction number `txn_seq` wrote to a partition, if this broker saw
+    /// that. `is_active` means that its coordinator has not completed it.
     fn trace(
         &self,
         partition: (&str, i32),

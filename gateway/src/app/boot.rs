@@ -197,6 +197,7 @@ impl RunningBroker {
         // Start the node first: it rejects a second process with this broker ID, whereas opening
         // the index would wait for the other process.
         let node = start_node(&env, deps, &config, membership).await?;
+        // Once several brokers have used the volume, the cluster's index and file size apply.
         if let Some(cluster) = cluster.as_ref().filter(|_| node.is_shared()) {
             index = cluster.index.clone().unwrap_or(index);
             let configured = config.journal_segment_bytes;
@@ -227,6 +228,7 @@ impl RunningBroker {
         (store, open): (Arc<dyn LogStore>, BTreeMap<ShardId, OwnerEpoch>),
         (peers, link): (Arc<dyn Peers>, Option<PeerLink>),
     ) -> Self {
+        // The file in which this broker reserves blocks of producer IDs.
         let block_file = Arc::new(node.block_file());
         let routing = Arc::new(node.clone());
         // `Config::new` has checked the settings.
@@ -251,6 +253,8 @@ impl RunningBroker {
             env: env.clone(),
         });
         let holds = Holds::new(&env);
+        // The coordinator writes markers, offsets and fences through `ports`. Hints wake the
+        // brokers that poll for those writes, and holds let fault injection delay markers.
         let mut ports = txns::ports(ids, fences.clone(), &poller, history.clone());
         if let Some(link) = &link {
             ports = txns::hints::with_hints(ports, link);
@@ -283,6 +287,7 @@ impl RunningBroker {
             space: config.space,
         };
         let broker = Broker::start_with_link(parts, open, link).await;
+        // The coordinator started before the partitions; give its marker writer access to them.
         poller.markers.bind(&broker);
         start_txn_tasks(&broker, poller);
         let running = Self {
@@ -375,6 +380,7 @@ async fn tolerate_open_error(
     }
 }
 
+/// Builds the poller that applies the transaction markers that other brokers queue for this one.
 fn queue_poller(env: &Env, node: &ClusterNode, offsets: &Offsets) -> MarkerQueuePoller {
     let files: Arc<dyn QueueFiles> = node.queue_files();
     MarkerQueuePoller {

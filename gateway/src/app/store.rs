@@ -22,7 +22,7 @@ use super::boot::{BootConfig, BootError, StoreKind};
 /// (PostgreSQL or S3).
 const MARKER_PREFIX: &str = "remote-";
 
-/// The configured store, attached to its cluster.
+/// The configured store, attached to its cluster. Only the journal uses the broker-local `index`.
 pub(super) async fn open(
     env: &Env,
     config: &BootConfig,
@@ -30,6 +30,7 @@ pub(super) async fn open(
     index: Arc<dyn IndexStore>,
 ) -> Result<Arc<dyn LogStore>, BootError> {
     let (volume, kind) = (node.volume(), &config.store);
+    // An in-memory (volatile) store leaves nothing on the volume to check.
     let has_marker =
         !kind.is_volatile() && check_store_kind(env, Arc::clone(&volume), kind).await?;
     let store =
@@ -48,7 +49,8 @@ pub(super) async fn open(
         && !has_marker
     {
         // Check the logs of every shard: a new volume has fewer shards than a used store, so it
-        // would not open them all.
+        // would not open them all. `inspect` lists each shard with its logs' metadata. It leaves
+        // its handle unable to open shards, so it gets a second one (`true`: the store must exist).
         let remote = server.store(env.clone(), true).map_err(boot_error)?;
         let shards = remote.inspect(&node.view().cluster_id).await;
         let logs = shards.map_err(boot_error)?.into_iter().flat_map(|it| it.1);
@@ -112,6 +114,7 @@ pub(super) async fn attach(
     Ok(store)
 }
 
+/// With `must_exist`, attaching to an empty server fails instead of creating a store there.
 fn new_store(
     env: &Env,
     config: &BootConfig,
@@ -120,12 +123,16 @@ fn new_store(
     must_exist: bool,
 ) -> Result<Arc<dyn LogStore>, StoreError> {
     Ok(match &config.store {
+        // Commits are also counted on the volume, so that a shard fails to open if either the
+        // server or the volume was rolled back.
         StoreKind::Remote(server) => Arc::new(
             server
                 .store(env.clone(), must_exist)?
                 .with_commit_counts(volume),
         ),
         StoreKind::Memory => Arc::new(MemoryStore::new()),
+        // For tests: in memory, with the weakest guarantees that `LogStore` allows. Every
+        // `uncertain_every`-th write fails with an unknown outcome; 0 disables that.
         StoreKind::Strict { uncertain_every } => {
             let strict = StrictConfig {
                 uncertain_every: *uncertain_every,
@@ -133,6 +140,7 @@ fn new_store(
             };
             Arc::new(StrictStore::new(env.clone(), strict))
         }
+        // Records are kept in sled databases.
         StoreKind::Kv { root } => {
             let kv = KvConfig {
                 broker: config.broker_id,
@@ -144,6 +152,7 @@ fn new_store(
             };
             Arc::new(KvStore::new(env.clone(), volume, root.clone(), kv))
         }
+        // Records are kept in journal files. This kind is named after its index, a sled database.
         StoreKind::Sled => {
             let journal = JournalConfig {
                 broker: config.broker_id,

@@ -117,6 +117,7 @@ pub(super) struct TopicRegistry {
     pub(super) shard_epochs: RwLock<BTreeMap<ShardId, OwnerEpoch>>,
     /// The controller epoch and version of the last fully applied assignment.
     pub(super) applied_version: parking_lot::Mutex<(u64, u64)>,
+    /// For each shard, the queue whose task applies the results of writes in order.
     pub(super) completion_queues: parking_lot::Mutex<BTreeMap<ShardId, CompletionQueue>>,
     /// Topic configs that were logged as having no effect.
     pub(super) warned_configs: parking_lot::Mutex<BTreeSet<&'static str>>,

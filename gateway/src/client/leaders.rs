@@ -89,6 +89,7 @@ impl Leaders {
             Scope::Cluster => None,
             Scope::Topic(name) | Scope::ExistingTopic(name) => Some(std::slice::from_ref(name)),
         };
+        // `false`: do not auto-create topics.
         let Ok(refreshed) = Cluster::load(client, topics, false).await else {
             return;
         };

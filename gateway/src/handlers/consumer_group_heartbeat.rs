@@ -33,6 +33,7 @@ pub(crate) async fn handle(
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> Staged<ApiResponse> {
+    // The KIP-848 protocol is disabled while the feature `group.version` is 0.
     if !broker.has_consumer_groups() {
         let disabled = ConsumerGroupHeartbeatResponse::default();
         let disabled = disabled.with_error_code(error_code::NO_CONSUMER_PROTOCOL.code());
@@ -74,6 +75,7 @@ async fn apply_heartbeat(
             .consumer_heartbeat(&request.group_id, &heartbeat)
         {
             Ok((reply, pending)) => return Ok((heartbeat.member_id, reply, pending)),
+            // The group needs the topics that match this regex; find them and retry.
             Err(ConsumerError::Unresolved(regex)) => {
                 heartbeat.resolved = Some(resolve_regex(broker, context, regex).await?);
             }

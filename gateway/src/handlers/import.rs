@@ -95,6 +95,7 @@ impl Import {
         }
         let tags = &data.unknown_tagged_fields;
         let mut response = PartitionProduceResponse::default();
+        // The abort follows promotion, which makes a mirror writable but keeps `SOURCE_CONFIG`.
         if tags.contains_key(&ABORT_TAG) && topic.configs.contains_key(SOURCE_CONFIG) {
             partition.abort_imported().await.map_err(failed)?;
         } else if topic.is_mirror {

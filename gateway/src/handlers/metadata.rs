@@ -74,6 +74,7 @@ pub(crate) fn handle(
     // Another broker may have just created a topic that this one has not seen yet.
     let may_be_stale = broker.cluster_link().is_some() && has_unknown_topic(broker, &query);
     if !may_be_stale && missing_names(broker, &query).is_empty() {
+        // A large response waits for space in the response memory budget.
         return stage_within_budget(broker, context, move |broker| {
             build_response(broker, &query)
         });
@@ -81,6 +82,7 @@ pub(crate) fn handle(
     let (broker, context) = (broker.clone(), context.clone());
     Staged::Later(Box::pin(async move {
         if may_be_stale {
+            // Loads the controller's latest changes from the volume.
             forward::catch_up(&broker).await;
         }
         let missing = missing_names(&broker, &query);
@@ -90,6 +92,7 @@ pub(crate) fn handle(
 }
 
 async fn auto_create(broker: &Arc<Broker>, context: &RequestContext, names: Vec<StrBytes>) {
+    // In a cluster, the controller creates the topics.
     if broker.cluster_link().is_some() && !names.is_empty() {
         return forward::auto_create(broker, context, names).await;
     }
@@ -148,6 +151,7 @@ fn build_response(broker: &Broker, query: &Query) -> ApiResponse {
         listed.with_host(host).with_port(port)
     }));
     response.cluster_id = Some(broker.cluster_id());
+    // The controller if it is live, or else another broker: any one accepts admin requests.
     response.controller_id = routing.admin_target();
     response.cluster_authorized_operations = operations::OMITTED;
     if query.include_cluster_operations {
@@ -266,6 +270,7 @@ fn describe(routing: &Routing<'_>, hosted_topic: &HostedTopic) -> MetadataRespon
         let mut partition = MetadataResponsePartition::default();
         partition.partition_index = index;
         let leader = routing.leader(log);
+        // Brokers share storage, so the replicas after the leader are only nominal.
         let replicas = routing.replicas(leader.0);
         partition.replica_nodes.clone_from(&replicas);
         partition.isr_nodes.clone_from(&replicas);

@@ -48,6 +48,8 @@ pub(crate) fn handle(
     }))
 }
 
+/// Confirms on shared storage that this broker still leads, because a replaced leader's end offset
+/// is stale. `checks` caches that confirmation for each shard.
 async fn epoch_end(
     broker: &Broker,
     checks: &mut OwnershipChecks,

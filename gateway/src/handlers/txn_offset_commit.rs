@@ -29,6 +29,7 @@ use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 struct Commit {
     version: i16,
     id: Arc<str>,
+    /// The producer ID and epoch.
     session: Session,
     client: Client,
     group: Arc<str>,
@@ -45,6 +46,7 @@ pub(crate) fn handle(
     let mut offsets = Vec::new();
     let topics = request.topics.iter();
     let topics = topics.map(|topic| (&topic.name, topic.partitions.iter().map(requested_offset)));
+    // Collects the valid offsets in `offsets`, and returns a result for each partition.
     let outcomes = new_offsets::validate(broker, topics, &mut offsets);
     if !outcomes.any_exists() {
         return Staged::Now(build_response(outcomes, None));
@@ -81,7 +83,7 @@ impl Commit {
     }
 
     /// Verifies that the group is in the transaction, or from v5 adds it. Returns the transaction's
-    /// sequence number.
+    /// number, which counts the transactions of its transactional ID.
     async fn verify_or_add_group(&self, broker: &Broker) -> Result<u64, ResponseError> {
         let (id, session) = (&self.id, self.session);
         let coordinators = broker.coordinators();

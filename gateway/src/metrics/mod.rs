@@ -337,6 +337,7 @@ impl Metrics {
     /// # Errors
     /// Only if a formatter fails, which the standard ones do not.
     pub fn encode(&self) -> Result<String, std::fmt::Error> {
+        // These services keep their own counters; copy the current values into the registry.
         if let Some(journal) = &self.journal {
             journal.refresh();
         }

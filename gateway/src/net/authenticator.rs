@@ -180,6 +180,7 @@ impl Handshake {
             let Ok(ordered) = self.stack.clone().oneshot(request).await;
             let response = match ordered.answer {
                 Staged::Now(response) => response,
+                // These differ only in how long they keep budgeted memory, and none is used here.
                 Staged::Later(response) | Staged::Parked(response) => response.await,
                 // `Over` means that there is nothing more to log.
                 Staged::Close(reason) if reason != CloseReason::Over => {

@@ -1,5 +1,10 @@
 //! The append path: checks a batch's epoch, sequence and transaction, assigns its offsets and
 //! queues it for the store, all under the partition lock (`INV-P1`).
+//!
+//! A transaction's first batch is verified with its coordinator beforehand (KIP-890).
+//! `TxnStart::Verified` carries the result in a *guard*, which a marker cancels if the transaction
+//! ends in between. `TxnStart::None` may only continue a transaction, and `TxnStart::Unverified`
+//! means that verification is disabled. `AppendError::Unverified` makes the client retry.
 
 use std::sync::Arc;
 
@@ -85,6 +90,7 @@ impl Partition {
         }
         let stamped = batch.stamp(state.next_offset, self.epoch());
         let meta = BatchMeta {
+            // From Produce v12, verification also adds the partition to the transaction.
             implicit_add: matches!(txn_start, TxnStart::Verified(guard) if guard.is_implicit()),
             ..BatchMeta::from_header(stamped.header(), append_ms, None)
         };
@@ -93,6 +99,7 @@ impl Partition {
             state.producers.record_unwritten(&meta);
             return Ok(AppendTicket::Ready(Err(error)));
         }
+        // Checks the epoch and sequence. A duplicate's original is either durable or still queued.
         let verdict = state.producers.classify(&meta);
         match state.check_reuse(&meta, verdict, txn_start) {
             Reuse::No => self.deps.classified.count(&verdict),
@@ -133,7 +140,8 @@ impl Partition {
             Verdict::DuplicateQueued(duplicate) => {
                 self.wait_for_queued(&state, self.duplicate(duplicate), permit)
             }
-            // librdkafka treats OUT_OF_ORDER_SEQUENCE_NUMBER as fatal after a retriable error.
+            // The gap is an earlier batch that got a retriable error and awaits its retry.
+            // librdkafka would treat OUT_OF_ORDER_SEQUENCE_NUMBER as fatal then.
             Verdict::OutOfOrder if state.producers.follows_unwritten(&meta) => {
                 AppendTicket::Ready(Err(AppendError::NotLeader))
             }
@@ -144,8 +152,8 @@ impl Partition {
         })
     }
 
-    /// Rejects a batch with an error that ends the producer's session. A replaced leader has stale
-    /// producer state, so leadership is confirmed first. `permit` is held until then.
+    /// Rejects a batch based on producer state. A replaced leader's state is stale, so leadership
+    /// is confirmed first. `permit` is held until then.
     pub(super) fn reject(
         self: &Arc<Self>,
         reason: AppendError,
@@ -246,6 +254,7 @@ impl Partition {
         let (sender, receiver) = oneshot::channel();
         let entry = Entry {
             partition: self.clone(),
+            // If a failed write or a reopening increments this, the entry counts as failed.
             generation: state.generation,
             work,
             reply: sender,
@@ -276,6 +285,8 @@ impl State {
         let producers = &mut self.producers;
         let may_reuse = matches!(verdict, Verdict::DuplicateDurable(_) | Verdict::OutOfOrder);
         if !(may_reuse && producers.reuses_aborted(meta)) {
+            // If an earlier batch that reused a sequence awaits its retry, librdkafka would take
+            // this batch's success as that one's acknowledgement.
             return if producers.follows_reuse(meta) {
                 Reuse::Unknown
             } else {
@@ -284,6 +295,7 @@ impl State {
         }
         let reuse = match txn_start {
             _ if producers.is_in_txn(meta) => Reuse::Yes,
+            // The coordinator has the partition in no later transaction, so this is a late retry.
             TxnStart::Verified(guard) if guard.is_denied() => Reuse::No,
             TxnStart::Verified(_) => Reuse::Yes,
             // The abort was applied, or the partition opened, after the request was inspected.
@@ -292,6 +304,7 @@ impl State {
                 return Reuse::Unknown;
             }
         };
+        // This batch gets a final response, so the producer's later batches may proceed.
         producers.resolve_reuse(meta);
         reuse
     }

@@ -80,7 +80,7 @@ impl BatchStatus {
 
 impl Partition {
     /// When a producer's transaction number `txn_seq` first and last wrote to the partition, if
-    /// this process saw that.
+    /// this process saw that. `is_active` means that its coordinator has not completed it.
     pub(crate) fn trace(&self, pid: ProducerId, txn_seq: u64, is_active: bool) -> Option<Trace> {
         self.state.lock().traces.get(pid, txn_seq, is_active)
     }

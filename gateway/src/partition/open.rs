@@ -241,6 +241,7 @@ impl Partition {
                 log_start: visible.log_start.max(bounds.start),
                 high_watermark: bounds.end,
                 last_stable: producers.last_stable_offset(bounds.end),
+                // Exceeds any fetch's minimum size, so that waiting fetches return.
                 bytes: visible.bytes.wrapping_add(UNKNOWN_SIZE_BYTES),
             };
         });
@@ -248,6 +249,7 @@ impl Partition {
         state.unsaved_bytes.clear();
         state.unsaved_bytes.add(replayed_bytes);
         state.next_offset = bounds.end;
+        // Batches that were queued under an earlier generation now count as failed.
         state.generation += 1;
         (state.status, state.taking_over) = (Status::Open, false);
     }
@@ -389,6 +391,8 @@ pub(super) fn stored_meta(header: &BatchHeader, bytes: &[u8], append_ms: i64) ->
         txn_seq: marker.txn_seq,
     });
     let meta = BatchMeta::from_header(header, append_ms, marker);
+    // A batch mirrored from another cluster only opens or ends a transaction, because a local
+    // client may get the same producer ID.
     if header.leader_epoch == IMPORTED_EPOCH {
         meta.imported()
     } else {

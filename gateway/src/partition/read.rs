@@ -168,6 +168,7 @@ impl Partition {
             upto,
             within: strict_limit,
         };
+        // Retries an empty result once, because the store may read from a lagging replica.
         let read = lagging_read::read_for_fetch(&*self.deps.store, self.id, params);
         let on_error = |error: &StoreError| {
             self.deps.refusals.count(error);

@@ -245,6 +245,7 @@ impl<'a> CompactedLog<'a> {
             });
             assert_eq!(Some(range.max_timestamp), times.max(), "{range:?}");
         }
+        // `size` counts only the bytes from offset `size.from` on, so add the ranges before it.
         let size = self.fixture.store.size(main_log()).unwrap();
         let before = all.iter().filter(|range| range.base < size.from);
         let size = size.bytes + before.map(|range| range.bytes).sum::<u64>();
@@ -328,6 +329,7 @@ pub async fn gaps(harness: &dyn Harness) {
     assert_eq!(again.bytes_after, again.bytes_before);
     log.check().await;
     if harness.kill(&log.fixture.store) {
+        // Reopen as the broker's next process.
         log.fixture = Fixture::open(harness, log.fixture.owner.instance + 1).await;
         log.check().await;
     }

@@ -118,7 +118,7 @@ pub struct Transition {
     pub pid: ProducerId,
     /// The producer epoch after the transition.
     pub epoch: ProducerEpoch,
-    /// The sequence number of the latest transaction.
+    /// The number of this ID's latest transaction. It is unrelated to batch sequence numbers.
     pub txn_seq: u64,
     /// The previous state.
     pub from: TxnState,
@@ -225,8 +225,9 @@ fn persist<R>(
     Decision::Persist(Box::new(change), then)
 }
 
-/// Whether `session` is the rotated producer ID that takes effect in Complete*. A client can hold
-/// it early if EndTxn responded and the coordinator crashed before it saved Complete*.
+/// Whether `session` (a request's producer ID and epoch) has the new ID that replaces an exhausted
+/// one when the transaction completes. A client can hold it early if EndTxn responded and the
+/// coordinator crashed before it saved the completion.
 fn is_next_session(entry: &TxnEntry, session: Session) -> bool {
     entry.next_pid == Some(session.pid) && session.epoch.0 == 0
 }

@@ -66,6 +66,7 @@ impl Controller {
         match &outcome {
             Ok(()) => {
                 self.cluster = next;
+                // Makes the next `commit` write the assignment, which publishes the change.
                 self.dirty = true;
             }
             Err(OwnedError::MaybeApplied(_)) => self.cluster_uncertain = true,

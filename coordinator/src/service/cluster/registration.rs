@@ -87,6 +87,7 @@ impl StartupScan {
         if broker == context.config.broker_id {
             return Err(StartError::RunsAlready { broker, host, pid });
         }
+        // Without `membership`, this broker was started without cluster support.
         let Some(own) = &context.membership else {
             return Err(StartError::NotAlone { broker, host, pid });
         };
@@ -228,7 +229,8 @@ pub(super) async fn register(
 ) -> Result<Heartbeat, StartError> {
     let (host, config) = (&context.host, &context.config);
     let path = StateFile::Broker(config.broker_id).path();
-    // Preserve unknown fields. This read also quarantines and reports a corrupt file.
+    // Preserve unknown JSON fields (`extra`). This read also quarantines and reports a corrupt
+    // file.
     let old: Option<Registration> = match files.read(claim, &path).await {
         Ok(old) => old,
         Err(OwnedError::Damaged { .. }) => None,
@@ -339,6 +341,7 @@ impl Heartbeat {
         let bytes = file.read_at(0, len).await.map_err(OwnedError::NotApplied)?;
         let stored = format::decode::<Registration>(&bytes);
         let mut stored = stored.map_err(|error| corrupt_error(&self.registration, &error))?;
+        // `instance` increases each time this broker ID starts, so another process wrote the file.
         if stored.instance != self.registration.instance {
             return Err(OwnedError::Stale);
         }

@@ -68,6 +68,7 @@ pub(super) fn check_added_partitions(
     if total <= existing {
         return Err(TopicError::NotMorePartitions { have: existing });
     }
+    // `shards` has one entry per partition, so the difference counts the other topics' partitions.
     check_partitions(topics.partitions() - topic.shards.len(), total)
 }
 

@@ -139,6 +139,7 @@ impl Slot {
         self.ids.entries()
     }
 
+    /// The IDs whose transaction is open, prepared, or not yet confirmed by other brokers.
     pub(super) fn active(&self) -> impl Iterator<Item = (&Arc<str>, &TxnEntry)> {
         self.ids.active()
     }
@@ -220,7 +221,8 @@ impl Slot {
         self.ids.set_finishing(id, true) == Some(false)
     }
 
-    /// Records a commit that found no open transaction. Returns whether it is the epoch's first.
+    /// Records a commit that found no open transaction. Returns whether `session` is the current
+    /// producer ID and epoch, and this is its first such commit.
     pub(super) fn first_early_commit(&mut self, id: &str, session: Session) -> bool {
         self.ids.first_early_commit(id, session)
     }

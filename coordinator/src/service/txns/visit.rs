@@ -109,6 +109,7 @@ impl Txns {
             }
             Phase::Claim | Phase::Reload | Phase::Rewrite => Some(gap(SlotState::Loading)),
             Phase::Corrupt => Some(gap(SlotState::Damaged)),
+            // The slot was just assigned to this broker, which is about to claim it.
             Phase::Lost if slot.has_urgent_work() => Some(gap(SlotState::Loading)),
             Phase::Lost => Some(gap(SlotState::Elsewhere)),
         }
@@ -214,7 +215,8 @@ impl Txns {
     }
 
     /// Aborts an open transaction for an administrator, as a timeout would. If given, `expected`
-    /// and `txn_seq` must match the current producer session and transaction sequence number.
+    /// must be the current producer ID and epoch (the session), and `txn_seq` the transaction's
+    /// number within its transactional ID.
     ///
     /// # Errors
     /// - [`TxnError::InvalidProducerIdMapping`] or [`TxnError::ProducerFenced`] if the ID is

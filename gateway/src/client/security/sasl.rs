@@ -147,6 +147,7 @@ fn prove(
     // `biws` is the base64 of the header `n,,`, which means no channel binding.
     let client_final = format!("c=biws,r={combined_nonce}");
     let auth_message = format!("{client_first},{challenge},{client_final}");
+    // ClientProof = ClientKey XOR HMAC(StoredKey, AuthMessage).
     let proof = scram.mask(&key, &scram.hash(&key), &auth_message);
     let server_signature = scram.sign(&server_key, &auth_message);
     Ok((

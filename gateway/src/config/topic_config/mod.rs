@@ -192,7 +192,9 @@ fn apply(
     (name, value): (&str, &str),
 ) -> Result<(), String> {
     let result = match key.usage {
+        // The config takes effect: `set` validates it and updates `rules`.
         Use::Rules(set) => set(rules, value.trim()),
+        // The config has no effect, so it is only validated.
         Use::Fixed(_) => ranges::check(key.name, key.config_type, value.trim()),
     };
     result.map_err(|reason| invalid(name, value, &reason))

@@ -154,7 +154,8 @@ impl Rule {
                 .is_none_or(|topic| subject.names_topic(topic))
     }
 
-    /// Counts a matching request, and returns whether the fault fires for it.
+    /// Counts a matching request, and returns whether the fault fires for it. It fires from the
+    /// `nth` match on, at intervals of `every`, with `probability`, and at most `times` in total.
     pub(super) fn count_match(&mut self) -> bool {
         self.match_count += 1;
         let rule = &self.fault.rule;

@@ -97,7 +97,7 @@ impl WriteBuffer {
         Ok(())
     }
 
-    /// Like [`Outgoing::write`], for a TLS stream. Flushes it after the last segment.
+    /// Like [`Self::write`], for a TLS stream. Flushes it after the last segment.
     pub(super) async fn write_tls(
         &mut self,
         stream: &mut (impl AsyncWrite + Unpin),

@@ -65,6 +65,7 @@ impl Reader {
             return Ok(None);
         }
         if !self.pipeline.can_overlap() {
+            // While the exclusive request runs, free the read buffer if it holds few bytes.
             self.frames.pause();
             let may_continue = self.wait(Until::CanOverlap).await;
             self.frames.resume();
@@ -149,6 +150,9 @@ impl Reader {
         let bytes = frame.bytes.len();
         let overlaps = order::overlaps(frame.peek.key, frame.peek.version);
         if !overlaps {
+            // While it waits, the request keeps its share (`admitted`) of the request memory that
+            // all connections use. Charge that to this connection, so that a client that reads its
+            // responses slowly is evicted when others need the memory.
             let held_bytes = HeldBytes::new(bytes, &frame.admitted);
             self.activity.hold(held_bytes);
             let may_continue = self.wait(Until::Idle).await;
@@ -168,11 +172,13 @@ impl Reader {
             received,
             admitted: frame.admitted,
         };
+        // The tower stack decodes the request and runs the first stage of its handler.
         let Ok(stack) = self.stack.ready().await;
         let Ok(ordered) = stack.call(request).await;
         match ordered.answer {
-            // Produce with acks=0 has no response. With `Unsaid`, its write may still fail.
+            // Produce with acks=0 has no response, and this one leaves nothing to wait for.
             Staged::Silent => true,
+            // Also acks=0, but its queued write may still fail, which closes the connection.
             Staged::Unsaid(outcome) => {
                 self.unacknowledged.push(outcome);
                 true
@@ -181,6 +187,8 @@ impl Reader {
                 report_close(&self.context, &self.shared, &reason);
                 false
             }
+            // The response is ready (`Now`) or follows. `Later` keeps its request memory until the
+            // response is written. `Parked`, for long waits such as a long poll, has released it.
             Staged::Now(_) | Staged::Later(_) | Staged::Parked(_) => {
                 let held_bytes = HeldBytes::new(bytes, &ordered.admitted);
                 let is_pending = !matches!(ordered.answer, Staged::Now(_));
@@ -188,6 +196,7 @@ impl Reader {
                 self.activity
                     .pending_responses
                     .fetch_add(1, Ordering::Relaxed);
+                // The writer removes this charge once it has sent the response.
                 self.activity.hold(held_bytes);
                 self.outcomes
                     .send(QueuedRequest {

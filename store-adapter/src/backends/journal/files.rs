@@ -349,7 +349,7 @@ impl JournalFiles {
         Ok(Arc::clone(&self.open_file(id).await?.file))
     }
 
-    /// A handle for reading, with its record of recently verified frames.
+    /// A handle for reading, which remembers the entries (frames) with recently verified checksums.
     pub(crate) async fn open_file(&self, id: FileId) -> Result<Arc<OpenFile>, VolumeError> {
         let version = match self.cached_handle(id) {
             Ok(handle) => return Ok(handle),
@@ -481,6 +481,7 @@ pub(crate) async fn read_footer(
 
 /// Builds the index of a file by scanning its data up to `len`.
 async fn scan_index(file: &dyn VolumeFile, id: FileId, len: u64) -> Result<FileIndex, VolumeError> {
+    // The seed is the file's initial CRC value. `true`: the data ends exactly at `len`.
     let mut scanner = Scanner::new(file, id.seed(), len, true);
     let mut index = FileIndex::default();
     while let Step::Commit(commit) = scanner.next().await? {

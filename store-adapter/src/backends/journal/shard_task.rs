@@ -21,6 +21,7 @@ pub(super) async fn run_shard(
     owner_epoch: OwnerEpoch,
     reply: Reply<ShardInfo>,
 ) {
+    // On a small disk, use smaller journal files, so that a rewrite fits in the reserved space.
     deps.fit_files_to_volume().await;
     // After a failed write, a file's committed length may be known only to this process.
     let committed_lens = deps.committed_lens.lock().clone();

@@ -252,6 +252,7 @@ impl<'a> Plan<'a> {
         if metadata.epoch != Some(replace.epoch) {
             return Err(StoreError::Fenced);
         }
+        // Fails if the log was deleted, or trimmed past `from`, since the rows were read.
         log.bounds_for(from)?;
         let parts = log.parts(from, |_, next| next.base <= last);
         let mut part = parts

@@ -122,6 +122,7 @@ impl ClassicGroup {
                 .set(key, ctx.now.mono_ms, join.session_timeout_ms);
             let reply = reject(GroupError::MemberIdRequired, id.as_str());
             self.pending.insert(id);
+            // Issued but unused IDs are limited; drop the oldest beyond the limit.
             while let Some(oldest) = self.pending.evict() {
                 self.timers.cancel(TimerKey::Session(oldest));
             }
@@ -174,6 +175,7 @@ impl ClassicGroup {
             self.protocol_type = Some(Arc::clone(&join.protocol_type));
         }
         if self.state == ClassicState::PreparingRebalance {
+            // Extends the initial rebalance delay, if it is running.
             self.new_member_added = true;
         }
         self.pending.remove(&id);
@@ -249,6 +251,7 @@ impl ClassicGroup {
             let elected = self.members.elect_protocol(self.leader.as_ref());
             if self.protocol_name == elected {
                 self.restart_session(new.as_str(), ctx.now);
+                // Update the generation to be persisted, so that it has the new member ID.
                 self.record_completed();
                 return Outcome::Now(Ok(self.static_rejoin_response(join, new, old_leader)));
             }

@@ -14,6 +14,7 @@ impl ConsumerGroup {
     /// and the assignment interval has passed.
     pub(super) fn update_targets(&mut self, ctx: &mut CallContext<'_>) {
         let is_current = |group: &Self| group.roster.epoch == group.roster.assignment_epoch;
+        // The version of the cluster's topic metadata. While it is unchanged, skip the refresh.
         let revision = Some(ctx.topics.revision());
         if is_current(self) && self.revision != revision && self.refresh_topics(ctx) {
             self.bump_epoch("the subscribed topics changed", ctx);

@@ -54,6 +54,7 @@ pub enum Retention<'a> {
     Changing,
 }
 
+// An `OffsetBook` holds one group's offsets. Its `working` table includes unwritten changes.
 impl OffsetBook {
     /// The partitions whose offsets have expired, counting changes that are not written yet.
     pub fn expired(

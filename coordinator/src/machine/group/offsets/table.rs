@@ -38,7 +38,7 @@ pub struct StagedOffset {
     pub leader_epoch: Option<i32>,
     /// The client's metadata.
     pub metadata: Arc<str>,
-    /// Number of its commit within the group.
+    /// Its commit number within the group. It never replaces an offset with a later number.
     pub seq: u64,
 }
 
@@ -114,7 +114,7 @@ pub struct OffsetTable {
     pub(super) empty_since_ms: Option<i64>,
     /// The last completed generation. It has a size limit of its own, and is not in `bytes`.
     pub(crate) generation: Option<Arc<Generation>>,
-    /// The state of a consumer group, instead of `generation`. It is not in `bytes` either.
+    /// The epochs and members of a KIP-848 group, instead of `generation`. Not in `bytes` either.
     pub(crate) roster: Option<Arc<Roster>>,
     /// The group was deleted, and all other fields are empty.
     pub(super) deleted: bool,

@@ -119,6 +119,7 @@ impl FenceFiles for VolumeFenceFiles {
         Box::pin(async move {
             let path = self.own_path();
             let replaced = self.files.replace(&self.claim, &path, file).await;
+            // Remember a failure for reporting, until this file is written successfully.
             self.files.record_write(&path, &replaced);
             replaced.map_err(fence_error)
         })

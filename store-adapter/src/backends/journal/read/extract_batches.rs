@@ -70,6 +70,7 @@ impl ReadState {
     /// Whether the index alone shows that `extent` is a single batch that exceeds the byte limit.
     pub(crate) fn is_too_large(&self, extent: &Extent) -> bool {
         let batch = extent.span.saturating_sub(FRAME_HEADER_BYTES);
+        // Only an extent with a single frame can be longer than `SPAN_MAX` bytes.
         u64::from(extent.span) > SPAN_MAX && self.exceeds_limit(batch as usize)
     }
 
@@ -147,6 +148,7 @@ fn batch_len(extent: &Extent) -> usize {
 /// Searches the frames of one buffer, which was read from `position` in the file.
 pub(crate) struct Extractor<'a> {
     log: LogId,
+    /// The file's initial CRC value, which keeps stale bytes of another file from validating.
     seed: Seed,
     position: u64,
     bytes: &'a Bytes,

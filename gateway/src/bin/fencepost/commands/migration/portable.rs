@@ -58,6 +58,7 @@ pub(super) fn value<'a>(source: &'a ConfigMap, key: &str) -> Option<&'a str> {
 pub(super) fn portable(source: &ConfigMap) -> PortableConfigs {
     let mut result = PortableConfigs::default();
     let should_copy = |key: &&str| {
+        // `Use::Rules` marks the configs that Fencepost applies; it only stores the others.
         let has_effect = keys::find(key).is_some_and(|it| matches!(it.usage, keys::Use::Rules(_)));
         let is_set = source[*key].source == Source::Topic;
         let is_derived = *key == LEGACY_TIMESTAMP_LIMIT || TIMESTAMP_LIMITS.contains(key);

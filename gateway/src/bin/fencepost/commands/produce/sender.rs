@@ -50,6 +50,7 @@ pub(crate) struct SendError {
 #[derive(Debug)]
 pub(crate) struct Sender {
     topic: String,
+    /// The producer ID and epoch, and the transaction, if any.
     pub(crate) session: Session,
     leaders: Leaders,
     sequences: BTreeMap<i32, Sequence>,

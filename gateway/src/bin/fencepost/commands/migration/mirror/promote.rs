@@ -38,6 +38,7 @@ impl Run<'_> {
                 .iter()
                 .map(|it| format!("topic {it} was just created")),
         );
+        // Each group's committed offsets. `true` is OffsetFetch's `require_stable`.
         let groups = self
             .arguments
             .selection
@@ -63,6 +64,7 @@ impl Run<'_> {
         let advice = "nothing was promoted, because those groups would resume at other records; \
                       correct their offsets, or leave them out with --groups";
         let mut reasons = self.commit_offsets(&groups).await?;
+        // An offset that was copied and then deleted on the source also blocks the cut-over.
         reasons.extend(self.target_only_offsets(&groups).await?);
         fail_if_any(reasons, advice)?;
         self.make_writable().await?;
