@@ -107,6 +107,7 @@ impl Gauges {
         // Slots (partitions of coordinator state) and shards (sets of topic partitions) are
         // unavailable until they move off a dead broker.
         let orphans = dead.map(|it| it.txn_slots.len() + it.group_slots.len() + it.shards.len());
+        // A slot is "elsewhere" if another broker owns it.
         let unready = stats
             .missing_slots
             .iter()
@@ -126,6 +127,8 @@ impl Gauges {
         let timeout = app.gateway.data().setting("transaction.max.timeout.ms");
         let timeout: i64 = timeout.and_then(|it| it.parse().ok()).unwrap_or(0);
         let is_late = |since| age(since, now_ms) > timeout.saturating_add(LATE_PADDING_MS);
+        // `held_since_ms` is when the oldest open transaction first wrote. Mirror topics are
+        // skipped, because their transactions belong to the cluster that they are copied from.
         let late = local.0.iter().flat_map(|(topic, partitions)| {
             let late = partitions
                 .iter()
@@ -299,6 +302,7 @@ pub(crate) async fn metrics(
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     /// Below the default scrape timeout of Prometheus.
     const GAUGES_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
+    // Reject any query parameter.
     Params::read(&uri, &[])?;
     // A broker that is too busy for the gauges still reports its counters.
     let mut text = tokio::select! {

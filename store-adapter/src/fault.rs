@@ -32,7 +32,7 @@ pub enum Fault {
     OffsetsNotRead,
     /// A partition does not replay its log when it is opened.
     WindowNotReplayed,
-    /// A new producer session bumps the epoch without aborting the open transaction.
+    /// InitProducerId bumps the epoch without aborting the open transaction.
     RejoinWithoutAbort,
     /// The first batch of a transaction on a partition is not verified.
     NotVerified,
@@ -46,7 +46,7 @@ pub enum Fault {
     JoinedNotWhole,
     /// Staged transactional offsets are not written to their group's file.
     StagedInMemory,
-    /// A fence rejects the marker that ends the fenced session's open transaction.
+    /// Fencing a producer epoch also rejects the marker that ends its open transaction.
     FenceJudgesMarkers,
     /// A marker for another broker counts as written if the file that requests it is missing.
     OwedDropped,

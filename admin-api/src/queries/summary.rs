@@ -41,6 +41,7 @@ impl TxnStats {
     }
 
     fn add(&mut self, id: &Arc<str>, entry: &TxnEntry, now_ms: i64) {
+        // A transaction is reported as Prepare* while other brokers have its markers pending.
         let (state, updated_ms) = (reported_state(entry), entry.last_update_ms);
         for (count, other) in self.counts.iter_mut().zip(TxnState::ALL) {
             *count += usize::from(other == state);

@@ -73,6 +73,7 @@ async fn add_users(broker: &Arc<Broker>, config: &Config) -> Result<(), StartErr
     let request = AlterUserScramCredentialsRequest::default().with_upsertions(users);
     let request = ApiRequest::AlterUserScramCredentials(Box::new(request));
     let context = RequestContext::internal(None, 0, broker.env().clock.monotonic());
+    // Send a version 0 request to this broker's own handler. `Later` holds the pending response.
     if let Staged::Later(response) = broker.call(&context, request).await
         && let ApiResponse::AlterUserScramCredentials(response) = response.await
     {

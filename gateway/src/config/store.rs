@@ -127,11 +127,14 @@ pub(super) fn parse(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigE
         url_dir.to_owned()
     };
     let kind = match (scheme, path, option) {
+        // The default: journal files, with only their index in sled. `Kv` keeps records in sled.
         ("sled", _, ("", "") | ("layout", "journal")) => StoreKind::Sled,
         ("sled", _, ("layout", "kv")) => StoreKind::Kv {
             root: data_dir.clone(),
         },
         ("memory", "", ("", "")) => StoreKind::Memory,
+        // An in-memory store with the weakest behavior that `LogStore` allows. With `uncertain=N`,
+        // every Nth group commit has an unknown outcome.
         ("strict", "", ("", "")) => StoreKind::Strict { uncertain_every: 0 },
         ("strict", "", ("uncertain", every)) => StoreKind::Strict {
             uncertain_every: every.parse().map_err(|_| invalid())?,

@@ -28,6 +28,7 @@ async fn alter_resource(
     validate_only: bool,
 ) -> Result<(), Rejection> {
     let entries = resource.configs.iter();
+    // The configs of a mirror topic (a copy from another cluster) need an extra permission.
     mirror::authorize_configs(broker, context, entries.clone().map(|entry| &entry.name))?;
     config_resource::check_entries(entries.map(|entry| (&entry.name, entry.value.is_some())))?;
     let configs = resource.configs.iter().filter_map(|entry| {

@@ -246,6 +246,7 @@ fn group_config(
     name: &'static str,
     group_value: Option<&String>,
 ) -> Option<ConfigInfo> {
+    // The first of these broker keys supplies the default; the others bound the value.
     let [default, ..] = groups::broker_keys(name);
     let mut info = broker_config(broker, name, keys::find(&default)?);
     let group_value = group_value.map(|value| (name.into(), value.clone(), Source::Group));

@@ -197,6 +197,7 @@ async fn as_controller(
     let response = match super::handle(broker, context, request).await {
         Staged::Now(response) => response,
         Staged::Later(response) => response.await,
+        // The other variants produce no response, or are for long waits such as Fetch.
         _ => return None,
     };
     if broker.assignment_version() != before.0 || link.node().security().differs(&before.1) {

@@ -73,6 +73,7 @@ where
             Admission::Close(reason) => {
                 let principal = session.lock().principal().cloned().unwrap_or_default();
                 let user = principal.strip_prefix("User:").unwrap_or_default();
+                // "other" stands in for the mechanism's name.
                 security.report_failure(connection.peer, ("other", user), reason);
                 Err(CloseReason::Over)
             }
@@ -96,7 +97,8 @@ fn exchange(
         _ => return Err(CloseReason::Internal),
     };
     let staged = if session.has_failed() {
-        // Delaying the failure slows down password guessing.
+        // Delaying the failure slows down password guessing. `Parked` releases the request's share
+        // of the memory budget during the delay.
         let delay = security.clock.sleep(security.config.failure_delay);
         Staged::Parked(Box::pin(async move {
             delay.await;

@@ -293,6 +293,7 @@ fn open(
         local: stream.local_addr().ok(),
         listener,
         software: OnceLock::new(),
+        // Locks that order requests for the same transactional ID, producer or group.
         turns: Turns::of(permit.activity.close_token()),
     });
     let (server, stack) = (Arc::clone(shared), stack.clone());

@@ -89,6 +89,7 @@ async fn apply(entry: Entry) {
             if partition.state.lock().generation == generation {
                 Ok(original)
             } else {
+                // A write has failed since, so the original may not be in the log.
                 Err(AppendError::Uncertain)
             }
         }
@@ -126,6 +127,7 @@ impl Partition {
         }
         if let Err(error) = outcome {
             state.generation += 1;
+            // Drop the queued batches from the producer state, and note them as unwritten.
             state.producers.fail_tail(self.deps.env.clock.wall_ms());
             state.status = Status::Recovering;
             drop(state);
@@ -134,8 +136,10 @@ impl Partition {
         }
         state.producers.commit_through(batch.last_offset);
         if let Some(txn_write) = batch.txn_write {
+            // Note when the transaction first wrote or got its marker, for the admin API.
             state.record_txn_write(txn_write, batch.base_offset);
         }
+        // These bytes count towards the next producer state snapshot.
         state.unsaved_bytes.add(batch.bytes);
         let high_watermark = batch.last_offset + 1;
         let last_stable = state.producers.last_stable_offset(high_watermark);

@@ -33,6 +33,7 @@ pub(crate) async fn list(request: PageRequest) -> Response {
                 td.num { (held_back(summary.held_back)) }
             }
         });
+        // `#` marks a column of numbers.
         let headings = ["Topic", "#Partitions", "#Offsets", "#Held back"];
         let body = html! {
             (heading("Topics", "Offset counts include transaction markers and aborted records."))

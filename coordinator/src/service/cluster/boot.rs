@@ -71,9 +71,11 @@ pub(super) async fn boot(
         });
     }
     let claim = Arc::new(owned_files.claim_next(Area::Broker(id), id, None).await?);
+    // The heartbeat counter continues from that of this broker's earlier processes.
     let heartbeat = registration::register(&files, &claim, &context, scan.counter).await?;
     if context.shared_membership().is_some() {
-        // Of two brokers that start together, at least one sees the other here.
+        // Other brokers may share the volume. Of two that start together, at least one sees the
+        // other here.
         for (other, found) in registration::read_all(&files).await? {
             if other != id {
                 liveness::observe(&mut scan.others, other, found.ok(), Duration::ZERO);
@@ -132,6 +134,7 @@ async fn lead_or_join(
         let claiming =
             (shared.owned_files).claim_next(Area::Controller, owner.broker, Some(owner.instance));
         match async { node.become_controller(claiming.await?).await }.await {
+            // A broker that started concurrently became the controller, so join it.
             Err(StartError::TakenOver) if shared.context.shared_membership().is_some() => {
                 shared.state.set_controller(false);
             }

@@ -33,7 +33,7 @@ pub struct QueuedMarkers {
     pub pid: ProducerId,
     /// The epoch of its records.
     pub epoch: ProducerEpoch,
-    /// The transaction's sequence number if the entry is done; `None` while it is pending.
+    /// Once the entry is done, the transaction's number within its transactional ID; else `None`.
     pub done: Option<u64>,
     /// The parsed entry, or why it cannot be read.
     pub content: Result<MarkerQueueFile, String>,

@@ -91,6 +91,7 @@ impl ControllerRole {
     /// The member that holds the controller role, unless its process is known to be gone.
     pub(super) fn holding_member<'a>(&self, members: &'a [Member]) -> Option<&'a Member> {
         let holder = self.holder?;
+        // A higher instance number means that the broker has restarted since it took the role.
         members.iter().find(|member| {
             member.id == holder.broker
                 && member.instance <= holder.instance
@@ -136,6 +137,7 @@ impl Election {
         } else {
             Duration::ZERO
         };
+        // A controller's owner epoch stores its claim number in `instance`.
         let holder_claim = role.holder.map_or(0, |holder| holder.epoch.instance);
         let highest = holder_claim.max(role.highest_claim).max(self.last_claim);
         let candidates = members

@@ -78,6 +78,7 @@ pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> Assignm
         group_slots: slots(old.map(|old| &old.group_slots), inputs.group_slots),
         brokers,
         shards,
+        // Preserve the JSON fields that this version does not recognize.
         extra: old.map(|old| old.extra.clone()).unwrap_or_default(),
     }
 }
@@ -118,6 +119,7 @@ fn brokers(old: &[BrokerEntry], inputs: &Inputs<'_>, timestamp: &str) -> Vec<Bro
             listeners: member.listeners.clone(),
             extra: old.map(|old| old.extra).unwrap_or_default(),
         };
+        // Record which process is admitted. The instance number increases with each restart.
         entry.set_instance(inputs.is_shared.then_some(member.instance));
         brokers.insert(member.id, entry);
     }

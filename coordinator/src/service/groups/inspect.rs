@@ -36,12 +36,16 @@ impl Groups {
         }
         let now = self.now();
         let mut groups = Vec::new();
+        // A cell holds one group's state. It is "missing" if it has no members, offsets or
+        // generation.
         for cell in self.cells() {
             let mut state = cell.lock();
             if !state.offsets.check_read_attempted()? || state.is_missing() {
                 continue;
             }
+            // Stop waiting for the previous coordinator's members if their deadline has passed.
             state.expire_rejoin_wait(now);
+            // Only a KIP-848 group has a roster: its stored members and assignments.
             let (group_type, state_name) = match state.durable_roster() {
                 Some(roster) => (GroupType::Consumer, roster.state()),
                 // Its first write is in flight.
@@ -59,6 +63,8 @@ impl Groups {
     }
 
     /// When a transaction added offsets to this group and when it ended, if this broker saw it.
+    /// `txn_seq` is its number within its transactional ID, and `is_active` means that its
+    /// coordinator has not completed it.
     pub fn trace(&self, group: &str, pid: i64, txn_seq: u64, is_active: bool) -> Option<Trace> {
         let cell = self.cell(group)?;
         cell.lock().traces.get(ProducerId(pid), txn_seq, is_active)
@@ -72,6 +78,7 @@ impl Offsets {
     /// # Errors
     /// As [`Offsets::fetch`].
     pub fn table(&self, group: &str) -> Result<Option<Arc<OffsetTable>>, GroupError> {
+        // `false`: do not create the group.
         let table = self.with_cell(group, false, |state, _| {
             state.offsets.check_ready()?;
             if state.is_missing() {

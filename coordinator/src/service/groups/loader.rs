@@ -103,6 +103,7 @@ impl Loader {
             loading.remove(slot);
         }
         let slots = &self.groups.shared.slots;
+        // File I/O that began under an old claim must end before a slot is claimed again.
         slots.drain_io().await;
         for (slot, epoch) in next
             .iter()
@@ -190,6 +191,7 @@ impl Loader {
         for group in groups {
             let group = match group {
                 FoundGroup::Named(group) => group,
+                // The file name is a hash, so the group ID must be read from the file.
                 FoundGroup::Hashed { name, .. } => match self.files.identify(slot, &name).await {
                     Ok(Some(group)) => group,
                     Ok(None) => continue,

@@ -114,6 +114,7 @@ impl Ids {
     }
 
     /// Notes a commit that found no transaction. Returns whether it is the current epoch's first.
+    /// `session` is the request's producer ID and epoch.
     pub(super) fn first_early_commit(&mut self, id: &str, session: Session) -> bool {
         self.by_id.get_mut(id).is_some_and(|record| {
             let state = &mut record.state;
@@ -171,6 +172,7 @@ impl Ids {
         for (id, field) in fields {
             let to = Bound::Excluded(&**id);
             let unchanged = self.by_id.range::<str, _>((from, to));
+            // Copy the old bytes up to this ID, then replace its field.
             edit.keep(unchanged.map(|(_, record)| record.len()).sum());
             edit.skip(self.by_id.get(id).map_or(0, IdRecord::len));
             edit.add(field);

@@ -1,4 +1,5 @@
-//! The broker configs for log compaction. Each row has a name, type, default and description.
+//! The broker configs for log compaction. `used` declares a key that takes effect, with its name,
+//! type, default and description.
 
 use super::{Key, Kind, MILLIS, used};
 

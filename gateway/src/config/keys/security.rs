@@ -8,6 +8,7 @@ const INT: Kind = Kind::Int {
     max: i32::MAX as i64,
 };
 
+/// `used` declares a key that takes effect, with its name, type, default and description.
 pub(super) const KEYS: &[Key] = &[
     used(
         "ssl.keystore.location",

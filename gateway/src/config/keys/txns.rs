@@ -1,4 +1,5 @@
-//! The broker configs for transactions. Each row has a name, type, default and description.
+//! The broker configs for transactions. `used` declares a key that takes effect, with its name,
+//! type, default and description.
 
 use super::{COUNT, Key, Kind, MILLIS, used};
 

@@ -97,6 +97,7 @@ macro_rules! keys {
     };
 }
 
+// Columns: name, type, default, the broker config that supplies the default, usage, description.
 keys! {
     "cleanup.policy" List "delete" Some("log.cleanup.policy"), Use::Rules(setters::cleanup_policy),
         "How old records are removed. delete removes old segments by age and size; compact keeps \

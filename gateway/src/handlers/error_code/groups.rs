@@ -38,6 +38,7 @@ pub(crate) fn consumer(error: &ConsumerError) -> ResponseError {
         ConsumerError::UnreleasedInstanceId => ResponseError::UnreleasedInstanceId,
         ConsumerError::CommitWithoutEpoch => ResponseError::UnsupportedVersion,
         ConsumerError::Full(_) => ResponseError::GroupMaxSizeReached,
+        // The group ID belongs to a group of the classic protocol.
         ConsumerError::Classic(_) => ResponseError::GroupIdNotFound,
         _ => ResponseError::UnknownServerError,
     }

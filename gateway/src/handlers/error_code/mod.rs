@@ -37,11 +37,13 @@ pub fn append(error: &AppendError, version: i16) -> ResponseError {
         AppendError::StaleEpoch => ResponseError::InvalidProducerEpoch,
         AppendError::InvalidTxnState => ResponseError::InvalidTxnState,
         AppendError::InvalidRecord => ResponseError::InvalidRecord,
+        // The batch is not yet verified with its transaction coordinator. Clients retry this code.
         AppendError::Unverified => ResponseError::NotEnoughReplicas,
         // Only markers fail this way.
         AppendError::CoordinatorFenced => ResponseError::TransactionCoordinatorFenced,
         AppendError::NotLeader => ResponseError::NotLeaderOrFollower,
-        // `Settling` means that the partition is recovering from a failed write.
+        // `Settling`: the partition is recovering from a failed write. `Uncertain`: the batch may
+        // have been appended.
         AppendError::Settling | AppendError::Uncertain | AppendError::TimedOut => {
             ResponseError::RequestTimedOut
         }

@@ -38,6 +38,8 @@ impl PendingAppend {
                     .compression
                     .filter(|to| to.codec != batch.codec());
                 let decompress = batch.is_compressed() && rules.must_decompress();
+                // `duplicates` holds the partitions that the request lists twice, which are
+                // rejected.
                 if !(decompress || recompress.is_some()) || self.duplicates.contains(&(t, p)) {
                     continue;
                 }

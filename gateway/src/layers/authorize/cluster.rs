@@ -9,6 +9,7 @@ use super::ruling::{Check, Ruling};
 use crate::handlers::shared::failed::failed;
 use crate::protocol::api::ApiRequest;
 
+/// Removes denied resources from the request, and adds an error entry for each to the response.
 pub(super) fn describe_configs(c: &Check<'_>, request: &mut kp::DescribeConfigsRequest) -> Ruling {
     authorize_each!(
         request.resources,

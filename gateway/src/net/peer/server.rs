@@ -79,6 +79,7 @@ pub(crate) async fn serve(
 }
 
 impl Server {
+    /// Sets up TLS if the peer starts it. Both sides then prove that they know the cluster secret.
     async fn authenticate(&self, socket: TcpStream) -> io::Result<impl Stream> {
         socket.set_nodelay(true)?;
         let (mut identity, mut first_byte) = (Identity::of(&self.node)?, [0]);
@@ -87,6 +88,7 @@ impl Server {
         let mut stream = match (first_byte, tls) {
             ([TLS_HANDSHAKE], Some(tls)) => {
                 let stream = tls.acceptor().accept(socket).await?;
+                // Tie the proofs to this TLS connection, so that they cannot be relayed.
                 identity.bind(stream.get_ref().1)?;
                 Either::Right(stream)
             }

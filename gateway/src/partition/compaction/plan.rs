@@ -138,6 +138,7 @@ impl Planner {
             .sealed_bytes
             .saturating_add(if seal { active_bytes } else { 0 });
         let all = u128::from(dirty.saturating_add(clean_bytes));
+        // `min_dirty_ratio` is a fixed-point number, in which `RATIO_ONE` is 1.0.
         let ratio_exceeded =
             u128::from(dirty) * u128::from(RATIO_ONE) > all * u128::from(rules.min_dirty_ratio);
         let upto = self.end;

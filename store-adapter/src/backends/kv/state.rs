@@ -43,7 +43,7 @@ pub(crate) struct Replace {
     pub(super) epoch: LeaderEpoch,
     /// The log's creation sequence number.
     pub(super) creation_seq: u64,
-    /// The value of [`super::shard::Log::compaction_seq`] when the batches were read.
+    /// The log's compaction counter when the batches were read, to detect a concurrent compaction.
     pub(super) compaction_seq: u64,
     /// Last offset of the first batch that was read.
     pub(super) first_batch_last: i64,
@@ -182,7 +182,7 @@ impl<'a> CommitPlan<'a> {
                 Ok(()) => self.replies.push(PendingReply::Done(reply)),
                 Err(error) => respond(reply, Err(error)),
             },
-            // These need no change to the database in the kv layout.
+            // Closing needs no change to the database, and the others apply only to journal files.
             Command::Close(reply)
             | Command::Roll(reply)
             | Command::RetainFile(_, reply)

@@ -136,6 +136,7 @@ fn tls(
             .ok_or("sslrootcert is a PEM file of certificates")
     };
     let trusted = roots.as_deref().map(parse).transpose()?;
+    // `None` loads the system's CAs, which are needed only if the chain is verified.
     let mut verifier = Verifier::new(trusted.or((!checks_chain).then(Vec::new)));
     (verifier.checks_chain, verifier.checks_name) = (checks_chain, mode == "verify-full");
     let provider = Arc::new(crate::tls::provider());

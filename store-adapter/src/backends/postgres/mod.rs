@@ -36,7 +36,7 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// See [`crate::server::Server::store`].
+    /// Does not connect yet. With `must_exist`, `attach` fails instead of creating a missing store.
     pub fn new(config: PostgresConfig, must_exist: bool) -> Result<Self, StoreError> {
         let pool = Arc::new(Pool::new(config));
         Ok(Self { must_exist, pool })
@@ -130,6 +130,7 @@ impl Engine for Postgres {
         let work = async move |session: &mut Session| {
             attach::attach(session, &config, &cluster_id, must_exist).await
         };
+        // Only brokers attach. Read-only tools call `inspect`, and may use a standby.
         self.pool.connector.is_broker.store(true, Ordering::SeqCst);
         let attached = Box::pin(self.pool.with_session(Purpose::Write, work));
         Box::pin(self.pool.start().and_then(|()| attached))

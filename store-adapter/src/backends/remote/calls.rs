@@ -27,7 +27,7 @@ pub(super) fn no_response() -> StoreError {
     StoreError::Unavailable("the store's server does not respond".to_owned())
 }
 
-/// The total batch size. A row's `piece` holds its offsets and size.
+/// The total batch size. A row is one stored batch, and its `piece` holds its offsets and size.
 fn bytes<'a>(rows: impl IntoIterator<Item = &'a Row>) -> u64 {
     rows.into_iter().map(|row| row.piece.bytes).sum()
 }
@@ -138,6 +138,7 @@ impl Core {
         }
     }
 
+    /// Prepares the store for cluster `id`. Fails if it belongs to another cluster.
     pub(super) async fn attach(&self, id: String) -> Result<(), StoreError> {
         let attach = || {
             let id = id.clone();
@@ -198,6 +199,7 @@ impl Core {
         .await
     }
 
+    /// Like `fetch`, but without the bytes of the batches.
     pub(super) async fn locate(&self, span: RowSpan) -> Result<Vec<BatchRange>, StoreError> {
         let _permit = self.read_permits.acquire().await;
         self.call_idempotent(("locate", |_: &_| 0), |engine| async move {

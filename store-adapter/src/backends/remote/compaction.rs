@@ -55,7 +55,7 @@ fn filter_rows(
 }
 
 impl Core {
-    /// See [`crate::store::LogStore::rewrite`]. Compaction stops at a corrupt batch.
+    /// Compacts a log below `rewrite.upto`, at a throttled rate. Stops at a corrupt batch.
     pub(super) async fn rewrite(&self, rewrite: &Rewrite) -> Result<RewriteReport, StoreError> {
         let log = self.log(rewrite.log)?;
         if log.metadata().epoch != Some(rewrite.epoch) {

@@ -1,6 +1,7 @@
 //! Reads a log that is stored on a server: from the cache of recent batches, or else through the
-//! server's engine. Each batch is a [`Row`], whose `piece` is its offset range. A sparse in-memory
-//! index of *parts*, each a range of consecutive rows, bounds every query.
+//! server's engine. Each batch is a [`Row`], whose `piece` is its offset range and whose key is its
+//! last offset. A query selects a *span* of keys. A sparse in-memory index of *parts*, each a range
+//! of consecutive rows, bounds every span.
 
 use super::log::Log;
 use super::{Core, Row, RowSpan};
@@ -19,6 +20,7 @@ fn check_contiguous(
     from: i64,
     ranges: impl Iterator<Item = BatchRange>,
 ) -> Result<(), StoreError> {
+    // Fails with `OutOfRange` if the log no longer contains `from`.
     log.bounds_for(from)?;
     let mut next = from;
     let covers = |it: BatchRange| it.base <= std::mem::replace(&mut next, it.last + 1);

@@ -88,6 +88,7 @@ fn failed_commits(core: &Core) -> u64 {
     totals.get("commit").map_or(0, |it| it.failures)
 }
 
+/// The batches that a commit writes, one per row.
 fn rows(commit: &GroupCommit) -> impl Iterator<Item = &Row> {
     commit.changes.iter().flat_map(|it| &it.rows)
 }

@@ -29,8 +29,9 @@ pub(super) struct Identity {
     pub(super) cluster_id: String,
 }
 
-/// Identifies an object of a shard. A claim or group commit has its sequence number and 0. A
-/// segment or checkpoint has the sequence number at which it was begun, and a counter from 1.
+/// Identifies an object of a shard. Claims and group commits are numbered in one sequence, and each
+/// has its number and 0. A segment or checkpoint has the number at which it was begun, and a
+/// counter from 1.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

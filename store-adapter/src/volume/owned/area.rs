@@ -34,7 +34,8 @@ pub enum Area {
     GroupSlot(u32),
     /// One journal directory and the snapshots and manifests of its partitions.
     Shard(ShardId),
-    /// A broker's own files. The owner epoch is the broker's instance number.
+    /// A broker's own files. The owner epoch is the broker's instance number, which increases each
+    /// time that broker ID starts.
     Broker(BrokerId),
     /// The controller's files. The owner epoch is a single increasing number.
     Controller,

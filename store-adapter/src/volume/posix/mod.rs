@@ -34,6 +34,7 @@ pub struct PosixVolume {
     /// Whether replaced files are overwritten by later writes, which is faster than creating files.
     #[cfg(target_os = "linux")]
     reuses_files: bool,
+    /// On NFS, the directory handles through which paths are resolved.
     #[cfg(target_os = "linux")]
     nfs: Option<nfs::Directories>,
 }
@@ -284,6 +285,7 @@ impl Volume for PosixVolume {
         })
     }
 
+    /// Renames, and returns whether the replaced file was kept under the name `from` for reuse.
     #[cfg(target_os = "linux")]
     fn swap<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, bool> {
         blocking(move || {
@@ -296,6 +298,7 @@ impl Volume for PosixVolume {
         })
     }
 
+    /// Opens a file that `swap` kept, to overwrite it. `None` if it is open or linked elsewhere.
     #[cfg(target_os = "linux")]
     fn recycle<'a>(
         &'a self,

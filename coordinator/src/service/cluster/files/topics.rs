@@ -71,7 +71,8 @@ impl TopicFiles {
         Self { files, claim, dirs }
     }
 
-    /// The name of a topic's directory.
+    /// The name of a topic's directory: the topic's name, with a suffix such as `+1` if another
+    /// directory's name differs only in case.
     fn dir(&self, topic: &str) -> String {
         self.dirs.suffixed().dir(topic).to_owned()
     }
@@ -143,6 +144,7 @@ impl TopicFiles {
             };
             let age_ms = now_ms.saturating_sub(tombstone.deleted_ms);
             if age_ms > TOMBSTONE_RETENTION_MS && self.is_tombstone_redundant(&tombstone).await? {
+                // No fencing is needed, because a tombstone's file name is never reused.
                 self.claim.remove_unfenced(&path).await?;
             }
         }

@@ -46,6 +46,7 @@ impl VolumeSlotFiles {
         self.claims.lock().get(&slot).cloned()
     }
 
+    /// Fails with `Stale`, as for a fenced owner, unless this broker has claimed the slot.
     fn require_claim(&self, slot: u32) -> Result<Arc<Claim>, SlotFileError> {
         self.claim_of(slot).ok_or(SlotFileError::Stale)
     }
@@ -119,6 +120,7 @@ impl SlotFiles for VolumeSlotFiles {
         Box::pin(async move {
             let claim = self.require_claim(slot)?;
             let path = StateFile::TxnSlot(slot).path();
+            // A faster `replace`, which overwrites a spare temp file where the file system allows.
             let replaced = claim.replace_reusing(&path, text.bytes().clone()).await;
             self.files.record_write(&path, &replaced);
             replaced.map_err(file_error)

@@ -185,6 +185,7 @@ impl Doctor {
         check_metadata(&metadata, findings);
         self.check_brokers(&metadata, findings).await;
         check_topics(&metadata, findings);
+        // Load only the cluster ID and brokers: no topics, and no auto-creation.
         let cluster = Cluster::load(&mut client, Some(&[]), false).await?;
         self.check_bootstrap_list(&cluster, findings).await;
         Ok(cluster)

@@ -1,5 +1,5 @@
 //! Wire layouts of the group requests, against which frames are validated before decoding. All
-//! numbers are API versions.
+//! numbers are API versions. `element_limit` caps the total number of array elements in a request.
 
 use super::{
     BOOLEAN, BYTES, ELEMENT_LIMIT, INT32, Kind, LARGE_ELEMENT_LIMIT, Message, STRING, Struct, UUID,

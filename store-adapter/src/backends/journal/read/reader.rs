@@ -163,6 +163,7 @@ pub(crate) fn try_zero_copy(
             }
         };
         let handle = files.cached_handle(file).ok()?;
+        // If no batch qualifies for zero-copy, give up, unless the next would not fit anyway.
         if !state.push_ranges(log.id, &handle, extents) {
             if !state.is_too_large(extents.first()?) {
                 return None;
@@ -242,7 +243,7 @@ async fn read_from(
     }
     let bytes = read_at(files, (file, &handle), position, len).await?;
     Extractor::new(log.id, file.seed(), position, &bytes).extract(state);
-    // Record the verified frames, so that later reads can send them from the file.
+    // Record which frames (stored batches) passed their CRC, so that later reads can use zero-copy.
     handle.record_verified(state.verified_frames.drain(..));
     let (before, count) = before;
     let new = state.batches.get_mut(count..).unwrap_or_default();

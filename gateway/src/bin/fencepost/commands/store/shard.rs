@@ -81,6 +81,7 @@ impl Shard {
         volume: Option<&Arc<dyn Volume>>,
     ) -> Result<(Vec<Self>, Vec<(ShardId, String)>), Failure> {
         let server = parse_server(url)?;
+        // `true` means that the store must already exist on the server.
         let store = Arc::new(
             server
                 .store(env.clone(), true)

@@ -55,6 +55,7 @@ impl Row for TopicListing {
 
 impl List {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<TopicListing>, Failure> {
+        // All topics, without auto-creation.
         let cluster = Cluster::load(client, None, false).await?;
         let topics = cluster.topics.iter();
         let selected = topics.filter(|(_, topic)| !(self.exclude_internal && topic.is_internal));
@@ -125,6 +126,7 @@ impl Describe {
         let cluster = Cluster::load_checked(client, topic_filter(&self.topics)).await?;
         let topics: Vec<String> = cluster.topics.keys().cloned().collect();
         let mut overrides: BTreeMap<String, BTreeMap<String, Option<String>>> = BTreeMap::new();
+        // `false` omits the configs' documentation.
         for config in configs::list_for_topics(client, &topics, false).await? {
             if config.source == Source::Topic {
                 let of_topic = overrides.entry(config.topic).or_default();

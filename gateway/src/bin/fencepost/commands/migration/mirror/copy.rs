@@ -35,6 +35,7 @@ struct FetchResult {
 pub(super) struct Worker<'a> {
     pub(super) source: ClusterClient,
     pub(super) target: ClusterClient,
+    /// `--skip-deleted`: continue past records that the source deleted before they were copied.
     pub(super) skips_deleted: bool,
     pub(super) progress: &'a Progress,
 }
@@ -136,7 +137,8 @@ impl Worker<'_> {
             .iter_mut()
             .filter(|copy| copy.log.is_none())
             .collect();
-        // An import without records returns the log's start, end and last append time.
+        // `ACKS` is the `acks` value that marks an import. An import without records returns the
+        // log's start, end and last append time.
         let probes = copies
             .iter()
             .map(|it| (it.topic_partition.clone(), PartitionProduceData::default()));
@@ -193,6 +195,7 @@ impl Worker<'_> {
                 Some(Ok(Step::Fetch(offset))) => {
                     offsets.insert(copy.topic_partition.clone(), offset);
                 }
+                // There are no records to copy, but the log start offset must advance.
                 Some(Ok(Step::Trim(import))) => {
                     fetch.imports.insert(copy.topic_partition.clone(), import);
                 }
@@ -231,11 +234,13 @@ impl Worker<'_> {
                 fetch.was_attempt = copy.empty_fetches <= EMPTY_FETCHES_MAX;
             }
             let planned = match self.probe_tail(copy, is_empty).await {
+                // If the last offset is empty too, skip the rest (`--skip-deleted`) or fail.
                 Some(last) => copy.plan_empty_tail(log, &last, self.skips_deleted),
                 None => copy.plan(log, (offsets[&copy.topic_partition], fetched), now_ms),
             };
             match planned {
                 Ok(import) if import.records.is_empty() => {
+                    // The epoch changes when the last copied batch is matched with the source's.
                     fetch.has_advanced |= import.log.verified_epoch != log.verified_epoch;
                     copy.log = Some(import.log);
                 }
@@ -247,8 +252,8 @@ impl Worker<'_> {
         Some(fetch)
     }
 
-    /// Fetches the last offset of a compacted partition that has used up its attempts. If records
-    /// are there, the source is only slow.
+    /// Fetches the last offset of a compacted partition (one with `delete_retention_ms`) that has
+    /// used up its attempts. If records are there, the source is only slow.
     async fn probe_tail(
         &mut self,
         copy: &PartitionCopy,

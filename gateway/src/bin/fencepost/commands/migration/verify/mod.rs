@@ -115,6 +115,7 @@ impl Verify {
         // Read the group offsets before the bounds, so that each is within the compared range.
         let mut groups = GroupComparison::read(self, clusters, &topics).await?;
         let mut pairs = topics::compare(self, clusters, &topics, &mut report).await?;
+        // Have the record comparison translate LEFT's committed offsets to RIGHT's.
         groups.register_offsets(&mut pairs);
         // `--settle` is the time that RIGHT gets to catch up.
         let deadline = clusters.left.client.monotonic() + self.settle;
