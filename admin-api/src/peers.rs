@@ -37,17 +37,21 @@ async fn respond(app: &App, routes: Router, query: &str) -> Option<String> {
         Query::Http(request) => json(Ok(request.serve(routes).await?)),
         Query::Transactions(uri) => json(transactions::local(app, uri.parse().ok()?).await),
         Query::Audit(uri) => json(audit::local(app, &uri.parse().ok()?)),
+        // The transactional IDs of these producers.
         Query::Owners(pids) => json(
             app.run_blocking(move |app| CoordinatorState::local(app, &pids))
                 .await,
         ),
+        // `.0` omits the partitions that this broker cannot read.
         Query::Partitions(partitions, pid) => {
             let states = move |app: &App| detail::local_states(&*app.gateway, partitions, pid).0;
             json(app.run_blocking(states).await)
         }
+        // Offsets are staged from TxnOffsetCommit until their transaction ends.
         Query::Staged(groups, pid) => {
             json(Ok(detail::local_staged_offsets(&*app.gateway, groups, pid)))
         }
+        // The transactions that block consumers.
         Query::Stuck(search) => json(stuck::local(app, search).await),
         Query::Stagers(search) => json(
             app.run_blocking(move |app| stuck::staging_producers(app, &search))
@@ -68,11 +72,13 @@ async fn respond(app: &App, routes: Router, query: &str) -> Option<String> {
             app.run_blocking(move |app| summary::local(app, now_ms))
                 .await,
         ),
+        // When a transaction wrote to its partitions and groups.
         Query::Traces(trace_query) => json(Ok(trace_query.traces(app))),
         Query::Events(cursor, default_from) => {
             json(Ok(events::local_events(app, &cursor, default_from)?))
         }
         Query::Health => json(Ok(health::local(app))),
+        // Runs a periodic task of the transaction coordinator now.
         Query::Run(request) => json(passes::run_local(app, request).await),
     }
 }

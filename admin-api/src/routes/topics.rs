@@ -49,6 +49,8 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, P
     let select = move |app: &App| {
         for name in app.gateway.data().topic_names() {
             if name.contains(&substring) {
+                // The page keeps only the entries that belong on it, sorted by number and then by
+                // name.
                 page.offer(SortKey(0, name.clone()), || name);
             }
         }

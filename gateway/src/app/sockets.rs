@@ -42,7 +42,8 @@ pub(super) fn bind(
 }
 
 /// Binds the first address of an endpoint that can be bound. `key` is the config key to name in
-/// errors. `shares_port` means that another listener has the same port number.
+/// errors. `shares_port` means that another listener has the same port number, so `[::]` must bind
+/// only IPv6.
 pub(super) fn bind_endpoint(
     key: &'static str,
     endpoint: &Endpoint,

@@ -92,10 +92,13 @@ impl Broker {
     ) -> Result<(), TopicError> {
         let _one_at_a_time = self.registry.change_lock.lock().await;
         let current = self.topic_by_id(id).ok_or(TopicError::Unknown)?;
+        // If the topic is a copy made by `fencepost mirror`, the configs that record this must
+        // stay.
         let configs = mirror::preserve_mirror_configs(&current.configs, change(&current.configs)?);
         let configs = configs.map_err(TopicError::InvalidConfig)?;
         let rules = &self.topic_defaults().rules;
         let resolve = |configs| topic_config::resolve(rules, configs);
+        // Only errors that this change introduces are rejected.
         topic_config::check_change(&resolve(&current.configs), &resolve(&configs))
             .map_err(TopicError::InvalidConfig)?;
         if validate_only || configs == current.configs {
@@ -109,7 +112,8 @@ impl Broker {
     }
 
     /// Applies `change` to one broker's dynamic configs, or with `None` to the cluster-wide ones.
-    /// Unless `validate_only` is set, the result is durable and in effect on return.
+    /// Unless `validate_only` is set, the result is durable and in effect on return. Invalid
+    /// configs fail with `NotDynamic`, which clients see as `INVALID_REQUEST (42)`.
     pub(crate) async fn alter_broker_configs(
         &self,
         broker: Option<i32>,

@@ -104,6 +104,8 @@ impl Broker {
         let mut shards: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
         let topics = self.topics();
         let compacted = topics.iter().filter(|topic| topic.rules.compact);
+        // Nothing is deleted while a config is invalid, or while the topic mirrors another
+        // cluster's.
         for topic in compacted.filter(|topic| topic.may_delete_records()) {
             let partitions = topic.partitions.iter().zip(&topic.shards);
             for (partition, shard) in partitions.filter(|(p, _)| p.not_leader_error().is_none()) {

@@ -52,6 +52,7 @@ impl Broker {
         if validate_only || configs == current {
             return Ok(());
         }
+        // On a full disk, free the reserved space so that the change can be written.
         self.release_disk_reserve().await;
         self.catalogue.alter_broker_configs(name, configs).await
     }

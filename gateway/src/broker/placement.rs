@@ -21,6 +21,7 @@ const LIVE_REPLICAS_MAX: usize = 3;
 #[derive(Debug)]
 pub(crate) struct Routing<'a> {
     broker: &'a Broker,
+    /// `None` for a broker without a volume, which leads and coordinates everything itself.
     view: Option<Arc<ClusterView>>,
     /// Sorted, and never empty.
     live_ids: Vec<BrokerId>,
@@ -104,6 +105,7 @@ impl Routing<'_> {
     }
 
     pub(crate) fn group_coordinator(&self, group: &str) -> Option<BrokerId> {
+        // `group_slot` and `txn_slot` return the slot's number and its owner.
         self.live_owner(|view| Some(view.assignment.group_slot(group)?.1.broker.0))
     }
 

@@ -26,6 +26,7 @@ pub async fn list(
     client: &mut Client,
     filter: DescribeAclsRequest,
 ) -> Result<Vec<AclCreation>, ClientError> {
+    // `None` selects a bootstrap broker. The closure gets the negotiated API version.
     let response = client.call(None, |_| filter).await?;
     let context = || "DescribeAcls".to_owned();
     check_with_message(

@@ -49,9 +49,10 @@ pub struct BrokerConfig {
     pub txn_reap_interval: Duration,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
     pub txn_expire_interval: Duration,
-    /// `transaction.reconcile.interval.ms`.
+    /// `transaction.reconcile.interval.ms`: how often missing markers are written.
     pub txn_reconcile_interval: Duration,
-    /// `transaction.poll.interval.ms`.
+    /// `transaction.poll.interval.ms`: how often the volume is checked for markers that other
+    /// brokers queued, and producers that they fenced.
     pub txn_poll_interval: Duration,
     /// The log directory that is reported to clients: a path, or `memory:`.
     pub log_dir: String,

@@ -27,6 +27,7 @@ pub(crate) fn handle(
     request
         .group_ids
         .retain(|group| !is_enabled || seen.insert(group.clone()));
+    // A large response waits for memory, and is then built again.
     stage_within_budget(broker, context, move |broker| {
         let groups = request.group_ids.iter().map(|id| {
             let mut group = describe_group(broker, id, is_enabled).with_group_id(id.clone());

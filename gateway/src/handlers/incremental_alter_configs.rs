@@ -28,6 +28,7 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: IncrementalAlterConfigsRequest,
 ) -> Staged<ApiResponse> {
+    // Calls `alter_resource` for each resource, and collects the results into the response.
     alter_each!(
         IncrementalAlterConfigs,
         broker,
@@ -44,6 +45,7 @@ async fn alter_resource(
     validate_only: bool,
 ) -> Result<(), Rejection> {
     let entries = resource.configs.iter();
+    // The configs that make a topic a read-only copy of another cluster's need extra permission.
     mirror::authorize_configs(broker, context, entries.clone().map(|entry| &entry.name))?;
     config_resource::check_entries(entries.map(|entry| {
         let has_value = entry.config_operation == DELETE || entry.value.is_some();

@@ -83,6 +83,7 @@ impl Broker {
         context: &RequestContext,
         request: ApiRequest,
     ) -> Staged<ApiResponse> {
+        // In a cluster, some admin requests must run on the controller.
         if forward::applies(self, &request) {
             return forward::handle(self, context, request);
         }
@@ -93,6 +94,8 @@ impl Broker {
         let staged = handle(self, context, request).await;
         match key_lock {
             Some(key_lock) => {
+                // `admitted` is the request's memory reservation, which is held as long as the
+                // lock.
                 key_lock.hold_until_response(&*self.env().runtime, context.admitted.clone(), staged)
             }
             None => staged,
@@ -107,6 +110,7 @@ async fn handle(
     request: ApiRequest,
 ) -> Staged<ApiResponse> {
     match request {
+        // `fencepost mirror` copies another cluster's batches as Produce with a reserved `acks`.
         ApiRequest::Produce(request) if import::is_import(context, &request) => {
             import::handle(broker, context, *request).await
         }

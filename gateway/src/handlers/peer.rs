@@ -19,7 +19,9 @@ impl Broker {
     }
 
     async fn respond(self: &Arc<Self>, request: Request) -> Option<Response> {
-        let (txns, class) = (self.txns(), AddKind::Implicit);
+        // A `session` is a producer ID and epoch. Other brokers add to a transaction only on behalf
+        // of Produce or TxnOffsetCommit (KIP-890), so every add is implicit.
+        let (txns, kind) = (self.txns(), AddKind::Implicit);
         let outcome = match request {
             Request::VerifyPartitions(Txn { id, session, .. }, partitions) => {
                 let verified = txns.verify_partitions(&id, session, &partitions);
@@ -27,7 +29,7 @@ impl Broker {
             }
             Request::AddPartitions(txn, partitions) => {
                 let client = txn.client.as_ref();
-                let added = txns.add_partitions(&txn.id, txn.session, &partitions, class, client);
+                let added = txns.add_partitions(&txn.id, txn.session, &partitions, kind, client);
                 added.await.map(Response::Added)
             }
             Request::VerifyGroup(Txn { id, session, .. }, group) => {
@@ -36,7 +38,7 @@ impl Broker {
             }
             Request::AddGroup(txn, group) => {
                 let client = txn.client.as_ref();
-                let added = txns.add_groups(&txn.id, txn.session, &group, class, client);
+                let added = txns.add_groups(&txn.id, txn.session, &group, kind, client);
                 added.await.map(Response::Added)
             }
             // Despite its name, this queries decided transactions whose markers may be unwritten.

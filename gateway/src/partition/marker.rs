@@ -57,6 +57,7 @@ impl Partition {
         is_unchanged.then(|| self.queue_marker(&mut state, marker))
     }
 
+    /// A marker keeps no request buffer alive, so its `RequestMemory` reservation is empty.
     fn queue_marker(self: &Arc<Self>, state: &mut State, marker: Marker) -> AppendTicket {
         let now_ms = self.deps.env.clock.wall_ms();
         let Marker {
@@ -85,11 +86,14 @@ impl Partition {
         }
         match state.producers.validate_marker(id, epoch, &info, now_ms) {
             MarkerVerdict::Append => {
+                // A batch still being verified with the coordinator must not reopen the
+                // transaction.
                 state.guards.cancel_on_marker(id, epoch);
                 let stamped = batch.stamp(state.next_offset, self.epoch());
                 let meta = BatchMeta::from_header(stamped.header(), now_ms, Some(info));
                 self.queue(state, stamped, meta, RequestMemory::default())
             }
+            // A duplicate succeeds once the original marker is durable.
             MarkerVerdict::Durable => AppendTicket::Ready(Ok(self.already_written())),
             MarkerVerdict::Queued => {
                 self.wait_for_queued(state, self.already_written(), RequestMemory::default())

@@ -40,7 +40,7 @@ impl RequestMemory {
         self.0.is_some()
     }
 
-    /// The budget pools in which it holds a share.
+    /// The pools in which it holds a share. Small and large requests have separate pools.
     pub(crate) fn pools(&self) -> PoolSet {
         let inner = self.0.as_ref();
         inner.map_or(PoolSet::default(), |inner| {

@@ -29,10 +29,10 @@ pub enum TopicError {
     /// The cluster's partition limit would be exceeded.
     #[error("{0}")]
     NoRoom(String),
-    /// A config is unknown, invalid, or has no effect in Fencepost.
+    /// A config is unknown or invalid.
     #[error("{0}")]
     InvalidConfig(String),
-    /// A broker config cannot be changed at runtime.
+    /// A broker config is invalid, or cannot be changed at runtime.
     #[error("{0}")]
     NotDynamic(String),
     /// Another broker is the controller.

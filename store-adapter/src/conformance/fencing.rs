@@ -103,6 +103,7 @@ pub async fn other_owner_fences(harness: &dyn Harness) {
 pub async fn lower_owner_is_refused(harness: &dyn Harness) {
     let fixture = Fixture::open(harness, 5).await;
     let late = harness.broker();
+    // Epochs are ordered by `assignment`, then `instance`. The fixture's is (1, 5).
     let owner = |assignment, instance| OwnerEpoch {
         assignment,
         instance,

@@ -102,6 +102,7 @@ fn open_transactions(view: &LsoView) -> Markup {
             td.num { (number(txn.first_offset)) }
         }
     });
+    // A leading `#` marks a numeric column, and is not shown.
     let headings = [
         "Transactional id",
         "Standing",

@@ -120,6 +120,7 @@ fn open_partitions(detail: &TransactionDetail) -> Markup {
     let unknown = missing.iter().map(|it| {
         html! { td { (partition_link(&it.topic, it.partition)) } td colspan="4" { (it.reason) } }
     });
+    // A leading `#` marks a numeric column, and is not shown.
     let headings = [
         "Partition",
         "Status",

@@ -205,7 +205,8 @@ impl ProducerStates {
     }
 
     /// Whether a transactional batch must be verified with the coordinator: it is in no open
-    /// transaction, and is either new or matches an aborted batch.
+    /// transaction, and is either new or matches an aborted batch. Such a match may hold new
+    /// records, because a client can reuse the sequence numbers of a batch that it aborted.
     pub fn wants_verification(&self, batch: &BatchMeta) -> bool {
         if !batch.is_transactional || self.is_in_txn(batch) {
             return false;
@@ -308,7 +309,8 @@ impl ProducerStates {
 
     /// Records that a client's data batch was rejected with a retriable error. If the producer is
     /// unknown, its later batches are rejected until the retry arrives. A batch that reuses an
-    /// aborted sequence number is recorded for [`Self::follows_reuse`].
+    /// aborted sequence number is recorded too, because librdkafka would take a later batch's
+    /// success as its acknowledgement ([`Self::follows_reuse`]).
     pub fn record_rejection(&mut self, batch: &BatchMeta) {
         let is_data = has_state(batch) && !batch.is_control && batch.first_seq.0 >= 0;
         if is_data && self.projected(batch.producer_id, batch.append_ms).is_none() {

@@ -53,7 +53,7 @@ impl AddKind {
 /// The result of adding partitions or a group.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum AddResult {
-    /// Everything requested is in the transaction with this sequence number.
+    /// Everything requested is in this transaction. Each transactional ID numbers its transactions.
     InTxn(u64),
     /// Nothing was added, because these partitions do not exist.
     Missing(TopicPartitions),
@@ -62,7 +62,7 @@ pub enum AddResult {
 /// The result of verifying partitions against the open transaction.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct VerifyResult {
-    /// The transaction's sequence number.
+    /// The transaction's number within its transactional ID.
     pub txn_seq: u64,
     /// The requested partitions that are not in the transaction.
     pub missing: TopicPartitions,
@@ -192,7 +192,7 @@ pub fn verify_partitions(
 }
 
 /// Checks that a group is in the open transaction, for TxnOffsetCommit below version 5. Returns the
-/// transaction's sequence number if it is.
+/// transaction's number if it is.
 pub fn verify_group(
     entry: Option<&TxnEntry>,
     session: Session,
@@ -221,12 +221,16 @@ impl<R> From<AddError> for Decision<R> {
     }
 }
 
+/// With `lacks_producer_fenced`, the request's API version has no `PRODUCER_FENCED (90)`, so a
+/// fenced producer gets `INVALID_PRODUCER_EPOCH (47)`.
 fn check_can_add(
     entry: Option<&TxnEntry>,
     session: Session,
     lacks_producer_fenced: bool,
 ) -> Result<&TxnEntry, AddError> {
     let entry = entry.ok_or(AddError::Reject(TxnError::InvalidProducerIdMapping))?;
+    // EndTxn already returned a new producer ID, which takes effect when that transaction
+    // completes.
     if is_next_session(entry, session) {
         return Err(AddError::Wait);
     }

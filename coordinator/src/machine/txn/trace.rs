@@ -16,7 +16,7 @@ pub type WritePosition = (i64, Option<i64>);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Trace {
-    /// Its first records or staged offsets.
+    /// Its first records, or the first offsets that it staged with TxnOffsetCommit.
     pub first: Option<WritePosition>,
     /// Its marker, or the commit or discard of its staged offsets.
     pub marker: Option<WritePosition>,
@@ -25,7 +25,7 @@ pub struct Trace {
 #[derive(Debug, Default)]
 struct ProducerTraces {
     open: Option<WritePosition>,
-    /// The last transaction that ended, with its sequence number.
+    /// The last transaction that ended, with its number within its transactional ID (`txn_seq`).
     ended: Option<(u64, Trace)>,
 }
 

@@ -67,7 +67,7 @@ impl CorruptionLog {
         let mut by_path = self.by_path.lock();
         let known_reason = by_path
             .get(&file.path)
-            .map(|known_reason| &known_reason.why);
+            .map(|recorded_file| &recorded_file.why);
         if known_reason == Some(&file.why) {
             return;
         }

@@ -49,6 +49,7 @@ impl Offsets {
     ) -> Self {
         let queue = Arc::clone(&groups.shared.writes);
         let slots = AssignedSlots::from_iter(slots);
+        // From here on, a slot must be taken over before its groups are served.
         groups.shared.slots.set_uses_files();
         for (slot, epoch) in &slots {
             groups.shared.slots.begin_loading(*slot, *epoch);
@@ -108,6 +109,7 @@ impl Offsets {
         let groups = &self.shared.groups;
         let is_unread = |cell: &Arc<GroupCell>| cell.lock().offsets.check_read_attempted().is_err();
         let slots = &groups.shared.slots;
+        // `has_unread` skips the scan if it found nothing last time and no slot has loaded since.
         slots.loading_count() > 0 || slots.has_unread(|| groups.cells().iter().any(is_unread))
     }
 

@@ -158,6 +158,7 @@ impl OffsetState {
         prepared: Result<Change, PrepareError>,
     ) -> Result<PendingWrite, GroupError> {
         let change = prepared.map_err(|error| match error {
+            // The outcome of an earlier write is still unknown, so the client must retry.
             PrepareError::Unsettled => GroupError::CoordinatorLoading,
             PrepareError::TooLarge => GroupError::OffsetsTooLarge,
         })?;
@@ -215,6 +216,7 @@ impl OffsetState {
         let work = if self.book.must_read() {
             Some(FileOperation::Read)
         } else {
+            // `None` if there is nothing to write.
             let snapshot = self.book.image();
             match snapshot {
                 Some(snapshot) => {

@@ -66,6 +66,7 @@ impl MarkerQueues {
             pid: ProducerId(pending.file.producer_id),
             record_epoch: pending.record_epoch,
         };
+        // The transaction's number within its transactional ID.
         let txn_seq = pending.txn_seq;
         loop {
             let done = match self

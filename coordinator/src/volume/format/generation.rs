@@ -30,6 +30,7 @@ struct MemberEntry {
     member_id: Arc<str>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     group_instance_id: Option<Arc<str>>,
+    /// The member ID that this static member replaced, which stays fenced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaced_member_id: Option<Arc<str>>,
     client_id: Arc<str>,

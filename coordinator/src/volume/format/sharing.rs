@@ -113,7 +113,8 @@ impl AssignmentFile {
 }
 
 impl BrokerEntry {
-    /// The instance number of the admitted process; `None` unless the volume is shared.
+    /// Which start of this broker the controller admitted; the number increases with each start.
+    /// `None` unless the volume is shared.
     pub(crate) fn instance(&self) -> Option<u64> {
         get(&self.extra, INSTANCE)
     }

@@ -227,6 +227,7 @@ impl Views for Health {
             Check::new("owner", self.check_ownership()),
             shards,
             partitions,
+            // `refused` describes a stored broker or topic config that is invalid.
             Check::degraded("configs", health.refused),
             Check::degraded("coordinators", coordinators),
             Check::degraded("files", corrupt),

@@ -98,6 +98,7 @@ impl PeerLink {
             .cloned();
         let member = member.ok_or_else(|| PeerError::NotSent("it is not running".to_owned()))?;
         let request = serde_json::to_vec(request).map_err(|e| PeerError::NotSent(e.to_string()))?;
+        // `instance` increases each time a broker starts.
         let is_same = |current: &Member| is_target(current) && current.instance == member.instance;
         let unknown = |reason: &str| PeerError::Unknown(reason.to_owned());
         let response = tokio::select! {
@@ -150,8 +151,8 @@ impl PeerLink {
         self.unreachable.lock().clone()
     }
 
-    /// Sends a request to a transaction's remote coordinator. `extract` returns the payload of the
-    /// expected kind of response.
+    /// Sends a request to the remote coordinator of the transactional ID `id`. `session` is the
+    /// producer ID and epoch. `extract` returns the payload of the expected kind of response.
     fn call_coordinator<T: Send + 'static>(
         &self,
         (id, session, client): (&str, Session, Option<&Client>),

@@ -13,6 +13,8 @@ use crate::protocol::import::HOSTS_CONFIG;
 
 /// An import bypasses sequence and fence checks, so it is not open to every client.
 pub(crate) fn authorize(broker: &Broker, context: &RequestContext) -> Result<(), Rejection> {
+    // Admins pass: by ACL, or without an authorizer by being on the broker's host. So do simulated
+    // connections, which have no address.
     let Some(peer) = context
         .connection
         .peer

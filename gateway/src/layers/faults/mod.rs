@@ -159,6 +159,8 @@ impl Injector {
             tracing::warn!(%error, id, "the injected fault may not have taken effect");
         }
         let mut ordered = inner.call(request).await?;
+        // `answer` is the response (`Now`), or its future (`Later`, or `Parked` for a long wait).
+        // In the other cases there is no response to lose or delay.
         let response = match (effect, ordered.answer) {
             (Effect::LoseResponse | Effect::Delay(_), Staged::Now(response)) => {
                 Box::pin(std::future::ready(response))

@@ -72,8 +72,8 @@ pub fn decode(frame: &Bytes) -> Result<(Header, Bytes), CloseReason> {
     let mut rest = frame.slice(PEEK_LEN..);
     let client_id = client_id(&mut rest).map_err(malformed)?;
     if fixed.version >= schema.flexible_from {
-        let tags = guard::check_unknown_tags(&rest).map_err(malformed)?;
-        rest.advance(tags);
+        let tags_len = guard::check_unknown_tags(&rest).map_err(malformed)?;
+        rest.advance(tags_len);
     }
     let header = Header {
         key: fixed.key,

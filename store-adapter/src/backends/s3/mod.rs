@@ -61,7 +61,8 @@ pub struct S3 {
 }
 
 impl S3 {
-    /// See [`crate::server::Server::store`].
+    /// Creates the store without connecting. With `must_exist`, `attach` fails if the prefix holds
+    /// no store yet, instead of creating one.
     pub fn new(env: Env, config: &S3Config, must_exist: bool) -> Result<Self, StoreError> {
         let requests = Arc::default();
         let sender = Sender {
@@ -220,6 +221,7 @@ impl Engine for S3 {
         })
     }
 
+    /// Reads a range of one log's batches. Each `Row` is one batch.
     fn fetch(&self, span: RowSpan) -> StoreFuture<'_, Vec<Row>> {
         Box::pin(async move { self.shard(span.shard)?.fetch(span).await }.map_err(retriable))
     }
@@ -243,6 +245,7 @@ impl Engine for S3 {
         Box::pin(sweep.map_err(retriable))
     }
 
+    /// Each request has its own timeout, so only reads need an overall one.
     fn limits_requests(&self) -> bool {
         true
     }

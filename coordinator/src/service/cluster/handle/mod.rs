@@ -233,7 +233,7 @@ impl ClusterNode {
         self.volume.clone()
     }
 
-    /// The producer fence files on the volume.
+    /// The files in which each broker publishes the producer epochs that it has fenced.
     pub fn fence_files(&self) -> Arc<VolumeFenceFiles> {
         self.fence_files.clone()
     }

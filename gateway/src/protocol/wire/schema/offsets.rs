@@ -1,5 +1,6 @@
 //! Wire layouts of the requests for committed offsets, against which frames are validated before
-//! decoding. All numbers are API versions, and `i16::MAX` means never.
+//! decoding. All numbers are API versions, and `i16::MAX` means never. `element_limit` caps the
+//! total number of array elements in a request.
 
 use super::{
     BOOLEAN, INT32, INT64, Kind, LARGE_ELEMENT_LIMIT, Message, STRING, Struct, always, since,

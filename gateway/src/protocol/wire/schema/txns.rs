@@ -1,5 +1,6 @@
 //! Wire layouts of the transaction requests, against which frames are validated before decoding.
-//! `since`, `until` and `nullable_from` take API versions.
+//! `since`, `until` and `nullable_from` take API versions. `element_limit` caps the total number of
+//! array elements in a request.
 
 use super::{
     BOOLEAN, ELEMENT_LIMIT, INT16, INT32, INT64, Kind, LARGE_ELEMENT_LIMIT, Message, STRING,

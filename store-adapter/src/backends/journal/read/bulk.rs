@@ -194,6 +194,8 @@ async fn read(
         Some(closed) => (closed.len, true),
         None => (file.size().await?, false),
     };
+    // Yields one group commit at a time, as checksummed entries (frames). The checksums are seeded
+    // with the file's identity.
     let mut scanner = Scanner::new(&*file, id.seed(), limit, exact).keeping_batches();
     while let Step::Commit(commit) = scanner.next().await? {
         if commit.corrupt_at.is_some() {

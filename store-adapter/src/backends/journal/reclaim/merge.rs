@@ -117,7 +117,8 @@ impl Rewriter {
         }
         let outcome = async {
             let live = self.live_extents(id).await?;
-            // This blocks compaction, so it may use the whole disk reserve.
+            // This blocks compaction, so it may use the whole disk reserve. Claiming to replace
+            // `u64::MAX` bytes allows that.
             self.check_space(total_bytes(&live), u64::MAX).await?;
             self.replace_unfiltered(id, &live).await
         };
@@ -136,6 +137,7 @@ impl Rewriter {
     }
 
     async fn merge_files(&self, run: &[FileId]) -> Result<(), RewriteError> {
+        // The byte ranges of the batches that retention and deletions have left.
         let mut live = Vec::new();
         for id in run {
             live.extend(self.live_extents(*id).await?);
@@ -144,6 +146,7 @@ impl Rewriter {
         self.check_space(total_bytes(&live), len).await?;
         let filter: Arc<dyn CompactionFilter> = Arc::new(DropFillers);
         let logs = live.iter().map(|extents| extents.log);
+        // `None`: filter at every offset, but copy transactional batches unchanged.
         let mut filters = LogFilters::of(logs.map(|log| (log, Arc::clone(&filter), None)));
         let mut pace = Pace::new(&self.env.clock, None);
         let logs = self.replace(run, &live, &mut filters, &mut pace).await?;

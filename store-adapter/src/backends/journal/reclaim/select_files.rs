@@ -21,7 +21,7 @@ const MIN_GAIN_DIVISOR: u64 = 16;
 /// Files with at most this many live bytes in total are merged even if one holds most of them.
 const SMALL_MERGE_BYTES: u64 = 1 << 20;
 
-/// State that the writer shares with the [`Rewriter`].
+/// State that the writer shares with the [`Rewriter`], the task that reclaims disk space.
 #[derive(Debug)]
 pub(crate) struct ReclaimState {
     /// Notified when more data may have become obsolete.
@@ -126,6 +126,7 @@ impl Rewriter {
         }
         let files = files.filter_map(|(id, closed)| {
             let live = *live.get(&id)?;
+            // `skipped` has the files that are corrupt, or in backoff after a failed rewrite.
             let eligible = !skipped.has(id) && !corrupt_log_files.contains(&id);
             let eligible = eligible && !self.files.is_corrupt(id);
             Some((id, closed, eligible.then_some(live)))
@@ -139,6 +140,7 @@ impl Rewriter {
         let mut run: VecDeque<(FileId, u64)> = VecDeque::new();
         let mut best: Option<(u64, Vec<FileId>)> = None;
         for (id, _, live) in self.candidates(skipped) {
+            // A file is in doubt if an attempt to replace it had an unknown outcome.
             let Some(live) = live.filter(|_| !self.files.is_in_doubt(id)) else {
                 run.clear();
                 continue;

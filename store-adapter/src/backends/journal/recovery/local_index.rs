@@ -14,7 +14,8 @@
 //! - `i` + file + log: the byte ranges (extents) of the log's batches in the checkpoint's file.
 //! - `s` + file: the index of a closed file that has no footer, and its last commit frame.
 //!
-//! A file is encoded as its writer's fencing epoch (4 and 8 bytes) and sequence number (8 bytes).
+//! A file is encoded as its writer's owner epoch (`assignment`, 4 bytes, and `instance`, 8 bytes)
+//! and its sequence number (8 bytes).
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

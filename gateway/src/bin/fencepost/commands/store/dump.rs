@@ -36,6 +36,7 @@ impl Dump {
             for shard in &store.shards {
                 print(&shard_json(shard))?;
                 for log in shard.logs() {
+                    // `print` returns false once the reader has closed the pipe.
                     if !print(&log_json(store, shard, log).await)? {
                         return Ok(String::new());
                     }
@@ -58,6 +59,7 @@ impl Dump {
                     }
                 }
             }
+            // A corrupt log may also have lost records past its known end.
             unreadable.check_tail(log, range.end);
         }
         unreadable.fail_if_any(store)?;
@@ -71,6 +73,7 @@ fn shard_json(shard: &Shard) -> Value {
             "path": file.path,
             "bytes": file.bytes,
             "footer": file.footer,
+            // Approximate bytes of live data.
             "needed": file.needed,
             "logs": file.logs,
             "tornBytes": file.torn_bytes,

@@ -17,6 +17,7 @@ pub(super) struct Configs {
     all: bool,
 }
 
+/// One line of the output table. The wide format appends the `WIDE` columns.
 impl Row for Config {
     const HEADINGS: &'static [&'static str] = &["TOPIC", "KEY", "VALUE", "SOURCE"];
     const WIDE: &'static [&'static str] = &["READ-ONLY", "DOCUMENTATION"];
@@ -40,6 +41,7 @@ impl Row for Config {
 
 impl Configs {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Config>, Failure> {
+        // `true` also requests each config's documentation.
         let mut rows = list_for_topics(client, &self.topics, true).await?;
         rows.retain(|row| self.all || row.source == Source::Topic);
         Ok(rows)

@@ -217,7 +217,8 @@ impl Abort {
         let leader = cluster.leader(&(self.topic.clone(), self.partition))?;
         let txn = self.resolve_transaction(client, leader).await?;
         let producer = (txn.producer_id, txn.producer_epoch);
-        // With only a marker, the producer could still commit the rest of the transaction.
+        // If its coordinator still has the transaction open, abort it there. With only a marker,
+        // the producer could still commit the rest of the transaction.
         if self.start_offset.is_some()
             && let Some(terminate) =
                 find_ongoing(client, producer, (&self.topic, self.partition)).await?

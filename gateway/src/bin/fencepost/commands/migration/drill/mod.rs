@@ -90,6 +90,7 @@ impl Drill {
     async fn run_all(&self) -> Result<Report, Failure> {
         let input = Input::read(self)?;
         let title = format!("fencepost drill -- {}", shell_words(&self.command));
+        // The labels of the levels `Fail`, `Unknown`, `Note` and `Pass`.
         let mut report = Report::new(title, ["failed", "inconclusive", "skipped", "passed"]);
         let expected = match self.baseline(&input).await? {
             Ok(expected) => expected,
@@ -127,6 +128,7 @@ impl Drill {
     ) -> Result<(Level, String), Failure> {
         print_diagnostic(&format!("running {}", preset.name()));
         let result = Run::execute(self, input, Some(preset)).await?;
+        // `compare` describes any difference. Its flag allows duplicates.
         let problem = match &result.output {
             // Nothing fails in this run, so a duplicate is an aborted record, not a retry.
             Ok(output) if preset == Preset::AbortedInput => {
@@ -137,6 +139,7 @@ impl Drill {
             Ok(output) => output.compare(expected, self.at_least_once),
             Err(stuck) => Some(format!("stuck: {stuck}")),
         };
+        // Correct output is not always a pass: the fault may never have fired.
         let (level, reason) =
             problem.map_or_else(|| result.verdict.clone(), |reason| (Level::Fail, reason));
         if matches!(level, Level::Pass | Level::Note) {

@@ -24,6 +24,7 @@ impl Run<'_> {
             let offsets = group.as_ref().map_err(|reason| {
                 Failure::Rejected(format!("{reason}; leave the group out with --groups"))
             })?;
+            // `false` is OffsetFetch's `require_stable`.
             let on_target = self
                 .target
                 .with_retries(async |it| groups::committed_offsets(it, name, false).await)
@@ -34,6 +35,7 @@ impl Run<'_> {
                 // A promoted topic is already writable on the target, and is no longer copied.
                 let is_mirror = topic.is_some_and(|topic| !topic.is_promoted);
                 let copy = self.copies.get(topic_partition);
+                // The partition's log on the target; `None` until its offsets have been read.
                 let log = copy.and_then(|copy| copy.log).filter(|_| is_mirror);
                 let Some(log) = log else { continue };
                 let (topic, partition) = topic_partition;
@@ -98,6 +100,7 @@ impl Run<'_> {
     ) -> Result<Vec<String>, Failure> {
         let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
         let mut reasons = Vec::new();
+        // `false` is OffsetFetch's `require_stable`.
         for (name, offsets) in selection.groups(&mut self.target, &mirrors, false).await? {
             let on_source = source.get(&name).and_then(|group| group.as_ref().ok());
             let target_only: Vec<_> = (offsets?.into_keys())
