@@ -34,6 +34,7 @@ pub(crate) async fn one(
 ) -> Result<Response, Problem> {
     Params::read(&uri, &[])?;
     let entry = find(&app, &id)?;
+    // Labels the response as read from the memory of the broker that owns this state.
     let source = Source::owner(&*app.gateway);
     let transaction = Transaction::of(&*app.gateway, &source, &id, &entry);
     // Include partitions whose markers other brokers have yet to write, even if the stored state is

@@ -161,6 +161,7 @@ pub struct Broker {
     decompression_permits: Arc<Semaphore>,
     /// The client for requests to other brokers; `None` if this broker cannot join a cluster.
     link: Option<PeerLink>,
+    /// Signals that make the periodic transaction tasks run immediately.
     wakeups: Wakeups,
     admin: OnceLock<Weak<AdminQueries>>,
     security: OnceLock<Arc<Security>>,

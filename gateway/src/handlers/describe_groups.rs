@@ -27,6 +27,7 @@ pub(crate) fn handle(
     let mut seen = BTreeSet::new();
     let mut groups = request.groups;
     groups.retain(|group| seen.insert(group.clone()));
+    // The closure may run again: a large response is dropped, and rebuilt when it can be sent.
     stage_within_budget(broker, context, move |broker| {
         let groups = groups.iter();
         let described = groups.map(|group| describe_group(broker, group, version, with_operations));

@@ -97,6 +97,8 @@ pub(crate) async fn handle(
         Ok(batches) => (None, batches),
         Err(code) => (Some(code), BatchKinds::default()),
     };
+    // While a request on this connection awaits verification, it locks its `keys`: its
+    // transactional ID and producer, and `OtherBatches` if it also has non-transactional batches.
     let locks = &context.connection.turns;
     let keys = batches.keys(&request);
     let ready = if batches.has_non_transactional {
@@ -120,6 +122,7 @@ pub(crate) async fn handle(
     };
     pending.validate_compressed().await;
     if batches.producer.is_none() {
+        // No batch is transactional, so there is nothing to verify.
         return pending.enqueue_now(&BTreeMap::new());
     }
     let (positions, candidates) = pending.candidates();
@@ -266,6 +269,7 @@ impl PendingAppend {
             Ok(records) => records,
             Err(error) => return Outcome::Rejected(Rejection::Invalid(error, None)),
         };
+        // `TxnStart::None` lets a batch continue an open transaction, but not open one.
         let txn_start = match verified.map_or(Ok(TxnStart::None), Verification::txn_start) {
             Ok(txn_start) => txn_start,
             Err(reason) => return reject(error_code::unverified(reason, version)),
@@ -274,6 +278,7 @@ impl PendingAppend {
             return reject(ResponseError::InvalidRequiredAcks);
         }
         let now_ms = self.broker.env().clock.wall_ms();
+        // Keeps the request's bytes charged to the memory budget while the batch is queued.
         let request_memory = self.context.admitted.clone();
         let validate_now = || validate::batch(records, &hosted_topic.rules, now_ms);
         match validated.unwrap_or_else(validate_now) {
@@ -291,6 +296,7 @@ impl PendingAppend {
                         .map_or(Timestamp::Create, Timestamp::LogAppend),
                     partition: partition.clone(),
                 },
+                // The producer reused the sequence numbers of an aborted batch.
                 Err(_) => reject(error_code::SEQUENCE_REUSED),
             },
             Err(error) => {

@@ -77,7 +77,7 @@ pub enum FrameError {
 /// Times are monotonic milliseconds, and 0 means unset.
 #[derive(Debug, Default)]
 pub struct ReadProgress {
-    /// The budget pools in which the frame has a reservation.
+    /// The budget pools in which the frame has a reservation. Small and large frames have one each.
     pools: AtomicU8,
     /// The frame's deadline. 0 unless an incomplete frame has a reservation.
     deadline_ms: AtomicU64,
@@ -147,6 +147,7 @@ pub struct FrameReader {
     /// Size of the last frame, including its length prefix. Predicts the size of the next one.
     expected_len: usize,
     frame_max: usize,
+    /// This connection's access to the request memory budget.
     admission: Arc<Admission>,
     clock: Arc<dyn Clock>,
     progress: Arc<ReadProgress>,
@@ -385,6 +386,7 @@ impl FrameReader {
             // Start tracking progress. Waiting for the budget below does not count as a stall.
             self.track_progress(end);
             let budget = &self.admission.budget;
+            // Possibly only part of the frame, so that a client must send data to hold memory.
             let step = budget.reservation_size(end, len, self.expected_len);
             let missing = step - self.reserved_bytes;
             let share = if let Some(share) = budget.try_take(end, missing) {

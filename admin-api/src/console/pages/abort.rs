@@ -1,6 +1,6 @@
 //! The console's forms for aborting a transaction: a dry run that prompts for a reason, then the
-//! abort. Both identify the displayed transaction, by sequence number (`txn_seq`) or first offset,
-//! so neither can affect the producer's next one.
+//! abort. Both identify the displayed transaction, by its number within its transactional ID
+//! (`txn_seq`) or by first offset, so neither can affect the producer's next one.
 
 use axum::body::Bytes;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -31,6 +31,7 @@ pub(super) fn button(id: &str, (pid, epoch): (i64, i16), txn_seq: u64) -> Markup
     form("/ui/abort", &target)
 }
 
+/// The same for a hanging transaction: one that is open on a partition, unknown to its coordinator.
 pub(super) fn hanging_button(partition: &HeldPartition, pid: i64) -> Markup {
     let target = [
         ("topic", partition.topic.clone()),
@@ -56,6 +57,8 @@ impl Confirmation {
         self.reason.as_ref().is_some_and(|it| !it.trim().is_empty())
     }
 
+    /// The confirmation page, whose form posts to the current URL. `STUCK` holds the title and path
+    /// of the console's "Stuck consumers" section.
     fn page(&self, request: &PageRequest, name: &str, effects: &Markup, cancel_url: &str) -> Page {
         let body = html! {
             (detail_heading(&html! { a href=(STUCK.1) { (STUCK.0) } }, name, &html! {}))

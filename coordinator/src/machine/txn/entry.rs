@@ -129,7 +129,7 @@ pub struct PendingWork {
 /// Markers and offset decisions that are queued at other brokers and not yet confirmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingDecision {
-    /// The transaction's sequence number.
+    /// The transaction's number: see [`TxnEntry::txn_seq`].
     pub txn_seq: u64,
     /// The transaction's producer ID.
     pub producer_id: ProducerId,
@@ -170,7 +170,8 @@ pub struct TxnEntry {
     pub start_ms: Option<i64>,
     /// The transaction timeout, in ms.
     pub timeout_ms: i32,
-    /// The sequence number of the latest transaction; 0 before the first.
+    /// The number of this ID's latest transaction; 0 before the first. It is unrelated to the
+    /// sequence numbers of batches.
     pub txn_seq: u64,
     /// The time of the last transition, in ms since the Unix epoch.
     pub last_update_ms: i64,

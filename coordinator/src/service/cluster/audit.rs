@@ -175,8 +175,8 @@ impl Reader<'_> {
         }
     }
 
-    async fn check_shard(&self, check_shard: ShardId, claim: &Claim) -> Result<(), OwnedError> {
-        let dir = layout::shard_dir(check_shard);
+    async fn check_shard(&self, shard: ShardId, claim: &Claim) -> Result<(), OwnedError> {
+        let dir = layout::shard_dir(shard);
         for path in claim.written_targets().await? {
             if path.parent() != dir {
                 continue;
@@ -239,6 +239,7 @@ impl Reader<'_> {
             let slot = group.slot(slots);
             let group_id = match &group {
                 FoundGroup::Named(group) => Ok(Some(group.clone())),
+                // The file name is a hash, so the group ID must be read from the file.
                 FoundGroup::Hashed { name, .. } => files.identify(slot, name).await,
             };
             let read = match group_id {

@@ -28,7 +28,8 @@ pub(super) struct NodeContext {
 }
 
 impl NodeContext {
-    /// The membership settings; `None` if this broker cannot share the volume.
+    /// The membership settings; `None` if this broker cannot share the volume, because a setting
+    /// forbids it (`exclusive`) or the assignment is managed externally (`assigned`).
     pub(super) fn shared_membership(&self) -> Option<&Membership> {
         let can_share = |own: &&Membership| own.exclusive.is_none() && !self.config.assigned;
         self.membership.as_ref().filter(can_share)

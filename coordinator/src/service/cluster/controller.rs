@@ -77,8 +77,9 @@ impl Controller {
         let (env, config) = (&context.env, &context.config);
         let path = StateFile::Assignment.path();
         let last_assignment: Option<AssignmentFile> = files.read(&claim, &path).await?;
-        // The controller epoch is the number of the claim that won the role, unless an older volume
-        // has had more controllers than claims.
+        // Claims of the controller role are numbered, and the number is the owner epoch's
+        // `instance`. It becomes the controller epoch, unless an older volume has had more
+        // controllers than claims.
         let next_epoch = last_assignment
             .as_ref()
             .map_or(0, |old| old.controller_epoch)
@@ -125,7 +126,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Rereads one topic's files and updates the in-memory state to match.
+    /// Rereads one topic's files and updates the in-memory state to match. `has_all_tombstones`
+    /// means that `self.topics` already knows every deleted topic ID on the volume.
     async fn reload_topic(
         &mut self,
         name: &str,
@@ -293,6 +295,7 @@ impl Controller {
         let owners = self.last_assignment.iter().flat_map(|file| &file.shards);
         let owners: Vec<BrokerId> = owners.map(|shard| shard.broker).collect();
         let mut shards = topic.shards.clone();
+        // Several brokers use the volume, so spread the new partitions over them.
         if self.is_shared() {
             let weights = self.topics.partitions_by_shard(owners.len());
             balance::spread_partitions(&owners, &weights, &mut shards, total);
@@ -368,6 +371,7 @@ impl Controller {
         self.write_assignment().await.map(|()| true)
     }
 
+    /// Computes the next assignment without writing it. `balance` adds one rebalancing step.
     pub(super) fn next_assignment(&self, balance: bool) -> AssignmentFile {
         let mut members = self.members.clone();
         for member in members.iter_mut().filter(|one| one.id == self.broker) {
@@ -390,7 +394,10 @@ impl Controller {
     }
 
     async fn write_assignment(&mut self) -> Result<(), OwnedError> {
+        // Before a second live broker is listed, store the key for inter-broker authentication, and
+        // the layout version that keeps older releases off the volume.
         self.prepare_sharing().await?;
+        // If it is missing, store the fake credential with which SCRAM challenges unknown users.
         self.prepare_decoy().await;
         let balance = std::mem::take(&mut self.rebalance_due);
         self.is_balanced = false;
@@ -415,6 +422,7 @@ impl Controller {
     pub(super) fn view(&self) -> Option<ClusterView> {
         let file = self.last_assignment.as_ref()?;
         let mut topics = self.topics.clone();
+        // Topics whose names differ only in case get directories with a suffix, such as `+1`.
         topics.dirs = self.files.dirs.suffixed().clone();
         Some(ClusterView {
             cluster_id: self.cluster.cluster_id.as_str().into(),

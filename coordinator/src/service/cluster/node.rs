@@ -42,6 +42,7 @@ pub(super) enum Command {
     WritePartition(LogId, Box<PartitionFile>, Reply<Result<(), NodeError>>),
     /// The file's path, and what is wrong with it.
     ReportCorrupt(String, String, Reply<()>),
+    /// Announces that this broker is shutting down.
     Drain(Reply<Result<(), NodeError>>),
     Stop(Reply<Result<(), NodeError>>),
 }
@@ -69,6 +70,7 @@ enum PendingResponse {
 /// The state of the I/O task.
 #[derive(Debug)]
 pub(super) struct Node {
+    /// The files, status and published cluster view, which the watcher task also uses.
     shared: Shared,
     /// Ownership of this broker's own files. It becomes stale if a newer process has this broker
     /// ID.
@@ -76,6 +78,7 @@ pub(super) struct Node {
     /// `None` in a follower.
     controller: Option<Controller>,
     partitions: PartitionStore,
+    /// The registered brokers and the state of the controller election, from the watcher task.
     roster: watch::Receiver<Roster>,
     watcher_commands: mpsc::UnboundedSender<WatcherCommand>,
     /// The last election number with which this broker tried to claim the controller role.
@@ -190,6 +193,7 @@ impl Node {
             controller.set_members(&roster.members);
             return Ok(());
         }
+        // The live controller is incompatible with this broker.
         if let Some(other) = roster.rejected_by {
             let (broker, reason) = (other.id, other.incompatibility.unwrap_or_default());
             return Err(StartError::CannotJoin {

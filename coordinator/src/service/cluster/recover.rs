@@ -56,7 +56,8 @@ pub struct StoreContents {
     shard_epochs: BTreeMap<ShardId, u32>,
     /// For each broker, the highest position in its producer ID range that the store contains.
     max_producer_ids: BTreeMap<BrokerId, i64>,
-    /// The highest epoch and transaction number of each transactional producer.
+    /// By transactional producer ID: the highest producer epoch, and the highest transaction number
+    /// (`txn_seq`, which counts the transactions of a transactional ID).
     sessions: BTreeMap<i64, (i16, u64)>,
     /// Producers whose last batch in some log has no marker.
     open_producers: BTreeSet<i64>,
@@ -188,6 +189,7 @@ pub async fn recover(
     cluster_id: &str,
     store: &StoreContents,
 ) -> Outcome<Vec<RecoveryNote>> {
+    // Start a broker without listeners, through which to claim and change the volume's files.
     let broker = audit::lowest_broker(volume).await?;
     let node = match audit::start(env, (volume, host), broker, Some(cluster_id)).await {
         Err(
@@ -264,6 +266,7 @@ impl Recovery<'_> {
         }
         // These come first: a repeated recovery would no longer know the forgotten producers.
         self.recover_groups(node, &forgotten).await?;
+        // Remove the markers that are still queued for the forgotten producers.
         for entry in SharedFiles(node.volume()).queues().await?.0 {
             if forgotten.contains(&entry.pid.0) {
                 let path = StateFile::MarkerQueue(entry.to, entry.pid, entry.epoch).path();
@@ -336,6 +339,7 @@ impl Recovery<'_> {
             let slot = found.slot(GROUP_SLOTS);
             let group = match found {
                 FoundGroup::Named(group) => Some(group),
+                // The file name is a hash, so the group ID must be read from the file.
                 FoundGroup::Hashed { name, .. } => files.identify(slot, &name).await?,
             };
             let Some(group) = group else { continue };
@@ -354,7 +358,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Resets committed and staged offsets that are past the log end offset to that offset.
+    /// Resets offsets that are past the log end offset to that offset, whether they are committed
+    /// or pending in a transaction (`staged`).
     fn rewind(&self, file: &mut GroupOffsetsFile) -> Vec<String> {
         let end_of = |key: &str| {
             let (name, partition) = key.rsplit_once('/')?;
@@ -406,6 +411,7 @@ impl Recovery<'_> {
     }
 
     /// Adds the missing topics, and raises every epoch above those of the volume and the store.
+    /// `instance` identifies this process in its claim of the controller's files.
     async fn recover_metadata(&mut self, instance: u64) -> Outcome {
         let broker = self.files.broker;
         let claim = (self.owned_files).claim_next(Area::Controller, broker, Some(instance));

@@ -32,13 +32,14 @@ impl Controller {
             if member.incompatibility.is_some() && member.is_live() {
                 member.health = Some(Health::Dead);
             }
-            // Not part of the assignment.
+            // The inter-broker address is not part of the assignment.
             member.peer = None;
         }
         if members == self.members {
             return;
         }
         for member in members.iter().filter(|_| !self.members.is_empty()) {
+            // A new `instance` means that the broker has restarted.
             let before = self.members.iter().find(|old| old.id == member.id);
             if before
                 .is_none_or(|old| (old.health, old.instance) != (member.health, member.instance))
@@ -61,6 +62,7 @@ impl Controller {
             let owners = |file: &AssignmentFile| {
                 [&file.txn_slots, &file.group_slots, &file.shards].map(Clone::clone)
             };
+            // The cluster is balanced if one more rebalancing step (`true`) would move nothing.
             let next = owners(&self.next_assignment(true));
             self.is_balanced = self.last_assignment.as_ref().map(owners) == Some(next);
             self.rebalance_due = !self.is_balanced;
@@ -109,6 +111,7 @@ impl Controller {
 
     /// The topics and settings to embed in the assignment, so that followers read only that file.
     pub(super) fn catalog(&self) -> Catalog {
+        // Topics whose names differ only in case get directories with a suffix, such as `+1`.
         let dirs = self.files.dirs.suffixed();
         let topics = self.topics.iter().map(|topic| CatalogTopic {
             name: topic.name.to_string(),

@@ -103,6 +103,7 @@ impl Housekeeper {
         let topics = Arc::clone(&self.view.borrow().topics);
         let mut unused = Vec::new();
         self.for_each_group(|group, state, now_ms| {
+            // Skip a group whose file must first be read or rewritten.
             if state.offsets.check_ready().is_err() {
                 return;
             }
@@ -136,6 +137,7 @@ impl Housekeeper {
             if state.is_unloaded {
                 continue;
             }
+            // After a deadline, stop waiting for the previous coordinator's members to rejoin.
             state.expire_rejoin_wait(now);
             visit(cell.id(), &mut state, now.wall_ms);
             self.groups.update_budgets(&cell, &mut state);
@@ -157,6 +159,7 @@ fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
         .collect();
     let members = membership(state);
     let retention = match (state.reported_state(), members.protocol_type) {
+        // A KIP-848 group with members.
         _ if state.has_consumers() => Retention::Stable(Some(&subscribed)),
         (ClassicState::Empty, Some(_)) => match members.empty_since_ms {
             Some(since) => Retention::EmptySince(since),

@@ -104,7 +104,7 @@ pub struct RecentBatch {
 pub struct MarkerEntry {
     /// Producer epoch that it carries.
     pub epoch: i16,
-    /// Transaction that it ended.
+    /// The number of the transaction that it ended, counted per transactional ID.
     pub txn_seq: u64,
     /// Commit, otherwise abort.
     pub commit: bool,

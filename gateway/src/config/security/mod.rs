@@ -84,6 +84,7 @@ pub(crate) struct SecurityConfig {
     pub(crate) peer_tls: Option<Arc<Tls>>,
     pub(crate) encrypts_peers: bool,
     pub(crate) admin_tls: Option<Arc<Tls>>,
+    /// Admin API tokens that permit only reads.
     pub(crate) read_tokens: Vec<Token>,
     pub(crate) warnings: Vec<String>,
 }
@@ -368,7 +369,7 @@ fn authorizer(settings: &Settings) -> Result<Option<Authorizer>, ConfigError> {
     }))
 }
 
-/// The text of the file that a key names; empty if it names none.
+/// The text, up to 1 MiB, of the file that a key names; empty if it names none.
 fn read_configured_file(settings: &Settings, key: &str) -> Result<String, ConfigError> {
     match &*settings.get(key).value {
         "" => Ok(String::new()),

@@ -114,11 +114,13 @@ async fn run(
         let mut stream = if is_encrypted {
             let name = socket.peer_addr()?.ip().into();
             let stream = connector()?.connect(name, socket).await?;
+            // Ties the authentication below to this TLS session (channel binding).
             identity.bind(stream.get_ref().1)?;
             Either::Right(stream)
         } else {
             Either::Left(socket)
         };
+        // Both brokers prove that they know the cluster secret.
         identity.connect(&mut stream, to.0).await.map(|()| stream)
     };
     let result = match with_timeout(&*env.clock, HANDSHAKE_TIMEOUT, connect).await {

@@ -150,6 +150,7 @@ pub async fn compact_together(
         if waiting.is_empty() {
             return;
         }
+        // Scan the start of all these logs in one read of the files that they share.
         read_together(&mut waiting).await;
         let mut waiting = VecDeque::from(waiting);
         while !waiting.is_empty() {
@@ -259,6 +260,7 @@ impl Partition {
             return Ok(None);
         }
         let plan = self.plan_compaction(&pass).await?;
+        // Even without new records, a pass is due once the clean section's tombstones expire.
         let Some(plan) = plan.or_else(|| self.plan_expiry()) else {
             if pass.may_seal {
                 // No work is left, so the partition no longer counts as stuck.
@@ -316,6 +318,7 @@ impl Partition {
     fn forget_aborted(&self, needless_markers: &BTreeSet<i64>) {
         let mut state = self.state.lock();
         if state.producers.forget_aborted(needless_markers) > 0 {
+            // Makes a concurrent read of the aborted transactions retry.
             state.aborted_index_version += 1;
         }
     }

@@ -85,6 +85,7 @@ impl OfflineShard {
         let sources = open_sources(&volume, &ids, &seals, &BTreeMap::new()).await?;
         // Replay starts at the newest file with an intact checkpoint of the shard's logs.
         let base = base_file::find(&sources, None).await?;
+        // Fail if the file that `newest.json` names as the journal's last is lost.
         let newest_file =
             newest_file::reject_missing_offline(&volume, shard, &sources, base.file).await?;
         // A rewritten file no longer records trims and deletions, so it cannot be replayed.
@@ -266,6 +267,7 @@ impl OfflineShard {
     async fn check_file(&self, id: FileId, file: &OfflineFile, findings: &mut Vec<Finding>) {
         let read = async {
             let handle = self.volume.open(&path(id)).await?;
+            // `true`: the data must end exactly at `file.bytes`.
             let mut scanner = Scanner::new(&*handle, id.seed(), file.bytes, true);
             let mut corrupt_at = Vec::new();
             while let Step::Commit(commit) = scanner.next().await? {

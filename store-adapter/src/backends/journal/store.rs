@@ -129,6 +129,7 @@ impl JournalStore {
         let mut writer = lock.lock().await;
         let ready = self.files.local_index().open().await;
         ready.map_err(|error| StoreError::Offline(error.to_string()))?;
+        // Until recovery ends, a placeholder reports the shard's logs as offline, not as deleted.
         let old_shard = self.shards.begin_opening(Shard::new(id, 0));
         if let Some(task) = writer.take() {
             self.stop_shard(id, old_shard, task).await;

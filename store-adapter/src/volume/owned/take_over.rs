@@ -21,7 +21,7 @@ impl OwnedFiles {
     /// epoch, once the previous attempt's handle is no longer in use.
     ///
     /// Use it where the controller assigns the epoch, and [`OwnedFiles::claim_next`] where the
-    /// epoch is a counter.
+    /// epoch is a counter: for a broker's own files and the controller's.
     ///
     /// # Errors
     /// `Stale` if a higher epoch claimed the area or, where the epoch is a counter, this number is
@@ -36,9 +36,9 @@ impl OwnedFiles {
         self.complete_takeover(area, owner).await
     }
 
-    /// Claims the next number of `area` for `broker` and takes the area over. The number is
-    /// durable when it is returned. In a broker's own area the number is the instance, and
-    /// `instance` is `None`.
+    /// Claims the next number of `area` for `broker` and takes the area over. The number is durable
+    /// when it is returned. `instance` distinguishes the successive processes of one broker. It is
+    /// `None` for a broker's own area, whose number becomes the instance.
     ///
     /// # Errors
     /// `Stale` if other processes win every attempt. Retry after `NotApplied` or `MaybeApplied`.
@@ -86,6 +86,7 @@ impl OwnedFiles {
             Err(error) if error.is_not_found() => Vec::new(),
             names => names.map_err(OwnedError::NotApplied)?,
         };
+        // A counter epoch keeps its number in the `instance` field.
         Ok(claims(&names)
             .map(|(_, epoch)| epoch.instance)
             .max()
@@ -110,6 +111,7 @@ impl OwnedFiles {
         owner: CurrentOwner,
     ) -> Result<Claim, OwnedError> {
         let claim = Claim::new(self.clone(), area, owner);
+        // `false`: the owner record is not a private file.
         let (temp, file) = claim.new_temp_file(false).await?;
         let current = owner.encode(area).map_err(|error| OwnedError::Damaged {
             path: current_path(area).to_string(),

@@ -276,6 +276,7 @@ impl OffsetBook {
             context.membership.record_in(table);
             let seq = table.take_seq();
             for new in offsets {
+                // Drops the offsets of an earlier topic with the same name.
                 table.bind(&new.topic, new.topic_id);
                 let committed = CommittedOffset {
                     offset: new.offset,

@@ -48,6 +48,7 @@ fn text(config: &Config, addresses: &Addresses) -> String {
         StoreKind::Sled => format!("sled: in {}", config.data_dir.display()),
         StoreKind::Kv { root } => format!("sled:?layout=kv in {}", root.display()),
         StoreKind::Remote(server) => server.to_string(),
+        // `Strict` is a store for tests.
         StoreKind::Memory | StoreKind::Strict { .. } => format!("{}:", config.store.label()),
     };
     let mut text = format!(

@@ -67,6 +67,8 @@ fn scattered_ranges(extents: &[Extent], target_bytes: u64) -> (Vec<Range<u64>>, 
         if log_bytes >= target_bytes || total_bytes >= BYTES_MAX {
             break;
         }
+        // Join extents that at most `GAP_MAX` bytes separate. An extent's `span` includes the
+        // interleaved data of other logs, and its `bytes` do not.
         let added = ranges
             .last_mut()
             .and_then(|range| extent.extend_range(range, GAP_MAX));

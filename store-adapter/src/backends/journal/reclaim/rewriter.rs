@@ -137,6 +137,7 @@ impl Rewriter {
     ) -> Result<bool, RewriteError> {
         let mut retry = skipped.expire(self.env.clock.monotonic(), |id| self.files.has(id));
         let resolved = self.undo_merge(skipped, in_doubt).await?;
+        // Close an active file that holds much garbage, so that it can be rewritten.
         retry |= self.should_roll_early() && self.roll_active().await.is_err();
         if !resolved {
             self.shard
@@ -268,7 +269,8 @@ impl Rewriter {
         }
     }
 
-    /// Builds the new file's header: that of the first file, extended to the LSN range of all.
+    /// Builds the new file's header: that of the first file, extended to the range of log sequence
+    /// numbers (LSNs) of all. A rewritten file records the size of that range as `original_len`.
     async fn merged_header(&self, files: &[FileId]) -> Result<FileHeader, RewriteError> {
         let (Some(first), Some(last)) = (files.first(), files.last()) else {
             return Err(RewriteError::TooLittleGain);
@@ -433,6 +435,7 @@ impl Rewriter {
         let Some((&id, others)) = files.split_first() else {
             return Err(RewriteError::TooLittleGain);
         };
+        // Pin the old file for readers, and defer its deletion until a `swap_*` call below.
         if let Err(error) = self.files.begin_swap(id).await {
             self.claim.abandon(draft).await;
             return Err(error.into());
@@ -449,6 +452,7 @@ impl Rewriter {
                 let mut freed = old_len;
                 for other in others {
                     freed = freed.saturating_add(self.files.closed_len(*other));
+                    // Its later deletion must not count these bytes as freed again.
                     self.files.mark_counted(*other);
                 }
                 freed = freed.saturating_sub(closed.len);

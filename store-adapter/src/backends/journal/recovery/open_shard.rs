@@ -216,13 +216,16 @@ async fn recover(
     let sources = open_sources(volume, &ids, &seals, request.committed_lens).await?;
     // Replay starts at the newest file with a usable checkpoint of the catalogue.
     let base = base_file::find(&sources, load_hint(request)).await?;
+    // Fail if the file that `newest.json` names as the journal's last is lost.
     let newest = newest_file::reject_missing(&claim, request.shard, &sources, base.file).await?;
+    // A file rewritten to reclaim space lacks trims and deletions, so it cannot be replayed.
     base_file::reject_rewritten(&sources, &base, newest)?;
     let mut replay = Replay::new();
     let mut scans = Vec::new();
     let mut indexes = BTreeMap::new();
     let mut unused_files = Vec::new();
     for source in &sources {
+        // An earlier owner's file counts only if a later owner kept it (`is_inherited`).
         let older_owner = base.supersedes(source);
         if source.is_unused() || (older_owner && !source.is_inherited()) {
             if !older_owner && !source.has_vanished().await {
@@ -405,6 +408,7 @@ pub(crate) fn index_logs(
             after_create && segment.last >= entry.bounds.start
         };
         index.segments.edit(|all| all.retain(is_live));
+        // A crash after a merge of files can leave the originals, with the same batches.
         index.drop_merged();
         true
     });
@@ -416,6 +420,7 @@ pub(crate) fn index_logs(
         }
         let bounds = entry.bounds;
         if let Some(offset) = index.first_gap(bounds.start, bounds.end) {
+            // A gap alone is not persisted, so restoring the missing file repairs the log.
             entry.gap_only = entry.corruption.is_none();
             entry
                 .corruption

@@ -101,9 +101,9 @@ pub(crate) async fn open_sources(
 }
 
 /// Reconstructs the corrupt header of an epoch's last file, if no information is lost. The file
-/// must start with a checkpoint, whose frames are valid only in this file and show that it is not a
-/// rewrite. The previous file's end must be known without this header. The first LSN only has to
-/// follow those of earlier files and logs.
+/// must start with a checkpoint of the logs' metadata, whose frames are valid only in this file and
+/// show that it is not a rewrite. The previous file's end must be known without this header. The
+/// first LSN only has to follow those of earlier files and logs.
 async fn rebuild_header(
     earlier: &[SourceFile],
     source: &SourceFile,
@@ -304,7 +304,7 @@ impl SourceFile {
         Ok(self.checkpoint(&*file).await?.is_some())
     }
 
-    /// The first intact one of the checkpoints at the start of `file`.
+    /// The first intact checkpoint (a copy of all logs' metadata) at the start of `file`.
     async fn checkpoint(&self, file: &dyn VolumeFile) -> Result<Option<ScannedCommit>, StoreError> {
         let mut scanner = self.scanner(file);
         for _ in 0..CHECKPOINT_COPIES {
@@ -355,7 +355,7 @@ impl SourceFile {
 }
 
 /// Reads one file's index: from its footer, the `local` cache, or a scan. With `replay`, always
-/// scans, to rebuild the logs' metadata, and resumes from `hint` if possible.
+/// scans, to rebuild the logs' metadata, resuming from the cached progress in `hint` if possible.
 pub(crate) async fn read_source(
     source: &SourceFile,
     replay: Option<&mut Replay>,

@@ -39,6 +39,7 @@ impl Writer {
             original_len: None,
             unsynced: self.deps.config.flush == FlushPolicy::Os,
         };
+        // With `flush.policy=os`, this file's commits have not been synced.
         if header.unsynced {
             // The new file records this file's length and the logs' offsets. If the new file
             // survives a power loss, the data that it describes must survive too.
@@ -62,6 +63,7 @@ impl Writer {
         self.record_newest(id).await?;
         self.deps.files.add_handle(id, file);
         let old_file = std::mem::replace(&mut self.active, next);
+        // Point the task that reclaims disk space at the new file.
         *self.reclaim.active.lock() = Arc::clone(&self.active.file);
         self.reclaim.active_bytes.store(0, Ordering::Relaxed);
         let index = self.active_index();
@@ -70,7 +72,7 @@ impl Writer {
             has_footer: false,
         };
         if std::mem::take(&mut self.must_roll) {
-            // A failed write may still reach the position where the footer would go.
+            // This roll follows a failed write, which may still reach the footer's position.
             self.footerless.insert(old_id);
         } else if let Some(len) = write_footer(&old_file, &index).await {
             closed = ClosedFile {
@@ -164,6 +166,7 @@ impl Writer {
         has_batches.filter(|has_batches| *has_batches).count()
     }
 
+    /// Closes the shard. The active file gets a footer, unless a write to it failed (`must_roll`).
     pub(super) async fn close(mut self, reply: Reply<()>) {
         let outcome = if self.must_roll {
             Ok(())

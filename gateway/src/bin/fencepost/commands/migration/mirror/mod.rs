@@ -285,6 +285,7 @@ impl Run<'_> {
         self.sync_topics().await?;
         // Read the group offsets before the records, so that the copy reaches every offset.
         let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
+        // `false` is OffsetFetch's `require_stable`.
         let groups = selection.groups(&mut self.source, &mirrors, false).await?;
         while !self.copy_to_end().await? {
             self.source.client.sleep(POLL_INTERVAL).await;
