@@ -15,7 +15,8 @@ const LIFETIME_S: i64 = 12 * 60 * 60;
 /// Maximum sessions per role. A further sign-in ends the oldest session of its role.
 const SESSIONS_MAX: usize = 256;
 
-/// The secret, expiry (ms since the Unix epoch) and access of each session, newest first.
+/// The secret, expiry (ms since the Unix epoch) and grant of each session, newest first. A grant
+/// has the role of the token used to sign in, and is revoked with that token.
 #[derive(Default)]
 pub(crate) struct Sessions(Mutex<VecDeque<(String, i64, Grant)>>);
 

@@ -1,6 +1,6 @@
 //! JSON responses about transactional IDs, built from the coordinator's [`TxnEntry`]. Its `owed`
 //! field lists the markers, and commits or discards of group offsets, that other brokers have yet
-//! to confirm.
+//! to confirm. `txn_seq` counts an ID's transactions, and is unrelated to producer sequences.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -161,6 +161,7 @@ impl Transaction {
     /// Converts a coordinator entry. Ages are relative to the time of `source`.
     pub(crate) fn of(views: &dyn TxnViews, source: &Source, id: &str, entry: &TxnEntry) -> Self {
         let now_ms = source.as_of_ms;
+        // While markers are pending on other brokers, this describes the transaction that they end.
         let txn = view_of(entry);
         let active = is_active(txn.state);
         let deadline_ms = deadline_ms(entry);

@@ -81,6 +81,7 @@ impl Remedy {
 pub(crate) struct Target<'a> {
     pub(crate) id: Option<&'a str>,
     pub(crate) producer_id: i64,
+    /// The transaction's number within its transactional ID.
     pub(crate) txn_seq: Option<u64>,
     /// The topic, partition and offset of its first record.
     pub(crate) first_record: Option<(&'a str, i32, i64)>,
@@ -120,6 +121,7 @@ pub(crate) fn remedies(
         "mirrored" => vec![Remedy::text_only(
             "End the transaction on the source cluster, and keep fencepost mirror running.",
         )],
+        // The outcome is decided, and the marker is being written or is queued for a broker.
         "deciding" | "queued" => {
             let release = hold_id.map(|number| {
                 let request = format!("DELETE /api/v1/faults/{number}");
@@ -135,6 +137,7 @@ pub(crate) fn remedies(
             };
             release.into_iter().chain([reconcile]).collect()
         }
+        // The coordinator does not know the transaction on this partition, so it will never end it.
         "hanging" => {
             vec![Remedy {
                 command,

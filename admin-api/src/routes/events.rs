@@ -82,6 +82,7 @@ impl Stream {
         let query = Query::Events(self.cursor.clone(), default_from);
         let (responses, _) = self.app.query_peers::<BrokerEvents>(query).await;
         let (mut by_broker, mut has_gap) = (Vec::new(), false);
+        // Each broker returns its transitions (`lines`) and the number of its next one.
         for (broker, lines, next) in responses.into_iter().chain([local]) {
             let first = next.saturating_sub(lines.len() as u64);
             has_gap |= (self.cursor.insert(broker, first)).is_some_and(|from| from != first);
@@ -195,6 +196,7 @@ pub(crate) async fn events(
     let chunks = stream::unfold(stream, async |mut stream| {
         Some((Ok::<_, Infallible>(stream.next().await?), stream))
     });
+    // The stream ends when the caller's admin token is revoked.
     let revoked = grant.map(|it| it.0.revoked).unwrap_or_default();
     let chunks = chunks.take_until(revoked.cancelled_owned());
     Ok((

@@ -169,6 +169,7 @@ impl Gateway {
         let peer_port = PeerPort::new(&config, &cluster)?;
         let journal = Arc::default();
         let (mut deps, mount) = boot_deps(&env, &config, volume)?;
+        // Wrap the volume to detect a full disk, which counts as full until `reserve` is free.
         let space = SpaceWatch::with_reserve(&env, deps.volume, config.reserve);
         deps.volume = space.watched();
         let startup = StartupContext {
@@ -198,6 +199,7 @@ impl Gateway {
             request_budget: shared.budget.clone(),
         });
         let stop_admin = CancellationToken::new();
+        // Lets the health checks detect stuck async workers.
         health.start_heartbeat(stop_admin.clone());
         let faults = (config.enable_faults).then(|| Injector::new(&running.broker, &running.holds));
         let admin_deps = admin_parts(&env, &config, &running, &health, faults.clone());
@@ -209,6 +211,7 @@ impl Gateway {
         );
         peer_port.serve(&running, stop_admin.clone());
         let service = Service(running.broker.clone());
+        // The broker whose ACLs authorize requests, and the layer that injects faults.
         let guards = (Some(&running.broker), FaultLayer(faults.clone()));
         let stack = stack::compose_with_security(service, &metrics, &env.clock, guards);
         security::start_reloading(&running.broker, &security, stop_admin.clone());
@@ -351,6 +354,7 @@ fn sources(
         syncs: Arc::clone(space.syncs()),
         store_refusals: Arc::clone(running.broker.store_failures()),
         compactions: Arc::clone(running.broker.compactions()),
+        // `Sled` is the journal store, which is named after its index.
         journal: (config.store == StoreKind::Sled).then(|| Arc::clone(journal)),
     }
 }
@@ -432,6 +436,7 @@ async fn boot(
         broker: config.broker.clone(),
         journal_counters: Arc::clone(journal),
         space: Some(startup.space.clone()),
+        // The assignment of areas is not managed externally.
         assigned: false,
         reserve: config.reserve,
     };
@@ -451,6 +456,7 @@ async fn boot(
         ))
     };
     let running = startup.retry_while_disk_full(start).await?;
+    // Set disk space aside in a file, which is released when a deletion needs space.
     startup
         .space
         .keep_reserve_file(disk_reserve_path(config.broker_id))

@@ -217,7 +217,8 @@ impl NodeSnapshots {
             topic_id: snapshot.log.topic,
         };
         let log = snapshot.log;
-        // Write the transaction index first, so that the producer snapshot is never ahead of it.
+        // Both files are built from `image`, a copy of the producer and transaction state. Write
+        // the transaction index first, so that the producer snapshot is never ahead of it.
         let index = TxnIndexSnapshot::of(&snapshot.image, writer);
         self.0
             .write_partition(log, PartitionFile::TxnIndex(index))

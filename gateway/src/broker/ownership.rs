@@ -31,7 +31,7 @@ pub(crate) type OwnershipChecks = BTreeMap<ShardId, Result<(), ReadError>>;
 
 impl Broker {
     /// Applies changes in the assignment of transaction slots and group slots. Shards take longer
-    /// to open, so `sync_with_catalogue` handles them.
+    /// to open, so `sync_with_catalogue` handles them when it applies the cluster metadata.
     pub(crate) async fn follow_slots(&self, node: &ClusterNode, history: &History) {
         let mut view = node.watch_view();
         let (mut owners, mut wake_delay) = (None, WAKE_DELAY_MAX);
@@ -67,6 +67,8 @@ impl Broker {
         }
     }
 
+    /// Wakes the tasks that poll for other brokers' markers and confirmations, and the one that
+    /// completes prepared transactions.
     fn wake_txn_tasks(&self) {
         for wake in [
             &self.wakeups.markers,
@@ -91,6 +93,7 @@ impl Broker {
             let shards = topic.partitions.iter().zip(&topic.shards);
             let replacements = shards.clone().map(|(partition, shard)| {
                 if lost.contains(shard) {
+                    // A placeholder stands for a partition that another broker leads.
                     partition.to_placeholder()
                 } else {
                     partition.clone()

@@ -144,6 +144,7 @@ This page is generated from `gateway/src/config/`. To update it, run
 /// Renders the page as Markdown.
 pub fn page() -> String {
     let mut page = HEAD.to_owned();
+    // The broker-level names of the topic configs that take effect (`Use::Rules`).
     let dynamic = TOPIC_KEYS
         .iter()
         .filter(|key| matches!(key.usage, Use::Rules(_)));

@@ -18,16 +18,17 @@ pub(crate) fn handle(
     request: &AddOffsetsToTxnRequest,
 ) -> Staged<ApiResponse> {
     let (broker, client) = (broker.clone(), txn_request::client(context));
-    let class = AddKind::Client(context.version);
+    let add_kind = AddKind::Client(context.version);
     let id = txn_request::shared_id(&request.transactional_id);
     let session = txn_request::session(request.producer_id, request.producer_epoch);
     let group = shared_text(&request.group_id);
+    // `start` queues the state change before the connection's next request is read.
     txn_request::start(async move {
         let added = if id.is_empty() {
             Err(TxnError::InvalidRequest)
         } else {
             let txns = broker.txns();
-            let added = txns.add_groups(&id, session, &group, class, Some(&client));
+            let added = txns.add_groups(&id, session, &group, add_kind, Some(&client));
             added.await.map(drop)
         };
         let code = added.err().map_or(0, |error| error_code::txn(error).code());

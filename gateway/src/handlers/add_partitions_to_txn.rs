@@ -29,6 +29,7 @@ use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 /// One transaction's part of the request.
 struct TxnRequest {
     id: Arc<str>,
+    /// The producer ID and epoch.
     session: Session,
     kind: RequestKind,
     topics: Vec<AddPartitionsToTxnTopic>,
@@ -62,6 +63,7 @@ pub(crate) fn handle(
             kind: RequestKind::Client(context.version),
             topics: request.v3_and_below_topics,
         };
+        // `start` queues the state change before the connection's next request is read.
         return txn_request::start(async move {
             let topics = results(&broker, &txn, &client).await;
             let response =
@@ -163,7 +165,7 @@ async fn add_or_verify(
     if id.is_empty() {
         return Err(TxnError::InvalidRequest);
     }
-    let (class, client) = match txn.kind {
+    let (add_kind, client) = match txn.kind {
         RequestKind::Verify => {
             let verified = txns.verify_partitions(id, session, partitions).await?;
             return Ok(verified.missing);
@@ -172,7 +174,7 @@ async fn add_or_verify(
         // The sender is a broker, so it is not recorded as the transaction's client.
         RequestKind::Add => (AddKind::Implicit, None),
     };
-    let added = txns.add_partitions(id, session, partitions, class, client);
+    let added = txns.add_partitions(id, session, partitions, add_kind, client);
     match added.await? {
         AddResult::InTxn(_) => Ok(TopicPartitions::new()),
         AddResult::Missing(missing) => Ok(missing),

@@ -29,6 +29,7 @@ pub(crate) fn handle(
         commit: request.committed,
         client: Some(txn_request::client(context)),
     };
+    // `start` queues the state change before the connection's next request is read.
     txn_request::start(async move {
         let result = if id.is_empty() {
             Err(TxnError::InvalidRequest)

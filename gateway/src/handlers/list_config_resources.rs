@@ -25,6 +25,7 @@ pub(crate) fn handle(
         _ if request.resource_types.is_empty() => TYPES.to_vec(),
         _ => request.resource_types,
     };
+    // A large response is dropped while it waits for memory, and this closure builds it again.
     stage_within_budget(broker, context, move |broker| {
         let mut response = ListConfigResourcesResponse::default();
         if types.iter().all(|kind| TYPES.contains(kind)) {

@@ -60,6 +60,7 @@ pub(super) fn decode(raw: RawRequest) -> Result<DecodedRequest, CloseReason> {
             version: header.version,
             client_id: header.client_id,
             received: raw.received,
+            // The frame's share of the request memory limit, which the decoded request keeps.
             admitted: raw.admitted,
         },
         correlation_id: header.correlation_id,

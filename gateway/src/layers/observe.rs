@@ -135,6 +135,7 @@ where
         let mut outcome = ready!(polled);
         if let (Ok(ordered), Some(timing)) = (&mut outcome, this.timing.take()) {
             match ordered.answer {
+                // A response is ready or will follow, so the writer stops the timer.
                 Staged::Now(_) | Staged::Later(_) | Staged::Parked(_) => {
                     ordered.timing = Some(timing);
                 }

@@ -69,7 +69,7 @@ impl<S> VersionGate<S> {
         self.supported.get(usize::try_from(key).ok()?)?.as_ref()
     }
 
-    /// `None` lets the request through.
+    /// The response to send (`Ok`) or the reason to close (`Err`); `None` lets the request through.
     fn rejection(&self, request: &RawRequest) -> Option<Result<Ordered, CloseReason>> {
         let (key, version) = (request.key, request.version);
         match self.supported_versions(key) {

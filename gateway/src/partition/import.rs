@@ -20,7 +20,8 @@ pub(crate) enum ImportError {
 
 impl Partition {
     /// Appends `batches`, which must continue the log without a gap, and waits until they are
-    /// durable. After an error, the log may hold any prefix of them.
+    /// durable. After an error, the log may hold any prefix of them. `permit` keeps the queued
+    /// batches charged to the request memory limit.
     pub(crate) async fn import(
         self: &Arc<Self>,
         batches: &[Batch],
@@ -98,6 +99,7 @@ impl Partition {
         batch: &Batch,
         permit: RequestMemory,
     ) -> AppendTicket {
+        // `imported` keeps the offsets, and marks the batch with leader epoch -1.
         let (stamped, now_ms) = (batch.imported(), self.deps.env.clock.wall_ms());
         let meta = stored_meta(stamped.header(), batch.bytes(), now_ms);
         self.queue_at(now_ms, state, stamped, meta, permit)

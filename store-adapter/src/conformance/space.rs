@@ -1,5 +1,8 @@
 //! Store conformance cases for trims (advancing the log start offset), deletion, log sizes, and the
 //! isolation of shards, the sets of logs that brokers own.
+//!
+//! `fill(log, values)` appends a one-record batch per value. `assert_fills(log, offset, values)`
+//! expects exactly those batches from `offset` on.
 
 use super::Harness;
 use super::fixture::{EPOCH, Fixture, SHARD, append, batch, batch_of, log, main_log};
@@ -80,6 +83,7 @@ pub async fn shards_are_apart(harness: &dyn Harness) {
     fixture.store.acquire(other, EPOCH).await.unwrap();
     fixture.fill(main_log(), 0..4).await;
     fixture.fill(other, 0..6).await;
+    // A second broker takes over shard 0 only, which holds the main log.
     let new_owner = Fixture::open(harness, 2).await;
     new_owner.assert_fills(main_log(), 0, 0..4).await;
     assert_eq!(new_owner.store.bounds(other), None);
@@ -99,6 +103,7 @@ pub async fn pieces_and_sizes(harness: &dyn Harness) {
     assert_eq!(fixture.store.pieces(main_log(), 0, 1).await, Ok(Vec::new()));
     assert_eq!(size_of(&fixture).await, 0);
     for n in 0..30_i64 {
+        // Two records in 30,000 bytes, with timestamp `1000 + n`.
         let batch = batch_of(2, 30_000, 1000 + n, 1);
         fixture.submit(main_log(), 2 * n, &batch).await.unwrap();
     }

@@ -1,6 +1,9 @@
 //! EndTxn, and the move to `PrepareAbort` for aborts that the coordinator starts. These functions
 //! only decide: the caller persists the new state and then writes the markers. A `Session` is a
 //! producer ID and epoch.
+//!
+//! `Decision::Wait` evaluates the request again when the state changes, and `AfterPersist::Finish`
+//! responds when the transaction is complete. Each carries the error to return on a timeout.
 
 use store_adapter::ids::ProducerEpoch;
 
@@ -42,6 +45,7 @@ pub fn end_txn(entry: Option<&TxnEntry>, request: &EndTxn, ctx: &Ctx) -> Decisio
         return end_v1(entry, request, ctx);
     }
     let Session { pid, epoch } = request.session;
+    // The client already has the producer ID that replaces an exhausted one in Complete*.
     if is_next_session(entry, request.session) {
         return Decision::Wait(PREVIOUS_TXN_WAIT_MS, TxnError::ConcurrentTransactions);
     }
@@ -59,6 +63,7 @@ pub fn end_txn(entry: Option<&TxnEntry>, request: &EndTxn, ctx: &Ctx) -> Decisio
 /// EndTxn below version 5. The epoch is not bumped, so a retry looks like the original request.
 fn end_v1(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
     let Session { pid, epoch } = request.session;
+    // The flag selects `INVALID_PRODUCER_EPOCH (47)` instead of `PRODUCER_FENCED (90)`.
     if let Err(error) = check_session(entry, pid, epoch, request.version < 2) {
         return Decision::Refuse(error);
     }
@@ -80,6 +85,7 @@ fn end_v1(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
 
 /// EndTxn from version 5 (transaction protocol 2), for a request with the current epoch.
 fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
+    // `record_epoch`, the epoch of the records, is set only if the decision bumped the epoch.
     match (entry.state.prepared(), entry.record_epoch) {
         // An EndTxn below version 5 made the decision and did not bump the epoch.
         (Some(decided), None) => return handle_prepared(decided == request.commit),
@@ -107,6 +113,7 @@ fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
     }
     next.client.clone_from(&request.client);
     let Some(mut next) = bump_epoch(next, 2, ctx) else {
+        // The caller allocates a producer ID, and calls again with it in `ctx.spare`.
         return Decision::NeedsId;
     };
     next.state = TxnState::prepare(request.commit);
@@ -138,6 +145,7 @@ fn is_retry(entry: &TxnEntry, session: Session) -> bool {
 /// Handles a request with the previous epoch: its response was lost, or its producer was fenced.
 fn handle_retry(entry: &TxnEntry, commit: bool) -> Decision<EndReply> {
     // Never return an epoch that belongs to another producer instance or only serves as a fence.
+    // `last_epoch` is set only if the previous epoch may still be used for retries.
     let owns_epoch = entry.last_epoch.is_some() && entry.epoch.0 <= EPOCH_LAST;
     match (entry.state.prepared(), entry.state.completed()) {
         (Some(decided), _) => handle_prepared(decided == commit),

@@ -23,6 +23,7 @@ pub fn complete(entry: &TxnEntry, plan: &Plan, ctx: &Ctx) -> Option<Change> {
     next.state = TxnState::complete(decision.commit);
     next.clear_transaction();
     next.record_epoch = None;
+    // If the epochs are exhausted, the replacement producer ID takes effect now.
     if let Some(pid) = next.next_pid.take() {
         next.prev_pid = Some(entry.pid);
         next.pid = pid;
@@ -61,15 +62,16 @@ pub fn time_out(entry: &TxnEntry, ctx: &Ctx) -> Decision<bool> {
         cause: Cause::Reaper,
         client: entry.client.as_ref(),
     };
+    // Return `true` once the abort is complete, or the error if that takes too long.
     let then = AfterPersist::Finish(true, TxnError::CoordinatorNotAvailable);
     abort_open(entry, origin, ctx, then)
 }
 
 /// Aborts an open transaction for an administrator and fences its producer, as a timeout would.
 ///
-/// `expected` and `txn_seq` identify the transaction that the administrator inspected, and a
-/// mismatch rejects the request. Both are needed because consecutive transactions may share an
-/// epoch.
+/// `expected` (producer ID and epoch) and `txn_seq` (the ID's transaction counter) identify the
+/// transaction that the administrator inspected, and a mismatch rejects the request. Both are
+/// needed because consecutive transactions may share an epoch.
 pub fn abort(
     entry: Option<&TxnEntry>,
     expected: Option<Session>,
@@ -83,6 +85,7 @@ pub fn abort(
         pid: entry.pid,
         epoch: entry.epoch,
     });
+    // `false`: report a wrong epoch as `PRODUCER_FENCED (90)`, not with the older error code.
     if let Err(error) = check_session(entry, session.pid, session.epoch, false) {
         return Decision::Refuse(error);
     }
@@ -108,7 +111,7 @@ pub fn is_expired(entry: &TxnEntry, now_ms: i64, expiration_ms: i64) -> bool {
     idle && !entry.awaits_markers() && age_ms >= expiration_ms
 }
 
-/// Removes an expired transactional ID. Its sequence number need not be kept: sequence numbers are
+/// Removes an expired transactional ID. Its transaction counter need not be kept: the numbers are
 /// scoped to a producer ID, and producer IDs are never reused.
 pub fn expire(entry: &TxnEntry, expiration_ms: i64, ctx: &Ctx) -> Decision<()> {
     if !is_expired(entry, ctx.now_ms, expiration_ms) {

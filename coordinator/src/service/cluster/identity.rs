@@ -131,6 +131,7 @@ async fn check_volume_is_new(
         };
         for entry in names {
             let name = entry.name;
+            // Foreign names, such as `lost+found`, are not cluster data.
             let skipped = layout::is_foreign(&name) || expected_names.contains(&name.as_str());
             if skipped || (!entry.is_dir && layout::is_probe(&name)) {
                 continue;
@@ -174,6 +175,7 @@ pub(super) async fn load_or_create_cluster(
     let found: Option<ClusterFile> = files.read(claim, &path).await?;
     let cluster = if let Some(cluster) = found {
         check_cluster(&cluster, local_id)?;
+        // Add the configured level of each Kafka feature that the file does not list yet.
         match features::with_missing_levels(&cluster, &context.config.features) {
             Some(completed) => {
                 files.replace(claim, &path, &completed).await?;

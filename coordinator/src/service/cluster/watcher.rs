@@ -60,6 +60,7 @@ pub(super) struct Watcher {
     heartbeat: Heartbeat,
     others: OtherBrokers,
     election: Election,
+    /// The registered brokers and the state of the controller election.
     pub(super) roster: watch::Sender<Roster>,
     /// When the last successful heartbeat began.
     heartbeat_at: Duration,
@@ -74,7 +75,7 @@ pub(super) struct Watcher {
     last_prefix: (Bytes, bool),
     /// Since when the assignment file has appeared empty.
     empty_since: Option<Duration>,
-    /// The controller epoch under which the secret was read.
+    /// The controller epoch under which the key for inter-broker authentication was read.
     secret_epoch: Option<u64>,
     security: Option<SecurityFollower>,
 }
@@ -133,6 +134,7 @@ impl Watcher {
                 self.write_heartbeat().await;
                 next_heartbeat = clock.monotonic() + interval;
             }
+            // `None` if this broker's settings rule out sharing the volume with others.
             let is_current = match context.shared_membership() {
                 Some(membership) if self.shared.state.is_running() => {
                     self.poll_cluster(membership).await
@@ -174,11 +176,13 @@ impl Watcher {
 
     async fn write_heartbeat(&mut self) {
         let started_at = self.shared.files.clock.monotonic();
+        // In a cluster, also rewrite this broker's registration file if it is missing or corrupt.
         let repair = self.is_clustered();
         let error = self.heartbeat.write(&self.shared.files, repair).await.err();
         self.heartbeat_ok = error.is_none();
         match error {
             None => self.heartbeat_at = started_at,
+            // A newer process with this broker ID has taken over.
             Some(OwnedError::Stale) => self.shared.state.fence(),
             Some(_) => {}
         }
@@ -210,6 +214,7 @@ impl Watcher {
         self.read_registrations(role, elapsed).await;
         self.publish_roster(membership, role, elapsed);
         let is_clustered = self.is_clustered();
+        // `is_shared`: the cluster has had several brokers at some time.
         let must_follow = is_clustered || self.shared.view.borrow().assignment.is_shared;
         let is_current = !must_follow
             || self.follow_assignment().await.unwrap_or_else(|error| {
@@ -294,6 +299,7 @@ impl Watcher {
         let is_vacant = controller.is_none() && !self.skips_role_read();
         let rejected_by = controller.filter(|one| one.is_live() && one.incompatibility.is_some());
         let role = role.filter(|_| self.heartbeat_ok && !self.shared.state.is_controller());
+        // Set if this broker should now try to become the controller, under that election number.
         let claim_number =
             role.and_then(|role| self.election.step(own, role, &members, elapsed, times));
         let next = Roster {

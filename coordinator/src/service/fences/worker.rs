@@ -22,7 +22,7 @@ const BATCH_MAX: usize = 1024;
 #[derive(Debug)]
 pub(super) enum Request {
     Publish(Vec<Fence>, Reply),
-    /// Rereads the files. With a `LastUse`, also drops expired fences.
+    /// Rereads the files. Given a source of producers' last use, also drops expired fences.
     Poll(Option<Arc<dyn LastUse>>, Reply),
 }
 

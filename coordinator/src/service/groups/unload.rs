@@ -1,5 +1,5 @@
 //! Unloads groups when another process takes over their slot (hash bucket of group IDs), so that
-//! their clients look up the new coordinator.
+//! their clients look up the new coordinator. A *cell* holds one loaded group's state under a lock.
 
 use super::slots::Phase;
 use super::{GroupCell, GroupError, Groups, Route};

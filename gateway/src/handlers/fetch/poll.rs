@@ -1,4 +1,6 @@
-//! The long poll of Fetch: reads the partitions, and waits until enough new data has arrived.
+//! The long poll of Fetch: reads the partitions, and waits until enough new data has arrived. A
+//! `Target` is one requested partition. Records are read only after space is reserved in the
+//! response budget, the broker's memory limit for unsent responses.
 
 use std::sync::Arc;
 
@@ -94,6 +96,7 @@ impl Watch {
         loop {
             let partition = target.partition.as_ref().ok()?.clone();
             let changes = partition.watch();
+            // Start over if the partition has closed, and a new lookup finds it replaced or gone.
             if target.refresh(broker, by_id) {
                 continue;
             }
@@ -280,8 +283,8 @@ async fn read_one(
     reply.records = outcome.batches.into_iter().map(Segment::from).collect();
     let topic = target.topic.as_ref();
     if topic.is_some_and(|topic| topic.configs.contains_key(SOURCE_CONFIG)) {
-        // In a mirror topic, empty batches fill the source's offset gaps. Only a trailing one is
-        // needed, to advance the consumer.
+        // In a mirror topic (a copy of another cluster's), empty batches fill the source's offset
+        // gaps. Only a trailing one is needed, to advance the consumer.
         let last = reply.records.pop();
         reply.records.retain(|batch| batch.len() > HEADER_LEN);
         reply.records.extend(last);

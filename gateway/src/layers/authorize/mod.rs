@@ -30,6 +30,8 @@ use crate::protocol::api::{ApiRequest as Api, CloseReason, Staged};
 
 /// The rule of each API. `Err` rejects the whole request. There is no wildcard arm, so a new API
 /// does not compile without a rule.
+///
+/// `offsets!` requires Read on each topic, and `on_cluster!` the given operation on the cluster.
 #[allow(clippy::match_same_arms, reason = "they pass for different reasons")]
 fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
     let group = |id: &str| c.need(Read, Group, id).map(|()| Ruling::Pass);
@@ -141,11 +143,12 @@ where
         };
         let outcome = match rule(&check, &mut request.request) {
             Ok(Ruling::Pass) => return Either::Right(self.inner.call(request)),
+            // Run the handler on the allowed items, then let `amend` edit its response.
             Ok(Ruling::Amend(amend)) => {
                 return Either::Left(Box::pin(self.inner.call(request).map_ok(|mut ordered| {
                     let denied = ResponseError::TopicAuthorizationFailed.code();
                     ordered.answer = match ordered.answer {
-                        // With acks=0 there is no response, so only a close can report the denial.
+                        // Both mean acks=0. With no response, only a close can report the denial.
                         Staged::Silent | Staged::Unsaid(_) => {
                             Staged::Close(CloseReason::UnacknowledgedError(denied))
                         }

@@ -132,6 +132,7 @@ macro_rules! define_codec {
             }
             let schema = schema::message(key).ok_or(CloseReason::UnsupportedKey(key))?;
             let accepted = guard::check_body(schema, version, &body).map_err(malformed)?;
+            // Rewrites every length below -1 as -1, which means null.
             let mut body = accepted.normalize(body);
             match key {
                 $($key => <$request as Decodable>::decode(&mut body, version)

@@ -152,7 +152,8 @@ pub trait Engine: Send + Sync + Debug + 'static {
     /// Returns whether there may be more. It needs no claim.
     fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool>;
 
-    /// See [`crate::store::LogStore::attach`].
+    /// Prepares the store before any shard is claimed. Fails if it belongs to another cluster, has
+    /// a newer format or cannot give the guarantees.
     fn attach<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, ()> {
         let _ = cluster_id;
         Box::pin(std::future::ready(Ok(())))

@@ -58,10 +58,12 @@ impl Shard {
     }
 
     pub(super) async fn commit(&self, group_commit: &GroupCommit) -> Result<(), StoreError> {
+        // `last` is the claim and commit number last written. A commit's object ID ends in 0.
         let (last, id) = {
             let state = self.state.lock();
             (state.position, ObjectId(state.sequence + 1, 0))
         };
+        // Each takeover of the shard has its own token.
         if last.token != group_commit.claim.token {
             return Err(StoreError::Fenced);
         }

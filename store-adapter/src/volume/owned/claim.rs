@@ -32,7 +32,7 @@ pub struct Claim {
     owner: CurrentOwner,
     /// Targets whose mark is durable.
     pub(super) marked_targets: Mutex<BTreeSet<VolumePath>>,
-    /// Names of targets that must never be used again: see [`Claim::is_condemned`].
+    /// Names of targets that must never be used again, because an unlink may still be in flight.
     pub(super) condemned_names: Mutex<BTreeSet<String>>,
     /// Targets whose removal has an unknown outcome. They are condemned before their next use.
     pub(super) uncertain_removals: Mutex<BTreeSet<VolumePath>>,
@@ -126,7 +126,7 @@ impl Claim {
         self.draft(false).await
     }
 
-    /// Like [`Claim::begin`], for a file that only its owner may read.
+    /// Like [`Claim::begin`], for a file that other operating system users may not read.
     ///
     /// # Errors
     /// As for [`Claim::begin`].
@@ -152,6 +152,7 @@ impl Claim {
     /// # Errors
     /// As for [`Claim::replace`].
     pub async fn finish(&self, draft: Draft, target: &VolumePath) -> Result<(), OwnedError> {
+        // `planted` is true only in tests that check that a missing sync is detected.
         if !planted(Fault::DraftNotSynced)
             && let Err(error) = draft.file.sync_data().await
         {
@@ -366,6 +367,7 @@ impl Claim {
         let dir = self.area.dir();
         let mark = mark_name(target);
         match self.volume().create_new(&dir.join(&mark.name)).await {
+            // The mark's name has only a hash of the target's path, so store the path inside.
             Ok(file) if mark.hashed => {
                 let path = Bytes::copy_from_slice(target.as_str().as_bytes());
                 file.write_at(0, &[path]).await?;

@@ -113,8 +113,10 @@ impl ClassicGroup {
                 members: unassigned,
             });
         }
+        // Responds to every parked SyncGroup, with no error.
         self.propagate_assignment(None, ctx);
         self.transition_to(ClassicState::Stable, ctx.now);
+        // Captures this generation and its members for the group's file.
         self.record_completed();
         ctx.event(GroupEvent::Stable {
             generation: self.generation,
@@ -190,6 +192,7 @@ impl ClassicGroup {
             found.cloned().ok_or(GroupError::UnknownMemberId)?
         } else {
             let id = MemberId(Arc::clone(&leaving.member_id));
+            // A pending member has received an ID but not yet joined with it (KIP-394).
             if !self.pending.contains(&id) {
                 self.validate(Caller {
                     member_id: &leaving.member_id,

@@ -61,6 +61,7 @@ impl ConsumerGroup {
             member_id: id,
             instance_id: join.instance_id.as_deref(),
         };
+        // Mixed groups are not allowed if migration is disabled in both directions.
         if !ctx.config.may_upgrade && !ctx.config.may_downgrade {
             return Err(GroupError::InconsistentGroupProtocol.into());
         }
@@ -73,6 +74,7 @@ impl ConsumerGroup {
         };
         let parsed = classic.into_member(ctx).filter(|_| is_supported);
         let (parsed, owned) = parsed.ok_or(GroupError::InconsistentGroupProtocol)?;
+        // The member that this one replaces, found by instance ID or else by member ID.
         let old = match (join.member_id.is_empty(), caller.instance_id) {
             (true, None) if join.requires_member_id => Err(GroupError::MemberIdRequired)?,
             (false, Some(_)) => Some(self.find(caller)?.clone()),

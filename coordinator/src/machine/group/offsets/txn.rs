@@ -2,8 +2,9 @@
 //!
 //! TxnOffsetCommit *stages* offsets, which stay invisible until the transaction is *decided*
 //! (committed or aborted). A decision is one atomic change. A staged offset replaces a committed
-//! one only if its commit number is higher. The transaction's number is recorded, so a duplicate
-//! decision changes nothing. Changes are *prepared* in the working table, and written later.
+//! one only if its commit number (`seq`) is higher. The transaction's number is recorded, so a
+//! duplicate decision changes nothing. Changes are *prepared* in the working table, and written
+//! later. The returned `Change` identifies the write that the response must wait for.
 
 use std::collections::BTreeMap;
 
@@ -133,6 +134,7 @@ impl OffsetBook {
         }
         let change = self.prepare(|table| {
             table.deleted = false;
+            // Also store the group's protocol type, and since when it has been empty.
             membership.record_in(table);
             stage_in(table, txn, offsets);
             Ok(())
@@ -204,7 +206,7 @@ impl OffsetBook {
 
 fn stage_in(table: &mut OffsetTable, txn: &NewTxn, offsets: Vec<NewOffset>) {
     let seq = table.take_seq();
-    // Bind first: for a recreated topic, this also drops offsets staged for the old one.
+    // Record topic IDs first: for a recreated topic, this drops offsets staged for the old one.
     for new in &offsets {
         table.bind(&new.topic, new.topic_id);
     }

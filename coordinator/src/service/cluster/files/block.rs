@@ -24,7 +24,8 @@ impl VolumeBlockFile {
         let path = StateFile::ProducerIds(self.files.broker).path();
         let found = self.files.read(&self.claim, &path).await;
         if let Err(error) = &found {
-            // Every reservation begins with this read, which syncs the file.
+            // Report it as a write failure: every reservation begins with this read, which syncs
+            // the file.
             self.files.record_write(&path, &Err(error.clone()));
         }
         Ok(found?.unwrap_or_default())

@@ -46,6 +46,7 @@ pub enum PartitionFile {
 pub(in crate::service::cluster) struct PartitionStore {
     owned_files: OwnedFiles,
     broker: BrokerId,
+    /// Identifies this process: increases each time this broker ID starts.
     instance: u64,
     /// At most one claim per shard.
     claims: BTreeMap<ShardId, Claim>,
@@ -177,6 +178,7 @@ impl PartitionStore {
                     .await?;
                 if let Some(old) = old {
                     next.epoch = next.epoch.max(old.epoch);
+                    // Preserve JSON fields that this version does not know.
                     next.extra.clone_from(&old.extra);
                     if next == old {
                         return Ok(());

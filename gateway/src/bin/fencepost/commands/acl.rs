@@ -180,6 +180,7 @@ fn to_row(acl: &AclCreation) -> AclRow {
 impl Acl {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
+        // `--format help` only lists the output fields.
         if self.format == Format::Help {
             return help::<AclRow>();
         }

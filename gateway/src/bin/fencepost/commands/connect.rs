@@ -79,6 +79,7 @@ impl AdminArgs {
         let mut admin = self.open()?;
         admin.timeout = connect.timeout().unwrap_or(admin.timeout);
         if connect.selects_cluster() {
+            // Metadata for no topics, and without automatic topic creation.
             let cluster = Cluster::load(&mut connect.client(), Some(&[]), false).await?;
             if let Some(reason) = admin.cluster().await?.differs_from(&cluster) {
                 return Err(Failure::Usage(format!(

@@ -140,6 +140,7 @@ pub(super) async fn remove(admin: &Admin, id: u64) -> Result<(), Failure> {
 impl Fault {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
+        // `--format help` only lists the output fields.
         if self.format == Format::Help {
             return help::<ActiveFault>();
         }

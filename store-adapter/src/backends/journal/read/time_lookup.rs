@@ -9,7 +9,7 @@ use crate::backends::journal::format::extents::{Location, from_offset};
 use crate::backends::journal::shard::Log;
 use crate::store::{FetchedBatch, StoreError, StoredBatch};
 
-/// The first batch from offset `from` on that has a timestamp of at least `time`.
+/// The first batch from offset `from` on that has a timestamp of at least `timestamp`.
 pub(super) async fn find(
     files: &JournalFiles,
     log: &Log,
@@ -100,6 +100,7 @@ async fn find_in(
         zero_copy: None,
         verified_frames: Vec::new(),
     };
+    // Collects this log's batches from the bytes, and advances `state.next` past them.
     let extractor = Extractor::new(log.id, file.seed(), extent.position, &bytes);
     extractor.extract(&mut state);
     if state.next < state.upto {

@@ -21,7 +21,8 @@ use crate::backends::journal::format::payload::CommitPayload;
 use crate::ids::LogId;
 use crate::volume::{VolumeError, VolumeFile};
 
-/// Copies of the catalogue (all logs' metadata) that start a file. Earlier versions wrote one.
+/// Checkpoints, or copies of the catalogue (all logs' metadata), that start a file. Earlier
+/// versions wrote one.
 pub(crate) const CHECKPOINT_COPIES: usize = 2;
 /// Size of the read buffer in bytes.
 const BUFFER_BYTES: usize = 1 << 20;
@@ -123,6 +124,7 @@ pub(crate) enum Step {
 #[derive(Debug)]
 pub(crate) struct Scanner<'a> {
     file: &'a dyn VolumeFile,
+    /// The file's own initial CRC value, so that stale frames of another file are invalid.
     seed: Seed,
     /// Where reading stops.
     limit: u64,
@@ -267,6 +269,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    /// Whether the footer, the index that ends a closed file, starts at `at`.
     async fn is_footer(&mut self, at: u64) -> Result<bool, VolumeError> {
         let check = self.check(at).await?;
         if matches!(check, Check::Valid(frame, _) if frame.kind == Kind::Footer) {

@@ -395,6 +395,7 @@ impl Encoder {
     }
 
     fn frame(&mut self, frame: &Frame, body: &Body) {
+        // The bytes that the frame's checksum covers. A batch's own CRC covers the rest of it.
         let covered = match body {
             Body::Bytes(payload) => &payload[..],
             Body::Batch(batch) => &batch.header_bytes()[..BATCH_PREFIX_LEN],

@@ -89,6 +89,7 @@ impl Group {
 }
 
 impl Verb {
+    /// Lists the output fields, for `--format help`.
     fn help(&self) -> Result<String, Failure> {
         match self {
             Self::List(_) => help::<GroupListing>(),

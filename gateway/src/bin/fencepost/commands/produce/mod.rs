@@ -130,6 +130,7 @@ impl Row for SummaryRow {
 impl Produce {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
+        // `--format help` only lists the output fields.
         if self.format == Format::Help {
             return help::<SummaryRow>();
         }
@@ -152,6 +153,7 @@ impl Produce {
             .txn
             .as_deref()
             .map(|transaction| (transaction, self.txn_timeout));
+        // Obtains the producer ID and epoch.
         let session = Session::begin(client, &self.topic, transaction).await?;
         let env = Env::real();
         let random = env.random.next_u64();

@@ -73,6 +73,7 @@ impl Topic {
 }
 
 impl Verb {
+    /// Lists the output fields, for `--format help`.
     fn help(&self) -> Result<String, Failure> {
         match self {
             Self::List(_) => help::<show::TopicListing>(),

@@ -155,6 +155,7 @@ pub(super) async fn write_aborted(
         let session = Session::begin(client, topic, Some(ABORTING_PRODUCER)).await?;
         let mut sender = Sender::new(topic, session, (*remote.cluster).clone());
         sender.send(client, batches).await.map_err(|it| it.reason)?;
+        // `false` aborts.
         sender.end(client, false).await?;
     }
     Ok(())

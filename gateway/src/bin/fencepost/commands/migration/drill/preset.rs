@@ -88,6 +88,7 @@ impl Preset {
             Self::KillAtCommit => ("disconnect", &["EndTxn"][..], None),
             Self::KillAtOffsetCommit => ("disconnect", offset_commits, None),
             Self::AbortedInput => return Vec::new(),
+            // The first instance then gets more input before it learns of the rebalance.
             Self::Rebalance => ("delay", heartbeats, Some(500)),
             Self::Zombie => ("error", offset_commits, None),
         };

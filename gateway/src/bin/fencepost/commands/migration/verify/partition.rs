@@ -140,6 +140,7 @@ impl PartitionPair {
             pair: self,
             ranges,
         };
+        // The number of equal records and whether any is on one side only, or a difference.
         let compared = comparison.by_offset().await?;
         let compared = match compared {
             // Compaction left records on one side only, so compare by key. That is valid only if
@@ -198,6 +199,7 @@ impl PartitionPair {
             return Ok(open);
         }
         if is_compacted {
+            // Compare only the last committed record of each key; 0 records are paired so far.
             return Ok(comparison
                 .by_key(0)
                 .await?
