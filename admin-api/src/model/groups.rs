@@ -61,6 +61,7 @@ pub(crate) struct PendingTxn {
     pub(crate) producer_epoch: i16,
     /// The transactional id.
     pub(crate) transactional_id: String,
+    // It counts the transactional ID's transactions, and is unrelated to producer sequences.
     /// Sequence number of the transaction.
     pub(crate) txn_seq: u64,
     /// The staged offsets.

@@ -279,6 +279,7 @@ pub(crate) async fn local(app: &App, uri: Uri) -> Result<GroupList, Problem> {
             substring.is_none_or(|substring| id.contains(substring))
         })? {
             if topic.is_none_or(|topic| group.reads(topic)) {
+                // All groups have the same rank, 0, so they sort by ID.
                 page.offer(SortKey(0, group.id.clone()), || group);
             }
         }

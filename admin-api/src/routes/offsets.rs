@@ -68,7 +68,8 @@ fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
     let topics = table.committed().iter();
     for (topic, partitions) in topics.filter(|(topic, _)| is_wanted(topic)) {
         for (partition, committed) in partitions {
-            // A topic name cannot contain a space, so the key is unambiguous.
+            // All entries have rank 0, so they sort by this text. A topic name cannot contain a
+            // space, so it is unambiguous.
             let key = SortKey(0, format!("{topic} {partition:010}"));
             page.offer(key, || {
                 let bounds = app.gateway.bounds(topic, *partition);

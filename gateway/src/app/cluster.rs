@@ -60,6 +60,7 @@ impl ClusterParams {
         cluster: &ClusterConfig,
         is_encrypted: bool,
     ) -> io::Result<Self> {
+        // Becomes the cluster's shared secret if this broker is the one to create it.
         let mut secret = [0; 32];
         getrandom::fill(&mut secret).map_err(io::Error::other)?;
         let mut membership = Membership::new(config.store.label(), Secret::new(secret));
@@ -104,6 +105,7 @@ impl ClusterParams {
 
     /// A broker on an unsafe mount runs alone: it neither joins another one nor admits it.
     pub(super) fn adapt_to_mount(&mut self, mount: &Mount, cluster: &ClusterConfig) {
+        // Each poll of the volume costs NFS requests, so poll less often while the cluster is idle.
         self.membership.polls_sparingly = mount.is_nfs();
         if let Some(warning) = mount.slow_takeover() {
             tracing::warn!("{warning}");
@@ -141,6 +143,7 @@ impl PeerPort {
             host: first.unwrap_or_default(),
             port: 0,
         };
+        // `false`: no other listener has the same port number.
         let bind = |listen| bind_endpoint("peer.listen", listen, false);
         Ok(Self {
             listener: cluster.peer_listen.as_ref().map(bind).transpose()?,
@@ -149,7 +152,7 @@ impl PeerPort {
         })
     }
 
-    /// Serves peer requests, from when the volume becomes shared until `stop`.
+    /// Serves peer requests, from when the volume has had a second broker until `stop`.
     pub(super) fn serve(mut self, running: &RunningBroker, stop: CancellationToken) {
         let (broker, node) = (running.broker.clone(), running.node.clone());
         let (clock, mut view) = (broker.env().clock.clone(), node.watch_view());
@@ -217,7 +220,7 @@ impl RunningBroker {
         else {
             return;
         };
-        // Fresh snapshots shorten the new owners' recovery.
+        // Fresh producer snapshots shorten the new owners' recovery.
         broker.write_snapshots().await;
         broker.txns().flush_and_wait(FLUSH_TIMEOUT).await;
         let clock = &broker.env().clock;
@@ -226,6 +229,7 @@ impl RunningBroker {
                 tracing::warn!(%error, "failed to mark this broker as draining");
             }
             node.refresh().await;
+            // Notify the other brokers, so that they need not wait for their next poll.
             link.hint_all(Hint::Assignment);
             while !broker.owns_nothing(node) && has_live_peers() {
                 clock.sleep(HAND_OVER_POLL_INTERVAL).await;

@@ -89,6 +89,7 @@ impl Broker {
             let (topic, partition) = (&**partition.topic(), partition.id().partition);
             tracing::error!(topic, partition, %error, "failed to open partition");
         }
+        // Wake the task that reopens partitions after transient errors.
         self.repair.notify_one();
     }
 

@@ -123,6 +123,7 @@ impl ClusterClient {
         let mut leaders = Leaders::new(Rc::clone(&self.cluster), Scope::Cluster);
         loop {
             let (cluster, mut retriable) = (&leaders.cluster, BTreeMap::new());
+            // One request per leader: the key that would split them further is `()`.
             let routes = leaders.route(tps.iter().copied(), |_| ());
             for (tp, reason) in routes.leaderless {
                 if cluster.topics.contains_key(&tp.0) {
@@ -267,6 +268,7 @@ impl ClusterClient {
             max_bytes: FETCH_LEN,
             partition_max_bytes: FETCH_LEN,
             isolation,
+            // Send topic IDs and leader epochs, so that the broker rejects stale metadata.
             checks_metadata: true,
         };
         let send =

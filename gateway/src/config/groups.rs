@@ -59,6 +59,7 @@ pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigErro
     }
     let mut config = ConsumerConfig::default();
     let mut values = config.timing.values();
+    // The session timeout, heartbeat interval and assignment interval, which a group may override.
     for (index, name) in Timing::CONFIGS.into_iter().enumerate() {
         let [key, min, max] = broker_keys(name);
         config.bounds[index] = settings.number(&min)?..=settings.number(&max)?;

@@ -64,6 +64,7 @@ fn check_reassignment(
             let reason = "No partition reassignment is in progress.".to_owned();
             Err((ResponseError::NoReassignmentInProgress, reason))
         }
+        // `can_place` only validates the list: distinct, known brokers, at least one of them live.
         Some(ids) if broker.routing().can_place(ids) && ids.contains(&leader) => Ok(()),
         Some(ids) if broker.routing().can_place(ids) => {
             let reason = "Partitions move only with their shard, and cannot be reassigned.";

@@ -20,6 +20,7 @@ pub(crate) fn handle(
     request: ListGroupsRequest,
 ) -> Staged<ApiResponse> {
     let version = context.version;
+    // The list can be large, so it counts against the broker's memory budget for responses.
     stage_within_budget(broker, context, move |broker| {
         let response = list(broker, &request, version);
         ApiResponse::ListGroups(Box::new(response.into()))

@@ -70,6 +70,7 @@ fn commit(
             GroupError::IllegalGeneration
         },
     };
+    // From v9 on, `generation` may be a member epoch (KIP-848).
     broker
         .offsets()
         .commit_by_epoch(&request.group_id, commit, version >= 9)

@@ -42,7 +42,8 @@ impl<S: ApiService> Service<DecodedRequest> for Dispatch<S> {
 }
 
 /// Awaits the handler, and adds the version and correlation ID that are needed to encode its
-/// response. The response itself may still be pending ([`Staged`]).
+/// response. The response itself may still be pending ([`Staged`]), but the request's effects are
+/// now [`Ordered`], so the connection can read its next request.
 pub struct DispatchFuture {
     inner: BoxFuture<'static, Staged<ApiResponse>>,
     version: i16,

@@ -3,6 +3,10 @@
 //! A transaction's first batch on a partition is verified with the coordinator while no lock is
 //! held, so the transaction may end before the batch is appended. The batch therefore registers a
 //! guard first. A marker of the same producer cancels the guard, and the batch is then rejected.
+//!
+//! A guard has a second job when a batch has the sequence numbers of an aborted one (`INV-T5`).
+//! That is either a late duplicate, to be acknowledged, or new records of a later transaction, to
+//! be rejected. The guard tells the append which: it is *denied* for a duplicate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,8 +41,8 @@ impl Guards {
     }
 
     /// Cancels the producer's guards because a marker was queued. Under transaction protocol
-    /// version 2 (`implicit`), a marker with the guard's own epoch ends the previous transaction,
-    /// so that guard stays valid.
+    /// version 2 (`implicit_add`), a marker with the guard's own epoch ends the previous
+    /// transaction, so that guard stays valid.
     pub(super) fn cancel_on_marker(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         for (_, guard) in self.active.range_mut((id, 0)..=(id, u64::MAX)) {
             guard.canceled |= !guard.implicit_add || guard.epoch != epoch;
@@ -88,7 +92,8 @@ impl Guard {
         self.matches_aborted
     }
 
-    /// Notes that the partition is in no later transaction, so the batch is a duplicate.
+    /// Records that the coordinator has the partition in no later transaction. The append then
+    /// treats a batch that matches an aborted one as its duplicate.
     pub(crate) fn deny(&mut self) {
         self.denied = true;
     }
@@ -151,6 +156,7 @@ impl Partition {
             number,
             implicit_add: implicit,
             txn_seq: None,
+            // A duplicate of a stored batch passes `wants_verification` only if that was aborted.
             matches_aborted: matches!(verdict, Verdict::DuplicateDurable(_)),
             denied: false,
         })
@@ -169,8 +175,9 @@ impl Partition {
         self.state.lock().producers.record_rejection(&meta);
     }
 
-    /// Like [`Partition::record_rejection`], for a retriable error that rejects the whole request.
-    /// The resulting sequence gap also gets a retriable error.
+    /// Like [`Partition::record_rejection`], for a retriable error from outside the partition, such
+    /// as `NOT_LEADER_OR_FOLLOWER (6)`, which redirects the client to another broker. The resulting
+    /// sequence gap also gets a retriable error.
     pub(crate) fn redirect(&self, header: &BatchHeader) {
         let meta = self.batch_meta(header, false);
         self.state.lock().producers.record_unwritten(&meta);

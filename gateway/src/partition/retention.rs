@@ -241,6 +241,7 @@ impl Partition {
         if self.nothing_expired(rules, input).await? {
             return Ok(None);
         }
+        // `size.bytes` omits a partly deleted first part, which ends at `size.from`.
         let bytes = if rules.retention_bytes >= 0 {
             size.bytes
                 .saturating_add(self.bytes_before(log_start, size.from).await?)

@@ -81,6 +81,7 @@ pub async fn acked_survives_power_cut(harness: &dyn Harness) {
         if !harness.power_cut(u64::from(cycle)) {
             return;
         }
+        // Reopen with a higher owner epoch, as a restarted broker does.
         fixture = Fixture::open(harness, fixture.owner.instance + 1).await;
         assert!(fixture.end(main_log()) >= end);
         drop_unacked(&fixture, end).await;

@@ -57,6 +57,7 @@ pub(crate) async fn page(request: PageRequest) -> Response {
 pub(crate) async fn reconcile(request: PageRequest) -> Response {
     let body = serde_json::json!({ "reason": "requested in the console" });
     match request.post::<PassOutcome>("reconcile/run", body).await {
+        // `STUCK.1` is this page's path.
         Ok(_) => Redirect::to(STUCK.1).into_response(),
         Err(error) => render(&request, STUCK, async { Err(error) }).await,
     }
@@ -122,6 +123,7 @@ fn finding_card(finding: &Finding) -> Markup {
         @else { (duration(finding.age_ms)) }
     };
     let held_back = html! { strong { (number(finding.held_back)) } .muted { "including markers" } };
+    // `txn_seq`, the transaction's number, is set only if the coordinator knows the transaction.
     html! {
         article.card.problem {
             h2 { (headline(finding)) " " (badge(&finding.cause)) }
@@ -138,6 +140,7 @@ fn finding_card(finding: &Finding) -> Markup {
     }
 }
 
+/// The blocked groups. "staged" marks one for which the transaction has uncommitted offsets.
 fn groups(finding: &Finding) -> Markup {
     let rows = finding.groups.iter().take(ROWS_MAX).map(|group| {
         html! {
@@ -146,6 +149,7 @@ fn groups(finding: &Finding) -> Markup {
             td.num { (or_dash(Some(group.held_back).filter(|it| *it > 0))) }
         }
     });
+    // `#` marks a column of numbers.
     let (headings, empty) = (
         ["Group", "#Members", "#Held up"],
         "No group reads these partitions.",

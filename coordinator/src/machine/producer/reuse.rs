@@ -37,6 +37,7 @@ impl ProducerStates {
         if !batch.is_transactional || has_flaw(Flaw::ReuseAcknowledged) {
             return false;
         }
+        // The producer's state, including the batches that are queued but not yet durable.
         let entry = self.projected(batch.producer_id, batch.append_ms);
         let Some(entry) = entry.filter(|entry| entry.epoch == batch.producer_epoch) else {
             return false;

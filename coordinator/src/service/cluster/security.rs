@@ -32,7 +32,8 @@ const DECOY: &str = "decoy";
 /// Length of a file's prefix that contains its revision.
 const PREFIX_LEN: usize = 96;
 
-/// The name of the `cluster.json` field that records that a file has been written.
+/// The name of the `cluster.json` field that records that a file has been written. It is kept in
+/// `cluster.extra`, the map of that file's untyped fields.
 fn written_flag(name: &str) -> String {
     format!("{name}Written")
 }
@@ -121,6 +122,7 @@ impl Controller {
         let decoy = Credential {
             iterations: first.iterations,
             salt: first.salt,
+            // Random bytes that this process drew at startup.
             server_key: membership.new_secret.bytes().to_vec(),
             ..Credential::default()
         };

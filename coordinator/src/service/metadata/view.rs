@@ -45,10 +45,12 @@ impl Topic {
 pub struct TopicIndex {
     by_name: BTreeMap<Arc<str>, Arc<Topic>>,
     by_id: BTreeMap<Uuid, Arc<Topic>>,
-    /// Names grouped by their normalized form. An older volume may have several per group.
+    /// Names grouped by their form with `.` replaced by `_`, in which they would collide as metric
+    /// names. An older volume may have several per group.
     by_normalized_name: BTreeMap<String, BTreeSet<Arc<str>>>,
     corrupt: BTreeSet<String>,
     deleted: BTreeSet<Uuid>,
+    /// Topic directories with a `+N` suffix, which keeps apart names that differ only in case.
     pub(in crate::service) dirs: SuffixedDirs,
 }
 
@@ -235,7 +237,7 @@ impl Assignment {
         (self.controller_epoch, self.version)
     }
 
-    /// Whether it lists this process as a live broker.
+    /// Whether it lists this process as a live broker. `instance` grows with each restart.
     pub(in crate::service) fn lists_as_live(&self, process: CurrentOwner) -> bool {
         self.brokers.iter().any(|entry| {
             entry.id == process.broker

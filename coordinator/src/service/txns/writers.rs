@@ -1,6 +1,10 @@
 //! The I/O tasks that take ownership of (claim), read and write the transaction state files. There
 //! is one file per slot, a hash bucket of transactional IDs. A slot is queued at most once, so its
 //! file has one writer at a time. Different slots are written concurrently.
+//!
+//! The error `Stale` means that another process has claimed the slot, which is then `Lost` to this
+//! one. After a write with an unknown outcome, the file is reloaded, and then written again to make
+//! it durable (`Phase::Rewrite`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -141,13 +145,13 @@ impl Writer {
     }
 
     /// Applies the result of a claim or read. Returns `false` if it must be retried.
-    fn on_loaded(&self, slot: &Mutex<Slot>, on_loaded: Result<TxnSlotFile, SlotFileError>) -> bool {
+    fn on_loaded(&self, slot: &Mutex<Slot>, loaded: Result<TxnSlotFile, SlotFileError>) -> bool {
         let mut state = slot.lock();
         if state.phase == Phase::Lost {
             return true;
         }
         let now_ms = self.env.clock.wall_ms();
-        let outcome = on_loaded.and_then(|file| state.on_loaded(file, self.slot_count, now_ms));
+        let outcome = loaded.and_then(|file| state.on_loaded(file, self.slot_count, now_ms));
         match outcome {
             Ok(()) => return true,
             Err(SlotFileError::Stale) => {

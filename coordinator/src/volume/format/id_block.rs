@@ -11,7 +11,7 @@ use super::{Extra, Format, FormatError};
 pub struct IdBlockFile {
     /// The first unreserved ID, relative to the start of the broker's range.
     pub next_block: i64,
-    /// Unknown fields.
+    /// JSON fields that this release does not know.
     #[serde(flatten)]
     pub extra: Extra,
 }

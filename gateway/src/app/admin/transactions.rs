@@ -234,6 +234,7 @@ impl TxnViews for Transactions {
         }))
     }
 
+    /// Aborts a transaction only if its producer ID, epoch and number (`txn_seq`) still match.
     fn abort<'a>(
         &'a self,
         id: &'a str,
@@ -304,6 +305,7 @@ fn hold_view(hold: Hold) -> HoldView {
         number: hold.number,
         transactional_id: hold.transactional_id.map(|id| id.to_string()),
         since_ms: hold.since_ms,
+        // How many attempts to write markers or resolve offsets the fault has delayed.
         orders: hold.orders,
     }
 }

@@ -88,7 +88,7 @@ pub(crate) struct Producer {
 pub(crate) enum Response {
     Verified(VerifyResult),
     Added(AddResult),
-    /// For `VerifyGroup`: the open transaction's sequence number, if the group is in it.
+    /// For `VerifyGroup`: the coordinator's number for the open transaction, if the group is in it.
     InTxn(Option<u64>),
     Undecided(PendingMarkerReport),
     /// One entry per requested partition; `None` unless the receiver leads it.

@@ -3,6 +3,7 @@
 
 use super::{COUNT, Key, Kind, MILLIS, used};
 
+/// `used` declares a key that takes effect: its name, type, default and documentation.
 pub(super) const KEYS: &[Key] = &[
     used(
         "journal.reserved.bytes",

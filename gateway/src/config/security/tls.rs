@@ -47,6 +47,7 @@ struct TlsState {
 
 /// The server's side of TLS on one port.
 pub(crate) struct Tls {
+    /// The security configs, in which this listener's own keys override the global ones.
     scope: ListenerScope,
     client_auth: ClientAuth,
     state: RwLock<TlsState>,
@@ -67,6 +68,7 @@ impl Tls {
         scope: &ListenerScope,
         client_auth: ClientAuth,
     ) -> Result<Arc<Self>, ConfigError> {
+        // Fail on a key with one of these prefixes that would be silently ignored.
         scope.reject_unsupported(&["ssl.", "security.providers", BITNAMI_CLIENT_AUTH])?;
         Ok(Arc::new(Self {
             state: RwLock::new(load(scope, client_auth, read_files(scope))?),

@@ -18,7 +18,8 @@ pub(super) struct BatchKinds {
 }
 
 impl BatchKinds {
-    /// The ordering keys that later requests wait on while the transaction is being verified.
+    /// The ordering keys of the request. While its transaction is being verified, later requests of
+    /// the connection that share a key wait, so that they cannot overtake it.
     pub(super) fn keys(&self, request: &ProduceRequest) -> Keys {
         let Some(producer) = self.producer else {
             return Keys::new();

@@ -1,6 +1,6 @@
 //! ACL checks for the group and offset APIs. `authorize_each!` turns a request's denied items into
 //! error entries of the response, and `amend!` edits a response to hide what the client may not
-//! see.
+//! see. `access.authorize` logs a denial, while `access.allows` is silent, for filtering listings.
 
 use std::collections::BTreeSet;
 
@@ -70,6 +70,7 @@ pub(super) fn consumer_describe(
                 .with_error_code(ResponseError::TopicAuthorizationFailed.code());
         }
     };
+    // `hide` edits the handler's response before the entries of denied groups are added.
     ruling.after(amend!(ConsumerGroupDescribe, |body| body
         .groups
         .iter_mut()

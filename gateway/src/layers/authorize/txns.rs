@@ -49,6 +49,7 @@ pub(super) fn add_partitions(
 }
 
 pub(super) fn describe(c: &Check<'_>, request: &mut kp::DescribeTransactionsRequest) -> Ruling {
+    // Denied IDs are removed from the request, and become error entries of the response.
     let ruling = authorize_each!(
         request.transactional_ids,
         |id| c.need(Describe, TransactionalId, id),

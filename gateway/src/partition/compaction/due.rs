@@ -46,6 +46,7 @@ impl Partition {
         // The last batch is never compacted: the snapshot is validated against it (`INV-P4`).
         let upto = last_stable.min(high_watermark).min(last.base_offset);
         let clean_upto = self.cleaner.lock().first_dirty_offset.max(log_start);
+        // A pass that may roll the active file can also clean the records in it.
         let cleanable_end = if pass.may_seal {
             upto
         } else {
@@ -88,6 +89,7 @@ impl Partition {
                 return Ok(None);
             }
         }
+        // `size.bytes` omits a partly deleted first segment, which ends at `size.from`.
         let uncounted_bytes = self.bytes_before(log_start, size.from).await?;
         let clean_bytes = size
             .bytes

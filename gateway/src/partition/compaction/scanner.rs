@@ -46,6 +46,7 @@ impl Scanner {
                 aborted,
                 producers,
                 delete_retention_ms: pass.rules.delete_retention_ms,
+                // An unreadable batch that is still in the log may hold a record of a deleted key.
                 tombstones_stay: cleaner.unreadable_upto > Some(visible.log_start),
                 ..CleanerFilter::default()
             },
@@ -78,6 +79,7 @@ impl Scanner {
             if partition.state.lock().status != Status::Open {
                 return Err(TrimError::NotLeader);
             }
+            // Retries an empty result once, because the store may read from a lagging replica.
             let batches =
                 lagging_read::read(&*deps.store, log, self.next_offset, READ_BYTES, upto).await?;
             let Some(last) = batches.last() else { break };

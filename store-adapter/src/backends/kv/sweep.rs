@@ -42,6 +42,7 @@ impl Sweep {
         } else if let Some(creation_seq) = self.deleted_logs.first().copied()
             && remove(db, creation_seq, i64::MAX, &mut changes)?
         {
+            // Every batch is gone, so the record of the log's deletion can go too.
             changes.remove(keys::deleted_key(creation_seq));
             self.deleted_logs.remove(&creation_seq);
         }
@@ -77,6 +78,7 @@ fn remove(
             done = false;
             return Ok(false);
         }
+        // The batch's bytes are stored in chunks, each under its own key.
         changes.remove(key.to_vec());
         for chunk in 0..meta.chunk_count() {
             changes.remove(keys::chunk_key(creation_seq, base, chunk));

@@ -1,6 +1,6 @@
-//! A store on a server. An [`Engine`] keeps rows, and [`RemoteStore`] does the rest: ordering,
-//! validation, group commit, retries, caching and compaction. `examples/engine.rs` shows how to
-//! write an engine and test it.
+//! A store on a server. An [`Engine`] keeps rows (stored batches), and [`RemoteStore`] does the
+//! rest: ordering, validation, group commit, retries, caching and compaction. `examples/engine.rs`
+//! shows how to write an engine and test it.
 //!
 //! Logs are grouped into shards. A broker *claims* a shard with an owner epoch, which fences
 //! earlier owners, and runs a `writer` task for it with at most one [`GroupCommit`] in flight.
@@ -53,6 +53,7 @@ const MAX_APPEND: usize = 16 << 20;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct RemoteStore {
+    /// The engine and the open logs, shared with the writer tasks.
     core: Arc<Core>,
     shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
     /// Why these shards failed to open.
@@ -168,6 +169,7 @@ impl RemoteStore {
                 claimed = (counted.inspect_err(|_| self.core.engine.release(claim))).and(claimed);
             }
             (Some(counts), Err(StoreError::Fenced)) => {
+                // Copy the count to this owner's file, so that later owners still check it in full.
                 counts.carry_forward(claim).await;
                 cause = Some(StoreError::Offline(format!(
                     "the shard has had a later owner; if this persists, the data directory is \
@@ -338,6 +340,7 @@ impl LogStore for RemoteStore {
         Box::pin(self.core.find_time(id, from, ms))
     }
 
+    /// Lists the log's offset ranges in finer detail than `parts`, which needs no I/O.
     fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>> {
         Box::pin(self.core.batch_ranges(id, from, min_bytes))
     }

@@ -3,6 +3,10 @@
 //!
 //! It maps each log to *runs*, byte ranges of objects that hold consecutive batches (rows). It also
 //! picks the runs to copy into a *segment* object, to save read requests and free old objects.
+//!
+//! A *checkpoint* stores the whole index, and a commit only its changes; both are an [`Index`]. An
+//! [`ObjectId`] is a sequence number and a counter. The counter is 0 for a claim or commit
+//! (`is_log_entry`), and from 1 for a segment or checkpoint.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -69,6 +73,7 @@ impl State {
 
     /// Applies the claim or commit with the next sequence number. `false` if it is out of order.
     pub(super) fn apply(&mut self, index: Index) -> bool {
+        // Every claim has a new random token, which its owner's commits repeat.
         let is_claim = index.position.token != self.position.token;
         // Ignore the commit number in a claim. Its writer may have read a claim that reused the
         // name of a deleted commit object.
@@ -152,7 +157,7 @@ impl State {
         }
     }
 
-    /// The runs that contain the rows of a span.
+    /// The runs that contain the rows of a span: a range of offsets (`keys`) with a size limit.
     pub(super) fn select(&self, span: &RowSpan) -> Vec<Run> {
         let runs = self.logs.get(&span.log).map_or(&[][..], |log| &log.runs);
         let (from, mut bytes) = (*span.keys.start(), 0);

@@ -23,7 +23,7 @@ use crate::store::StoreError;
 
 /// The number of consecutive failed sweeps that is reported as an outage.
 const FAILURES_MAX: u32 = 3;
-/// The directories that each owner searches for orphans, once.
+/// The directories that each owner searches for orphans, once. `LOG` holds commits and claims.
 const ORPHAN_DIRS: [&str; 2] = [LOG, SEGMENT];
 /// The approximate size of a run's entry in a checkpoint.
 const RUN_JSON_BYTES: usize = 100;
@@ -69,8 +69,8 @@ impl Shard {
         Ok(has_garbage || is_searching || (has_copied && self.state.lock().has_more_to_copy()))
     }
 
-    /// The rows of the runs that are not corrupt, by log number and the run's last offset. They are
-    /// read object by object.
+    /// The rows (stored batches) of the runs that are not corrupt, by log number and the run's last
+    /// offset. They are read object by object.
     async fn read_all(
         &self,
         plan: &[RunGroup],
@@ -132,6 +132,7 @@ impl Shard {
         let (id, index, freed) = self.state.lock().checkpoint();
         let runs: usize = index.logs.iter().map(|log| log.runs.len()).sum();
         let write = move || index.write(Vec::new());
+        // Serialize the index without blocking an async worker for long.
         let bytes = self.dir.compute(runs * RUN_JSON_BYTES, write).await?;
         let len = bytes.len() as u64;
         self.dir.store(CHECKPOINT, id, bytes).await?;

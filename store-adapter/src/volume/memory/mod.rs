@@ -41,7 +41,8 @@ pub struct MemoryVolume {
 
 struct Mount {
     hook: Option<Arc<dyn StepHook>>,
-    /// The mount fails once the tree's generation differs. With `None`, it survives power cuts.
+    /// The mount fails once a power cut has changed the tree's generation. With `None`, it survives
+    /// power cuts.
     generation: Option<u64>,
     caches: Option<Mutex<ClientCaches>>,
 }
@@ -154,6 +155,7 @@ impl MemoryVolume {
             None => StepOutcome::Proceed,
         };
         let result = self.apply_outcome(&step, outcome, operation);
+        // These simulate a crash before or after the step, so the call never returns.
         if matches!(outcome, StepOutcome::Stop | StepOutcome::StopAfter) {
             return std::future::pending().await;
         }
@@ -363,6 +365,7 @@ impl Volume for MemoryVolume {
         }))
     }
 
+    /// Opens a file to overwrite it, shortened to at most `len` bytes; `None` if it is open.
     fn recycle<'a>(&'a self, path: &'a VolumePath, len: u64) -> VolumeFuture<'a, Option<Handle>> {
         let step = Step::new(StepOp::CreateNew, path);
         Box::pin(self.step(step, unit_result, move |tree, _| {

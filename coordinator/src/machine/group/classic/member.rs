@@ -1,5 +1,6 @@
 //! The members of a classic group, with running totals so that a request need not scan them. A
-//! *parked* request is a JoinGroup or SyncGroup that is waiting for its response.
+//! *parked* request is a JoinGroup or SyncGroup that is waiting for its response. A [`Token`]
+//! identifies it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -182,7 +183,7 @@ impl Members {
         self.by_instance.get(instance_id)
     }
 
-    /// The member that joined first, among those that `wanted` accepts.
+    /// The member that joined first, among those that `predicate` accepts.
     pub(super) fn oldest(&self, predicate: impl Fn(&Member) -> bool) -> Option<&MemberId> {
         let members = self.by_id.values().filter(|member| predicate(member));
         members.min_by_key(|member| member.order).map(|m| &m.id)

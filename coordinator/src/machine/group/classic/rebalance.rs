@@ -75,6 +75,7 @@ impl ClassicGroup {
         }
     }
 
+    /// `pending` holds the new members that were given an ID and have yet to rejoin with it.
     fn has_all_joined(&self) -> bool {
         self.members.len() == self.members.parked_join_count() && self.pending.is_empty()
     }
@@ -148,6 +149,7 @@ impl ClassicGroup {
         self.subscribed_topics = self.subscribed_topics();
         if self.members.is_empty() {
             self.transition_to(ClassicState::Empty, ctx.now);
+            // An empty generation needs no SyncGroup, so it can be stored now.
             self.record_completed();
             ctx.event(GroupEvent::Empty {
                 generation: self.generation,

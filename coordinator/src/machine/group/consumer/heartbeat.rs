@@ -107,6 +107,7 @@ impl ConsumerGroup {
             // The assignment is reserved for the next member with this instance ID.
             member.epoch = STATIC_LEAVE_EPOCH;
             member.revoking.clear();
+            // Each value is the member epoch at which the partition was received.
             member.assigned.values_mut().for_each(|epoch| *epoch = 0);
             self.stop_rebalance_timeout(&member.id);
             self.put(&request.member_id, member);
@@ -272,6 +273,7 @@ impl ConsumerGroup {
             growth if self.bytes + growth > BYTES_MAX => Err(ConsumerError::Full(
                 "its limit of 16 MiB for members and subscriptions",
             )),
+            // The members of all groups also share one memory budget.
             growth if growth > ctx.budget_left => Err(GroupError::CoordinatorNotAvailable.into()),
             _ => Ok(()),
         }

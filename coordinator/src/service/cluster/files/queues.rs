@@ -3,6 +3,10 @@
 //!
 //! The receiver acknowledges an entry by renaming it to a done file. Unlike other state files,
 //! entries are therefore not recorded as written, and a missing one is not corruption.
+//!
+//! An entry is named after its producer ID and the producer epoch of the transaction's records
+//! (`record_epoch`). It holds a *decision*, the transaction's number (`txn_seq`) and outcome, and
+//! the *work*, the partitions and groups to apply it to. `shared_with` intersects two sets of work.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,7 +46,7 @@ pub struct VolumeQueueFiles {
     view: watch::Receiver<Arc<ClusterView>>,
     /// Brokers whose queue directory is known to exist.
     created_dirs: Mutex<BTreeSet<BrokerId>>,
-    /// Entries that this process has written durably, with their transaction sequence numbers.
+    /// Entries that this process has written durably, with their transaction numbers.
     written_entries: Mutex<BTreeSet<(QueueName, u64)>>,
     /// The last entry selected from this broker's queue. The next poll resumes after it.
     poll_cursor: Mutex<Option<VolumePath>>,

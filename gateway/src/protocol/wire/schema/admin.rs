@@ -41,6 +41,7 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
 const fn request(flexible_from: i16, fields: &'static [Field]) -> Message {
     Message {
         flexible_from,
+        // The most array elements in one request, summed over all its arrays.
         element_limit: ELEMENT_LIMIT,
         body: untagged(fields),
     }

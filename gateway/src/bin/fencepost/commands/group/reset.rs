@@ -87,6 +87,7 @@ enum Target {
     Shift(i64),
     /// Milliseconds since the epoch.
     Time(i64),
+    /// The rows of the `--from-file` CSV.
     FromFile(Plan),
 }
 
@@ -230,6 +231,7 @@ impl Reset {
         target: &Target,
     ) -> Result<(Vec<ResetRow>, Option<Failure>), Failure> {
         require_inactive(client, group).await?;
+        // `false` is OffsetFetch's `require_stable`.
         let committed = groups::committed_offsets(client, group, false).await?;
         let from_file = match target {
             Target::FromFile(plan) => plan.offsets_for(group),

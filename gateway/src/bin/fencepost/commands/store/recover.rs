@@ -85,6 +85,7 @@ impl Recover {
             }
         }
         let changes = if self.execute {
+            // `true`: the store must already exist on the server.
             let store = parse_server(url)?.store(env.clone(), true);
             let store = store.map_err(|error| to_failure(&error))?;
             for shard in shards.iter().map(Shard::id) {
@@ -179,6 +180,7 @@ async fn scan(
         for batch in &batches {
             let header = BatchHeader::read(&batch.bytes).map_err(|error| read_failed(&error))?;
             let (id, marker) = (header.producer_id, EndTxnMarker::read(&batch.bytes));
+            // Unlike Kafka's, a marker carries the coordinator's number for the transaction.
             let txn_seq = marker.and_then(|it| it.txn_seq).unwrap_or(0);
             let txn_seq = header.is_transactional().then_some(txn_seq);
             contents.add_batch(id, header.producer_epoch, txn_seq);

@@ -19,6 +19,7 @@ pub(super) fn check(dir: &Path, mount: Option<&Mount>) -> CheckResult {
 
 fn classify(mount: &Mount) -> (State, String) {
     let kind = mount.kind.as_str();
+    // NFS options with which two brokers could both act as the owner of the same files.
     if mount.is_unsafe_to_share() {
         let options = Mount::NFS_OPTIONS;
         return (
@@ -26,6 +27,7 @@ fn classify(mount: &Mount) -> (State, String) {
             format!("{kind} must be mounted with {options}"),
         );
     }
+    // With some NFS settings, a dead host delays the takeover of its files.
     if let Some(reason) = mount.slow_takeover() {
         return (State::Degraded, reason.to_owned());
     }

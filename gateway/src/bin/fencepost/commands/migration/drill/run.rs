@@ -259,6 +259,7 @@ impl<'a> Run<'a> {
             else {
                 continue;
             };
+            // If the other instance runs with the same transactional ID, a restart would fence it.
             if self.is_replaced(instance).await? {
                 self.instances[instance] = None;
             } else if self.restarts == RESTARTS_MAX {
@@ -297,6 +298,7 @@ impl<'a> Run<'a> {
                 self.remove_faults_after_last_request().await?;
                 self.start_instance(0)?;
             }
+            // Pause the instance until a second one has processed the same records.
             Some(Victim::Zombie) => self.make_zombie().await?,
         }
         Ok(true)
@@ -350,6 +352,7 @@ impl<'a> Run<'a> {
                 &mut self.remote,
                 topic_partition,
                 from..if is_consumed { bounds.stable } else { 0 },
+                // `is_compacted`
                 false,
             );
             // Kafka Streams may purge repartition records during the read; the next poll retries.
@@ -382,6 +385,7 @@ impl<'a> Run<'a> {
                 &mut self.remote,
                 &topic_partition,
                 bounds.start..bounds.stable,
+                // `is_compacted`
                 false,
             );
             while let Some(entry) = cursor.next_committed().await? {

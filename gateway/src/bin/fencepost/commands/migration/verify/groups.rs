@@ -1,5 +1,8 @@
 //! The group check of `fencepost verify`: whether each group of the reference cluster (LEFT) would
 //! resume at the same record on the copy (RIGHT).
+//!
+//! With `Match::Offset`, a record has the same offset on both sides. With `Match::Content`, offsets
+//! may differ, and are translated while each partition's records are compared ([`PartitionPair`]).
 
 use std::collections::BTreeMap;
 
@@ -35,6 +38,7 @@ async fn read(
         .iter()
         .map(|topic| format!("{prefix}{topic}"))
         .collect();
+    // `false` is OffsetFetch's `require_stable`.
     let groups = verify
         .selection
         .groups(remote, &names, false)
