@@ -63,6 +63,7 @@ async fn send(app: &App, owner: i32, request: Request) -> Result<Response, Probl
         }),
         body: body.map_err(|_| Problem::too_large())?.into(),
         client: audit::caller(&parts),
+        // If this broker withholds record contents, the owner must withhold them too.
         hides_contents: app.hides_contents(),
     });
     let peer_response: ForwardedResponse =

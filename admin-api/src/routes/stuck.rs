@@ -163,11 +163,13 @@ async fn abort_hanging(
     let mut producer_state = None;
     app.gateway
         .partition(partition.0, partition.1, &mut |producers| {
+            // Each open transaction is a pair of its first offset and its producer ID.
             let open = producers
                 .open_txns()
                 .find(|it| (it.1.0, it.0) == (pid, offset));
             producer_state = open.and_then(|(_, pid)| producers.producer(pid).cloned());
         })?;
+    // Queries the coordinators to classify each open transaction (its `standing`).
     let view = explain(app, partition.0.to_owned(), partition.1).await?;
     let mut open = view.open_transactions.into_iter();
     let open = open.find(|it| (it.producer_id, it.first_offset) == (pid, offset));

@@ -67,8 +67,8 @@ impl StartupContext<'_> {
         // Stops the admin server even if startup is canceled.
         let stop_guard = stop.clone().drop_guard();
         let admin = self.admin.try_clone();
-        let token = (self.token.cloned(), self.security);
-        let serve = |listener| admin::serve_starting(self.env, listener, reason, token, stop);
+        let auth = (self.token.cloned(), self.security);
+        let serve = |listener| admin::serve_starting(self.env, listener, reason, auth, stop);
         let admin = admin.map(serve);
         let sockets = self.sockets.iter();
         let rejecting = sockets.map(|socket| socket.reject_all(&*self.env.clock));

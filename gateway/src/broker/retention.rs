@@ -52,6 +52,8 @@ impl Broker {
             // Reread the configs for each partition: a pass can be slow, and must respect a change
             // that was acknowledged in the meantime.
             let topic = self.topic_by_id(topic.id);
+            // `cleanup.policy` must include `delete`. Mirror topics are exempt, and an invalid
+            // config pauses retention, because it may have been meant to keep the records.
             let eligible = topic.filter(|topic| topic.rules.delete && topic.may_delete_records());
             let Some(topic) = eligible else {
                 return;

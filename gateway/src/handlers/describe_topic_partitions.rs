@@ -34,6 +34,7 @@ pub(crate) fn handle(
     request: DescribeTopicPartitionsRequest,
 ) -> Staged<ApiResponse> {
     let access = broker.access(context);
+    // A large response is dropped, and built again once the memory budget has space for it.
     stage_within_budget(broker, context, move |broker| {
         let response = match plan(broker, &request) {
             Ok(plan) => page(broker, &plan, &access),
@@ -158,6 +159,7 @@ fn cursor(name: &StrBytes, partition: usize) -> Cursor {
     cursor
 }
 
+/// The entry for a topic that was not found. A corrupt topic gets `LEADER_NOT_AVAILABLE (5)`.
 fn unknown(broker: &Broker, name: &StrBytes) -> DescribeTopicPartitionsResponseTopic {
     let code = if broker.valid_topic_name(name) {
         broker

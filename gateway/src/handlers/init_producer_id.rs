@@ -30,6 +30,7 @@ pub(crate) fn handle(
     let broker = broker.clone();
     let Some(id) = &request.transactional_id else {
         return Staged::Later(Box::pin(async move {
+            // A `Session` is a producer ID with its epoch.
             let fresh = broker.producer_ids().next_id().await.map(|pid| Session {
                 pid,
                 epoch: ProducerEpoch(0),
@@ -45,6 +46,7 @@ pub(crate) fn handle(
         claimed: txn_request::session(request.producer_id, request.producer_epoch),
         client: Some(txn_request::client(context)),
     };
+    // Starts now, so that the change is queued before the connection's next request is read.
     txn_request::start(async move {
         let session = broker.txns().init_producer_id(&id, &request).await;
         build_response(session.map_err(error_code::txn))

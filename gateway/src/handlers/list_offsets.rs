@@ -83,6 +83,8 @@ async fn list_offset(
     isolation: Isolation,
     version: i16,
 ) -> Result<ListedOffset, ResponseError> {
+    // A replaced leader's offsets would be stale, so confirm leadership on shared storage. `checks`
+    // caches the confirmations for this request.
     let partition =
         leadership::confirmed_partition(broker, topic, requested.partition_index, checks).await?;
     let epoch = if version >= 4 {

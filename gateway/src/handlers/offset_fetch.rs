@@ -45,6 +45,7 @@ pub(crate) fn handle(
     let (broker, version) = (broker.clone(), context.version);
     Staged::Later(Box::pin(async move {
         let unconfirmed = unconfirmed_groups(&broker, version, &request).await;
+        // A large response is dropped, and built again once the memory budget has space for it.
         build_within_budget(&broker, version, |broker| {
             let response = if version >= 8 {
                 batched_response(broker, &unconfirmed, &request)

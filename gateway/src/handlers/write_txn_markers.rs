@@ -118,6 +118,7 @@ fn queue(
         return Err(ResponseError::InvalidRequest);
     }
     let hosted_topic = broker.find_topic(topic).map_err(error_code::no_topic)?;
+    // A mirror is a read-only copy of another cluster's topic.
     if hosted_topic.is_mirror {
         return Err(ResponseError::PolicyViolation);
     }
@@ -136,6 +137,7 @@ fn queue(
         producer_epoch: ProducerEpoch(marker.producer_epoch),
         commit: marker.transaction_result,
         coordinator_epoch: marker.coordinator_epoch,
+        // Only a coordinator knows the transaction's number.
         txn_seq: None,
     }))
 }

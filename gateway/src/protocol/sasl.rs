@@ -159,6 +159,7 @@ impl PendingChallenge {
         let unknown = Credential::default();
         let credential =
             Credential::find(credentials, &self.user, scram.name()).unwrap_or(&unknown);
+        // RFC 5802: ClientKey = ClientProof XOR HMAC(StoredKey, AuthMessage).
         let client_key = scram.mask(&proof, &credential.stored_key, &messages);
         let is_valid = bool::from(scram.hash(&client_key).ct_eq(&credential.stored_key));
         if !is_valid || !self.expected.iter().any(|it| token.starts_with(it)) {

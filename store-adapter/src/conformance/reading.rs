@@ -1,4 +1,7 @@
 //! Test cases for reads: offset lookup, size limits, timestamps, and reads concurrent with writes.
+//!
+//! `batch_of` takes a record count, a size in bytes, a timestamp and a fill byte. Reads take a log,
+//! a start offset, a size limit and an exclusive end offset.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -79,6 +82,7 @@ pub async fn limit_within(harness: &dyn Harness) {
         (5, small, 1),
     ] {
         let store = &fixture.store;
+        // A lagging replica may return too few batches, but a retry sees them all.
         if store.caps().reads_lag {
             drop(store.read_within(main_log(), from, limit, i64::MAX).await);
         }

@@ -65,6 +65,7 @@ pub(super) fn brokers(cluster: &Cluster, health: &ClusterHealth) -> Markup {
             td.num { (number(member.partitions)) }
         }
     });
+    // A leading `#` marks a numeric column.
     let headings = [
         "Broker",
         "Health",
@@ -160,6 +161,7 @@ fn marker_queue(queue: &MarkerQueue) -> Markup {
     )
 }
 
+/// The lowest epoch that each fenced producer may still use, as each broker has published it.
 fn fences(request: &PageRequest, page: &Fences) -> Markup {
     let rows = page.brokers.iter().flat_map(|file| {
         file.fences.iter().map(|fence| {

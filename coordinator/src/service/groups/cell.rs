@@ -100,7 +100,8 @@ impl GroupCell {
 }
 
 impl CellState {
-    /// Whether the cell can be dropped without losing state.
+    /// Whether the cell can be dropped without losing state. That includes the recorded outcomes of
+    /// transactions (decisions), which are needed to reject late offset commits.
     pub fn is_idle(&self) -> bool {
         self.is_unused() && !self.offsets.book.has_decisions()
     }

@@ -119,6 +119,7 @@ impl Groups {
     ) -> (R, Effects) {
         let (view, config) = (self.shared.routing.cluster(), self.consumer_config());
         let mut ctx = CallContext::new(config, &view, now);
+        // The bytes left in the memory budget that the members of all groups share.
         ctx.budget_left = self.member_budget_left();
         let all_configs = view
             .as_ref()

@@ -186,6 +186,7 @@ impl Groups {
     pub fn admit(&self, group: &str) -> Result<(), GroupError> {
         self.check_running()?;
         match self.route(group) {
+            // This broker has lost contact with its cluster, so the route may be stale.
             _ if !self.shared.routing.is_current() => Err(GroupError::NotCoordinator),
             Route::Here { slot, epoch } => self.shared.slots.check(slot, epoch),
             Route::Broker(_) | Route::Nobody => Err(GroupError::NotCoordinator),
@@ -281,7 +282,8 @@ impl Groups {
     }
 
     /// Unloads a group without members or offsets, and returns whether it did. If the group still
-    /// records transaction decisions, it keeps its cell and only its membership is reset.
+    /// records the outcomes of transactions, which it needs to reject late offset commits, it keeps
+    /// its cell and only its membership is reset.
     pub fn unload_if_idle(&self, group: &str) -> bool {
         let idle = |state: &CellState| {
             let idle = state.is_idle();

@@ -69,7 +69,7 @@ impl WriteQueue {
         self.ready.add_permits(1);
     }
 
-    /// Schedules a retry of the group at `until`.
+    /// Schedules a retry of the group at `retry_at`.
     fn schedule_retry(&self, group: Arc<GroupCell>, retry_at: Duration) {
         let key = (retry_at, Arc::clone(group.id()));
         self.retries.lock().insert(key, group);
@@ -163,6 +163,7 @@ impl Writer {
 
     /// Runs one file operation for a group, and requeues the group if it has more.
     async fn serve(&self, cell: Arc<GroupCell>) {
+        // Makes a new takeover by this broker wait until this operation has finished.
         let _io_guard = self.groups.shared.slots.io_guard();
         let Route::Here { slot, .. } = self.groups.route(cell.id()) else {
             self.groups.unload_moved_group(&cell);
@@ -204,6 +205,8 @@ impl Writer {
         match self.files.read(slot, cell.id()).await {
             Ok(file) => {
                 let now = self.groups.now();
+                // An earlier failure may have left this file listed as belonging to an unknown
+                // group.
                 self.groups.shared.slots.mark_group_identified(cell.id());
                 let mut state = cell.lock();
                 let is_first_read = state.offsets.book.is_unread();
@@ -212,6 +215,7 @@ impl Writer {
                     self.groups.restore(cell.id(), &mut state, now);
                     self.groups.schedule_deadline(cell, &mut state);
                 }
+                // If the file records that the group was deleted, it can be removed next.
                 state.plan_removal();
                 self.groups.update_budgets(cell, &mut state);
                 IoOutcome::Finished

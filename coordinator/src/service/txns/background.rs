@@ -29,7 +29,7 @@ pub struct PendingQueueFile {
     pub broker: BrokerId,
     /// The producer epoch of the transaction's records.
     pub record_epoch: ProducerEpoch,
-    /// The transaction's sequence number.
+    /// The transaction's number, counted per transactional ID.
     pub txn_seq: u64,
     /// The content of the entry's file.
     pub file: MarkerQueueFile,
@@ -67,6 +67,7 @@ fn seems_obsolete(state: &Slot, name: QueueName, file: &MarkerQueueFile) -> bool
     let is_same_txn = |pid, record_epoch, txn_seq| {
         (pid, record_epoch, Some(txn_seq)) == (name.pid, name.record_epoch, file.txn_seq)
     };
+    // `dispatch_of` is `Some` only in `PrepareCommit` and `PrepareAbort`.
     let is_prepared = txn::dispatch_of(entry)
         .is_some_and(|decided| is_same_txn(decided.pid, decided.record_epoch, decided.txn_seq));
     let is_unconfirmed = entry.owed.iter().any(|pending| {
@@ -315,6 +316,8 @@ impl Txns {
         outcome
     }
 
+    /// Delivers a prepared transaction's markers and offset decisions (its `Dispatch`): writes the
+    /// local ones, and queues the rest for their brokers. Then marks it complete.
     async fn dispatch_and_complete(
         &self,
         slot: &SlotCell,
@@ -403,6 +406,7 @@ impl Txns {
         };
         let start_ms = current.and_then(|entry| entry.start_ms);
         if let Some(next) = change.next {
+            // No write is awaited: after a crash, the durable prepared state is completed again.
             let put = state.put_derived(id, next);
             put.map_err(|error| PortError(error.to_string()))?;
         }

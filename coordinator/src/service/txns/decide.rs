@@ -63,7 +63,7 @@ impl Txns {
         needs_owner_check: impl Fn(&R) -> bool,
         decide: impl Fn(Option<&TxnEntry>, &Ctx) -> Decision<R>,
     ) -> Result<R, TxnError> {
-        // The leader lookup (`homes`) also knows whether this broker's metadata may be stale.
+        // A broker that has lost contact with its cluster may no longer be the coordinator.
         if !self.shared.ports.homes.is_current() {
             return Err(TxnError::NotCoordinator);
         }
@@ -175,6 +175,7 @@ impl Txns {
         }
     }
 
+    /// The state machine's inputs. `slot_epoch` is Kafka's coordinator epoch, which markers carry.
     pub(super) fn ctx(&self, slot: &Slot, new_pid: Option<ProducerId>) -> Ctx {
         Ctx {
             now_ms: self.shared.env.clock.wall_ms(),
@@ -185,6 +186,7 @@ impl Txns {
         }
     }
 
+    /// Hands the slot to an I/O task, which performs its pending writes and ownership checks.
     pub(super) fn queue_slot(&self, slot: &SlotCell, state: &mut Slot) {
         if !std::mem::replace(&mut state.queued, true) {
             self.shared.queue.push(slot.clone());

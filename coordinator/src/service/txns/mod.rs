@@ -92,6 +92,7 @@ struct Shared {
     env: Env,
     config: TxnConfig,
     version: AtomicI8,
+    /// The rest of the broker: leader lookups, producer IDs, and the targets of effects.
     ports: TxnPorts,
     /// Number of transaction slots in the cluster.
     slot_count: u32,
@@ -110,8 +111,8 @@ impl Drop for Shared {
 }
 
 impl Txns {
-    /// Starts the coordinator for the `owned` slots, out of `count` in the cluster. Requests get a
-    /// retriable error until their slot is claimed and loaded.
+    /// Starts the coordinator for the `owned` slots, out of `slot_count` in the cluster. Requests
+    /// get a retriable error until their slot is claimed and loaded.
     pub fn start(
         env: &Env,
         config: TxnConfig,
@@ -248,7 +249,8 @@ impl Txns {
         })
     }
 
-    /// Adds partitions to a transaction, for AddPartitionsToTxn or implicitly for Produce.
+    /// Adds partitions to a transaction, for AddPartitionsToTxn or implicitly for Produce, as
+    /// `class` specifies. `session` is the producer ID and epoch in the request.
     ///
     /// # Errors
     /// As [`Txns::init_producer_id`].
@@ -326,7 +328,7 @@ impl Txns {
         .await
     }
 
-    /// The sequence number of the open transaction, or `None` if the group is not in it.
+    /// The open transaction's number (counted per ID), or `None` if the group is not in it.
     ///
     /// # Errors
     /// As [`Txns::init_producer_id`].
@@ -354,7 +356,7 @@ impl Txns {
             .await;
         // With transaction protocol version 2 (EndTxn v5), the Java client's commit can overtake
         // the batch that opens its transaction under load. It retries on CONCURRENT_TRANSACTIONS,
-        // and INVALID_TXN_STATE is fatal to it.
+        // and INVALID_TXN_STATE is fatal to it. Only an epoch's first such commit gets the retry.
         if ended == Err(TxnError::InvalidTxnState)
             && request.commit
             && request.version >= 5

@@ -244,7 +244,8 @@ impl TxnEntryFile {
             ));
         }
         let is_active = prepared || self.state == TxnState::Ongoing;
-        // This violates `INV-T2`, which the simulation may do on purpose by planting a bug.
+        // No transaction may begin while an earlier one has pending markers (`INV-T2`). Only a
+        // deliberate bug in the simulation skips this check.
         if is_active && !self.owed.is_empty() && !planted(Fault::GateLeftOut) {
             return Some(format!(
                 "the state is {}, but an earlier transaction still has pending markers",

@@ -99,6 +99,7 @@ pub(crate) struct VerifyRequest {
     batches: Vec<TxnBatch>,
     guards: Vec<Option<Guard>>,
     requested: Vec<RequestedPartition>,
+    /// The batches' producer ID and epoch.
     session: Session,
     implicit_add: bool,
 }
@@ -178,6 +179,7 @@ impl VerifyRequest {
             };
             let reason = match &verified {
                 Ok(verified) if !batch.is_in(&verified.missing) => {
+                    // The append rejects the batch if this transaction has ended by then.
                     guard.approve(verified.txn_seq);
                     return Verification::Passed(guard);
                 }
@@ -197,7 +199,8 @@ impl VerifyRequest {
         outcomes.collect()
     }
 
-    /// Returns the transaction's sequence number and the partitions that are not in it.
+    /// Returns the transaction's number (counted per transactional ID), and the requested
+    /// partitions that are not in it.
     async fn query_coordinator(
         &self,
         broker: &Broker,

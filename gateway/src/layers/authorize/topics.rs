@@ -49,6 +49,7 @@ pub(super) fn produce(
         }
     );
     match ruling {
+        // With acks=0 there is no response to carry the per-topic errors.
         Ruling::Respond(_) if request.acks == 0 => Err(DENIED),
         ruling => Ok(ruling),
     }
@@ -86,6 +87,8 @@ pub(super) fn leader_epochs(
     )
 }
 
+/// Configs that make a topic a mirror also require cluster administration (`need_to_set`). Without
+/// DescribeConfigs, the handler's response is edited to hide the new topic's settings.
 pub(super) fn create(c: &Check<'_>, request: &mut kp::CreateTopicsRequest) -> Ruling {
     let ruling = authorize_each!(
         request.topics,

@@ -202,6 +202,7 @@ impl PendingRequest {
     ) -> Self {
         let state = match ordered.answer {
             Staged::Now(response) => ResponseState::Ready(Ok(response)),
+            // `Parked` differs only in that the request's memory has already been released.
             Staged::Later(future) | Staged::Parked(future) => ResponseState::Later(future),
             Staged::Close(reason) => ResponseState::Ready(Err(reason)),
             // The reader never queues a request that has no response (acks=0).
@@ -271,6 +272,7 @@ struct Writer {
     sink: Sink,
     context: Arc<ConnectionContext>,
     queue: mpsc::Receiver<QueuedRequest>,
+    /// Unblocks the reader when it is waiting for earlier responses to be ready.
     ready_counter: ReadyCounter,
     shared: Shared,
     activity: Arc<Activity>,
@@ -371,7 +373,8 @@ impl Writer {
         }
     }
 
-    /// Writes the batch and releases its memory reservations.
+    /// Writes the batch and releases its memory reservations. It records its progress for the
+    /// sweeper task, which closes the connections of clients that read too slowly or not at all.
     async fn write(&mut self) -> io::Result<()> {
         let mut progress = 0;
         self.activity
@@ -407,6 +410,7 @@ impl Writer {
             Sink::Plain(half) if out.is_in_file() => half,
             Sink::Plain(half) => return out.write((**half).as_ref()).await,
             Sink::Encrypted(half) if !out.is_in_file() => return out.write_tls(half).await,
+            // TLS cannot send straight from a file, so load the data into memory first.
             Sink::Encrypted(_) => return senders.send(None, out).await,
         };
         loop {

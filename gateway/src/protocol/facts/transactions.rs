@@ -4,6 +4,8 @@
 use super::{Facts, Table};
 use crate::protocol::api::ADD_PARTITIONS_BATCHED_FROM;
 
+// `codes!` lists the paths to a response's error codes. `filter` takes a topic's name and ID.
+// `reject` takes the request, an empty response to fill, the API version and the error.
 impl Table {
     pub(super) const InitProducerId: super::InitProducerId = Facts {
         errors: codes!(error_code),

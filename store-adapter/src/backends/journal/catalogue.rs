@@ -275,9 +275,9 @@ impl Replay {
         self.catalogue
     }
 
-    fn apply_frame(&mut self, apply_frame: &Frame, payload: &[u8], path: &str, lsn: u64) {
-        let log = apply_frame.log;
-        match apply_frame.kind {
+    fn apply_frame(&mut self, frame: &Frame, payload: &[u8], path: &str, lsn: u64) {
+        let log = frame.log;
+        match frame.kind {
             Kind::Create => {
                 let name = String::from_utf8_lossy(payload);
                 let entry = LogEntry::new(Arc::from(name), lsn);
@@ -287,19 +287,19 @@ impl Replay {
                 self.catalogue.remove(&log);
                 self.unconfirmed_logs.remove(&log);
             }
-            Kind::Append => self.apply_append(apply_frame, path),
+            Kind::Append => self.apply_append(frame, path),
             // A new leader epoch acquired the log.
             Kind::Fence => {
                 if let Some(entry) = self.catalogue.get_mut(&log) {
-                    entry.epoch = entry.epoch.max(Some(apply_frame.epoch));
+                    entry.epoch = entry.epoch.max(Some(frame.epoch));
                 }
             }
             Kind::Trim => {
                 if let Some(entry) = self.catalogue.get_mut(&log) {
-                    entry.bounds.start = entry.bounds.start.max(apply_frame.base);
+                    entry.bounds.start = entry.bounds.start.max(frame.base);
                 }
             }
-            Kind::Checkpoint => self.apply_checkpoint(apply_frame, payload),
+            Kind::Checkpoint => self.apply_checkpoint(frame, payload),
             Kind::Commit | Kind::Footer => {}
         }
     }

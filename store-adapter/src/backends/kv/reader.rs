@@ -211,6 +211,7 @@ impl Reader {
         from: i64,
         mut visit: impl FnMut(i64, &BatchMeta) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
+        // Keys identify a log by its creation number, so a recreated log never sees old keys.
         let creation_seq = self.log.creation_seq;
         let missing = |at| db.corruption(format!("log {}: no batch at offset {at}", self.log.id));
         let floor = db.floor(creation_seq, from)?;

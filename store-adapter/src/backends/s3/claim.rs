@@ -36,6 +36,7 @@ impl ShardDir {
     }
 
     fn replay(&self, state: &mut State, index: Index) -> Result<(), StoreError> {
+        // The ID of a claim or commit is its sequence number and 0.
         let path = self.path(LOG, ObjectId(state.sequence + 1, 0));
         let out_of_sequence = || corrupt(path, "it does not follow the previous commit");
         state.apply(index).then_some(()).ok_or_else(out_of_sequence)
@@ -58,7 +59,9 @@ impl ShardDir {
             self.replay(&mut state, index)?;
         }
         let mut conflicts = 0;
-        // If another broker takes the next sequence number first, replay its object and retry.
+        // `state.position` holds the latest claim's owner epoch and unique token. Loop until it is
+        // ours: if another broker takes the next sequence number first, replay its object and
+        // retry.
         while let Some(claim) = claim.filter(|it| it.token != state.position.token) {
             let (owner, token) = ((claim.owner.assignment, claim.owner.instance), claim.token);
             if state.position.owner > owner {

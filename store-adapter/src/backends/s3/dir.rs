@@ -73,6 +73,7 @@ impl ShardDir {
         self.path(if id.is_log_entry() { LOG } else { SEGMENT }, id)
     }
 
+    /// Creates an object. Returns `false` if its name is taken.
     pub(super) async fn create(
         &self,
         kind: &str,
@@ -141,6 +142,7 @@ impl ShardDir {
 
     /// The sequence number of the last claim or commit, which is at least `known`.
     pub(super) async fn last_sequence(&self, known: u64) -> Result<u64, StoreError> {
+        // The ID of a claim or commit is its sequence number and 0.
         let later = self.list(LOG, Some(ObjectId(known, 0))).await?;
         Ok(later.iter().map(|id| id.0).fold(known, u64::max))
     }
@@ -171,6 +173,7 @@ impl ShardDir {
         index.map(Some).ok_or_else(corrupt)
     }
 
+    /// Reads and verifies a run. Each `Row` is one batch, with its offset range and append time.
     pub(super) async fn rows(&self, run: Run) -> Result<Vec<Row>, StoreError> {
         let (path, end) = (self.data_path(run.object), run.at + run.len);
         let starts = (run.at - run.at % BLOCK_BYTES..end).step_by(1 << BLOCK_BYTES.ilog2());

@@ -59,6 +59,7 @@ impl VolumeGroupFiles {
             .owned_files
             .take_over(Area::GroupSlot(slot), owner)
             .await?;
+        // The slot records which files its owners have written, so a lost file is still listed.
         let written = claim.written_targets().await?;
         self.claims.lock().insert(slot, Arc::new(claim));
         let dir = layout::offsets_dir();
@@ -87,7 +88,8 @@ impl VolumeGroupFiles {
             let path = layout::offsets_path(group, number);
             claim.is_condemned(&path).await.map_err(file_error)
         };
-        // The first name has a plain and a hashed form, and either may be condemned.
+        // The first name has a plain form and a hashed one, for an ID that differs only in case
+        // from another group's. Either may be condemned.
         if !is_condemned(0).await? && !is_condemned(layout::OFFSETS_CASE_NAME).await? {
             let first = self.names.lock().choose(group);
             return Ok((layout::offsets_path(group, first), 0));
@@ -159,6 +161,7 @@ impl GroupFiles for VolumeGroupFiles {
         })
     }
 
+    /// Reads the group ID from a file whose name has a hash in place of the full ID.
     fn identify<'a>(
         &'a self,
         slot: u32,

@@ -34,7 +34,8 @@ pub(crate) struct FileId {
 }
 
 impl FileId {
-    /// `<assignment>.<instance>-<seq>.log`.
+    /// `<assignment>.<instance>-<seq>.log`. The first two form the owner epoch: a number that the
+    /// controller assigns, and one that grows with each restart of the owner.
     pub(crate) fn name(self) -> String {
         format!("{}-{}.log", self.epoch, self.seq)
     }

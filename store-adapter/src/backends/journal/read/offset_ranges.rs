@@ -29,6 +29,7 @@ pub(crate) async fn batch_ranges(
         let location = log.index.read().locate(list.next_offset, EXTENTS_MAX);
         match &location {
             Some(Location::Active(_, extents)) => list.extend(extents, min_bytes),
+            // Only the active file's extents are in the log's index. Load this file's own index.
             Some(Location::Closed(segment)) => {
                 let index = match index_of(files, segment.file).await {
                     // Retention or a merge removed the file meanwhile; locate the offset again.

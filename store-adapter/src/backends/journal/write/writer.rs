@@ -97,6 +97,7 @@ impl Writer {
             *log.index.write() = indexes.remove(id).unwrap_or_default();
             logs.insert(*id, log);
         }
+        // Lets a failed read check for a takeover, after which a missing file is no error.
         if let Some(failures) = &deps.files.failures {
             failures.set_claim(shard.id, Arc::clone(&recovered.claim));
         }
@@ -152,6 +153,7 @@ impl Writer {
                     return;
                 }
                 Some(Command::Roll(reply)) => self.roll_if_used(reply).await,
+                // The rewriter pins a file while it merges others into it, then reports the result.
                 Some(Command::RetainFile(id, reply)) => self.retain_file(id, reply),
                 Some(Command::ApplyMerge(merged, reply)) => self.apply_merge(merged, reply).await,
                 // Only the kv store sends any other standalone command.
@@ -171,6 +173,7 @@ impl Writer {
             return;
         }
         let last = commands.last().map_or(0, |queued| queued.number);
+        // Appends are rejected while free disk space is below the configured reserve.
         let full_error = self.reserve_error(&commands).await;
         let mut plan = CommitPlan::with_capacity(commands.len());
         for queued in commands {
@@ -257,6 +260,7 @@ impl Writer {
                     "group commit failed; no more writes will go to this journal file"
                 );
                 self.must_roll = true;
+                // The file's content is now uncertain, so reads must verify its checksums again.
                 self.deps.files.clear_verified(self.active.id);
                 let committed_len = (self.active.id, self.active.position);
                 self.deps.committed_lens.lock().extend([committed_len]);

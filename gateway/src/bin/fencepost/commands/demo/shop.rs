@@ -43,6 +43,7 @@ impl Producer {
         (id, topic): (&'static str, &'static str),
         timeout_ms: i32,
     ) -> Result<Self, Failure> {
+        // `true` lets the broker create the topic.
         let cluster = Cluster::load(&mut client, Some(&[topic.to_owned()]), true).await?;
         let session = Session::begin(&mut client, topic, Some((id, timeout_ms))).await?;
         Ok(Self {

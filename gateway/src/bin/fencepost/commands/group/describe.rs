@@ -193,6 +193,7 @@ async fn offset_rows(
     group: &str,
     description: &DescribedGroup,
 ) -> Result<Vec<OffsetRow>, Failure> {
+    // Fetched without `require_stable`, so an open transaction does not fail the command.
     let committed = groups::committed_offsets(client, group, false).await?;
     let mut owners: BTreeMap<PartitionId, &DescribedGroupMember> = BTreeMap::new();
     for member in &description.members {
@@ -207,7 +208,8 @@ async fn offset_rows(
     topic_partitions.sort();
     topic_partitions.dedup();
     let topics = scope::topics(&topic_partitions);
-    // The end offset is unknown for a leaderless partition or a deleted topic.
+    // The end offset is unknown for a leaderless partition or a deleted topic, which `false` keeps
+    // from being created again.
     let leaders = Cluster::load(client, Some(&topics), false).await?.leaders();
     let with_leader = topic_partitions
         .iter()
@@ -306,9 +308,9 @@ impl Row for MemberRow {
     }
 }
 
-fn member_row(group: &str, member_row: &DescribedGroupMember) -> MemberRow {
+fn member_row(group: &str, member: &DescribedGroupMember) -> MemberRow {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-    let topic_partitions = assigned_partitions(member_row);
+    let topic_partitions = assigned_partitions(member);
     let partitions = topic_partitions.len();
     for (topic, partition) in topic_partitions {
         assignment.entry(topic).or_default().push(partition);
@@ -318,13 +320,10 @@ fn member_row(group: &str, member_row: &DescribedGroupMember) -> MemberRow {
     }
     MemberRow {
         group: group.to_owned(),
-        consumer_id: member_row.member_id.to_string(),
-        group_instance_id: member_row
-            .group_instance_id
-            .as_ref()
-            .map(ToString::to_string),
-        host: member_row.client_host.to_string(),
-        client_id: member_row.client_id.to_string(),
+        consumer_id: member.member_id.to_string(),
+        group_instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
+        host: member.client_host.to_string(),
+        client_id: member.client_id.to_string(),
         partitions,
         assignment,
     }

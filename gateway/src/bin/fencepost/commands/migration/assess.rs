@@ -90,6 +90,7 @@ impl Assess {
             &mut ClusterClient::open(&ConnectOptions::to(&self.source, security, self.timeout))
                 .await?;
         let title = format!("fencepost assess {}", self.source);
+        // The report's labels for `Level::Fail`, `Unknown`, `Note` and `Pass`.
         let mut report = Report::new(title, ["blocks", "unknown", "changes", "works"]);
         let topics = self.selection.checked_topics(source).await?;
         if security.is_some_and(Security::is_secured) {
@@ -150,6 +151,7 @@ impl Assess {
         topics: &[String],
         report: &mut Report,
     ) -> Result<(), Failure> {
+        // Fetched without `require_stable`, so an open transaction does not fail the check.
         let with_offsets = self.selection.groups(source, topics, false).await?;
         // Other groups matter too, unless only some topics are to move.
         let includes_all_groups = !self.selection.has_topic_patterns();
@@ -284,6 +286,7 @@ fn broker_configs(source: &ConfigMap) -> Vec<(Level, String)> {
 }
 
 fn topic_configs(source: &ConfigMap) -> Vec<(Level, String)> {
+    // The configs that `mirror` would copy or skip, and any reasons why it would reject the topic.
     let portable = portable(source);
     // `Use::Fixed` marks a config that Fencepost accepts but ignores.
     let without_effect = portable.configs.iter().filter(|(key, value)| {

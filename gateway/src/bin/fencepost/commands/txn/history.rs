@@ -26,7 +26,7 @@ pub(super) struct Transition {
     at: String,
     at_ms: i64,
     transactional_id: String,
-    /// The transaction's sequence number within its transactional ID.
+    /// The transaction's number, counted per transactional ID.
     txn_seq: u64,
     from: String,
     to: String,

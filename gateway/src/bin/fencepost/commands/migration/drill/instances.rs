@@ -1,5 +1,6 @@
 //! The fault scenarios (presets) of `fencepost drill` that run a second instance of the application
-//! under test: a rebalance, and a zombie that resumes after it was replaced.
+//! under test: a rebalance, and a zombie that resumes after it was replaced. A verdict of
+//! `Level::Note` is reported as skipped, and `Level::Unknown` as inconclusive.
 
 use std::collections::BTreeSet;
 

@@ -184,6 +184,7 @@ impl Comparison<'_> {
         let (mut records, mut has_gaps) = (0, false);
         let [mut left, mut right] = self.cursors();
         loop {
+            // Batches that are identical on both sides need no decoding.
             if let Some(count) = left.skip_same(&mut right).await? {
                 records += count;
                 continue;
@@ -232,6 +233,7 @@ impl Comparison<'_> {
                         format!("offset {} of LEFT, {} of RIGHT", lhs.offset, rhs.offset);
                     (StopReason::Difference, format!("{location}: {detail}"))
                 }),
+                // Only the records that LEFT had when the check began must be on RIGHT.
                 (Some(lhs), None) if lhs.offset < high_watermark => {
                     Some((StopReason::EndOfRight, rules.missing(lhs)))
                 }
@@ -397,7 +399,8 @@ impl Comparison<'_> {
                 put(side, entry);
             }
         }
-        // A newer record may have let compaction remove an older one before it was read.
+        // A newer record may have let compaction remove an older one before it was read, so also
+        // read LEFT up to its current last stable offset.
         let (topic_partition, left) = (&self.pair.left, &mut self.clusters.left);
         let newer =
             self.ranges[0].end..all(left.bounds([topic_partition]).await)?[topic_partition].stable;
