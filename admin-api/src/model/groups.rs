@@ -62,7 +62,7 @@ pub(crate) struct PendingTxn {
     /// The transactional id.
     pub(crate) transactional_id: String,
     // It counts the transactional ID's transactions, and is unrelated to producer sequences.
-    /// Sequence number of the transaction.
+    /// Number of the transaction.
     pub(crate) txn_seq: u64,
     /// The staged offsets.
     pub(crate) offsets: Vec<PendingOffset>,

@@ -29,7 +29,7 @@ pub(crate) struct HistoryEntry {
     pub(crate) producer_id: i64,
     /// Producer epoch after the transition.
     pub(crate) producer_epoch: i16,
-    /// Sequence number of the most recent transaction.
+    /// Number of the most recent transaction.
     pub(crate) txn_seq: u64,
     /// The Kafka client that caused the transition or, if none did, last changed the id.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -169,7 +169,7 @@ pub(crate) struct Lane {
 pub(crate) struct Timeline {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// Sequence number of the transaction.
+    /// Number of the transaction.
     pub(crate) txn_seq: u64,
     /// True until every marker is written.
     pub(crate) active: bool,

@@ -29,7 +29,7 @@ pub(crate) struct OpenTxn {
     /// The transactional id, if the coordinator knows the producer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) transactional_id: Option<String>,
-    /// Sequence number of the transaction, if the coordinator knows it.
+    /// Number of the transaction, if the coordinator knows it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) txn_seq: Option<u64>,
     /// Kafka's name for the state of the transactional id at the coordinator.
@@ -148,7 +148,7 @@ pub(crate) struct Producer {
     pub(crate) current_txn_start_offset: Option<i64>,
     /// Coordinator epoch of the last marker, or -1 if there is none.
     pub(crate) coordinator_epoch: i32,
-    /// Sequence number of the last transaction ended by a marker.
+    /// Number of the last transaction ended by a marker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_ended_txn_seq: Option<u64>,
     /// True if that transaction committed.

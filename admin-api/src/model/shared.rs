@@ -104,7 +104,7 @@ pub(crate) struct MarkerEntry {
     /// Producer epoch written in the markers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) marker_epoch: Option<i16>,
-    /// Sequence number of the transaction.
+    /// Number of the transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) txn_seq: Option<u64>,
     /// True for a commit, false for an abort.

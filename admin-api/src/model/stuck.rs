@@ -62,7 +62,7 @@ pub(crate) struct Finding {
     pub(crate) producer_id: i64,
     /// Producer epoch.
     pub(crate) producer_epoch: i16,
-    /// Sequence number of the transaction, if its coordinator knows it.
+    /// Number of the transaction, if its coordinator knows it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) txn_seq: Option<u64>,
     /// Time since the transaction started or, if that is unknown, since it last wrote.

@@ -57,7 +57,7 @@ impl Next {
 pub(crate) struct OwedView {
     /// Id of that broker.
     pub(crate) broker: i32,
-    /// Sequence number of the transaction.
+    /// Number of the transaction.
     pub(crate) txn_seq: u64,
     /// Producer id of the transaction.
     pub(crate) producer_id: i64,
@@ -89,7 +89,7 @@ pub(crate) struct Transaction {
     pub(crate) producer_id: i64,
     /// Producer epoch.
     pub(crate) producer_epoch: i16,
-    /// Sequence number of the most recent transaction, or 0 before the first.
+    /// Number of the most recent transaction, or 0 before the first.
     pub(crate) txn_seq: u64,
     /// The producer's `transaction.timeout.ms`.
     pub(crate) timeout_ms: i32,

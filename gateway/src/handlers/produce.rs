@@ -285,7 +285,7 @@ impl PendingAppend {
             // A broker that has lost contact with its cluster may have been replaced. It records
             // the rejection, so that the producer's later batches cannot overtake the retry.
             Ok(valid) if !self.broker.is_current() => {
-                partition.redirect(valid.batch.header());
+                partition.record_unwritten(valid.batch.header());
                 reject(ResponseError::NotLeaderOrFollower)
             }
             Ok(valid) => match partition.produce(&valid.batch, txn_start, request_memory) {

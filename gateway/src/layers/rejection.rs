@@ -39,7 +39,7 @@ fn record_rejected_batches(broker: &Broker, request: &ProduceRequest) {
             let header = BatchHeader::read(data.records.as_deref().unwrap_or_default());
             if let (Some(partition), Ok(header)) = (partition, header) {
                 // Those later batches then get a retriable error for their sequence gap.
-                partition.redirect(&header);
+                partition.record_unwritten(&header);
             }
         }
     }

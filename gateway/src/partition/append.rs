@@ -296,7 +296,7 @@ impl State {
         let reuse = match txn_start {
             _ if producers.is_in_txn(meta) => Reuse::Yes,
             // The coordinator has the partition in no later transaction, so this is a late retry.
-            TxnStart::Verified(guard) if guard.is_denied() => Reuse::No,
+            TxnStart::Verified(guard) if guard.is_duplicate() => Reuse::No,
             TxnStart::Verified(_) => Reuse::Yes,
             // The abort was applied, or the partition opened, after the request was inspected.
             TxnStart::None | TxnStart::Unverified => {

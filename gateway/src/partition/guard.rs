@@ -6,7 +6,7 @@
 //!
 //! A guard has a second job when a batch has the sequence numbers of an aborted one (`INV-T5`).
 //! That is either a late duplicate, to be acknowledged, or new records of a later transaction, to
-//! be rejected. The guard tells the append which: it is *denied* for a duplicate.
+//! be rejected. The guard tells the append which it is.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ pub struct Guard {
     /// The batch has the sequence numbers of an aborted one, and is never stored.
     matches_aborted: bool,
     /// The coordinator has no transaction of the batch's epoch that includes the partition.
-    denied: bool,
+    is_duplicate: bool,
 }
 
 impl Guard {
@@ -94,12 +94,12 @@ impl Guard {
 
     /// Records that the coordinator has the partition in no later transaction. The append then
     /// treats a batch that matches an aborted one as its duplicate.
-    pub(crate) fn deny(&mut self) {
-        self.denied = true;
+    pub(crate) fn mark_duplicate(&mut self) {
+        self.is_duplicate = true;
     }
 
-    pub(super) fn is_denied(&self) -> bool {
-        self.denied
+    pub(super) fn is_duplicate(&self) -> bool {
+        self.is_duplicate
     }
 
     /// Whether the guard still allows its batch to open a transaction.
@@ -158,7 +158,7 @@ impl Partition {
             txn_seq: None,
             // A duplicate of a stored batch passes `wants_verification` only if that was aborted.
             matches_aborted: matches!(verdict, Verdict::DuplicateDurable(_)),
-            denied: false,
+            is_duplicate: false,
         })
     }
 
@@ -176,9 +176,8 @@ impl Partition {
     }
 
     /// Like [`Partition::record_rejection`], for a retriable error from outside the partition, such
-    /// as `NOT_LEADER_OR_FOLLOWER (6)`, which redirects the client to another broker. The resulting
-    /// sequence gap also gets a retriable error.
-    pub(crate) fn redirect(&self, header: &BatchHeader) {
+    /// as `NOT_LEADER_OR_FOLLOWER (6)`. The resulting sequence gap also gets a retriable error.
+    pub(crate) fn record_unwritten(&self, header: &BatchHeader) {
         let meta = self.batch_meta(header, false);
         self.state.lock().producers.record_unwritten(&meta);
     }

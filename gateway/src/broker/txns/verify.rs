@@ -191,7 +191,7 @@ impl VerifyRequest {
                 batch.partition.record_rejection(&batch.header);
             } else if guard.matches_aborted() {
                 // No later transaction includes the partition, so the batch is a duplicate.
-                guard.deny();
+                guard.mark_duplicate();
                 return Verification::Passed(guard);
             }
             Verification::Failed(reason)

@@ -71,7 +71,7 @@ pub(super) fn consumer_describe(
         }
     };
     // `hide` edits the handler's response before the entries of denied groups are added.
-    ruling.after(amend!(ConsumerGroupDescribe, |body| body
+    ruling.amend_first(amend!(ConsumerGroupDescribe, |body| body
         .groups
         .iter_mut()
         .for_each(hide)))
@@ -85,7 +85,7 @@ pub(super) fn describe(c: &Check<'_>, request: &mut kp::DescribeGroupsRequest) -
         |result, code| (result.group_id, result.error_code) = (id, code)
     );
     let access = c.access.clone();
-    ruling.after(amend!(DescribeGroups, |body| for it in &mut body.groups {
+    ruling.amend_first(amend!(DescribeGroups, |body| for it in &mut body.groups {
         it.authorized_operations = access.operations(it.authorized_operations, Group, &it.group_id);
     }))
 }
@@ -142,7 +142,7 @@ pub(super) fn fetch_offsets(
     let all_topics_groups = request.groups.iter().filter(|it| it.topics.is_none());
     let all_topics_groups: BTreeSet<_> = all_topics_groups.map(|it| it.group_id.clone()).collect();
     let (access, is_all) = (c.access.clone(), request.topics.is_none());
-    Ok(ruling.after(amend!(OffsetFetch, |body| {
+    Ok(ruling.amend_first(amend!(OffsetFetch, |body| {
         hide!(access, body.topics, is_all);
         for group in &mut body.groups {
             hide!(

@@ -25,7 +25,7 @@ pub(super) enum Ruling {
 
 impl Ruling {
     /// Applies `first` to the handler's response before any other edit, if the handler runs.
-    pub(super) fn after(self, first: Amend) -> Self {
+    pub(super) fn amend_first(self, first: Amend) -> Self {
         match self {
             Self::Pass => Self::Amend(first),
             Self::Amend(second) => Self::Amend(Box::new(|response| second(first(response)))),

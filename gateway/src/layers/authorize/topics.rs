@@ -103,7 +103,7 @@ pub(super) fn create(c: &Check<'_>, request: &mut kp::CreateTopicsRequest) -> Ru
             (it.name, code, None)
     );
     let (access, has_configs) = (c.access.clone(), c.version >= 5);
-    ruling.after(amend!(CreateTopics, |body| for it in &mut body.topics {
+    ruling.amend_first(amend!(CreateTopics, |body| for it in &mut body.topics {
         if has_configs && it.error_code == 0 && !access.allows(DescribeConfigs, Topic, &it.name) {
             (it.topic_config_error_code, it.configs) = (DENIED.code(), Some(Vec::new()));
             (it.num_partitions, it.replication_factor) = (-1, -1);

@@ -57,7 +57,7 @@ pub(super) fn describe(c: &Check<'_>, request: &mut kp::DescribeTransactionsRequ
         |result, code| (result.transactional_id, result.error_code) = (id, code)
     );
     let access = c.access.clone();
-    ruling.after(amend!(DescribeTransactions, |body| {
+    ruling.amend_first(amend!(DescribeTransactions, |body| {
         for state in &mut body.transaction_states {
             (state.topics).retain(|it| access.allows(Describe, Topic, &it.topic));
         }
