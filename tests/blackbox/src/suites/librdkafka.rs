@@ -27,7 +27,8 @@ pub const SUITE: Suite = Suite {
     description: "test-runner: producers, consumers, groups, offsets, transactions, admin",
     settings: &["num.partitions=4", "group.initial.rebalance.delay.ms=0"],
     note: "Test 0103 also uses `virtual.replicas=3`. Tests 0102, 0113 and 0118 use\n\
-              `group.initial.rebalance.delay.ms=3000`. Test 0109 and the ACL tests use an authorizer",
+              `group.initial.rebalance.delay.ms=3000`. Tests 0109, 0115, 0119 and the ACL\n\
+              tests of 0081 use an authorizer",
     tests: || CASES.iter().map(|case| case.name).collect(),
     skipped: SKIPPED,
     run: || in_parallel(PARALLELISM, CASES, |case| run(case, "classic")),
@@ -103,11 +104,13 @@ const CASES: &[Case] = &[
     with("0113 subscription_variation: 2", 2, DELAY),
     with("0103", 13, VIRTUAL),
     case("0045", 4),
+    with("0115", 0, ACLS),
     with("0102", 2, DELAY),
     with("0113 s_subscribe_when_rebalancing", 6, DELAY),
     with("0113 t_max_poll_interval_exceeded", 3, DELAY),
     with("0113 v_commit_during_rebalance", 3, DELAY),
     with("0109", 0, ACLS),
+    with("0119", 0, ACLS),
     case("0026", 4),
     case("0137", 6),
     case("0122", 2),
@@ -184,6 +187,7 @@ const CONSUMER_CASES: &[Case] = &[
     case("0113 t_max_poll_interval_exceeded", 3),
     case("0113 v_commit_during_rebalance", 3),
     with("0109", 0, ACLS),
+    with("0119", 0, ACLS),
     case("0026", 4),
     case("0137", 6),
     case("0122", 2),
@@ -255,7 +259,7 @@ fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
     command.env("TEST_KAFKA_VERSION", "4.1.0");
     command.env("TEST_CONSUMER_GROUP_PROTOCOL", protocol);
     command.env("BROKERS", &address);
-    if number == "0109" {
+    if case.settings == ACLS {
         provide_kafka_acls(&mut command, harness.dir())?;
     }
     let libraries = ["src", "src-cpp"].map(|dir| tests.join("..").join(dir));
