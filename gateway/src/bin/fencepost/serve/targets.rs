@@ -22,48 +22,47 @@ const MOVED: [(&str, &str); 12] = [
     ),
 ];
 
-/// The journal's modules that log: the former name in `store_adapter::journal`, and the current
-/// path in `store_adapter::backends`.
-const MOVED_IN_JOURNAL: [(&str, &str); 15] = [
-    ("failing", "journal::read::errors"),
-    ("index", "journal::recovery::local_index"),
-    ("keeper", "journal::write::housekeeping"),
-    ("queue", "embedded::queue"),
-    ("reader", "journal::read::reader"),
-    ("read", "journal::recovery::file_scan"),
-    ("recovery", "journal::recovery::open_shard"),
-    ("rewrite", "journal::reclaim::rewriter"),
-    ("roll", "journal::write::roll"),
-    ("scan", "journal::recovery::scanner"),
-    ("sift", "journal::reclaim::compaction"),
-    ("sled_index", "journal::recovery::sled_index"),
-    ("sources", "journal::recovery::source_files"),
-    ("through", "journal::read::bulk"),
-    ("writer", "journal::write::writer"),
+/// Modules that were renamed after those moves: how the former and the current path end.
+const RENAMED: [(&str, &str); 22] = [
+    ("journal::failing", "journal::read::errors"),
+    ("journal::index", "journal::recovery::local_index"),
+    ("journal::keeper", "journal::write::housekeeping"),
+    ("journal::queue", "embedded::queue"),
+    ("journal::reader", "journal::read::reader"),
+    ("journal::rewrite", "journal::reclaim::rewriter"),
+    ("journal::roll", "journal::write::roll"),
+    ("journal::scan", "journal::recovery::scanner"),
+    ("journal::sift", "journal::reclaim::compaction"),
+    ("journal::sled_index", "journal::recovery::sled_index"),
+    ("journal::sources", "journal::recovery::source_files"),
+    ("journal::through", "journal::read::bulk"),
+    ("journal::writer", "journal::write::writer"),
+    ("postgres::rounds", "postgres::commits"),
+    ("backends::shards", "backends::embedded::shards"),
+    ("cluster::damage", "cluster::corruption"),
+    ("cluster::standing", "cluster::node_state"),
+    ("fences::keeper", "fences::worker"),
+    ("groups::losing", "groups::unload"),
+    ("service::txns::passes", "service::txns::background"),
+    ("broker::txns::passes", "broker::txns::tasks"),
+    ("compaction::reading", "compaction::scanner"),
 ];
-
-/// `directive` with the current path, if it names one of [`MOVED_IN_JOURNAL`].
-fn in_journal(directive: &str) -> Option<String> {
-    let name = directive
-        .trim_start()
-        .strip_prefix("store_adapter::journal::")?;
-    let (name, rest) = name.split_at(name.find(['=', '[']).unwrap_or(name.len()));
-    let (_, current) = MOVED_IN_JOURNAL
-        .iter()
-        .find(|(former, _)| *former == name.trim_end())?;
-    Some(format!("store_adapter::backends::{current}{rest}"))
-}
 
 /// `filter` with each former path replaced by the current one.
 pub(super) fn with_current_paths(filter: &str) -> String {
     let current = |directive: &str| {
+        let (path, rest) =
+            directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
         let moved = MOVED.iter().find_map(|(former, current)| {
-            let rest = directive.trim_start().strip_prefix(former)?;
-            Some(format!("{current}{rest}"))
+            let tail = path.trim_start().strip_prefix(former)?;
+            Some(format!("{current}{tail}"))
         });
-        in_journal(directive)
-            .or(moved)
-            .unwrap_or_else(|| directive.to_owned())
+        let path = moved.as_deref().unwrap_or(path);
+        let renamed = RENAMED.iter().find_map(|(former, current)| {
+            let head = path.trim_end().strip_suffix(former)?;
+            Some(format!("{head}{current}"))
+        });
+        format!("{}{rest}", renamed.as_deref().unwrap_or(path))
     };
     filter.split(',').map(current).collect::<Vec<_>>().join(",")
 }
@@ -82,6 +81,10 @@ mod tests {
         assert_eq!(
             with_current_paths("store_adapter::journal=info,store_adapter::journal::reader"),
             "store_adapter::backends::journal=info,store_adapter::backends::journal::read::reader"
+        );
+        assert_eq!(
+            with_current_paths("gateway::txns::passes=debug,gateway::broker::txns::passes"),
+            "gateway::broker::txns::tasks=debug,gateway::broker::txns::tasks"
         );
     }
 }
