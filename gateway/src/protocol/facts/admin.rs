@@ -33,16 +33,16 @@ errors_only! {
     DeleteRecords: topics.partitions.error_code;
     DeleteTopics: responses.error_code;
     DescribeAcls: error_code;
-    DescribeClientQuotas: ;
+    DescribeClientQuotas: error_code;
     DescribeCluster: error_code;
     DescribeConfigs: results.error_code;
     DescribeGroups: groups.error_code;
     DescribeLogDirs: error_code, results.error_code;
     DescribeProducers: topics.partitions.error_code;
-    DescribeQuorum: topics.partitions.error_code;
+    DescribeQuorum: error_code, topics.partitions.error_code;
     DescribeTopicPartitions: topics.error_code, topics.partitions.error_code;
     DescribeTransactions: transaction_states.error_code;
-    DescribeUserScramCredentials: results.error_code;
+    DescribeUserScramCredentials: error_code, results.error_code;
     ElectLeaders: error_code, replica_election_results.partition_result.error_code;
     IncrementalAlterConfigs: responses.error_code;
     ListConfigResources: error_code;
@@ -55,4 +55,27 @@ errors_only! {
     SaslHandshake: error_code;
     UpdateFeatures: error_code, results.error_code;
     WriteTxnMarkers: markers.topics.partitions.error_code;
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages as kp;
+
+    use crate::protocol::api::ApiResponse;
+
+    #[test]
+    fn top_level_authorization_errors_are_visited() {
+        let quotas = kp::DescribeClientQuotasResponse::default().with_error_code(31);
+        let quorum = kp::DescribeQuorumResponse::default().with_error_code(31);
+        let users = kp::DescribeUserScramCredentialsResponse::default().with_error_code(31);
+        let mut codes = Vec::new();
+        for response in [
+            ApiResponse::DescribeClientQuotas(Box::new(quotas)),
+            ApiResponse::DescribeQuorum(Box::new(quorum)),
+            ApiResponse::DescribeUserScramCredentials(Box::new(users)),
+        ] {
+            response.for_each_error_code(&mut |code| codes.push(code));
+        }
+        assert_eq!(codes, [31; 3]);
+    }
 }
