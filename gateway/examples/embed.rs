@@ -24,14 +24,15 @@ async fn main() -> anyhow::Result<()> {
     rule.nth = Some(1);
     faults.add(rule)?;
 
-    let mut command = Command::new(program);
+    let mut command = Command::new(&program);
     command.args(arguments);
     command.env("BOOTSTRAP_SERVERS", &broker.addresses().kafka);
-    let status = tokio::task::spawn_blocking(move || command.status()).await??;
+    let status = tokio::task::spawn_blocking(move || command.status()).await;
 
     let lost: u64 = faults.list().iter().map(|fault| fault.fired).sum();
     println!("responses lost: {lost}");
     broker.shutdown().await;
+    let status = status?.with_context(|| format!("failed to run {}", program.display()))?;
     ensure!(status.success(), "the command failed: {status}");
     Ok(())
 }

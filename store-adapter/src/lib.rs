@@ -3,9 +3,9 @@
 //! # Supported API
 //!
 //! - The store traits: [`remote::Engine`], the easier one to implement, and [`store::LogStore`].
-//!   [`memory`] is a store for tests.
+//!   [`remote::RemoteStore`] makes a store of an engine, and [`memory`] is a store for tests.
 //! - The `conformance` suite, behind the feature of that name.
-//! - The [`volume::Volume`] trait.
+//! - The [`volume::Volume`] trait, with [`volume::MemoryVolume`] and [`volume::PosixVolume`].
 //! - The types of [`ids`], [`batch`] and [`runtime`] that those traits name.
 //!
 //! Items that are hidden from this documentation serve Fencepost's own crates. Those that were in a

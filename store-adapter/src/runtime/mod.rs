@@ -5,6 +5,7 @@
 //! through [`crate::volume::Volume`]. Its futures block the polling thread, so in production each
 //! I/O task has its own OS thread. In the simulation, all tasks share one executor.
 
+#[doc(hidden)]
 pub mod local;
 mod log_limiter;
 mod pace;
@@ -16,7 +17,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(hidden)]
 pub use self::log_limiter::LogLimiter;
+#[doc(hidden)]
 pub use self::pace::Pace;
 pub use self::tokio::TokioRuntime;
 

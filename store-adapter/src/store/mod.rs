@@ -15,6 +15,7 @@
 //! 8. Dropping a [`Commit`] does not cancel its write.
 
 mod commit;
+#[doc(hidden)]
 pub mod offline;
 pub(crate) mod registry;
 mod requests;

@@ -11,11 +11,13 @@
 pub mod memory;
 mod nfs;
 mod overlay;
+#[doc(hidden)]
 pub mod owned;
 mod path;
 pub mod posix;
 mod range;
 mod space;
+#[doc(hidden)]
 pub mod sum;
 mod system;
 #[cfg(test)]
@@ -27,14 +29,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use memory::MemoryVolume;
+#[doc(hidden)]
 pub use nfs::NfsVolume;
+#[doc(hidden)]
 pub use overlay::Overlay;
 pub use path::VolumePath;
 /// Blocks the calling thread until the future completes. Use it at startup, in command-line tools
 /// and in tests, never on an async worker.
+#[doc(hidden)]
 pub use pollster::block_on;
 pub use posix::PosixVolume;
 pub use range::FileRange;
+#[doc(hidden)]
 pub use space::{Reserve, SpaceWatch, SyncCounters};
 
 use crate::runtime::BoxFuture;
