@@ -89,7 +89,7 @@ use audit::Caller;
 use listener::BoundedListener;
 use params::PathParams;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::Dependencies as Parts;
 

@@ -28,7 +28,7 @@ pub(crate) use self::record::Payload;
 pub use self::record::Record;
 pub use crate::problem::{KafkaCode, NoPartition};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{PassResult as Pass, ProducerVisitor as Look};
 

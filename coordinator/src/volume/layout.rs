@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::slot_hash::fnv1a32;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{StateFile as Place, disk_reserve_path as held_room};
 

@@ -44,7 +44,7 @@ pub use crate::config::StoreKind;
 use crate::config::groups;
 use crate::protocol::features::{TRANSACTION_VERSION, transaction_version};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{BootDeps as Outside, ClusterParams as Sharing, RunningBroker as Running};
 

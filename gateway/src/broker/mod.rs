@@ -66,7 +66,7 @@ use crate::protocol::response_budget::ResponseBudget;
 pub use crate::protocol::topic_error::TopicError;
 use crate::security::{Access, Security};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     AdvertisedAddress as Advertised, BrokerDeps as BrokerParts, StorageHealth as Condition,

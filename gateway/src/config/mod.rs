@@ -50,7 +50,7 @@ pub use self::settings::{ConfigError, Origin, Setting, Settings, UnusedKey, Unus
 pub use self::sources::{FileFormat, read_environment, read_file};
 pub use self::text::read_text;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     FileFormat as FileForm, RATIO_ONE as WHOLE, UnusedKey as Unused, UnusedReason as Unuse,

@@ -15,7 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 use crate::protocol::api::{ApiInfo, RequestContext, api_table};
 use crate::protocol::features::Features;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{build_response as answer, unsupported_version_response as step_down};
 

@@ -17,7 +17,7 @@ use tower::{BoxError, Layer, Service};
 use crate::layers::request::{Ordered, RawRequest};
 use crate::protocol::api::{ApiResponse, CloseReason, Staged};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::await_response as second_stage;
 

@@ -37,7 +37,7 @@ pub use compaction::{CompactionMetrics, CompactionOutcome};
 pub use history::HistoryCounters;
 pub(crate) use txns::TxnMetrics;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     CompactionMetrics as Compactions, CompactionOutcome as Compacted,

@@ -6,8 +6,9 @@
 //! [`READ_MIN`] bytes needs no reservation, so a client that trickles bytes into it blocks no
 //! other.
 //!
-//! A reservation lasts as long as its buffer, which is shared by the frames split from it and by
-//! the start of the next frame. Idle connections hold no buffer.
+//! A reservation consists of one or more *shares* of the budget, and travels with its request as
+//! [`RequestMemory`]. It lasts as long as its buffer, which is shared by the frames split from it
+//! and by the start of the next frame. Idle connections hold no buffer.
 
 use std::future::poll_fn;
 use std::io;
@@ -29,7 +30,7 @@ use crate::protocol::admitted::RequestMemory;
 use crate::protocol::request_budget::{self, Admission, PoolSet, Shares};
 use crate::protocol::wire::header::{self, PEEK_LEN, Peek};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::ReadProgress as Pace;
 
@@ -397,6 +398,8 @@ impl FrameReader {
                 ReadProgress::set(&self.progress.advanced_ms, Some(self.clock.monotonic()));
                 share
             };
+            // An exhausted pool of the budget lets one reader at a time finish its whole frame.
+            // Otherwise partly read frames could all wait for each other.
             self.reserved_bytes = if share.covers_frame { end } else { step };
             self.shares.push(share);
         }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::protocol::api::ADD_PARTITIONS_BATCHED_FROM;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{Pipeline as Line, ReadyCounter as Settled};
 

@@ -76,7 +76,7 @@ pub use snapshot::{PartitionSnapshot, SnapshotFiles, SnapshotScheduler};
 pub use trim::TrimError;
 pub use visible::VisibleOffsets;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     AbortedIndex as Aborted, AppendInfo as Appended, AppendTicket as Ticket,

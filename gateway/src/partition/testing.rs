@@ -101,16 +101,21 @@ pub(super) async fn lead_on(
     fences: Arc<FenceTable>,
 ) -> Arc<Partition> {
     let deps = PartitionDeps {
+        // Applies the results of writes in order.
         lane: CompletionQueue::start(&env, "completions").0,
         env,
         store,
         snapshots: Arc::new(NoSnapshots),
+        // Schedules producer snapshots.
         snapshot_pace: Arc::default(),
         fences,
+        // The counters of sequence check results and of store errors.
         classified: Arc::default(),
         refusals: Arc::default(),
         repair: Arc::default(),
+        // No disk space is reserved.
         space: None,
+        // Limits concurrent decompression.
         unpacking: Arc::new(Semaphore::new(DECOMPRESSION_PERMITS_MIN)),
     };
     let opened = Partition::open(LOG, "t".into(), LeaderEpoch(epoch), i64::MAX, deps).await;

@@ -18,7 +18,7 @@ use store_adapter::records::RecordError;
 use self::records::RecordCheck;
 pub use crate::config::{TimestampType, TopicRules};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     RecordRejection as RecordRefusal, RejectedRecord as RefusedRecord, SingleBatch as Single,

@@ -8,7 +8,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::protocol::request_budget::{self, Admission, PoolSet, Share, Shares};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::RequestMemory as Admitted;
 

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::protocol::admitted::RequestMemory;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::PoolSet as Parts;
 

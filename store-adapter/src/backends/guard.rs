@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::is_catching_panics as panics_are_told;
 

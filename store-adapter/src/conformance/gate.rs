@@ -123,7 +123,7 @@ impl GateVolume {
         self.gate.full.store(full, Ordering::SeqCst);
     }
 
-    #[doc(hidden)] // Released name.
+    #[doc(hidden)] // Former name, kept for compatibility.
     pub fn fill(&self, full: bool) {
         self.set_full(full);
     }
@@ -151,7 +151,7 @@ impl GateVolume {
         *self.gate.scheduled.lock() = None;
     }
 
-    #[doc(hidden)] // Released name.
+    #[doc(hidden)] // Former name, kept for compatibility.
     pub fn go_on(&self) {
         self.cancel_fault();
     }
@@ -161,7 +161,7 @@ impl GateVolume {
         self.gate.scheduled.lock().is_none()
     }
 
-    #[doc(hidden)] // Released name.
+    #[doc(hidden)] // Former name, kept for compatibility.
     pub fn has_come(&self) -> bool {
         self.has_triggered()
     }
@@ -181,7 +181,7 @@ impl GateVolume {
         self.gate.ended.cancel();
     }
 
-    #[doc(hidden)] // Released name.
+    #[doc(hidden)] // Former name, kept for compatibility.
     pub fn end(&self) {
         self.fail_stopped();
     }
@@ -191,7 +191,7 @@ impl GateVolume {
         self.gate.is_killed.store(true, Ordering::SeqCst);
     }
 
-    #[doc(hidden)] // Released name.
+    #[doc(hidden)] // Former name, kept for compatibility.
     pub fn shut(&self) {
         self.kill();
     }

@@ -33,7 +33,7 @@ pub use fixture::{Fixture, batch, batch_of};
 use crate::runtime::Env;
 use crate::store::LogStore;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{Fixture as World, is_full_size as full};
 

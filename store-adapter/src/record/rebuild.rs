@@ -8,7 +8,7 @@ use crate::record::batch::{Batch, BatchError, BatchHeader, HEADER_LEN};
 use crate::record::compression::{Compression, CompressionError, DECOMPRESSED_MAX, decompress};
 use crate::record::records::{Record, RecordError, Records};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{RebuildOutcome as Rebuilt, empty_batch as hollow, for_each_record as each};
 

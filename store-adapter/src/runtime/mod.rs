@@ -23,7 +23,7 @@ pub use self::log_limiter::LogLimiter;
 pub use self::pace::Pace;
 pub use self::tokio::TokioRuntime;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::LogLimiter as Told;
 

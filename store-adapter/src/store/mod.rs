@@ -37,7 +37,7 @@ pub use commit::Commit;
 pub use requests::{RequestTotals, Requests};
 pub use rewrite::{CompactionFilter, Retained, Rewrite, RewriteReport};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     BatchRange as Piece, CompactionFilter as Sieve, FetchedBatch as Passed, ReadParams as Wanted,

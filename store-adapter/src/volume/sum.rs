@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     CHECKSUM_LEN as SUM_LEN, ChecksumMismatch as WrongSum, append_checksum as add_sum,

@@ -26,7 +26,7 @@ pub use window::{BatchMetadata, WINDOW_LEN, Window};
 use store_adapter::batch::BatchHeader;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{BatchFingerprint as BatchProof, rejected as refused};
 

@@ -21,14 +21,14 @@ impl ProducerStates {
     /// error. librdkafka would take the success of this batch as that batch's acknowledgement.
     pub fn follows_reuse(&self, batch: &BatchMeta) -> bool {
         let earlier = self
-            .awaiting_retry
+            .expected_retries
             .blocking_sequence(batch, RETRY_WINDOW_MS);
         earlier.is_some_and(|sequence| self.is_aborted(batch, sequence))
     }
 
     /// Notes that a batch that reuses a sequence number got its final response.
     pub fn resolve_reuse(&mut self, batch: &BatchMeta) {
-        self.awaiting_retry.remove(batch.producer_id);
+        self.expected_retries.remove(batch.producer_id);
     }
 
     /// Whether `sequence` belongs to an aborted batch in the deduplication window of `batch`'s

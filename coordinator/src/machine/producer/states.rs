@@ -64,7 +64,7 @@ pub struct ProducerStates {
     rejected: RejectedBatches,
     /// Batches that got a retriable error and either could not be written to the partition or reuse
     /// a sequence number.
-    pub(super) awaiting_retry: RejectedBatches,
+    pub(super) expected_retries: RejectedBatches,
 }
 
 /// How long a batch awaiting retry explains a sequence gap: longer than requests stay in flight.
@@ -93,14 +93,14 @@ impl ProducerStates {
             tail: VecDeque::new(),
             queued: BTreeMap::new(),
             rejected: RejectedBatches::default(),
-            awaiting_retry: RejectedBatches::default(),
+            expected_retries: RejectedBatches::default(),
         }
     }
 
     /// Takes over the rejected batches tracked by `previous`, an earlier state of the same log.
     pub fn inherit_rejections(&mut self, previous: &mut Self) {
         self.rejected = std::mem::take(&mut previous.rejected);
-        self.awaiting_retry = std::mem::take(&mut previous.awaiting_retry);
+        self.expected_retries = std::mem::take(&mut previous.expected_retries);
     }
 
     /// The durable state. Queued batches are not in it.
@@ -316,8 +316,8 @@ impl ProducerStates {
         if is_data && self.projected(batch.producer_id, batch.append_ms).is_none() {
             self.rejected.record(batch, self.expiration_ms);
         } else if is_data && self.reuses_aborted(batch) {
-            self.awaiting_retry.record(batch, RETRY_WINDOW_MS);
-            self.awaiting_retry.renew(batch);
+            self.expected_retries.record(batch, RETRY_WINDOW_MS);
+            self.expected_retries.renew(batch);
         }
     }
 
@@ -326,8 +326,8 @@ impl ProducerStates {
     pub fn record_unwritten(&mut self, batch: &BatchMeta) {
         self.record_rejection(batch);
         if has_state(batch) {
-            self.awaiting_retry.record(batch, RETRY_WINDOW_MS);
-            self.awaiting_retry.renew(batch);
+            self.expected_retries.record(batch, RETRY_WINDOW_MS);
+            self.expected_retries.renew(batch);
         }
     }
 
@@ -344,7 +344,7 @@ impl ProducerStates {
     /// Whether an earlier batch of the producer is awaiting its retry, which explains a sequence
     /// gap before this one.
     pub fn follows_unwritten(&self, batch: &BatchMeta) -> bool {
-        self.awaiting_retry.blocks(batch, RETRY_WINDOW_MS)
+        self.expected_retries.blocks(batch, RETRY_WINDOW_MS)
     }
 
     /// Applies a durable batch from the log, without validation. Batches must come in offset order,
@@ -361,7 +361,7 @@ impl ProducerStates {
     pub fn expire(&mut self, now_ms: i64) {
         let (queued, limit_ms) = (&self.queued, self.expiration_ms);
         self.rejected.expire(now_ms, limit_ms);
-        self.awaiting_retry.expire(now_ms, RETRY_WINDOW_MS);
+        self.expected_retries.expire(now_ms, RETRY_WINDOW_MS);
         self.durable
             .retain(|id, entry| queued.contains_key(id) || !entry.is_expired(now_ms, limit_ms));
     }
@@ -461,7 +461,7 @@ impl ProducerStates {
         }
         let id = batch.producer_id;
         self.rejected.remove(id);
-        self.awaiting_retry.remove(id);
+        self.expected_retries.remove(id);
         let entry = self
             .durable
             .entry(id)

@@ -47,7 +47,7 @@ pub use server::{abort, complete, expire, is_expired, is_timed_out, time_out};
 pub use trace::{Trace, Traces, WritePosition};
 pub use view::{Outline, TxnView, awaiting_marker, merge, outline, producers, view_of};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     AddKind as AddClass, AddResult as Added, AfterPersist as Then, Destination as Home,

@@ -93,6 +93,6 @@ pub use recover::{RecoveryNote, StoreContents, recover};
 pub use security::SecurityView;
 pub use topic_limits::{CONFIGS_LEN_MAX, NewTopic, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{BrokerFile as Found, CorruptFile as Damage, CorruptionLog as DamageLog};

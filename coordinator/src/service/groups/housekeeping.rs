@@ -148,8 +148,9 @@ impl Housekeeper {
     }
 }
 
-/// Removes a group's expired offsets. As in Kafka (KIP-211), the rule depends on its state:
-/// `Simple` is a group that never had members, and nothing expires while it is `Changing`.
+/// Removes a group's expired offsets. As for Kafka's classic groups (KIP-211), the rule depends on
+/// its state: `Simple` is a group that never had members, and nothing expires while it is
+/// `Changing`.
 fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
     let knows_subscriptions = state.classic.knows_subscriptions();
     let topics = state.offsets.book.working().committed().keys();

@@ -51,7 +51,7 @@ use crate::machine::group::classic::{ClassicConfig, ClassicGroup, Effects};
 use crate::machine::group::consumer::ConsumerConfig;
 use crate::machine::group::{GroupError, Now};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::PendingWrite as Pending;
 

@@ -24,7 +24,7 @@ pub use crate::service::txns::queue_name::QueueName;
 use crate::service::txns::{MarkerQueue, PortError, PortFuture};
 use crate::volume::format::MarkerQueueFile;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     ListedFile as Stray, QueueEntryStatus as Standing, ReceivedEntry as Received,

@@ -47,7 +47,7 @@ use crate::machine::txn::{
 };
 use crate::slot_hash::fnv1a32;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     OwnerLookup as Homes, PendingMarkerReport as Undecided, PendingQueueFile as OwedFile,

@@ -57,7 +57,7 @@ pub use txn_slot::{
     TxnSlotFile,
 };
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     PendingBrokerEntry as OwedBrokerEntry, PendingDecisionEntry as OwedFile,

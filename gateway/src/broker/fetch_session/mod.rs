@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{FetchParams as FetchWish, ResponseSummary as Answered};
 

@@ -27,7 +27,7 @@ pub(crate) use self::verify::{
     Precheck, TxnBatch, Verification, VerifyError, VerifyRequest, precheck,
 };
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     MarkerQueuePoller as QueuePasses, NodeOwnerLookup as NodeHomes, start_txn_tasks as start_passes,

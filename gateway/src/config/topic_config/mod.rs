@@ -17,7 +17,7 @@ pub use self::keys::TOPIC_KEYS;
 pub use self::setters::millionths;
 pub(super) use self::setters::policies;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     ResolvedRules as Applied, resolve as applied, resolve_defaults as applied_to_broker,

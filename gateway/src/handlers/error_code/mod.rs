@@ -19,7 +19,7 @@ pub(crate) use verification::unverified;
 use crate::broker::{TopicError, TopicLookupError};
 use crate::partition::{AppendError, ReadError, TrimError};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{inter_broker_txn as txn_of_broker, pending_markers as undecided};
 

@@ -44,7 +44,7 @@ use crate::store::{
 };
 use crate::volume::Volume;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{GroupCommit as Round, LogMetadata as Head, RowSpan as Span};
 

@@ -13,7 +13,7 @@ pub(crate) use self::decode::Decoder;
 pub use self::encode::Compression;
 use crate::record::batch::BatchHeader;
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     CompressionError as UnpackError, DECOMPRESSED_MAX as UNPACKED_MAX, decompress as unpack,

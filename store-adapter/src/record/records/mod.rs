@@ -9,7 +9,7 @@ pub use self::stream::walk;
 use crate::record::batch::{BatchHeader, HEADER_LEN};
 use crate::record::compression::{DECOMPRESSED_MAX, decompress};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::max_timestamp_offset as first_of_largest;
 

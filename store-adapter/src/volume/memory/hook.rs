@@ -52,7 +52,7 @@ impl StepOp {
         )
     }
 
-    #[doc(hidden)] // Released name.
+    #[doc(hidden)] // Former name, kept for compatibility.
     pub fn changes(self) -> bool {
         self.is_mutation()
     }

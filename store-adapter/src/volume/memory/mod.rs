@@ -28,7 +28,7 @@ use file::MemoryFile;
 use stale::ClientCaches;
 use tree::{FileRef, Tree};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::StepResult as StepAnswer;
 
@@ -116,7 +116,7 @@ impl MemoryVolume {
         self.tree.lock().delayed.clone()
     }
 
-    #[doc(hidden)] // Released name.
+    #[doc(hidden)] // Former name, kept for compatibility.
     pub fn late(&self) -> Vec<Step> {
         self.delayed_steps()
     }
@@ -129,7 +129,7 @@ impl MemoryVolume {
         self.tree.lock().run_delayed(index)
     }
 
-    #[doc(hidden)] // Released name.
+    #[doc(hidden)] // Former name, kept for compatibility.
     pub fn run_late(&self, index: usize) -> Result<(), VolumeError> {
         self.run_delayed(index)
     }

@@ -34,7 +34,7 @@ use crate::volume::{Volume, VolumeError, VolumePath};
 pub use area::{Area, CurrentOwner, fnv1a128};
 pub use claim::{Claim, Draft};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::CurrentOwner as PresentOwner;
 

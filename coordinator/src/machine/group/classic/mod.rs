@@ -54,7 +54,7 @@ pub(crate) use self::stored::{Generation, StoredMember};
 use super::timers::Timers;
 use super::{GroupError, Now};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     ClassicDescription as Described, DelayedResponse as Answer, GroupEvent as Fact,

@@ -40,7 +40,7 @@ use super::classic::{Caller, GroupEvent, MemberId};
 use super::timers::Timers;
 use super::{GroupError, Now};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     CallContext as Turn, HeartbeatReply as Beat, ResolvedRegex as Resolved, TopicNames as Names,

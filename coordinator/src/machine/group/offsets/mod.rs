@@ -34,7 +34,7 @@ pub use table::{
 };
 pub use txn::{DecisionOutcome, NewTxn, StageError, TxnEnd, TxnNumber};
 
-// Released names.
+// Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     CommitContext as CommitFacts, CommittedOffset as Committed, DecisionOutcome as Decided,

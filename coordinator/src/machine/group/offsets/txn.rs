@@ -3,8 +3,11 @@
 //! TxnOffsetCommit *stages* offsets, which stay invisible until the transaction is *decided*
 //! (committed or aborted). A decision is one atomic change. A staged offset replaces a committed
 //! one only if its commit number (`seq`) is higher. The transaction's number is recorded, so a
-//! duplicate decision changes nothing. Changes are *prepared* in the working table, and written
-//! later. The returned `Change` identifies the write that the response must wait for.
+//! duplicate decision changes nothing.
+//!
+//! An [`OffsetBook`] holds a group's offsets twice: as stored, and in a *working* copy that also
+//! has the unwritten changes. To *prepare* a change is to apply it to that copy. The returned
+//! `Change` identifies the write that the response must wait for.
 
 use std::collections::BTreeMap;
 
