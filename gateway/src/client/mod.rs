@@ -54,7 +54,7 @@ const CONCURRENT_TRANSACTIONS: i16 = 51;
 
 /// Whether Kafka defines this error code as retriable.
 pub fn is_retriable(code: i16) -> bool {
-    ResponseError::try_from_code(code).is_some_and(|error| error.is_retriable())
+    ResponseError::try_from_code(code).is_some_and(crate::protocol::retriable::is_retriable)
 }
 
 /// A coordinator key, as in FindCoordinator.

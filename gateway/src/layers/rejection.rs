@@ -7,6 +7,7 @@ use store_adapter::batch::BatchHeader;
 use crate::broker::Broker;
 use crate::layers::request::{DecodedRequest, Ordered};
 use crate::protocol::api::{ApiRequest, CloseReason, Staged};
+use crate::protocol::retriable::is_retriable;
 
 /// Builds the API's error response, or closes the connection if the request cannot have one.
 pub(super) fn reject(
@@ -18,7 +19,7 @@ pub(super) fn reject(
         if produce.acks == 0 {
             return Err(CloseReason::UnacknowledgedError(error.code()));
         }
-        if error.is_retriable() {
+        if is_retriable(error) {
             record_rejected_batches(broker, produce);
         }
     }

@@ -11,6 +11,7 @@ pub mod import;
 pub(crate) mod re2;
 pub mod request_budget;
 pub mod response_budget;
+pub(crate) mod retriable;
 pub mod sasl;
 pub mod scram;
 pub(crate) mod topic_error;

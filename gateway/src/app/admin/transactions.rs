@@ -37,6 +37,7 @@ use crate::handlers::error_code;
 use crate::handlers::list_transactions;
 use crate::layers::faults::Injector;
 use crate::metrics::error_name;
+use crate::protocol::retriable::is_retriable;
 
 /// Maximum transactional IDs that one `reap` or `reconcile` call processes.
 const IDS_PER_RUN_MAX: usize = 10_000;
@@ -111,7 +112,7 @@ impl TxnViews for Transactions {
         KafkaCode {
             code: error.code(),
             name: error_name(error.code()),
-            retriable: error.is_retriable(),
+            retriable: is_retriable(error),
         }
     }
 

@@ -120,6 +120,24 @@ async fn rejected_record_keeps_its_input_number_across_partitions() {
     assert!(stderr.contains("record 4 was not written"), "{stderr}");
 }
 
+#[test]
+fn concurrent_transactions_is_retried() {
+    use blackbox::gatewayproc::{Gateway, GatewayOptions};
+    use blackbox::migration::expect;
+
+    let dir = tempfile::tempdir().unwrap();
+    let options = GatewayOptions {
+        overrides: vec!["enable.faults=true".to_owned()],
+        ..GatewayOptions::default()
+    };
+    let gateway = Gateway::start(dir.path(), &options).unwrap();
+    let fault = "fault add error --api Produce --code CONCURRENT_TRANSACTIONS --nth 1";
+    expect(0, &format!("{fault} --admin {}", gateway.admin_address()));
+    gateway.command("topic create t", "").unwrap();
+    gateway.command("produce t", "x\n").unwrap();
+    assert_eq!(gateway.command("consume t -e", "").unwrap(), "x\n");
+}
+
 #[tokio::test]
 async fn oversized_batch_is_split_and_oversized_record_is_rejected() {
     let target = Target::shared();
