@@ -365,12 +365,11 @@ fn machines_are_pure() {
         }
         for (number, line) in source.text.lines().enumerate() {
             for word in banned {
-                assert!(
-                    !line.contains(word),
-                    "{}:{}: {word}",
-                    source.path,
-                    number + 1
-                );
+                // `.awaits_markers()` is not `.await`.
+                let is_use =
+                    |rest: &str| word != ".await" || !rest.starts_with(char::is_alphabetic);
+                let is_used = line.split(word).skip(1).any(is_use);
+                assert!(!is_used, "{}:{}: {word}", source.path, number + 1);
             }
         }
     }
