@@ -2,6 +2,8 @@
 //!
 //! Unauthenticated connections do not use the memory budgets, and they all run on one dedicated
 //! thread, so they cannot starve authenticated clients.
+//!
+//! SASL requests go through [`Stack`], the tower service that decodes and handles all requests.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -76,6 +78,7 @@ impl Authenticator {
     }
 
     /// Authenticates a connection. Returns `None` if that fails or `stop` is cancelled first.
+    /// Dropping the guard ends the authenticated session.
     pub(super) async fn authenticate(
         &self,
         socket: TcpStream,
@@ -175,8 +178,10 @@ impl Handshake {
                 correlation_id: peek.correlation_id,
                 frame,
                 received: self.security.clock.monotonic(),
+                // An empty memory reservation.
                 admitted: RequestMemory::default(),
             };
+            // `ordered` holds the ready or pending response (`answer`) and a latency timer.
             let Ok(ordered) = self.stack.clone().oneshot(request).await;
             let response = match ordered.answer {
                 Staged::Now(response) => response,

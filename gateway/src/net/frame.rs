@@ -78,7 +78,7 @@ pub enum FrameError {
 /// Times are monotonic milliseconds, and 0 means unset.
 #[derive(Debug, Default)]
 pub struct ReadProgress {
-    /// The budget pools in which the frame has a reservation. Small and large frames have one each.
+    /// The budget's pools (for small, large and huge frames) in which the frame has a reservation.
     pools: AtomicU8,
     /// The frame's deadline. 0 unless an incomplete frame has a reservation.
     deadline_ms: AtomicU64,
@@ -247,6 +247,8 @@ impl FrameReader {
             self.shared_reservation = self.admission.wrap_shares(std::mem::take(&mut self.shares));
             self.reserved_bytes = 0;
         } else if !self.shared_reservation.is_some() {
+            // The small buffer was unreserved until now. If the budget is full, `admit` uses an
+            // allowance that belongs to this connection.
             self.shared_reservation = self.admission.admit(READ_MIN).await?;
         }
         Ok(self.split_frame(peek, len))

@@ -1,5 +1,5 @@
 //! Sockets. Code that accepts connections, reads frames, and keeps requests and responses in order
-//! belongs here. It passes each frame to the stack without decoding its body.
+//! belongs here. It passes each frame to the tower stack without decoding its body.
 
 mod authenticator;
 pub mod connection;

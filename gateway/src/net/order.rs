@@ -6,8 +6,8 @@
 //! *exclusive*: one starts after all earlier responses are ready, and no later request is read
 //! until its own response is ready.
 //!
-//! [`crate::protocol::turns`] orders overlapping requests for the same transactional ID, producer
-//! or group.
+//! Locks in [`crate::protocol::turns`] order overlapping requests for the same transactional ID,
+//! producer or group.
 
 use kafka_protocol::messages::ApiKey;
 use tokio::sync::watch;
@@ -30,6 +30,7 @@ pub fn overlaps(key: i16, version: i16) -> bool {
             | ApiKey::EndTxn
             | ApiKey::TxnOffsetCommit,
         ) => true,
+        // The batched versions are the ones that brokers send, for several transactions each.
         Ok(ApiKey::AddPartitionsToTxn) => version < ADD_PARTITIONS_BATCHED_FROM,
         _ => false,
     }

@@ -101,6 +101,7 @@ pub struct Server {
 #[derive(Debug)]
 struct ServerShared {
     env: Env,
+    /// The memory budgets, metrics and shutdown signal that all connections share.
     connection: Shared,
     limits: Limits,
     authenticator: Option<Authenticator>,
@@ -117,6 +118,7 @@ struct ServerShared {
 #[derive(Debug, Default)]
 struct OpenConnections {
     by_ip: HashMap<IpAddr, usize>,
+    /// Each connection's read and write progress, by connection ID, for the sweeper.
     activities: BTreeMap<u64, Arc<Activity>>,
 }
 
@@ -292,6 +294,7 @@ fn open(
         peer: Some(peer),
         local: stream.local_addr().ok(),
         listener,
+        // The client's name and version, once it sends them in ApiVersions.
         software: OnceLock::new(),
         // Locks that order requests for the same transactional ID, producer or group.
         turns: Turns::of(permit.activity.close_token()),
@@ -312,6 +315,7 @@ fn open(
     });
 }
 
+/// Spawns the reader and writer. The permit and the authenticated session last until both end.
 fn serve(
     (stream, session): (Stream, Option<SessionGuard>),
     context: Arc<ConnectionContext>,
@@ -353,7 +357,7 @@ async fn sweep(shared: Arc<ServerShared>) {
         }
         let now = shared.env.clock.monotonic();
         let contended = Contended {
-            // `answers` is the memory budget for responses.
+            // Which memory budgets have waiters. `answers` is the budget for responses.
             answers: shared.connection.answers.is_contended(),
             requests: shared.connection.budget.contended(),
         };

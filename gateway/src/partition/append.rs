@@ -83,11 +83,13 @@ impl Partition {
         let append_ms = self.deps.env.clock.wall_ms();
         let header = batch.header();
         let mut state = self.state.lock();
-        // Checked under the lock, so a fence rejects every batch ordered after it (`INV-T4`).
+        // `fences` holds the producer epochs that coordinators have fenced. It is checked under the
+        // lock, so a fence rejects every batch ordered after it (`INV-T4`).
         let fences = &self.deps.fences;
         if fences.is_stale(header.producer_id, header.producer_epoch) {
             return Ok(AppendTicket::Ready(Err(AppendError::StaleEpoch)));
         }
+        // Stamping sets the base offset and leader epoch.
         let stamped = batch.stamp(state.next_offset, self.epoch());
         let meta = BatchMeta {
             // From Produce v12, verification also adds the partition to the transaction.
@@ -101,6 +103,7 @@ impl Partition {
         }
         // Checks the epoch and sequence. A duplicate's original is either durable or still queued.
         let verdict = state.producers.classify(&meta);
+        // `classified` counts the verdicts for the metrics.
         match state.check_reuse(&meta, verdict, txn_start) {
             Reuse::No => self.deps.classified.count(&verdict),
             Reuse::Unknown => return Ok(AppendTicket::Ready(Err(AppendError::Unverified))),
@@ -116,6 +119,7 @@ impl Partition {
         // Kafka checks the transaction after duplicates and the epoch, but before the sequence.
         if needs_txn_check && let Err(reason) = state.check_txn_start(&meta, txn_start) {
             if reason == AppendError::Unverified {
+                // Keeps the producer's later batches from overtaking the retry.
                 state.producers.record_rejection(&meta);
             }
             return Ok(self.reject(reason, permit));
@@ -215,6 +219,7 @@ impl Partition {
             base_offset,
             last_offset,
             bytes: stamped.total_len() as u64,
+            // When a transaction wrote, for the admin API.
             txn_write: TxnWrite::of(&meta),
         };
         state.producers.queue(meta);
@@ -309,7 +314,8 @@ impl State {
         reuse
     }
 
-    /// Checks that a batch that would open a transaction is allowed to (`INV-T3`).
+    /// Checks that a batch that would open a transaction is allowed to (`INV-T3`). `txn_seq` is the
+    /// coordinator's number for the verified transaction, which a marker may have ended.
     fn check_txn_start(
         &self,
         meta: &BatchMeta,

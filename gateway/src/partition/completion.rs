@@ -19,6 +19,7 @@ use crate::protocol::admitted::RequestMemory;
 pub(super) enum Work {
     /// A queued batch.
     Append {
+        /// Resolves when the store's write has committed or failed.
         commit: Commit,
         batch: QueuedBatch,
         /// The request's memory budget, held until the write completes even if the client has left.
@@ -43,7 +44,7 @@ pub(super) struct Entry {
 }
 
 /// The sending side of the queue. The request memory budget bounds it, because every entry belongs
-/// to a request within that budget or is a marker of a decided transaction.
+/// to a request within that budget or is a transaction's commit or abort marker.
 #[derive(Debug, Clone)]
 pub struct CompletionQueue {
     entries: mpsc::UnboundedSender<Entry>,
@@ -116,6 +117,7 @@ impl Partition {
         batch: QueuedBatch,
     ) -> Result<AppendInfo, AppendError> {
         if let Err(error) = &outcome {
+            // `refusals` is the metric for store errors.
             self.deps.refusals.count(error);
         }
         let mut state = self.state.lock();
@@ -144,7 +146,8 @@ impl Partition {
         let high_watermark = batch.last_offset + 1;
         let last_stable = state.producers.last_stable_offset(high_watermark);
         let snapshot_due = state.snapshot_due();
-        // Published under the lock, so that readers never see two commits out of order.
+        // Fetches watch `visible`. It is published under the lock, so that they never see two
+        // commits out of order.
         self.visible.send_modify(|visible| {
             *visible = VisibleOffsets {
                 high_watermark,

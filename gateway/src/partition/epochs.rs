@@ -127,6 +127,7 @@ impl Partition {
     /// First offset, last offset and leader epoch of the batch that holds `offset`.
     async fn epoch_at(&self, offset: i64, end: i64) -> Result<(i64, i64, i32), StoreError> {
         let store = &*self.deps.store;
+        // Retries an empty result once, because the store may read from a lagging replica.
         let batches = lagging_read::read(store, self.id, offset, 1, end).await?;
         let corrupt = |reason: String| StoreError::Corrupt {
             path: format!("offset {offset}"),

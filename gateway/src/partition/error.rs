@@ -67,6 +67,7 @@ impl AppendError {
 impl From<StoreError> for AppendError {
     fn from(error: StoreError) -> Self {
         match error {
+            // A newer owner holds the log, or the log does not end where this leader expected.
             StoreError::Fenced
             | StoreError::EndMismatch { .. }
             | StoreError::Uncertain { fenced: true } => Self::NotLeader,

@@ -1,4 +1,5 @@
-//! Imports into a mirror partition: batches of another cluster, unchanged and at their own offsets.
+//! Imports into a *mirror* partition, which copies a partition of another Kafka cluster. Batches
+//! keep their records and offsets.
 
 use std::sync::Arc;
 
@@ -27,6 +28,7 @@ impl Partition {
         batches: &[Batch],
         permit: &RequestMemory,
     ) -> Result<(), ImportError> {
+        // The store's limit on batch size.
         let max = self.deps.store.caps().max_append;
         if batches.iter().any(|batch| batch.bytes().len() > max) {
             return Err(AppendError::TooLarge.into());
@@ -66,6 +68,7 @@ impl Partition {
             let abort = EndTxnMarker {
                 commit: false,
                 coordinator_epoch: 0,
+                // No local coordinator has given this transaction a number.
                 txn_seq: None,
             };
             let queue = |(id, epoch)| {
@@ -89,10 +92,12 @@ impl Partition {
         if visible.log_start == end {
             return Ok(-1);
         }
+        // Retries an empty result once, because the store may read from a lagging replica.
         let last = lagging_read::read(&*self.deps.store, self.id, end - 1, 1, end).await?;
         Ok(last.first().map_or(-1, |batch| batch.append_ms))
     }
 
+    /// Submits a batch to the store. The ticket resolves when it is durable or has failed.
     fn queue_imported(
         self: &Arc<Self>,
         state: &mut State,

@@ -1,5 +1,8 @@
 //! Queries for the admin API: when each transaction wrote to the partition, and whether each batch
 //! is committed, aborted or still open.
+//!
+//! A *trace* holds the time and offset of a transaction's first and last write, in memory only.
+//! `txn_seq` numbers the transactions of one transactional ID.
 
 use coordinator::machine::producer::{AbortedTxn, BatchMeta, MarkerInfo, ProducerStates};
 use coordinator::machine::txn::Trace;
@@ -109,7 +112,8 @@ impl Partition {
             let batches = self.deps.store.read(self.id, from, max_bytes, upto).await?;
             let end = batches.last().map_or(from, |batch| batch.last_offset + 1);
             let state = self.state.lock();
-            // A trim or compaction during the read may have dropped aborted transactions.
+            // Record deletion or compaction during the read may have dropped aborted transactions.
+            // Compaction then increments `aborted_index_version`.
             if from < self.visible().log_start {
                 return Err(ReadError::OffsetOutOfRange);
             }

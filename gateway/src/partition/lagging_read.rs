@@ -6,7 +6,8 @@ use store_adapter::store::{
     FetchedBatch, LogStore, ReadParams, StoreError, StoreFuture, StoredBatch,
 };
 
-/// Reads batches for the broker's own use. The first is returned even if it exceeds `max_bytes`.
+/// Reads the batches at offsets `from..upto` for the broker's own use. The first is returned even
+/// if it exceeds `max_bytes`.
 pub(super) async fn read(
     store: &dyn LogStore,
     id: LogId,

@@ -86,9 +86,10 @@ impl Partition {
         }
         match state.producers.validate_marker(id, epoch, &info, now_ms) {
             MarkerVerdict::Append => {
-                // A batch still being verified with the coordinator must not reopen the
-                // transaction.
+                // Each batch that is still being verified with the coordinator (KIP-890) has a
+                // guard. Cancel it, so that the batch cannot reopen the transaction.
                 state.guards.cancel_on_marker(id, epoch);
+                // Stamping sets the base offset and leader epoch.
                 let stamped = batch.stamp(state.next_offset, self.epoch());
                 let meta = BatchMeta::from_header(stamped.header(), now_ms, Some(info));
                 self.queue(state, stamped, meta, RequestMemory::default())

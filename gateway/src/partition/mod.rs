@@ -112,14 +112,15 @@ impl Status {
 struct State {
     status: Status,
     producers: ProducerStates,
-    /// Guards of the batches whose transaction is being verified with its coordinator.
+    /// One entry per batch whose transaction is being verified with its coordinator (KIP-890). A
+    /// marker cancels the entry, so that the batch cannot reopen an ended transaction.
     guards: guard::Guards,
     /// The base offset of the next batch, after all queued batches.
     next_offset: i64,
     /// Incremented when a write fails or the partition opens. A queued batch of an older generation
     /// has failed.
     generation: u64,
-    /// The data that became durable since the last snapshot.
+    /// The bytes that became durable since the last producer state snapshot.
     unsaved_bytes: snapshot::UnsavedBytes,
     /// Incremented when compaction drops entries from the index of aborted transactions, so that a
     /// concurrent read knows to retry.
@@ -158,7 +159,7 @@ pub struct PartitionDeps {
     pub classified: Arc<ProduceCheckCounters>,
     /// Counts store errors.
     pub refusals: Arc<StoreFailures>,
-    /// Wakes the repair task when a storage error closes a partition.
+    /// Wakes the task that reopens partitions, when a storage error closes one.
     pub repair: Arc<Notify>,
     /// Frees reserved space so that deletions can run on a full disk.
     pub space: Option<SpaceWatch>,

@@ -36,6 +36,7 @@ const RECOVERY_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct Recovery {
     producers: ProducerStates,
+    /// The log start offset and the durable log end offset.
     bounds: Bounds,
     /// The next offset to replay.
     next_offset: i64,
@@ -62,7 +63,8 @@ impl Recovery {
 }
 
 impl Partition {
-    /// Acquires the log under `epoch` and rebuilds producer state from snapshot and log.
+    /// Acquires the log under `epoch`, which fences earlier leaders, and rebuilds producer state
+    /// from snapshot and log. `expiration_ms` is `producer.id.expiration.ms`.
     pub async fn open(
         id: LogId,
         topic: Arc<str>,
@@ -91,16 +93,20 @@ impl Partition {
             state: Mutex::new(State {
                 status: Status::Closed(AppendError::Settling),
                 producers: ProducerStates::new(expiration_ms),
+                // The batches whose transactions are being verified (KIP-890).
                 guards: Guards::default(),
                 next_offset: 0,
                 generation: 0,
                 lost_offsets: 0,
                 taking_over: false,
+                // Bytes since the last snapshot. `snapshot_pace` schedules snapshots broker-wide.
                 unsaved_bytes: UnsavedBytes::new(Arc::clone(&deps.snapshot_pace)),
                 aborted_index_version: 0,
+                // When recent transactions wrote, for the admin API.
                 traces: Traces::default(),
             }),
             deps,
+            // The offsets that consumers see.
             visible: watch::Sender::new(VisibleOffsets::default()),
             snapshot_lock: tokio::sync::Mutex::default(),
             cleaner: Mutex::default(),
@@ -164,6 +170,7 @@ impl Partition {
 
     /// Records the error that prevented the partition from opening.
     pub fn record_open_failure(&self, error: &StoreError) {
+        // `refusals` is the metric for store errors.
         self.deps.refusals.count(error);
         let mut state = self.state.lock();
         if state.may_be_opened() {
@@ -175,6 +182,7 @@ impl Partition {
     async fn load_snapshot(&self) -> Result<Recovery, StoreError> {
         let (id, store) = (self.id, &*self.deps.store);
         let log = store.acquire(id, self.epoch()).await?;
+        // An image is the producer state as a snapshot stores it.
         let image = match self.deps.snapshots.read(id).await {
             Some(restored) if snapshot_matches_log(store, id, &restored, log.bounds).await? => {
                 restored.image
@@ -282,6 +290,7 @@ impl Partition {
                         );
                     }
                     self.close(AppendError::from(error));
+                    // Wakes the task that reopens offline partitions.
                     self.deps.repair.notify_one();
                     return;
                 }
@@ -345,6 +354,7 @@ async fn snapshot_matches_log(
         if proof.base_offset >= bounds.end {
             return Ok(false);
         }
+        // Retries an empty result once, because the store may read from a lagging replica.
         let batches = lagging_read::read(store, id, proof.base_offset, 1, bounds.end).await?;
         let same = batches.first().is_some_and(|batch| {
             batch.base_offset == proof.base_offset

@@ -171,6 +171,7 @@ impl Partition {
         // Retries an empty result once, because the store may read from a lagging replica.
         let read = lagging_read::read_for_fetch(&*self.deps.store, self.id, params);
         let on_error = |error: &StoreError| {
+            // `refusals` is the metric for store errors.
             self.deps.refusals.count(error);
             if matches!(error, StoreError::OutOfRange { .. }) {
                 // The client will request the log start offset next, so refresh it.
@@ -345,6 +346,7 @@ impl Partition {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
+        // `unpacking` limits concurrent decompression across all partitions.
         let permits = Arc::clone(&self.deps.unpacking);
         let permit = permits.acquire_owned().await.ok()?;
         let (sender, found) = oneshot::channel();

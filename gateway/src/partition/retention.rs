@@ -67,7 +67,8 @@ impl RetentionPlanner {
         }
     }
 
-    /// Adds the next range. Returns `false` once no further segment can expire.
+    /// Adds the next range, of offsets `base..=last`. Returns `false` once no further segment can
+    /// expire.
     pub fn push(&mut self, range: &BatchRange) -> bool {
         if let Some(segment) = self.segment
             && self.would_roll(&segment, range)
@@ -217,7 +218,7 @@ impl Partition {
     /// Returns the new log start offset if it moved.
     ///
     /// # Errors
-    /// See [`TrimError`]. The next retention check retries.
+    /// If leadership is lost or storage fails. The next retention check retries.
     pub async fn apply_retention(
         &self,
         rules: RetentionRules,
@@ -262,7 +263,7 @@ impl Partition {
     /// remainder of that part. Otherwise 0.
     ///
     /// # Errors
-    /// See [`TrimError`].
+    /// If the store fails to list the ranges.
     pub async fn uncounted_bytes(&self) -> Result<u64, TrimError> {
         let Some(size) = self.deps.store.size(self.id) else {
             return Ok(0);

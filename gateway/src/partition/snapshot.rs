@@ -133,7 +133,7 @@ impl Partition {
     pub(super) fn write_snapshot_later(self: &Arc<Self>) {
         let partition = self.clone();
         let task = Box::pin(async move {
-            // The semaphore is never closed.
+            // `snapshot_pace` is the broker's `SnapshotScheduler`. Its semaphore is never closed.
             let _permit = partition.deps.snapshot_pace.write_permits.acquire().await;
             if let Err(error) = partition.write_snapshot().await {
                 tracing::warn!(log = %partition.id, %error, "failed to write producer snapshot");

@@ -49,7 +49,7 @@ pub(super) fn header(attributes: i16, (id, epoch, sequence): (i64, i16, i32)) ->
     }
 }
 
-/// Keeps no snapshots: opening replays the whole log.
+/// Keeps no producer state snapshots: opening replays the whole log.
 #[derive(Debug)]
 struct NoSnapshots;
 
@@ -84,7 +84,7 @@ pub(super) async fn lead(store: &Arc<MemoryStore>, epoch: u32) -> Arc<Partition>
     lead_fenced(store, epoch, Arc::default()).await
 }
 
-/// Like [`lead`], with a fence table.
+/// Like [`lead`], with a table of fenced producer epochs, whose batches the partition rejects.
 pub(super) async fn lead_fenced(
     store: &Arc<MemoryStore>,
     epoch: u32,
@@ -93,7 +93,7 @@ pub(super) async fn lead_fenced(
     lead_on(store.clone(), Env::real(), epoch, fences).await
 }
 
-/// Like [`lead_fenced`], with any store and environment.
+/// Like [`lead_fenced`], with any store and `env` (clock, runtime and random source).
 pub(super) async fn lead_on(
     store: Arc<dyn LogStore>,
     env: Env,
@@ -112,6 +112,7 @@ pub(super) async fn lead_on(
         // The counters of sequence check results and of store errors.
         classified: Arc::default(),
         refusals: Arc::default(),
+        // Would wake the task that reopens a partition after a storage error.
         repair: Arc::default(),
         // No disk space is reserved.
         space: None,

@@ -1,5 +1,5 @@
-//! Advances the log start offset, for DeleteRecords and retention. The change is durable, and the
-//! offset never passes the newest durable producer snapshot.
+//! *Trims* a log: advances its start offset, for DeleteRecords and retention. The change is
+//! durable, and the offset never passes the newest durable producer snapshot.
 
 use store_adapter::store::{Op, StoreError};
 
@@ -70,7 +70,8 @@ impl Partition {
             return Ok(log_start);
         }
         if let Some(space) = &self.deps.space {
-            // A deletion must write before it frees space, so on a full disk it uses the reserve.
+            // A deletion must write before it frees space. On a full disk, it uses the space that a
+            // reserve file holds for this purpose.
             space.release_reserve_file().await;
         }
         // Recovery can't replay deleted batches, so their producer state must be in a snapshot.
@@ -105,6 +106,8 @@ impl Partition {
     }
 }
 
+/// Maps the reason why a partition is closed. Any reason other than failing storage, including
+/// recovery (`Settling`), makes the client look up the leader and retry.
 fn to_trim_error(reason: &AppendError) -> TrimError {
     match reason {
         AppendError::Full | AppendError::Storage(_) | AppendError::Offline(_) => {

@@ -2,9 +2,11 @@
 //! `UnifiedLog.analyzeAndValidateRecords` and `LogValidator`, as pure functions.
 //!
 //! Every record is checked, compressed ones after decompression, because real clients write wrong
-//! headers. Only `validate=header` trusts the header of a compressed batch. Some input that Kafka
-//! does not reject cleanly is an invalid record here: undefined codecs, non-consecutive offset
-//! deltas, and inconsistent producer fields.
+//! headers. Only the setting `validate=header` trusts the header of a compressed batch. Some input
+//! that Kafka does not reject cleanly is an invalid record here: undefined codecs, non-consecutive
+//! offset deltas, and inconsistent producer fields.
+//!
+//! A *blob* is the unparsed `records` field of one partition in a Produce request.
 
 mod codec_magic;
 mod records;

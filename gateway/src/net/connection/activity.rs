@@ -1,4 +1,7 @@
 //! Tracks a connection's progress, so that the sweeper task can close idle and stalled ones.
+//!
+//! All connections share two memory budgets, for requests and for responses. The request budget has
+//! a *pool* for each class of frame size. A budget or pool is *contended* if it has waiters.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -78,7 +78,8 @@ pub struct Shared {
     pub drain: CancellationToken,
 }
 
-/// The two tasks of a connection: reader and writer. The socket closes when both have ended.
+/// The two tasks of a connection: reader and writer. The socket closes when both have ended. They
+/// record their progress in `activity`, so that an idle or stalled connection can be closed.
 pub fn tasks(
     stream: TcpStream,
     context: Arc<ConnectionContext>,
@@ -111,10 +112,12 @@ pub(super) fn stream_tasks(
         }
     };
     let (outcomes, queue) = mpsc::channel(PIPELINE_MAX);
+    // The writer counts ready responses, so that the reader knows when a request may start.
     let (pipeline, ready_counter) = Pipeline::new();
     let frames = FrameReader::new(
         read,
         shared.frame_max,
+        // This connection's access to the request memory budget.
         Admission::new(shared.budget.clone()),
         Arc::clone(&shared.clock),
         Arc::clone(&activity.read_progress),
@@ -125,6 +128,7 @@ pub(super) fn stream_tasks(
         stack,
         outcomes,
         pipeline,
+        // In-flight Produce requests with acks=0.
         unacknowledged: FuturesUnordered::new(),
         shared: shared.clone(),
         activity: Arc::clone(activity),
@@ -185,6 +189,7 @@ struct PendingRequest {
     correlation_id: i32,
     request_memory: RequestMemory,
     held_bytes: HeldBytes,
+    /// The timer for the request's latency metric.
     timing: Option<Timing>,
 }
 
@@ -218,7 +223,7 @@ impl PendingRequest {
         }
     }
 
-    /// Waits until the response is ready. Cancel safe.
+    /// Waits until the response is ready. A handler's panic becomes an error. Cancel safe.
     async fn wait_ready(&mut self) {
         if let ResponseState::Later(future) = &mut self.response {
             self.response = ResponseState::Ready(await_response(future).await);

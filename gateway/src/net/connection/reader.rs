@@ -31,12 +31,16 @@ pub(super) struct Reader {
     pub(super) frames: FrameReader,
     pub(super) context: Arc<ConnectionContext>,
     pub(super) stack: Stack,
+    /// The queue to the writer task.
     pub(super) outcomes: mpsc::Sender<QueuedRequest>,
+    /// Tracks which earlier responses are ready, and so whether the next request may start.
     pub(super) pipeline: Pipeline,
     /// In-flight Produce requests with acks=0. If one fails, the connection is closed. Bounded by
     /// the request memory budget.
     pub(super) unacknowledged: FuturesUnordered<BoxFuture<'static, Option<CloseReason>>>,
+    /// State common to all connections. Its `drain` token is cancelled at shutdown.
     pub(super) shared: Shared,
+    /// Progress, for the task that *evicts* (closes) idle and slow connections through `kill`.
     pub(super) activity: Arc<Activity>,
 }
 
@@ -148,6 +152,7 @@ impl Reader {
         let received = self.shared.clock.monotonic();
         self.activity.touch(received);
         let bytes = frame.bytes.len();
+        // `peek` is the fixed part of the request header.
         let overlaps = order::overlaps(frame.peek.key, frame.peek.version);
         if !overlaps {
             // While it waits, the request keeps its share (`admitted`) of the request memory that

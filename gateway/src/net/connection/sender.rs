@@ -1,4 +1,5 @@
-//! Threads that send the file-backed segments of responses straight from the page cache.
+//! Threads that send the file-backed *segments* (byte ranges) of responses straight from the page
+//! cache.
 //!
 //! On a cache miss the system call blocks on the disk, so it must not run on an async worker. A
 //! thread waits for a full socket only briefly, and only if it has no other job. After that, the
@@ -94,6 +95,7 @@ async fn run(mut jobs: mpsc::Receiver<Job>) {
         if done.is_closed() {
             continue;
         }
+        // Prefetch all uncached file ranges. Sending would wait for each in turn.
         out.read_ahead();
         let sent = match &half {
             Some(half) => send((**half).as_ref(), &mut out, || jobs.is_empty()),

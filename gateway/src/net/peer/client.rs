@@ -28,7 +28,8 @@ type Call = (Bytes, Reply);
 
 #[derive(Debug)]
 struct Connection {
-    /// The other broker's address and process instance. If either changes, the client reconnects.
+    /// The other broker's address, and its instance number, which grows with each restart. If
+    /// either changes, the client reconnects.
     endpoint: (String, u64),
     /// Dropping it closes the connection.
     calls: mpsc::Sender<Call>,
@@ -51,6 +52,7 @@ impl PeerClient {
         }
     }
 
+    /// Queues a request from this broker to `member`, a registered broker of the cluster.
     fn send(&self, from: &ClusterNode, member: &Member, call: Call) -> io::Result<()> {
         if call.0.len() > FRAME_MAX {
             return Err(io::Error::other("the request is too large"));
@@ -96,6 +98,7 @@ impl PeerTransport for PeerClient {
         let sent = self.send(from, to, (request, reply));
         Box::pin(async move {
             sent.map_err(|error| PeerError::NotSent(error.to_string()))?;
+            // `Unknown` means that the other broker may have executed the request.
             let lost = |_| Err(PeerError::Unknown("the connection was lost".to_owned()));
             response.await.unwrap_or_else(lost)
         })

@@ -36,7 +36,8 @@ struct Server {
     log_limiter: Mutex<LogLimiter>,
 }
 
-/// Serves the other brokers until `stop` is cancelled.
+/// Serves the other brokers until `stop` is cancelled. `broker` handles their requests, and `node`
+/// supplies this broker's ID and the cluster secret.
 pub(crate) async fn serve(
     listener: Listener,
     broker: Arc<Broker>,

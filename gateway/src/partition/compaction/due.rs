@@ -3,6 +3,8 @@
 //! The store describes a log as batch ranges at two levels: `parts` are coarse and come from
 //! memory, while `pieces` are finer and may need I/O. Only sealed (rolled) files can be compacted,
 //! and `settled` is the offset where they end.
+//!
+//! A [`Plan`] compacts the offsets below `upto`. With `seal`, it first rolls the active file.
 
 use coordinator::machine::producer::ProducerStates;
 use store_adapter::store::BatchRange;

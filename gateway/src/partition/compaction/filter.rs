@@ -99,7 +99,7 @@ pub struct CleanerFilter {
     pub newest: NewestOffsets,
     /// Aborted transactions.
     pub aborted: AbortedIndex,
-    /// Offsets of markers whose transactions have no batch left.
+    /// Offsets of transaction markers whose transactions have no batch left.
     pub needless_markers: BTreeSet<i64>,
     /// The last batch of each producer that has not expired.
     pub producers: BTreeMap<ProducerId, LastProducerBatch>,
@@ -117,6 +117,7 @@ pub struct CleanerFilter {
 /// Returns each producer's last batch, omitting those at or after `upto`.
 pub fn last_batches(states: &ProducerStates, upto: i64) -> Vec<(ProducerId, LastProducerBatch)> {
     let last = states.producers().map(|(id, entry)| {
+        // `window` holds the producer's most recent batches, for deduplication.
         let batches = entry.window.batches();
         let last = LastProducerBatch {
             last_offset: batches.last().map(BatchMetadata::last_offset),
@@ -180,6 +181,8 @@ impl CleanerFilter {
         }
     }
 
+    /// Re-encodes the batch with only the records to keep. Returns `Same` if nothing changes, and
+    /// `Nothing` if no record remains.
     fn filter_records(
         &self,
         header: &BatchHeader,

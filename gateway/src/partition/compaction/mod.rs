@@ -242,7 +242,7 @@ impl Partition {
     /// Compacts only this partition. Returns `None` if no pass is due.
     ///
     /// # Errors
-    /// See [`TrimError`]. The next pass retries.
+    /// If leadership is lost or storage fails. The next pass retries.
     pub async fn compact(
         &self,
         pass: CompactionPass,
@@ -284,6 +284,7 @@ impl Partition {
         self.write_snapshot()
             .await
             .map_err(TrimError::Unavailable)?;
+        // The filter records the latest pending delete horizon in `awaited_ms`.
         let delete_horizon_ms = Arc::clone(&filter.awaited_ms);
         let scanned_end = scan.end().max(self.cleaner.lock().first_dirty_offset);
         let rewrite = Rewrite {
@@ -326,10 +327,12 @@ impl Partition {
     fn record_progress(&self, prepared: &PreparedRewrite, rewritten: &RewriteReport) {
         let (scan, is_valid) = (&prepared.scan, prepared.rewrite.sieve.stands());
         let log_start = self.visible().log_start;
+        // Retention caches the log's first timestamp, which the rewrite may have changed.
         self.first_timestamp_cache.clear();
         let mut cleaner = self.cleaner.lock();
         (cleaner.first_dirty, cleaner.first_active) = (None, None);
         cleaner.transactional = scan.transactional;
+        // `unsifted_upto` is the end of the data that the store skipped as corrupt.
         if rewritten.unsifted_upto > cleaner.unreadable_upto {
             let message = "compaction skipped records in a corrupt file; tombstones are retained";
             tracing::warn!(topic = %self.topic(), log = %self.id, "{message}");

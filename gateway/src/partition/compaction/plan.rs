@@ -1,6 +1,8 @@
 //! Pure planning of whether to compact a log and up to which offset, from the store's index entries
 //! ([`BatchRange`]). As with Kafka's active segment, the store's active file can be compacted only
 //! after it is sealed (rolled).
+//!
+//! An entry, or *range*, covers one or more batches, at offsets `base..=last`.
 
 use store_adapter::store::BatchRange;
 

@@ -16,7 +16,9 @@ const READ_BYTES: usize = 1 << 20;
 /// The scan in progress of a log that is due for compaction.
 #[derive(Debug)]
 pub(super) struct Scanner {
+    /// The topic's configs, and the limits on memory (`budget`) and I/O.
     pub(super) pass: CompactionPass,
+    /// Where compaction ends: `upto` is exclusive.
     pub(super) plan: Plan,
     pub(super) scan: Scan,
     /// The compaction filter, still without the scan's results.
@@ -34,6 +36,8 @@ impl Scanner {
         });
         let (aborted, producers) = (AbortedIndex::new(&aborted), producers.into_iter().collect());
         let now_ms = partition.deps.env.clock.wall_ms();
+        // The progress of earlier passes. `transactional` means that the clean section holds
+        // transactional batches or markers.
         let cleaner = partition.cleaner.lock();
         let clean_upto = cleaner.first_dirty_offset.max(visible.log_start);
         let mut scan = Scan::new(aborted.clone(), clean_upto, pass.budget, now_ms);

@@ -76,7 +76,7 @@ pub struct CommitContext {
     pub now_ms: i64,
     /// How long the client wants the offsets kept (OffsetCommit v2-4).
     pub retention_ms: Option<i64>,
-    /// The group's membership summary.
+    /// The group's protocol type, and since when it has been empty.
     pub membership: Membership,
 }
 
@@ -264,7 +264,7 @@ impl OffsetBook {
         }
     }
 
-    /// Prepares an offset commit. This recreates a deleted group.
+    /// Prepares an offset commit under the next commit number. This recreates a deleted group.
     pub fn commit(
         &mut self,
         offsets: Vec<NewOffset>,
@@ -339,8 +339,8 @@ impl OffsetBook {
         })
     }
 
-    /// Prepares the deletion of the group, including staged offsets. Transaction decisions are
-    /// kept, because a TxnOffsetCommit of an ended transaction may still be in flight.
+    /// Prepares the deletion of the group, including staged offsets. Transaction *decisions*
+    /// (commit or abort) are kept, because a late TxnOffsetCommit may still be in flight.
     pub fn delete_group(&mut self) -> Result<Change, PrepareError> {
         if self.working.is_group_absent() {
             return self.last_change();

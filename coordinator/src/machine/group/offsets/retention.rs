@@ -3,7 +3,7 @@
 //! In an empty group that once had members, the retention period starts when it became empty. In a
 //! group that never had members, it starts at each commit. In a stable group, only offsets of
 //! unsubscribed topics expire, counted from their commit. An offset never expires while an open
-//! transaction has staged another for its partition.
+//! transaction has *staged* another for its partition (with TxnOffsetCommit).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,6 +77,7 @@ impl OffsetBook {
                 let Some(base) = base(committed) else {
                     continue;
                 };
+                // OffsetCommit v2-4 can set an offset's own expiry time.
                 let expire_ms = committed
                     .expire_ms
                     .unwrap_or_else(|| base.saturating_add(period_ms));
@@ -88,8 +89,9 @@ impl OffsetBook {
         keys
     }
 
-    /// Prepares the removal of expired offsets, and deletes a group that is left without members or
-    /// offsets. Returns `None` if nothing has expired.
+    /// Removes expired offsets from the working table, and deletes a group that is left without
+    /// members or offsets. Returns the number of this unwritten change, or `None` if nothing has
+    /// expired.
     pub fn expire(
         &mut self,
         now_ms: i64,
@@ -109,10 +111,11 @@ impl OffsetBook {
         Ok(Some(change))
     }
 
-    /// Whether the group exists but has no offsets and no recorded transaction decisions.
+    /// Whether the group exists but has no offsets and no record of an ended transaction.
     fn exists_without_offsets(&self) -> bool {
         let table = self.working();
         let is_empty = table.has_no_offsets() && table.last_decisions().is_empty();
+        // `next_seq` counts the group's offset commits.
         let existed = table.next_seq() > 0 || table.protocol_type().is_some();
         is_empty && existed && !table.is_deleted()
     }

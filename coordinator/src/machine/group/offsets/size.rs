@@ -8,8 +8,8 @@ use super::table::{NewOffset, OffsetTable, StagedTxn};
 
 /// Maximum size of a table in its file, in bytes.
 pub const BYTES_MAX: usize = 64 << 20;
-/// The size limit for transaction decisions, in bytes. It is higher because a transaction that
-/// staged nothing must still record its decision in a full table.
+/// The size limit, in bytes, for recording a *decision*: a transaction's commit or abort. It is
+/// higher because a transaction that staged nothing must still record its decision in a full table.
 pub(super) const DECISION_BYTES_MAX: usize = BYTES_MAX + BYTES_MAX / 4;
 
 /// Digits, quotes, separators and field names of one entry, in all maps together.

@@ -1,5 +1,8 @@
 //! The in-memory form of a group's file: committed offsets, offsets *staged* by open transactions,
 //! and membership. Every operation maintains an upper bound on the file's size.
+//!
+//! A transaction is *decided* once it commits or aborts. The group numbers its offset commits in
+//! order of arrival (`seq`), and a transactional ID numbers its transactions (`txn_seq`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -41,7 +41,8 @@ impl NewTxn {
 }
 
 /// Identifies and orders a producer's transactions. The epoch is compared first: numbers grow
-/// within an epoch, but a coordinator repaired from an older file reuses some under higher epochs.
+/// within an epoch, but a coordinator whose state file was *repaired* (restored from an older copy)
+/// reuses some under higher epochs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TxnNumber {
     /// The epoch of its records.
