@@ -244,7 +244,9 @@ fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
     let harness = Harness::start(case.name, &settings)?;
     let conf = harness.dir().join("test.conf");
     let address = harness.gateway.address();
-    let text = format!("metadata.broker.list={address}\ntest.timeout.multiplier=2\n");
+    // `kafka-acls.sh` starts a JVM, which can take half a minute while all suites run.
+    let multiplier = if case.settings == ACLS { 4 } else { 2 };
+    let text = format!("metadata.broker.list={address}\ntest.timeout.multiplier={multiplier}\n");
     std::fs::write(&conf, text)?;
 
     let (number, part) = case.name.split_once(' ').unwrap_or((case.name, ""));
@@ -286,7 +288,8 @@ fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
 fn provide_kafka_acls(runner: &mut Command, dir: &Path) -> anyhow::Result<()> {
     let script = dir.join("bin/kafka-acls.sh");
     std::fs::create_dir(dir.join("bin"))?;
-    let text = "#!/bin/sh\nexec java org.apache.kafka.tools.AclCommand \"$@\"\n";
+    let text = "#!/bin/sh\nexec java -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
+                org.apache.kafka.tools.AclCommand \"$@\"\n";
     std::fs::write(&script, text)?;
     std::fs::set_permissions(&script, Permissions::from_mode(0o755))?;
     runner
