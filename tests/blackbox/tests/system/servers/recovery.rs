@@ -233,7 +233,7 @@ async fn an_old_backup_of_the_data_directory_is_offline_until_it_is_recovered() 
     // Without commit counts, as after an upgrade, the unknown topic reveals the rollback.
     std::fs::remove_dir_all(data.join("__store/commits")).unwrap();
     it.rejects(1, ("data", &it.url), &[], "lacks, such as later-0");
-    it.recover(0, "--execute", "the store has later transactions");
+    it.recover(0, "--execute", "the store has newer transactions");
     broker.restart().unwrap();
     broker.command("produce t --txn x", "c\n").unwrap();
     assert_eq!(read(&broker, "t"), "0:a,2:b,4:b,6:b,8:c,");
