@@ -2,14 +2,16 @@
 //! checks.
 
 use std::fmt;
+use std::sync::Arc;
 
 #[cfg(feature = "postgres")]
-use super::postgres::{Postgres, PostgresConfig};
+use super::postgres::{Postgres, PostgresConfig, PostgresVolume};
 use super::remote::RemoteStore;
 #[cfg(feature = "s3")]
 use super::s3::{S3, S3Config};
 use crate::runtime::Env;
 use crate::store::StoreError;
+use crate::volume::ServerVolume;
 
 /// The location of a store on a server. `Display` and `Debug` show no secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +51,24 @@ impl Server {
                 env.clone(),
                 S3::new(env, config, must_exist)?,
             )),
+        }
+    }
+
+    /// Connects to the volume on this server. Only a process that will write needs the primary.
+    #[allow(unused_variables, reason = "it depends on the features")]
+    pub async fn volume(
+        &self,
+        env: Env,
+        will_write: bool,
+    ) -> Result<Arc<dyn ServerVolume>, StoreError> {
+        match *self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(ref config) => {
+                let volume = PostgresVolume::connect(env, (**config).clone(), will_write);
+                Ok(Arc::new(volume.await?))
+            }
+            #[cfg(feature = "s3")]
+            Self::S3(_) => Err(StoreError::Unsupported("a volume in S3")),
         }
     }
 }

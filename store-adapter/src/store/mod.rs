@@ -111,6 +111,17 @@ pub enum StoreError {
     Unsupported(&'static str),
 }
 
+impl StoreError {
+    /// The message, without the words that only name its kind.
+    #[doc(hidden)]
+    pub fn into_reason(self) -> String {
+        match self {
+            Self::Offline(reason) | Self::Unavailable(reason) => reason,
+            error => error.to_string(),
+        }
+    }
+}
+
 /// The widest scope within which a write is atomic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AtomicScope {

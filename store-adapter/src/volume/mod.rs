@@ -8,6 +8,7 @@
 //! an exclusive create is atomic, and that an open after a rename sees the new file. A listing must
 //! be fresh after the caller's own create or rename in that directory. Other listings may be stale.
 
+mod database;
 pub mod memory;
 mod nfs;
 mod overlay;
@@ -28,6 +29,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+#[doc(hidden)]
+pub use database::{Database, ServerVolume, VolumeStatus};
 pub use memory::MemoryVolume;
 #[doc(hidden)]
 pub use nfs::NfsVolume;
@@ -184,6 +187,11 @@ pub trait Volume: Send + Sync + Debug + 'static {
     fn sync_dir<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()>;
     /// Free and total disk space.
     fn space(&self) -> VolumeFuture<'_, Space>;
+    /// The additional guarantees of a volume in a database.
+    #[doc(hidden)]
+    fn database(&self) -> Option<&dyn Database> {
+        None
+    }
 }
 
 /// An open file. Dropping it closes it.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
 
 use super::{
-    DirEntry, FileRange, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath,
+    Database, DirEntry, FileRange, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath,
 };
 use crate::runtime::{BoxFuture, Env};
 
@@ -382,6 +382,9 @@ impl Volume for WatchedVolume {
     }
     fn space(&self) -> VolumeFuture<'_, Space> {
         self.inner().space()
+    }
+    fn database(&self) -> Option<&dyn Database> {
+        self.inner().database()
     }
 }
 

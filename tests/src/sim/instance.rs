@@ -145,10 +145,11 @@ impl Cluster {
             seed: self.world.below(u64::MAX),
         });
         let hook = Arc::new(Hook(disk.clone()));
-        let mut volume: Arc<dyn Volume> = Arc::new(self.volume.mount(hook, staleness));
-        if self.plan.stale {
-            volume = Arc::new(NfsVolume::new(volume));
-        }
+        let volume: Arc<dyn Volume> = match self.volume.mount(hook, staleness) {
+            mount if self.plan.stale => Arc::new(NfsVolume::new(Arc::new(mount))),
+            mount if self.plan.database => Arc::new(mount.into_database()),
+            mount => Arc::new(mount),
+        };
         let outside = BootDeps {
             volume: volume.clone(),
             host: Arc::new(host(number, role)),
@@ -210,7 +211,7 @@ impl Cluster {
         let mut membership = Membership::new("simulated", Secret::new([7; 32]));
         membership.heartbeat_interval = Duration::from_millis(heartbeat_ms);
         membership.session_timeout = Duration::from_millis(timeout_ms);
-        membership.polls_sparingly = self.plan.stale;
+        membership.polls_sparingly = self.plan.stale || self.plan.database;
         let transport = Transport {
             net: self.net.clone(),
             script: self.plan.trio.clone().unwrap_or_default(),

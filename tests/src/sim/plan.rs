@@ -122,6 +122,8 @@ pub(crate) struct Plan {
     pub(crate) disk: DiskRates,
     /// Listings and failed look-ups may be out of date.
     pub(crate) stale: bool,
+    /// The volume is in a database, unless it is `stale`.
+    pub(crate) database: bool,
     /// The percentage of startups that are killed.
     pub(crate) kill_starts: u64,
     /// The power is cut before the last start.
@@ -269,6 +271,7 @@ impl Plan {
                 latency_us: [20, 200, 1_000][rng.usize(0..3)],
             },
             stale: rng.u8(0..3) == 0,
+            database: seed % 7 >= 5,
             kill_starts: [0, 20, 50][rng.usize(0..3)],
             last_cut: !is(Theme::OsFlush) && rng.u8(0..4) > 0,
             actions: acts,

@@ -1,6 +1,6 @@
 //! Checks the schema at startup, and creates it if it is new.
 
-use tokio_postgres::{IsolationLevel, Transaction};
+use tokio_postgres::{GenericClient, IsolationLevel, Transaction};
 
 use super::PostgresConfig;
 use super::connection::{Session, store_error};
@@ -11,40 +11,46 @@ use crate::store::StoreError;
 /// The version of `schema.sql`.
 const FORMAT: i32 = 1;
 
-pub(super) async fn attach(
-    client: &mut Session,
+/// Whether the schema has a table. Fails if the user may not use the schema.
+pub(super) async fn has_table(
+    client: &impl GenericClient,
     config: &PostgresConfig,
-    cluster_id: &str,
-    must_exist: bool,
-) -> Result<(), StoreError> {
+    table: &str,
+) -> Result<bool, StoreError> {
+    let schema = &config.schema;
+    let sql = "SELECT has_schema_privilege(oid, 'USAGE'), EXISTS ( \
+                   SELECT FROM pg_tables WHERE (schemaname, tablename) = (nspname, $2::text)) \
+               FROM pg_namespace WHERE nspname = $1::text";
+    match client
+        .query_opt(sql, &[schema, &table])
+        .await
+        .map_err(store_error)?
+    {
+        Some(row) if !row.get::<_, bool>(0) => Err(StoreError::Offline(format!(
+            "PostgreSQL: permission denied for schema {schema}"
+        ))),
+        row => Ok(row.is_some_and(|it| it.get(1))),
+    }
+}
+
+/// Locks the schema against other brokers that start, and creates it if it is missing. Returns
+/// whether it has `table`.
+pub(super) async fn prepare_schema(
+    txn: &Transaction<'_>,
+    config: &PostgresConfig,
+    table: &str,
+) -> Result<bool, StoreError> {
     let reject = |reason: String| Err(StoreError::Offline(reason));
-    let txn = client.transaction().await.map_err(store_error)?;
-    // Brokers may start at the same time.
     let (schema, lock) = (&config.schema, "SELECT pg_advisory_xact_lock(hashtext($1))");
-    txn.batch_execute("SET LOCAL lock_timeout = 0")
-        .await
-        .map_err(store_error)?;
+    // A broker that is paused or cut off here must not keep the others from starting.
+    let timeouts =
+        "SET LOCAL lock_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 10000";
+    txn.batch_execute(timeouts).await.map_err(store_error)?;
     txn.execute(lock, &[schema]).await.map_err(store_error)?;
-    // Column 0: the schema exists. Column 1: it already holds a store.
-    let exists = "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1::text), \
-                  EXISTS (SELECT FROM pg_tables WHERE (schemaname, tablename) = ($1, 'format'))";
-    let exists = txn
-        .query_one(exists, &[schema])
-        .await
-        .map_err(store_error)?;
-    if exists.get(0) {
-        let usage = "SELECT has_schema_privilege($1::text, 'USAGE')";
-        let usage = txn.query_one(usage, &[schema]).await.map_err(store_error)?;
-        if !usage.get::<_, bool>(0) {
-            return reject(format!("PostgreSQL: permission denied for schema {schema}"));
-        }
-    }
-    let is_new = !exists.get::<_, bool>(1);
-    if is_new && must_exist {
-        return Err(not_found(config));
-    }
+    let has_table = has_table(txn, config, table).await?;
+    let exists = "SELECT FROM pg_namespace WHERE nspname = $1::text";
     // Skip this if an administrator has prepared the schema: the user may lack the privilege.
-    if !exists.get::<_, bool>(0) {
+    if txn.execute(exists, &[schema]).await.map_err(store_error)? == 0 {
         let create = format!("CREATE SCHEMA \"{schema}\"");
         txn.batch_execute(&create).await.map_err(store_error)?;
     }
@@ -60,7 +66,34 @@ pub(super) async fn attach(
              or through a pooler in session mode"
         ));
     }
-    if is_new {
+    Ok(has_table)
+}
+
+/// The ID of the store's cluster; `None` if there is no store.
+pub(super) async fn cluster_id(
+    client: &Session,
+    config: &PostgresConfig,
+) -> Result<Option<String>, StoreError> {
+    if !has_table(&**client, config, "format").await? {
+        return Ok(None);
+    }
+    let row = client.query_one("SELECT cluster_id FROM format", &[]).await;
+    let id: String = row.and_then(|it| it.try_get(0)).map_err(store_error)?;
+    check_format(&**client, config, &id).await?;
+    Ok(Some(id))
+}
+
+pub(super) async fn attach(
+    client: &mut Session,
+    config: &PostgresConfig,
+    cluster_id: &str,
+    must_exist: bool,
+) -> Result<(), StoreError> {
+    if must_exist && !has_table(&**client, config, "format").await? {
+        return Err(not_found(config));
+    }
+    let txn = client.transaction().await.map_err(store_error)?;
+    if !prepare_schema(&txn, config, "format").await? {
         txn.batch_execute(include_str!("schema.sql"))
             .await
             .map_err(store_error)?;
@@ -74,11 +107,11 @@ pub(super) async fn attach(
 }
 
 async fn check_format(
-    txn: &Transaction<'_>,
+    client: &impl GenericClient,
     config: &PostgresConfig,
     cluster_id: &str,
 ) -> Result<(), StoreError> {
-    let format = txn
+    let format = client
         .query_one("SELECT version, cluster_id FROM format", &[])
         .await;
     let format = format.map_err(store_error)?;

@@ -1,7 +1,7 @@
 //! The PostgreSQL store: an [`Engine`] that runs each [`GroupCommit`] as one statement. A row of
 //! `shards` records which broker has claimed a set of logs, and in `round` the number of its last
 //! commit. `schema.sql` defines the tables, and a view and a function for querying records with
-//! SQL.
+//! SQL. `state` keeps the volume in PostgreSQL too.
 
 mod attach;
 mod commits;
@@ -9,6 +9,7 @@ mod config;
 mod connection;
 mod connector;
 mod pool;
+mod state;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,6 +20,7 @@ use futures_util::TryFutureExt as _;
 pub use self::config::PostgresConfig;
 use self::connection::{Session, store_error};
 use self::pool::{Pool, Purpose};
+pub(crate) use self::state::PostgresVolume;
 use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, GroupCommit, Logs, Row, RowSpan};
 use crate::store::{BatchRange, StoreError, StoreFuture};
@@ -142,6 +144,13 @@ impl Engine for Postgres {
             async move |session: &mut Session| attach::inspect(session, &config, &cluster_id).await;
         let inspected = Box::pin(self.pool.with_session(Purpose::Read, work));
         Box::pin(self.pool.start().and_then(|()| inspected))
+    }
+
+    fn cluster_id(&self) -> StoreFuture<'_, Option<String>> {
+        let config = self.config().clone();
+        let work = async move |session: &mut Session| attach::cluster_id(session, &config).await;
+        let found = Box::pin(self.pool.with_session(Purpose::Read, work));
+        Box::pin(self.pool.start().and_then(|()| found))
     }
 
     fn last_commit(&self, shard: ShardId) -> StoreFuture<'_, i64> {

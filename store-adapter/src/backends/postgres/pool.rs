@@ -99,6 +99,12 @@ impl Pool {
         self.state.lock().idle.clear();
     }
 
+    /// Closes every session that is not in use, because their server may be gone.
+    pub(super) fn close_all(&self) {
+        self.state.lock().reserved = None;
+        self.close_idle();
+    }
+
     async fn open(self: Arc<Self>) {
         let opened = self.connector.open().await;
         let (mut state, now) = (self.state.lock(), self.now());

@@ -165,6 +165,13 @@ impl Core {
         self.retry_during_startup(inspect).await
     }
 
+    pub(super) async fn cluster_id(&self) -> Result<Option<String>, StoreError> {
+        let call = |engine: Arc<dyn Engine>| async move { engine.cluster_id().await };
+        self.extend_startup();
+        self.retry_during_startup(|| self.call_idempotent(("inspect", |_: &_| 0), call))
+            .await
+    }
+
     pub(super) async fn last_commit(&self, shard: ShardId) -> Result<i64, StoreError> {
         let call = |engine: Arc<dyn Engine>| async move { engine.last_commit(shard).await };
         self.call_idempotent(("inspect", |_: &_| 0), call).await

@@ -27,7 +27,8 @@ const SYNC_EVERY: i64 = 256;
 const FILE_BYTES_MAX: u64 = 4096;
 /// The advice for an operator whose store and volume disagree.
 pub const RECOVERY_ADVICE: &str = "restore both from the same moment, or stop all brokers and run \
-                                   `fencepost store recover`";
+                                   `fencepost store recover` (with --state, `fencepost volume \
+                                   recover`)";
 
 /// The valid range for the number of the shard's last commit in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]

@@ -173,6 +173,13 @@ pub trait Engine: Send + Sync + Debug + 'static {
         ))))
     }
 
+    /// The ID that [`Engine::attach`] has stored, if any. Changes nothing.
+    fn cluster_id(&self) -> StoreFuture<'_, Option<String>> {
+        Box::pin(std::future::ready(Err(StoreError::Unsupported(
+            "inspection",
+        ))))
+    }
+
     /// The number of the last commit of a shard that [`Engine::inspect`] has returned.
     fn last_commit(&self, shard: ShardId) -> StoreFuture<'_, i64> {
         let _ = shard;

@@ -83,6 +83,11 @@ impl RemoteStore {
         self
     }
 
+    /// The ID of the store's cluster; `None` if the server holds no store. Changes nothing.
+    pub async fn cluster_id(&self) -> Result<Option<String>, StoreError> {
+        self.core.cluster_id().await
+    }
+
     /// Makes the current state of every log readable without a claim, and returns the logs by
     /// shard. For tools that inspect a store: no shard may be opened afterwards.
     pub async fn inspect(&self, cluster_id: &str) -> Result<Vec<(ShardId, Logs)>, StoreError> {

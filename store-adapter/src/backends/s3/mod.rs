@@ -201,6 +201,16 @@ impl Engine for S3 {
         })
     }
 
+    fn cluster_id(&self) -> StoreFuture<'_, Option<String>> {
+        Box::pin(async move {
+            let Some(found) = self.identity().await? else {
+                return Ok(None);
+            };
+            let id = found.cluster_id.clone();
+            self.check(Some(found), &id).map(|()| Some(id))
+        })
+    }
+
     fn last_commit(&self, shard: ShardId) -> StoreFuture<'_, i64> {
         Box::pin(async move { Ok(self.shard(shard)?.state.lock().position.round) })
     }

@@ -74,7 +74,7 @@ pub struct Step {
 }
 
 impl Step {
-    pub(super) fn new(op: StepOp, path: &VolumePath) -> Self {
+    pub(crate) fn new(op: StepOp, path: &VolumePath) -> Self {
         Self {
             op,
             path: path.clone(),

@@ -6,6 +6,7 @@
 //! or stop each operation (*step*). Nothing depends on real time, addresses or hash order.
 
 mod content;
+mod database;
 mod file;
 mod hook;
 mod stale;
@@ -23,7 +24,9 @@ use parking_lot::Mutex;
 pub use hook::{Step, StepFault, StepHook, StepOp, StepOutcome, StepResult};
 
 use crate::runtime::Clock;
-use crate::volume::{DirEntry, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath};
+use crate::volume::{
+    Database, DirEntry, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath,
+};
 use file::MemoryFile;
 use stale::ClientCaches;
 use tree::{FileRef, Tree};
@@ -37,6 +40,7 @@ pub use self::StepResult as StepAnswer;
 pub struct MemoryVolume {
     tree: Arc<Mutex<Tree>>,
     mount: Arc<Mount>,
+    is_database: bool,
 }
 
 struct Mount {
@@ -77,6 +81,7 @@ impl MemoryVolume {
     pub fn new() -> Self {
         Self {
             tree: Arc::new(Mutex::new(Tree::new())),
+            is_database: false,
             mount: Arc::new(Mount {
                 hook: None,
                 generation: None,
@@ -91,6 +96,7 @@ impl MemoryVolume {
         let caches = staleness.map(|s| Mutex::new(ClientCaches::new(s.clock, s.age_max, s.seed)));
         Self {
             tree: self.tree.clone(),
+            is_database: false,
             mount: Arc::new(Mount {
                 hook: Some(hook),
                 generation,
@@ -407,5 +413,9 @@ impl Volume for MemoryVolume {
         let step = Step::new(StepOp::Space, &VolumePath::root());
         let to_result = |space: &Space| StepResult::Number(space.free);
         Box::pin(self.step(step, to_result, |tree, _| Ok(tree.space())))
+    }
+
+    fn database(&self) -> Option<&dyn Database> {
+        self.is_database.then_some(self)
     }
 }

@@ -10,16 +10,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::area::{MarkedTarget, mark_name, marked_target, path_of, temp_file_epoch};
+use super::area::temp_file_epoch;
 use super::{Area, CurrentOwner, OwnedError, OwnedFiles, remove_if_exists};
 use crate::fault::{Fault, planted};
 use crate::ids::OwnerEpoch;
 use crate::volume::{DirEntry, Volume, VolumeError, VolumeFile, VolumePath};
 
-/// Maximum number of cached marks. A cache miss only repeats a create and a directory sync.
-const MARKED_MAX: usize = 4096;
-/// Maximum size in bytes of a mark that contains its target's path.
-pub(super) const MARK_LEN_MAX: u64 = 64 << 10;
 /// How many nonces are tried for one temp file.
 const NONCE_TRIES: u32 = 16;
 
@@ -176,7 +172,7 @@ impl Claim {
     /// target again before relying on it.
     pub async fn replace(&self, target: &VolumePath, bytes: Bytes) -> Result<(), OwnedError> {
         self.put(target, bytes).await?;
-        self.mark(target).await.map_err(OwnedError::MaybeApplied)
+        self.mark(target, OwnedError::MaybeApplied).await
     }
 
     /// Like [`Claim::replace`], for a file that others may later rename or unlink. It gets no mark,
@@ -186,6 +182,9 @@ impl Claim {
     /// As for [`Claim::replace`].
     pub async fn put(&self, target: &VolumePath, bytes: Bytes) -> Result<(), OwnedError> {
         self.remove_leftover().await?;
+        if let Some(database) = self.volume().database() {
+            return self.change_guarded(database, target, Some(bytes)).await;
+        }
         let (temp, file) = self.new_temp_file(false).await?;
         if let Err(error) = self.check_and_write(file, bytes).await {
             self.discard(&temp).await;
@@ -241,7 +240,7 @@ impl Claim {
         }
         let reason = match found {
             Some(bytes) if !bytes.is_empty() => {
-                self.mark(target).await.map_err(OwnedError::NotApplied)?;
+                self.mark(target, OwnedError::NotApplied).await?;
                 return Ok(Some(bytes));
             }
             Some(_) => "the file was written earlier but is now empty",
@@ -281,8 +280,12 @@ impl Claim {
 
     /// Whether `dir` contains `name`. Creating a probe file first makes the listing fresh, so a
     /// negative result is reliable too. Creates the directory if it is missing.
-    async fn is_listed(&self, dir: &VolumePath, name: &str) -> Result<bool, OwnedError> {
+    pub(super) async fn is_listed(&self, dir: &VolumePath, name: &str) -> Result<bool, OwnedError> {
         let probe_and_list = async {
+            if self.volume().database().is_some() {
+                // The caller's failed lookup cannot have been stale.
+                return self.volume().create_dir_all(dir).await.map(|()| false);
+            }
             // Named like a temp file, so that a takeover sweeps a probe left in an area by a crash.
             let probe = dir.join(&self.temp_file_name());
             match self.volume().create_new(&probe).await {
@@ -314,83 +317,15 @@ impl Claim {
         Ok(())
     }
 
-    /// Whether `target` has its "was written" mark.
-    async fn is_marked(&self, target: &VolumePath) -> Result<bool, OwnedError> {
-        let dir = self.area.dir();
-        let name = mark_name(target).name;
-        match self.volume().open(&dir.join(&name)).await {
-            Ok(_) => Ok(true),
-            Err(error) if error.is_not_found() => self.is_listed(&dir, &name).await,
-            Err(error) => Err(OwnedError::NotApplied(error)),
-        }
-    }
-
-    /// Lists the area's written targets from their marks, skipping invalid marks. Call it after a
-    /// takeover, whose file creations make the listing fresh.
-    ///
-    /// # Errors
-    /// `NotApplied` when the marks can't be read.
-    pub async fn written_targets(&self) -> Result<Vec<VolumePath>, OwnedError> {
-        let dir = self.area.dir();
-        let names = self.volume().list(&dir).await;
-        let mut targets = Vec::new();
-        for entry in names.map_err(OwnedError::NotApplied)? {
-            let target = match marked_target(&entry.name) {
-                Some(MarkedTarget::Named(target)) => target,
-                Some(MarkedTarget::InContent) => {
-                    let path = self
-                        .volume()
-                        .read(&dir.join(&entry.name), MARK_LEN_MAX)
-                        .await;
-                    let path = path.map_err(OwnedError::NotApplied)?;
-                    let target = std::str::from_utf8(&path).map(path_of);
-                    match target {
-                        Ok(target) if mark_name(&target).name == entry.name => target,
-                        _ => continue,
-                    }
-                }
-                None => continue,
-            };
-            targets.push(target);
-        }
-        Ok(targets)
-    }
-
-    /// Durably records that `target` was written, so that its loss can be detected.
-    ///
-    /// Call it after the first rename and before acknowledging the write. If the mark came first, a
-    /// crash before the rename would make an unwritten target look lost forever.
-    pub(super) async fn mark(&self, target: &VolumePath) -> Result<(), VolumeError> {
-        if self.marked_targets.lock().contains(target) {
-            return Ok(());
-        }
-        let dir = self.area.dir();
-        let mark = mark_name(target);
-        match self.volume().create_new(&dir.join(&mark.name)).await {
-            // The mark's name has only a hash of the target's path, so store the path inside.
-            Ok(file) if mark.hashed => {
-                let path = Bytes::copy_from_slice(target.as_str().as_bytes());
-                file.write_at(0, &[path]).await?;
-            }
-            // An existing mark may not be durable yet, so sync in both cases.
-            Ok(_) | Err(VolumeError::AlreadyExists { .. }) => {}
-            Err(error) => return Err(error),
-        }
-        self.files.sync_dir(&dir).await?;
-        let mut marked = self.marked_targets.lock();
-        if marked.len() >= MARKED_MAX {
-            marked.clear();
-        }
-        marked.insert(target.clone());
-        Ok(())
-    }
-
     /// Unlinks `target` and its mark without the fencing of [`Claim::remove`]. Use it only for
     /// obsolete files whose name is never reused: a late unlink by a fenced owner is then harmless.
     ///
     /// # Errors
     /// `MaybeApplied` on any failure; retry.
     pub async fn remove_unfenced(&self, target: &VolumePath) -> Result<(), OwnedError> {
+        if self.volume().database().is_some() {
+            return self.remove(target).await;
+        }
         self.unlink(target).await.map_err(OwnedError::MaybeApplied)
     }
 

@@ -11,6 +11,8 @@
 //! completes before the new owner reads the target, or fails for lack of a source, however late a
 //! file server executes it.
 //!
+//! In a database, the check and the replacement are one step (`guarded`). Takeovers are the same.
+//!
 //! A *mark* is a file that records that a target was written. It distinguishes a lost target from
 //! one that never existed.
 //!
@@ -19,6 +21,8 @@
 mod area;
 mod claim;
 mod dir_syncs;
+mod guarded;
+mod marks;
 mod removal;
 mod spares;
 mod take_over;

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use super::area::{
     condemned_name, condemned_target, intent_name, intent_target, mark_name, target_name,
 };
-use super::claim::MARK_LEN_MAX;
+use super::marks::MARK_LEN_MAX;
 use super::{Claim, OwnedError, remove_if_exists};
 use crate::fault::{Fault, planted};
 use crate::volume::{DirEntry, VolumeError, VolumePath};
@@ -46,6 +46,12 @@ impl Claim {
     /// `Stale`: the area has another owner, and nothing was unlinked. `NotApplied`: nothing was
     /// unlinked. `MaybeApplied`: call [`Claim::is_condemned`] before using the target.
     pub async fn remove(&self, target: &VolumePath) -> Result<(), OwnedError> {
+        if let Some(database) = self.volume().database() {
+            self.marked_targets.lock().remove(target);
+            let mark = self.area().dir().join(&mark_name(target).name);
+            self.change_guarded(database, &mark, None).await?;
+            return self.change_guarded(database, target, None).await;
+        }
         let epoch = self.area().epoch_text(self.epoch());
         let name = intent_name(&epoch, &target_name(target));
         let intent = self.area().dir().join(&name);

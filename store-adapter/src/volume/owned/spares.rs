@@ -28,6 +28,9 @@ impl Claim {
         target: &VolumePath,
         bytes: Bytes,
     ) -> Result<(), OwnedError> {
+        if self.volume().database().is_some() {
+            return self.replace(target, bytes).await;
+        }
         // First unlink any temp file that an earlier, failed write left.
         self.remove_leftover().await?;
         let (temp, file) = self.temp_file_for(target, bytes.len() as u64).await?;
@@ -44,7 +47,7 @@ impl Claim {
             }
         }
         // Record that the target exists, so that its loss is detected.
-        self.mark(target).await.map_err(OwnedError::MaybeApplied)
+        self.mark(target, OwnedError::MaybeApplied).await
     }
 
     /// The target's spare if it can be overwritten with `len` bytes, or else a new temp file.

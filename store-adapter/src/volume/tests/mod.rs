@@ -11,6 +11,8 @@ mod owned_removal;
 mod owned_removal_model;
 mod owned_spares;
 mod owned_syncs;
+#[cfg(feature = "postgres")]
+mod postgres;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,6 +45,11 @@ pub(super) fn path(text: &str) -> VolumePath {
 /// Runs `test` on an empty volume of each kind.
 fn on_each_volume(test: impl AsyncFn(Arc<dyn Volume>)) {
     super::block_on(test(Arc::new(MemoryVolume::new())));
+    super::block_on(test(Arc::new(MemoryVolume::new().into_database())));
+    #[cfg(feature = "postgres")]
+    if let Some(volume) = postgres::from_env() {
+        return super::block_on(test(volume));
+    }
     let dir = tempfile::tempdir().unwrap();
     let posix = PosixVolume::open(dir.path().join("made/by/open")).unwrap();
     super::block_on(test(Arc::new(posix)));

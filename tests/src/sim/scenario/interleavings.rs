@@ -45,6 +45,7 @@ fn run_script_with(moves: &[Move], change: impl Fn(&mut Plan, &mut Script)) -> S
         txn_timeout_ms: 5_000,
         poll_ms: 100,
         stale: false,
+        database: false,
         kill_starts: 0,
         compaction: None,
         ..Plan::for_seed(TRIO_SEEDS.start)

@@ -9,12 +9,14 @@
 //! resumes that owner.
 
 mod model;
+#[cfg(feature = "postgres")]
+mod postgres;
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -166,7 +168,9 @@ struct Owner {
 /// The real code and the model, run in lockstep.
 struct World {
     bounds: Bounds,
-    volume: MemoryVolume,
+    volume: Arc<dyn Volume>,
+    /// The same volume, unless that is on a server.
+    memory: MemoryVolume,
     owners: Vec<Owner>,
     acknowledged: Arc<Mutex<Writes>>,
     model: Model,
@@ -174,13 +178,29 @@ struct World {
 
 impl World {
     fn new(bounds: Bounds) -> Self {
-        let volume = MemoryVolume::new();
-        block_on(prepare(&volume)).unwrap();
+        let memory = MemoryVolume::new();
+        let world = Self::on(bounds, Arc::new(memory.clone()), |gate, _| {
+            let mount = memory.mount(Arc::new(gate), None);
+            Arc::new(if bounds.guarded {
+                mount.into_database()
+            } else {
+                mount
+            })
+        });
+        Self { memory, ..world }
+    }
+
+    fn on(
+        bounds: Bounds,
+        volume: Arc<dyn Volume>,
+        mount: impl Fn(Gate, usize) -> Arc<dyn Volume>,
+    ) -> Self {
+        block_on(prepare(&*volume)).unwrap();
         let acknowledged = Arc::new(Mutex::new(Writes::new()));
         let owners = (0..bounds.owners).map(|index| {
             let number = u8::try_from(index).unwrap();
             let gate = Gate::default();
-            let mount = Arc::new(volume.mount(Arc::new(gate.clone()), None));
+            let mount = mount(gate.clone(), index);
             let files = OwnedFiles::new(mount, counter(u64::from(number) << 32));
             let task = owner(files, number, bounds, acknowledged.clone());
             let task: Option<Task> = Some(Box::pin(task));
@@ -189,6 +209,7 @@ impl World {
         let mut world = Self {
             owners: owners.collect(),
             volume,
+            memory: MemoryVolume::new(),
             acknowledged,
             model: Model::new(&bounds),
             bounds,
@@ -202,8 +223,11 @@ impl World {
     fn poll(&mut self, index: usize) {
         let owner = &mut self.owners[index];
         let Some(task) = &mut owner.task else { return };
-        let mut context = Context::from_waker(Waker::noop());
-        if let Poll::Ready(outcome) = task.as_mut().poll(&mut context) {
+        let until_gate = std::future::poll_fn(|context| match task.as_mut().poll(context) {
+            Poll::Pending if owner.gate.0.lock().waiting.is_some() => Poll::Ready(None),
+            polled => polled.map(Some),
+        });
+        if let Some(outcome) = block_on(until_gate) {
             assert!(
                 matches!(outcome, Ok(()) | Err(OwnedError::Stale)),
                 "{outcome:?}"
@@ -218,7 +242,7 @@ impl World {
         let go = match choice {
             Choice::Execute => {
                 // The rename fails if its temp file was removed. That is the fencing under test.
-                drop(self.volume.run_delayed(0));
+                drop(self.memory.run_delayed(0));
                 None
             }
             Choice::Go(index) => Some((index, StepOutcome::Proceed)),
@@ -242,6 +266,24 @@ impl World {
         assert_eq!(mask(&self.target()), self.model.target);
     }
 
+    /// Runs one schedule, and returns how many writes it acknowledged.
+    fn run_random(mut self, seed: u64) -> usize {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        // Favor one owner for a while. Otherwise most are fenced before their first write.
+        let mut favourite = rng.usize(0..3);
+        while let Some(any) = rng.choice(self.model.choices()) {
+            let same = |choice: &Choice| *choice == Choice::Go(favourite);
+            let keep = rng.u8(0..4) > 0;
+            let preferred = self.model.choices().into_iter().find(same).filter(|_| keep);
+            if preferred.is_none() {
+                favourite = rng.usize(0..3);
+            }
+            self.apply(preferred.unwrap_or(any));
+            assert!(self.nothing_is_lost(), "seed {seed}");
+        }
+        self.acknowledged.lock().len()
+    }
+
     fn target(&self) -> Writes {
         decode(&block_on(self.volume.read(&target(), 1000)).unwrap())
     }
@@ -253,7 +295,7 @@ impl World {
 
     fn key(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        self.volume.fingerprint().hash(&mut hasher);
+        self.memory.fingerprint().hash(&mut hasher);
         self.acknowledged.lock().hash(&mut hasher);
         for owner in &self.owners {
             owner.gate.0.lock().seen.hash(&mut hasher);
@@ -262,7 +304,7 @@ impl World {
     }
 }
 
-async fn prepare(volume: &MemoryVolume) -> Result<(), crate::volume::VolumeError> {
+async fn prepare(volume: &dyn Volume) -> Result<(), crate::volume::VolumeError> {
     volume.create_dir_all(&AREA.dir()).await?;
     volume.create_dir_all(&target().parent()).await?;
     let file = volume.create_new(&target()).await?;
@@ -314,12 +356,17 @@ fn bounds(owners: usize, writes: u8, late: u8) -> Bounds {
         late,
         second_sweep: true,
         reuses: false,
+        guarded: false,
     }
 }
 
-/// With new temp files, and with reused ones.
-fn both(bounds: Bounds) -> [Bounds; 2] {
-    [false, true].map(|reuses| Bounds { reuses, ..bounds })
+/// With new temp files, with reused ones, and in a database.
+fn variants(bounds: Bounds) -> [Bounds; 3] {
+    [(false, false), (true, false), (false, true)].map(|(reuses, guarded)| Bounds {
+        reuses,
+        guarded,
+        ..bounds
+    })
 }
 
 #[test]
@@ -330,9 +377,10 @@ fn code_loses_no_write_with_two_owners() {
 }
 
 #[test]
-fn code_loses_no_write_with_reused_temps() {
-    let [_, reusing] = both(bounds(2, 2, 0));
+fn code_loses_no_write_with_reused_temps_or_in_a_database() {
+    let [_, reusing, guarded] = variants(bounds(2, 2, 0));
     assert_eq!(search_code(reusing), Ok(4));
+    assert_eq!(search_code(guarded), Ok(4));
 }
 
 #[test]
@@ -350,34 +398,15 @@ fn the_code_without_the_second_sweep_loses_a_write() {
 #[test]
 fn code_takes_the_same_steps_as_the_model() {
     let mut acknowledged = BTreeSet::new();
-    for seed in 0..500 {
-        let mut rng = fastrand::Rng::with_seed(seed);
-        let mut world = World::new(both(bounds(3, 2, 2))[usize::from(seed % 2 == 1)]);
-        // Favor one owner for a while. Otherwise most are fenced before their first write.
-        let mut favourite = rng.usize(0..3);
-        while let Some(any) = rng.choice(world.model.choices()) {
-            let same = |choice: &Choice| *choice == Choice::Go(favourite);
-            let keep = rng.u8(0..4) > 0;
-            let preferred = world
-                .model
-                .choices()
-                .into_iter()
-                .find(same)
-                .filter(|_| keep);
-            if preferred.is_none() {
-                favourite = rng.usize(0..3);
-            }
-            world.apply(preferred.unwrap_or(any));
-            assert!(world.nothing_is_lost(), "seed {seed}");
-        }
-        acknowledged.insert(world.acknowledged.lock().len());
+    for (seed, bounds) in (0..750).zip(variants(bounds(3, 2, 2)).into_iter().cycle()) {
+        acknowledged.insert(World::new(bounds).run_random(seed));
     }
     // The schedules must differ widely in how many writes they acknowledge.
     assert!(acknowledged.len() >= 5, "{acknowledged:?}");
 }
 
 fn model_loses_nothing(bounds: Bounds) {
-    for bounds in both(bounds) {
+    for bounds in variants(bounds) {
         let searched = model::search(&bounds).unwrap_or_else(|lost| panic!("lost: {lost:?}"));
         println!("{bounds:?}: {searched:?}");
         let all = u32::from(bounds.writes) * u32::try_from(bounds.owners).unwrap();
@@ -402,7 +431,7 @@ fn the_model_without_the_second_sweep_loses_a_write() {
         second_sweep: false,
         ..bounds(2, 1, 0)
     };
-    for bounds in both(bounds) {
-        assert!(model::search(&bounds).is_err(), "the search is blind");
+    for bounds in &variants(bounds)[..2] {
+        assert!(model::search(bounds).is_err(), "the search is blind");
     }
 }

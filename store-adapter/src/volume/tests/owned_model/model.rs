@@ -23,6 +23,8 @@ pub(super) struct Bounds {
     pub(super) second_sweep: bool,
     /// Whether writes exchange their temp file with the target, and overwrite it next time.
     pub(super) reuses: bool,
+    /// Whether the volume is a database, where a write checks the owner in the same step.
+    pub(super) guarded: bool,
 }
 
 /// A scheduling decision.
@@ -55,6 +57,9 @@ pub(super) enum Phase {
     ListAfterSweep,
     RemoveOldClaims,
     Open,
+    /// In a database, writes the target's mark.
+    GuardedMark,
+    GuardedWrite,
     WriteTemp,
     /// Opens the temp file that the last write left.
     Recycle,
@@ -185,6 +190,7 @@ impl Model {
             | Phase::Undo { .. } => (StepOp::Remove, own_temp()),
             Phase::Recycle => (StepOp::CreateNew, own_temp()),
             Phase::RenameCurrent | Phase::RenameTarget => (StepOp::Rename, own_temp()),
+            Phase::GuardedMark | Phase::GuardedWrite => (StepOp::Rename, "~guarded".to_owned()),
             Phase::Open => (StepOp::Open, "slot-0.json".to_owned()),
             Phase::Check | Phase::CheckAgain => (StepOp::Read, "current.json".to_owned()),
         };
@@ -314,12 +320,27 @@ impl Model {
     fn read_or_write(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner) -> Phase {
         let next_write = |owner: &Owner| match owner.writes_left {
             0 => Phase::Done,
+            _ if bounds.guarded => Phase::GuardedWrite,
             _ => Phase::WriteTemp,
         };
         let write = || bit(index, bounds.writes - owner.writes_left);
         match owner.at {
             Phase::Open => {
                 owner.known = self.target;
+                if bounds.guarded {
+                    Phase::GuardedMark
+                } else {
+                    next_write(owner)
+                }
+            }
+            Phase::GuardedMark | Phase::GuardedWrite if self.current != Some(index) => {
+                Phase::CheckAgain
+            }
+            Phase::GuardedMark => next_write(owner),
+            Phase::GuardedWrite => {
+                self.acknowledged |= write();
+                owner.known |= write();
+                (self.target, owner.writes_left) = (owner.known, owner.writes_left - 1);
                 next_write(owner)
             }
             Phase::WriteTemp => {

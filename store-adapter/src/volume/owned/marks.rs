@@ -1,0 +1,108 @@
+//! A *mark* is a file that records that an owned file (its *target*) was written. It distinguishes
+//! a lost target from one that never existed.
+
+use bytes::Bytes;
+
+use super::area::{MarkedTarget, mark_name, marked_target, path_of};
+use super::{Claim, OwnedError};
+use crate::volume::{VolumeError, VolumePath};
+
+/// Maximum number of cached marks. A cache miss only repeats a create and a directory sync.
+const MARKED_MAX: usize = 4096;
+/// Maximum size in bytes of a mark that contains its target's path.
+pub(super) const MARK_LEN_MAX: u64 = 64 << 10;
+
+impl Claim {
+    /// Whether `target` has its "was written" mark.
+    pub(super) async fn is_marked(&self, target: &VolumePath) -> Result<bool, OwnedError> {
+        let dir = self.area().dir();
+        let name = mark_name(target).name;
+        match self.volume().open(&dir.join(&name)).await {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_not_found() && self.volume().database().is_some() => Ok(false),
+            Err(error) if error.is_not_found() => self.is_listed(&dir, &name).await,
+            Err(error) => Err(OwnedError::NotApplied(error)),
+        }
+    }
+
+    /// Lists the area's written targets from their marks, skipping invalid marks. Call it after a
+    /// takeover, whose file creations make the listing fresh.
+    ///
+    /// # Errors
+    /// `NotApplied` when the marks can't be read.
+    pub async fn written_targets(&self) -> Result<Vec<VolumePath>, OwnedError> {
+        let dir = self.area().dir();
+        let names = self.volume().list(&dir).await;
+        let mut targets = Vec::new();
+        for entry in names.map_err(OwnedError::NotApplied)? {
+            let target = match marked_target(&entry.name) {
+                Some(MarkedTarget::Named(target)) => target,
+                Some(MarkedTarget::InContent) => {
+                    let path = self
+                        .volume()
+                        .read(&dir.join(&entry.name), MARK_LEN_MAX)
+                        .await;
+                    let path = path.map_err(OwnedError::NotApplied)?;
+                    let target = std::str::from_utf8(&path).map(path_of);
+                    match target {
+                        Ok(target) if mark_name(&target).name == entry.name => target,
+                        _ => continue,
+                    }
+                }
+                None => continue,
+            };
+            targets.push(target);
+        }
+        Ok(targets)
+    }
+
+    /// Durably records that `target` was written, so that its loss can be detected.
+    ///
+    /// Call it after the first rename and before acknowledging the write. If the mark came first, a
+    /// crash before the rename would make an unwritten target look lost forever.
+    /// `failed` wraps an error of the volume.
+    pub(super) async fn mark(
+        &self,
+        target: &VolumePath,
+        failed: fn(VolumeError) -> OwnedError,
+    ) -> Result<(), OwnedError> {
+        if self.marked_targets.lock().contains(target) {
+            return Ok(());
+        }
+        let mark = mark_name(target);
+        let path = self.area().dir().join(&mark.name);
+        // If the mark's name has only a hash of the target's path, store the path inside.
+        let content = mark.hashed.then(|| Bytes::from(target.to_string()));
+        if let Some(database) = self.volume().database() {
+            let content = Some(content.unwrap_or_default());
+            match self.change_guarded(database, &path, content).await {
+                Err(OwnedError::NotApplied(error) | OwnedError::MaybeApplied(error)) => {
+                    return Err(failed(error));
+                }
+                outcome => outcome?,
+            }
+        } else {
+            self.create_mark(&path, content).await.map_err(failed)?;
+        }
+        let mut marked = self.marked_targets.lock();
+        if marked.len() >= MARKED_MAX {
+            marked.clear();
+        }
+        marked.insert(target.clone());
+        Ok(())
+    }
+
+    async fn create_mark(
+        &self,
+        path: &VolumePath,
+        content: Option<Bytes>,
+    ) -> Result<(), VolumeError> {
+        match (self.volume().create_new(path).await, content) {
+            (Ok(file), Some(content)) => file.write_at(0, &[content]).await?,
+            // An existing mark may not be durable yet, so sync in both cases.
+            (Ok(_) | Err(VolumeError::AlreadyExists { .. }), _) => {}
+            (Err(error), _) => return Err(error),
+        }
+        self.files.sync_dir(&path.parent()).await
+    }
+}
