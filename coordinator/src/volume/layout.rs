@@ -266,6 +266,11 @@ pub(crate) fn security_path(name: &str) -> VolumePath {
     cluster_dir().join("security").join(&format!("{name}.json"))
 }
 
+/// Whether only brokers may read a file.
+pub(crate) fn is_private(path: &VolumePath) -> bool {
+    *path == secret_path() || path.parent() == security_path("").parent()
+}
+
 /// The directory of broker registrations.
 pub fn brokers_dir() -> VolumePath {
     cluster_dir().join(BROKERS_DIR)

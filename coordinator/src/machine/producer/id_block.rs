@@ -10,6 +10,18 @@ pub const LOCAL_MAX: i64 = 1 << 40;
 /// Highest broker ID whose producer IDs stay below 2^53, and so are exact as JSON numbers.
 pub const BROKER_ID_MAX: i32 = 8190;
 
+/// A local value that grows by 500 per second from 2020 to 2089, and so exceeds those of a broker
+/// that has reserved IDs more slowly. `None` at any other time.
+pub(crate) fn floor_at(now_ms: i64) -> Option<i64> {
+    const START_MS: i64 = 1_577_836_800_000;
+    Some(now_ms.saturating_sub(START_MS) / 2).filter(|floor| (0..LOCAL_MAX).contains(floor))
+}
+
+/// Whether a broker issued this ID from a local value below `floor`.
+pub(crate) fn is_below(id: ProducerId, floor: i64) -> bool {
+    id.0 >= LOCAL_MAX && id.0 % LOCAL_MAX < floor
+}
+
 /// Why a block cannot be reserved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum IdBlockError {

@@ -43,6 +43,7 @@ pub use entry::{
 };
 pub use error::TxnError;
 pub use init::{InitProducerId, InitReply, Session, init_producer_id};
+pub(crate) use server::retire;
 pub use server::{abort, complete, expire, is_expired, is_timed_out, time_out};
 pub use trace::{Trace, Traces, WritePosition};
 pub use view::{Outline, TxnView, awaiting_marker, merge, outline, producers, view_of};

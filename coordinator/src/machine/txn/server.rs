@@ -1,7 +1,7 @@
 //! Transaction state transitions that no producer requests: completion, timeout, admin abort and
 //! expiration. These functions only decide, and the caller persists the result.
 
-use store_adapter::ids::ProducerEpoch;
+use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use super::dispatch::Plan;
 use super::end::{AbortOrigin, abort_open};
@@ -102,6 +102,23 @@ pub fn abort(
     };
     let then = AfterPersist::Finish((), TxnError::CoordinatorNotAvailable);
     abort_open(entry, origin, ctx, then)
+}
+
+/// Moves a transactional ID to the producer ID `pid` after a rollback, when its producer may hold
+/// any epoch of the old one. An open transaction is aborted, and a decided one keeps its outcome.
+pub(crate) fn retire(entry: &TxnEntry, pid: ProducerId) -> TxnEntry {
+    let mut next = entry.clone();
+    next.last_epoch = None;
+    if entry.state == TxnState::Ongoing {
+        (next.state, next.record_epoch) = (TxnState::PrepareAbort, Some(entry.epoch));
+        next.epoch = ProducerEpoch(entry.epoch.0.saturating_add(1));
+    }
+    if next.state.prepared().is_some() {
+        next.next_pid = Some(pid);
+    } else {
+        (next.pid, next.epoch, next.prev_pid) = (pid, ProducerEpoch(0), Some(entry.pid));
+    }
+    next
 }
 
 /// Whether a transactional ID has been idle for `expiration_ms`, with nothing open or pending.

@@ -29,7 +29,7 @@ use super::node_state::NodeState;
 use super::registration;
 use super::watcher::{Shared, Watcher, WatcherCommand};
 use crate::service::metadata::view::ClusterView;
-use crate::volume::format::Health;
+use crate::volume::format::{ClusterFile, Health};
 use crate::volume::layout::{self, StateFile};
 
 /// A broker that has started.
@@ -49,15 +49,18 @@ pub(super) async fn boot(
     corruption_log: Arc<CorruptionLog>,
 ) -> Result<StartedNode, StartError> {
     let (env, id) = (context.env.clone(), context.config.broker_id);
-    let files = Files {
+    let mut files = Files {
         volume: context.volume.clone(),
         clock: env.clock.clone(),
         corruption_log,
         broker: id,
+        id_floor: 0,
     };
     let owned_files = OwnedFiles::new(context.volume.clone(), env.random.clone());
     // Check before any write, so that another cluster's volume is left untouched.
-    let cluster_id = check_volume(&context, &files).await?;
+    let cluster = check_volume(&context, &files).await?;
+    files.id_floor = cluster.as_ref().map_or(0, ClusterFile::id_floor);
+    let cluster_id = cluster.map(|cluster| cluster.cluster_id);
     make_dirs(&files, id).await?;
     check_rename(&files, id).await?;
     let mut scan = registration::scan(&files, &context).await?;

@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use store_adapter::runtime::Env;
 use store_adapter::volume::owned::Claim;
-use store_adapter::volume::{VolumeError, VolumePath};
+use store_adapter::volume::{Volume, VolumeError, VolumePath};
 
 use super::context::NodeContext;
 use super::error::StartError;
@@ -20,11 +20,11 @@ use crate::volume::format::{
 };
 use crate::volume::layout::{self, StateFile};
 
-/// Checks that this broker may use the volume, and returns the id of its cluster, if it has one.
+/// Checks that this broker may use the volume, and returns its cluster, if it has one.
 pub(super) async fn check_volume(
     context: &NodeContext,
     files: &Files,
-) -> Result<Option<String>, StartError> {
+) -> Result<Option<ClusterFile>, StartError> {
     let local_id = read_local_cluster_id(context)?;
     let cluster = match peek_cluster(files).await? {
         Some(cluster) => cluster,
@@ -35,6 +35,25 @@ pub(super) async fn check_volume(
         },
     };
     check_cluster(&cluster, local_id.as_deref())?;
+    Ok(Some(cluster))
+}
+
+/// The ID of the cluster on `volume`, if it holds one. Changes nothing.
+///
+/// # Errors
+/// If `cluster.json` is unreadable, corrupt or of a newer format.
+pub async fn read_cluster_id(volume: &dyn Volume) -> Result<Option<String>, StartError> {
+    let path = StateFile::Cluster.path();
+    let bytes = match volume.read(&path, ClusterFile::LEN_MAX).await {
+        Err(VolumeError::NotFound { .. }) => return Ok(None),
+        bytes => bytes?,
+    };
+    let cluster = format::decode(&bytes).map_err(|error| VolumeError::Io {
+        path: path.to_string(),
+        what: "parse",
+        cause: error.to_string(),
+    })?;
+    check_cluster(&cluster, None)?;
     Ok(Some(cluster.cluster_id))
 }
 

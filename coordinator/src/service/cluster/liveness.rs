@@ -80,6 +80,14 @@ pub(super) fn is_any_overdue(
     overdue.any(|other| other.health(timeout) != Some(Health::Dead))
 }
 
+/// How long to ignore missed heartbeats after a `gap` between two of this broker's own. After an
+/// outage of a database, brokers reconnect at different times: TCP's backoff, or a timeout that has
+/// just begun, can delay one for as long again.
+pub(super) fn reconnect_grace(gap: Duration, heartbeat: Duration) -> Duration {
+    const GRACE_MAX: Duration = Duration::from_secs(20);
+    gap.saturating_sub(2 * heartbeat).min(GRACE_MAX)
+}
+
 /// The state of the controller role: its current holder and the highest claim number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct ControllerRole {

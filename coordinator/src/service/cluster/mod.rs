@@ -17,6 +17,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `copy` | copying the state to another volume |
 //! | `recover` | reconciliation of a volume with a remote store |
 //! | `audit` | the offline corruption check |
 //! | `inspect` | read-only access to shared files for operators |
@@ -49,6 +50,7 @@ mod boot;
 mod config;
 mod context;
 mod controller;
+mod copy;
 mod corruption;
 mod error;
 mod features;
@@ -77,6 +79,7 @@ pub use super::metadata::topic_name::{NameError, validate as validate_topic_name
 pub use super::metadata::view::{Assignment, ClusterView, Ownership, Topic, TopicIndex};
 pub use audit::{Audit, AuditError, audit};
 pub use config::NodeConfig;
+pub use copy::copy_volume;
 pub use corruption::{CorruptFile, CorruptionLog};
 pub use error::{NodeError, StartError, TopicError};
 pub use files::block::VolumeBlockFile;
@@ -86,6 +89,7 @@ pub use files::partitions::{PartitionContent, PartitionFile};
 pub use files::queues::VolumeQueueFiles;
 pub use files::txns::VolumeSlotFiles;
 pub use handle::ClusterNode;
+pub use identity::read_cluster_id;
 pub use inspect::{BrokerFile, QUEUE_SHOWN_MAX, QueuedMarkers, SharedFiles};
 pub use membership::{Member, Membership, PEER_VERSION, Roster, Secret};
 pub use node_state::NodeStatus;

@@ -66,6 +66,8 @@ pub(super) struct Watcher {
     heartbeat_at: Duration,
     /// Whether the last heartbeat succeeded.
     heartbeat_ok: bool,
+    /// Until when the other brokers may still be reconnecting after an outage of the volume.
+    grace_until: Duration,
     polled_at: Duration,
     /// When the roster last changed, or the cluster last lacked a controller.
     changed_at: Duration,
@@ -91,6 +93,7 @@ impl Watcher {
             roster: watch::Sender::default(),
             heartbeat_at: now,
             heartbeat_ok: true,
+            grace_until: now,
             polled_at: now,
             changed_at: now,
             is_idle: false,
@@ -181,7 +184,15 @@ impl Watcher {
         let error = self.heartbeat.write(&self.shared.files, repair).await.err();
         self.heartbeat_ok = error.is_none();
         match error {
-            None => self.heartbeat_at = started_at,
+            None => {
+                let previous = std::mem::replace(&mut self.heartbeat_at, started_at);
+                if self.shared.files.volume.database().is_some() {
+                    let now = self.shared.files.clock.monotonic();
+                    let interval = self.shared.context.heartbeat_interval();
+                    let grace = liveness::reconnect_grace(now.saturating_sub(previous), interval);
+                    self.grace_until = self.grace_until.max(now + grace);
+                }
+            }
             // A newer process with this broker ID has taken over.
             Some(OwnedError::Stale) => self.shared.state.fence(),
             Some(_) => {}
@@ -210,7 +221,7 @@ impl Watcher {
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.polled_at, now));
         let (interval, timeout) = (membership.heartbeat_interval, membership.session_timeout);
         let limit = interval / if self.is_idle { 1 } else { 2 };
-        let elapsed = elapsed.min(limit) * u32::from(self.heartbeat_ok);
+        let elapsed = elapsed.min(limit) * u32::from(self.heartbeat_ok && now >= self.grace_until);
         self.read_registrations(role, elapsed).await;
         self.publish_roster(membership, role, elapsed);
         let is_clustered = self.is_clustered();

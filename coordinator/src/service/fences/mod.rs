@@ -45,6 +45,10 @@ pub trait FenceFiles: Send + Sync + Debug + 'static {
     /// Reads the other brokers' files. For an unreadable or corrupt file, returns its last known
     /// content.
     fn others(&self) -> BoxFuture<'_, Vec<(BrokerId, Arc<FencesFile>)>>;
+    /// The position in each broker's range of producer IDs below which a recovery has fenced all.
+    fn id_floor(&self) -> i64 {
+        0
+    }
 }
 
 /// A shared handle to the fence service. Dropping the last clone ends its I/O task.
@@ -70,7 +74,7 @@ impl Fences {
         fences_max: usize,
     ) -> Self {
         let (requests, receiver) = mpsc::unbounded_channel();
-        let table = Arc::new(FenceTable::default());
+        let table = Arc::new(FenceTable::with_id_floor(files.id_floor()));
         let is_failing = Arc::<AtomicBool>::default();
         let worker = Worker::new(
             env.clock.clone(),

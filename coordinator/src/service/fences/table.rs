@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::RwLock;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
+use crate::machine::producer::id_block;
 use crate::machine::txn::Fence;
 
 /// The lowest accepted epoch of each fenced producer.
@@ -16,11 +17,23 @@ pub struct FenceTable {
     epochs: RwLock<BTreeMap<ProducerId, ProducerEpoch>>,
     /// Whether the table has entries. On most brokers it has none, so batches skip the lock.
     has_entries: AtomicBool,
+    id_floor: i64,
 }
 
 impl FenceTable {
+    /// A table that rejects every producer from before a recovery.
+    pub(super) fn with_id_floor(id_floor: i64) -> Self {
+        Self {
+            id_floor,
+            ..Self::default()
+        }
+    }
+
     /// Whether a data batch of this producer and epoch must be rejected.
     pub fn is_stale(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
+        if id_block::is_below(id, self.id_floor) {
+            return true;
+        }
         if id.0 < 0 || !self.has_entries.load(Ordering::Acquire) {
             return false;
         }

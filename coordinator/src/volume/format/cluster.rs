@@ -41,6 +41,20 @@ pub struct ClusterFile {
     pub extra: Extra,
 }
 
+const ID_FLOOR: &str = "producerIdFloor";
+
+impl ClusterFile {
+    /// The local value below which a recovery has fenced every broker's producer IDs, or 0.
+    pub(crate) fn id_floor(&self) -> i64 {
+        let floor = self.extra.get(ID_FLOOR);
+        floor.and_then(serde_json::Value::as_i64).unwrap_or(0)
+    }
+
+    pub(crate) fn set_id_floor(&mut self, floor: i64) {
+        self.extra.insert(ID_FLOOR.to_owned(), floor.into());
+    }
+}
+
 impl Format for ClusterFile {
     const LEN_MAX: u64 = 1 << 20;
 

@@ -58,7 +58,7 @@ impl BlockFile for VolumeBlockFile {
     fn read(&self) -> BoxFuture<'_, Result<i64, BlockFileError>> {
         Box::pin(async move {
             let file = self.load().await.map_err(block_error)?;
-            Ok(file.next_block)
+            Ok(file.next_block.max(self.files.id_floor))
         })
     }
 

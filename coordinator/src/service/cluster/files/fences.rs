@@ -108,6 +108,10 @@ impl VolumeFenceFiles {
 }
 
 impl FenceFiles for VolumeFenceFiles {
+    fn id_floor(&self) -> i64 {
+        self.files.id_floor
+    }
+
     fn own(&self) -> BoxFuture<'_, Result<FencesFile, FenceFileError>> {
         Box::pin(async move {
             let found = self.files.read(&self.claim, &self.own_path()).await;

@@ -36,6 +36,8 @@ pub(super) struct Files {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) corruption_log: Arc<CorruptionLog>,
     pub(super) broker: BrokerId,
+    /// See `ClusterFile::id_floor`. It changes only while no broker runs.
+    pub(super) id_floor: i64,
 }
 
 impl Files {
@@ -149,6 +151,9 @@ impl Files {
         &self,
         dir: &VolumePath,
     ) -> Result<Vec<DirEntry>, VolumeError> {
+        if self.volume.database().is_some() {
+            return self.volume.list(dir).await;
+        }
         // Each broker uses one fixed name, so the next probe removes a file left by a crash.
         let name = format!("~probe-{}", self.broker.name());
         let probe = dir.join(&name);

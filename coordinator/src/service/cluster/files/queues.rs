@@ -197,16 +197,18 @@ impl VolumeQueueFiles {
 
     async fn own_entries(&self) -> Result<Vec<ReceivedEntry>, VolumeError> {
         let dir = layout::marker_queue_dir(self.files.broker);
-        let cached_empty = match self.files.volume.list(&dir).await {
+        let mut listed = match self.files.volume.list(&dir).await {
             // No entry was ever queued for this broker. If that is stale, the next poll finds it.
             Err(VolumeError::NotFound { .. }) => return Ok(Vec::new()),
-            listed => listed?.is_empty(),
+            listed => listed?,
         };
         let polls = self.empty_polls.fetch_add(1, Ordering::Relaxed);
-        if cached_empty && polls > IDLE_POLLS && !polls.is_multiple_of(IDLE_POLLS) {
+        if listed.is_empty() && polls > IDLE_POLLS && !polls.is_multiple_of(IDLE_POLLS) {
             return Ok(Vec::new());
         }
-        let listed = self.files.list_uncached(&dir).await?;
+        if self.files.volume.database().is_none() {
+            listed = self.files.list_uncached(&dir).await?;
+        }
         if !listed.is_empty() {
             self.empty_polls.store(0, Ordering::Relaxed);
         }

@@ -3,17 +3,22 @@
 //!
 //! The store cannot be rolled back, so its contents take precedence. Every step can be repeated.
 
+mod contents;
+mod rollback;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::Arc;
 
-use store_adapter::ids::{BrokerId, LeaderEpoch, LogId, ProducerEpoch, ProducerId, ShardId};
+use store_adapter::ids::{LeaderEpoch, LogId, ProducerId, ShardId};
 use store_adapter::local::Host;
 use store_adapter::runtime::Env;
 use store_adapter::volume::Volume;
 use store_adapter::volume::owned::{Area, OwnedFiles};
-use uuid::Uuid;
 
+use self::contents::OpenTxns;
+pub use self::contents::StoreContents;
+use self::rollback::EPOCH_MARGIN;
 use super::audit;
 use super::error::StartError;
 use super::files::Files;
@@ -21,16 +26,14 @@ use super::files::partitions::PartitionFile;
 use super::files::topics::TopicFiles;
 use super::handle::ClusterNode;
 use super::inspect::SharedFiles;
-use super::topic_limits;
 use crate::machine::producer::Image;
-use crate::machine::producer::id_block::{BROKER_ID_MAX, LOCAL_MAX};
-use crate::machine::txn::TxnState;
+use crate::machine::txn::{TIMEOUT_DEFAULT_MS, TxnEntry};
 use crate::service::groups::{FoundGroup, GroupFiles as _};
 use crate::service::metadata::view::{Topic, TopicIndex};
 use crate::service::txns::SlotFiles as _;
 use crate::volume::format::{
-    Extra, GROUP_SLOTS, GroupOffsetsFile, IdBlockFile, Manifest, PartitionEntry, ProducerSnapshot,
-    Role, SlotEntry, SnapshotWriter, TxnEntryFile, TxnIndexSnapshot,
+    ClusterFile, Extra, GROUP_SLOTS, GroupOffsetsFile, IdBlockFile, Manifest, PartitionEntry,
+    ProducerSnapshot, Role, SlotEntry, SnapshotWriter, TxnEntryFile, TxnIndexSnapshot,
 };
 use crate::volume::layout::StateFile;
 
@@ -39,131 +42,6 @@ use crate::volume::layout::StateFile;
 const ID_MARGIN: i64 = 1 << 30;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
-
-#[derive(Debug)]
-struct StoredLog {
-    name: String,
-    shard: ShardId,
-    epoch: u32,
-    end_offset: i64,
-}
-
-/// The facts about a store that [`recover`] needs.
-#[derive(Debug, Default)]
-#[non_exhaustive]
-pub struct StoreContents {
-    logs: BTreeMap<LogId, StoredLog>,
-    shard_epochs: BTreeMap<ShardId, u32>,
-    /// For each broker, the highest position in its producer ID range that the store contains.
-    max_producer_ids: BTreeMap<BrokerId, i64>,
-    /// By transactional producer ID: the highest producer epoch, and the highest transaction number
-    /// (`txn_seq`, which counts the transactions of a transactional ID).
-    sessions: BTreeMap<i64, (i16, u64)>,
-    /// Producers whose last batch in some log has no marker.
-    open_producers: BTreeSet<i64>,
-}
-
-impl StoreContents {
-    /// Adds a shard (a set of logs with one owner), and an epoch high enough to take it over.
-    pub fn add_shard(&mut self, shard: ShardId, epoch: u32) {
-        self.shard_epochs.insert(shard, epoch);
-    }
-
-    /// Adds a log with its topic's name, its leader epoch and its end offset.
-    pub fn add_log(&mut self, (id, shard): (LogId, ShardId), name: &str, epoch: u32, end: i64) {
-        let name = name.to_owned();
-        let log = StoredLog {
-            name,
-            shard,
-            epoch,
-            end_offset: end,
-        };
-        self.logs.insert(id, log);
-    }
-
-    /// Adds the producer of a batch. A transactional batch has `txn_seq`: its marker's, or 0.
-    pub fn add_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, txn_seq: Option<u64>) {
-        // Broker n issues the IDs from (n + 1) * LOCAL_MAX upward.
-        if let Ok(broker @ 0..=BROKER_ID_MAX) = i32::try_from(id.0 / LOCAL_MAX - 1) {
-            let highest = self.max_producer_ids.entry(BrokerId(broker)).or_default();
-            *highest = (id.0 % LOCAL_MAX).max(*highest);
-        }
-        if let Some(txn_seq) = txn_seq {
-            let seen = self.sessions.entry(id.0).or_default();
-            *seen = (seen.0.max(epoch.0), seen.1.max(txn_seq));
-        }
-    }
-
-    /// Adds a producer whose transaction has no marker in some log.
-    pub fn add_open_transaction(&mut self, id: ProducerId) {
-        self.open_producers.insert(id.0);
-    }
-
-    /// Why a transactional id must get a new producer id, if it must.
-    fn conflict(&self, entry: &TxnEntryFile) -> Option<&'static str> {
-        let (epoch, txn_seq) = *self.sessions.get(&entry.pid)?;
-        if epoch > entry.epoch || txn_seq > entry.txn_seq {
-            return Some("the store has newer transactions for it");
-        }
-        // Any other marker of this producer would end the open transaction with a wrong outcome.
-        let is_decided = matches!(
-            entry.state,
-            TxnState::PrepareCommit | TxnState::PrepareAbort
-        );
-        // `owed` holds the markers that other brokers have not confirmed yet.
-        let will_write_marker =
-            (is_decided || !entry.owed.is_empty()) && entry.txn_seq <= txn_seq + 1;
-        (self.open_producers.contains(&entry.pid) && !will_write_marker)
-            .then_some("it has an open transaction")
-    }
-
-    /// A log that the store lacks starts again at 0.
-    fn end_offset(&self, topic: Uuid, partition: u32) -> i64 {
-        let log = self.logs.get(&LogId { topic, partition });
-        log.map_or(0, |log| log.end_offset)
-    }
-
-    /// The topics that `known` lacks, or has with fewer partitions.
-    fn missing_topics(&self, known: &TopicIndex) -> Vec<Topic> {
-        let (mut all, mut missing) = (known.clone(), BTreeMap::new());
-        // In reverse, so that each topic's highest partition comes first.
-        for (id, log) in self.logs.iter().rev() {
-            let old = all.by_id(id.topic).map(|it| (**it).clone());
-            if all.is_deleted(id.topic) || old.iter().any(|it| it.partitions() > id.partition) {
-                continue;
-            }
-            let mut topic = old.unwrap_or_else(|| recovered_topic(&all, id.topic, &log.name));
-            for partition in topic.partitions()..=id.partition {
-                let log = self.logs.get(&LogId { partition, ..*id });
-                topic.shards.push(log.map_or(ShardId(0), |it| it.shard));
-            }
-            all.insert(Arc::new(topic.clone()));
-            missing.insert(topic.name.clone(), topic);
-        }
-        missing.into_values().collect()
-    }
-}
-
-/// A recovered topic, still without partitions. Its configs are unknown, so retention is off.
-fn recovered_topic(topics: &TopicIndex, id: Uuid, name: &str) -> Topic {
-    // If the name is taken, append the ID, and truncate to stay within Kafka's 249 characters.
-    let name = match topic_limits::check_new(topics, name, 1) {
-        Ok(()) => name.to_owned(),
-        Err(_) => format!("{name:.200}-{}", id.simple()),
-    };
-    let configs = [
-        ("cleanup.policy", "delete"),
-        ("retention.bytes", "-1"),
-        ("retention.ms", "-1"),
-    ];
-    let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    Topic {
-        id,
-        name: name.into(),
-        shards: Vec::new(),
-        configs: configs.into(),
-    }
-}
 
 /// One finding or change made by [`recover`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -208,7 +86,11 @@ pub async fn recover(
     let outcome = recovery.recover_broker_state(&node).await;
     node.stop().await?;
     outcome?;
-    recovery.advance_producer_ids().await?;
+    if store.is_rollback {
+        recovery.stop_brokers().await?;
+    } else {
+        recovery.advance_producer_ids().await?;
+    }
     // Last, because brokers start as soon as the volume has every topic.
     recovery.recover_metadata(node.instance()).await?;
     Ok(recovery.report)
@@ -245,7 +127,7 @@ impl Recovery<'_> {
             }
         }
         let (slots, store) = (node.txn_files(), self.store);
-        let (mut changed, mut forgotten) = (Vec::new(), BTreeSet::new());
+        let (mut changed, mut forgotten) = (BTreeMap::new(), BTreeSet::new());
         for (slot, epoch) in node.txn_slots() {
             let (mut file, before) = (slots.claim(slot, epoch).await?, forgotten.len());
             file.ids.retain(|id, entry| {
@@ -258,11 +140,20 @@ impl Recovery<'_> {
                     format!("forgotten, because {reason}"),
                 );
                 forgotten.insert(entry.pid);
-                false
+                // After a rollback, an empty entry remains to fence the producer.
+                let now_ms = self.files.clock.wall_ms();
+                let empty = TxnEntry::new(ProducerId(entry.pid), TIMEOUT_DEFAULT_MS, now_ms);
+                *entry = TxnEntryFile::of(&empty, &entry.extra);
+                store.is_rollback
             });
-            if forgotten.len() > before {
-                changed.push((slot, file));
+            if forgotten.len() > before || store.is_rollback {
+                changed.insert(slot, file);
             }
+        }
+        if store.is_rollback {
+            self.files.id_floor = self.new_id_floor().await?;
+            self.retire_producers(node, self.files.id_floor, &mut changed)
+                .await?;
         }
         // These come first: a repeated recovery would no longer know the forgotten producers.
         self.recover_groups(node, &forgotten).await?;
@@ -430,6 +321,23 @@ impl Recovery<'_> {
             self.note("topic", &topic.name, detail);
             topics.insert(Arc::new(topic));
         }
+        if self.store.is_rollback {
+            let path = StateFile::Cluster.path();
+            let mut cluster: ClusterFile =
+                files.read(&path).await?.ok_or("cluster.json is missing")?;
+            cluster.set_id_floor(self.files.id_floor);
+            files.replace(&path, &cluster).await?;
+        }
+        self.raise_epochs(&files, &topics).await
+    }
+
+    async fn raise_epochs(&self, files: &TopicFiles, topics: &TopicIndex) -> Outcome {
+        let broker = self.files.broker;
+        let step = if self.store.is_rollback {
+            EPOCH_MARGIN
+        } else {
+            1
+        };
         let file = files.read_assignment().await?;
         let mut file = file.ok_or("assignment.json is missing or corrupt")?;
         let old = file.partitions.drain(..);
@@ -443,7 +351,7 @@ impl Recovery<'_> {
                     topic: name,
                     partition,
                     broker,
-                    epoch: assigned.max(stored.map(|it| it.epoch)).unwrap_or(0) + 1,
+                    epoch: assigned.max(stored.map(|it| it.epoch)).unwrap_or(0) + step,
                     role: Role::Leader,
                     extra: Extra::new(),
                 });
@@ -462,7 +370,10 @@ impl Recovery<'_> {
         }
         for shard in &mut file.shards {
             let stored = stored.get(&ShardId(shard.slot)).copied();
-            shard.epoch = stored.unwrap_or(0).max(shard.epoch + 1);
+            shard.epoch = stored.unwrap_or(0).max(shard.epoch + step);
+        }
+        for slot in file.txn_slots.iter_mut().chain(&mut file.group_slots) {
+            slot.epoch += step;
         }
         file.assignment_version += 1;
         Ok(files.write_assignment(&file).await?)

@@ -1,24 +1,29 @@
-//! A follower's polls of a volume on a file server.
+//! A follower's polls of a volume on a file server or in a database.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use store_adapter::runtime::BoxFuture;
-use store_adapter::volume::memory::{Step, StepHook, StepOp, StepOutcome};
+use store_adapter::volume::memory::{Step, StepFault, StepHook, StepOp, StepOutcome};
 
 use super::world::{Site, World, config, host};
 use crate::service::cluster::{ClusterNode, Membership, Secret};
 use crate::volume::layout::StateFile;
 
+/// Counts polls, and fails every step while its flag is set.
 #[derive(Debug, Default)]
-struct Polls(AtomicU32);
+struct Polls(AtomicU32, AtomicBool);
 
 impl StepHook for Polls {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let is_poll = step.op == StepOp::Open && step.path == StateFile::Assignment.path();
         self.0.fetch_add(is_poll.into(), Ordering::Relaxed);
-        Box::pin(std::future::ready(StepOutcome::Proceed))
+        Box::pin(std::future::ready(if self.1.load(Ordering::Relaxed) {
+            StepOutcome::Fail(StepFault::Io)
+        } else {
+            StepOutcome::Proceed
+        }))
     }
 }
 
@@ -30,7 +35,7 @@ fn pair(site: &Site) -> [(ClusterNode, Arc<Polls>); 2] {
         let polls = Arc::new(Polls::default());
         let joining = ClusterNode::join(
             site.world.env(id.into()),
-            Arc::new(site.volume.mount(polls.clone(), None)),
+            Arc::new(site.volume.mount(polls.clone(), None).into_database()),
             (Arc::new(host(&id.to_string(), 1)), site.identity.clone()),
             config(id.into()),
             None,
@@ -54,6 +59,20 @@ fn an_idle_follower_polls_once_per_heartbeat_and_still_takes_over() {
     world.advance(Duration::from_millis(2400));
     assert!(!follower.is_controller());
     world.advance(Duration::from_millis(2400));
+    assert!(follower.is_controller());
+}
+
+#[test]
+fn a_broker_gets_time_to_reconnect_after_an_outage_of_the_database() {
+    let world = World::new(1);
+    let [(_controller, late), (follower, early)] = pair(&Site::new(&world));
+    late.1.store(true, Ordering::Relaxed);
+    early.1.store(true, Ordering::Relaxed);
+    world.advance(Duration::from_secs(12));
+    early.1.store(false, Ordering::Relaxed);
+    world.advance(Duration::from_secs(12));
+    assert!(!follower.is_controller());
+    world.advance(Duration::from_secs(6));
     assert!(follower.is_controller());
 }
 
