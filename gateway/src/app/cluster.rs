@@ -87,6 +87,7 @@ impl ClusterParams {
         membership.heartbeat_interval = cluster.heartbeat_interval;
         membership.session_timeout = cluster.session_timeout;
         membership.rebalance = cluster.rebalance;
+        membership.polls_sparingly = !config.broker.settings.get("state").value.is_empty();
         // Brokers may share the index directory, but not an index.
         let index = config
             .index_dir

@@ -15,22 +15,20 @@ use admin_api::Faults;
 use coordinator::service::cluster;
 use coordinator::volume::layout::disk_reserve_path;
 use serde::Serialize;
-use store_adapter::journal::{JournalCounters, MemoryIndex};
-use store_adapter::local::{MemoryIdentity, ProcHost};
+use store_adapter::journal::JournalCounters;
 use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::store::LogStore;
-use store_adapter::volume::posix::Mount;
-use store_adapter::volume::{MemoryVolume, PosixVolume, SpaceWatch, Volume, VolumeError};
+use store_adapter::volume::{ServerVolume, SpaceWatch, Volume, VolumeError};
 use tokio_util::sync::CancellationToken;
 
 use crate::app::admin::{self, Health, HealthDeps, Transactions};
 use crate::app::boot::{BootConfig, BootDeps, BootError, NamedListener, RunningBroker, StoreKind};
 pub use crate::app::builder::Builder;
 use crate::app::cluster::{ClusterParams, PeerPort};
-use crate::app::security;
 use crate::app::sockets::{bind, host_and_port};
 use crate::app::starting::StartupContext;
-use crate::broker::{AdvertisedAddress, Broker, NoPeers};
+use crate::app::{security, volume};
+use crate::broker::{AdvertisedAddress, Broker};
 use crate::config::security::SecurityConfig;
 use crate::config::{ClusterConfig, Config, ConfigError};
 use crate::layers::faults::{FaultLayer, Injector};
@@ -62,16 +60,25 @@ pub enum StartError {
         source: io::Error,
     },
     /// The data directory cannot be used.
-    #[error("data directory: {0}")]
+    #[error("{}: {}", volume_kind(&.0.to_string()), .0)]
     Volume(#[from] VolumeError),
     /// The broker failed to start on its data directory.
-    #[error("data directory {dir}: {error}{}", advice(.error))]
+    #[error("{} {dir}: {error}{}", volume_kind(.dir), advice(.error))]
     Boot {
         /// The data directory, to which paths in the error are relative.
         dir: String,
         /// The cause.
         error: BootError,
     },
+}
+
+/// What to call the volume in a message that names it.
+fn volume_kind(message: &str) -> &'static str {
+    if message.contains("postgres://") {
+        "state"
+    } else {
+        "data directory"
+    }
 }
 
 /// A remedy to append to errors whose message has none.
@@ -115,6 +122,8 @@ pub struct Gateway {
     addresses: Addresses,
     env: Env,
     running: RunningBroker,
+    /// The volume, if it is on a server.
+    state: Option<Arc<dyn ServerVolume>>,
     server: Server,
     metrics: Arc<Metrics>,
     health: Arc<Health>,
@@ -168,7 +177,7 @@ impl Gateway {
         let secured = SecurityConfig::new(&config.broker.settings, &config.listeners)?;
         let peer_port = PeerPort::new(&config, &cluster)?;
         let journal = Arc::default();
-        let (mut deps, mount) = boot_deps(&env, &config, volume)?;
+        let (mut deps, mount, state) = volume::open(&env, &config, volume).await?;
         // Wrap the volume to detect a full disk, which counts as full until `reserve` is free.
         let space = SpaceWatch::with_reserve(&env, deps.volume, config.reserve);
         deps.volume = space.watched();
@@ -183,7 +192,7 @@ impl Gateway {
         };
         let (configs, storage) = ((&config, &cluster), (&deps, store));
         let running = boot(&startup, configs, storage, listeners, &journal).await;
-        let dir = config.data_dir.display().to_string();
+        let dir = config.volume_name();
         let running = running.map_err(|error| StartError::Boot { dir, error })?;
         let security = security::start((&config, secured), &running).await?;
         let sources = sources(&config, &running, &space, &journal);
@@ -222,6 +231,7 @@ impl Gateway {
             addresses,
             env,
             running,
+            state,
             server,
             metrics,
             health,
@@ -265,9 +275,22 @@ impl Gateway {
         &self.env
     }
 
-    /// Completes when another process has fenced this one, which then serves nothing and should
-    /// exit.
+    /// Completes when another process has fenced this one, or the state in PostgreSQL was rolled
+    /// back. This process can then change nothing, and should exit.
     pub async fn fenced(&self) {
+        self.fenced_because().await;
+    }
+
+    /// Like [`Gateway::fenced`], but returns the cause.
+    pub async fn fenced_because(&self) -> String {
+        let rolled_back = async { Some(self.state.as_ref()?.rolled_back().await) };
+        tokio::select! {
+            Some(reason) = rolled_back => reason,
+            () = self.replaced() => "another process with this broker ID has taken over".to_owned(),
+        }
+    }
+
+    async fn replaced(&self) {
         let mut status = self.running.node.status();
         // The sender lives as long as the node.
         while !self.running.is_fenced() {
@@ -280,7 +303,11 @@ impl Gateway {
     /// Shuts down gracefully. Returns whether all in-flight requests completed in time.
     pub async fn shutdown(self) -> bool {
         self.health.drain();
-        self.running.hand_over(self.config.drain).await;
+        tokio::select! {
+            biased;
+            _ = self.fenced_because() => {}
+            () = self.running.hand_over(self.config.drain) => {}
+        }
         self.running.broker.begin_stop();
         let complete = self.server.drain(self.config.drain).await;
         if !complete {
@@ -378,38 +405,6 @@ fn admin_parts(
 fn advertised_address(listener: &NamedListener) -> (String, String) {
     let AdvertisedAddress { host, port } = &listener.advertised;
     (listener.name.clone(), host_and_port(host, *port))
-}
-
-/// Opens the volume. Also returns its mount, if known, which decides whether it is safe to share.
-fn boot_deps(
-    env: &Env,
-    config: &Config,
-    volume: Option<Arc<dyn Volume>>,
-) -> Result<(BootDeps, Option<Mount>), VolumeError> {
-    if config.store.is_volatile() {
-        // Keep metadata in memory too, or after a restart topics would appear to have lost data.
-        let deps = BootDeps {
-            volume: Arc::new(MemoryVolume::new()),
-            host: Arc::new(ProcHost),
-            identity: Arc::new(MemoryIdentity::default()),
-            index: Arc::new(MemoryIndex::new()),
-            peers: Arc::new(NoPeers),
-        };
-        return Ok((deps, None));
-    }
-    let (mount, volume) = if let Some(volume) = volume {
-        (None, volume)
-    } else {
-        let posix = PosixVolume::open(config.data_dir.clone())?;
-        if !posix.reserve_mount() {
-            tracing::warn!(
-                "another broker uses this NFS mount, so a failure of this host can lose a \
-                 coordinator file; give each broker a mount of its own, with nosharecache"
-            );
-        }
-        (posix.mount(), posix.into_volume())
-    };
-    Ok((BootDeps::real(env, volume, &config.index_dir), mount))
 }
 
 /// Starts the broker, waiting for free space if the disk is full.

@@ -9,4 +9,6 @@ pub mod gateway;
 mod security;
 mod sockets;
 mod starting;
+mod state;
 mod store;
+mod volume;

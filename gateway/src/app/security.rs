@@ -40,7 +40,7 @@ pub(super) async fn start(
             Ok(())
         }
         Err(reason) => Err(StartError::Volume(VolumeError::Io {
-            path: format!("the security files in {}", config.data_dir.display()),
+            path: format!("the security files in {}", config.volume_name()),
             what: "load",
             cause: format!("{reason}; restore the file from a backup"),
         })),

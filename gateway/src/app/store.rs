@@ -170,17 +170,14 @@ fn new_store(
 }
 
 fn boot_error(error: StoreError) -> BootError {
-    BootError::Node(StartError::Store(match error {
-        StoreError::Offline(reason) | StoreError::Unavailable(reason) => reason,
-        error => error.to_string(),
-    }))
+    BootError::Node(StartError::Store(error.into_reason()))
 }
 
 fn directory() -> VolumePath {
     VolumePath::root().join("__store")
 }
 
-async fn run_io<T: Send + 'static>(
+pub(super) async fn run_io<T: Send + 'static>(
     env: &Env,
     work: impl Future<Output = Result<T, VolumeError>> + Send + 'static,
 ) -> Result<T, BootError> {
@@ -193,7 +190,7 @@ async fn run_io<T: Send + 'static>(
 
 /// Fails if the volume has been used with another kind of store. Returns whether it has a marker
 /// file.
-async fn check_store_kind(
+pub(super) async fn check_store_kind(
     env: &Env,
     volume: Arc<dyn Volume>,
     kind: &StoreKind,

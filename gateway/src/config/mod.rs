@@ -190,6 +190,12 @@ impl Config {
         listeners::validate(settings, hostname).1
     }
 
+    /// Where the volume is, for messages: the data directory, or a URL without secrets.
+    pub fn volume_name(&self) -> String {
+        let state = self.broker.settings.state().ok().flatten();
+        state.map_or_else(|| self.data_dir.display().to_string(), |it| it.to_string())
+    }
+
     /// The durability of an acknowledged write: the `flush.policy` in effect, or `memory` for an
     /// in-memory store.
     pub fn durability(&self) -> &'static str {

@@ -143,6 +143,10 @@ pub enum ConfigError {
 /// Completes "ignored because" for a value that only Kafka supports.
 const NEAREST_APPLIES: &str = "that value is not supported; the nearest supported one applies";
 
+/// The default of `store.shards` with `state`. A partition never leaves its shard, so a cluster
+/// that is likely to grow needs several from the start.
+const STATELESS_SHARDS: &str = "3";
+
 /// All configured values, by key. A later source overrides an earlier one.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
@@ -159,7 +163,8 @@ pub struct Settings {
     /// `config.providers` and the keys below it.
     providers: BTreeMap<String, String>,
     warnings: Vec<String>,
-    pub(super) store_password: Option<Password>,
+    /// The passwords of the URLs in `store` and `state`.
+    pub(super) passwords: BTreeMap<&'static str, Option<Password>>,
     pub(super) security: RawSettings,
 }
 
@@ -203,8 +208,8 @@ impl Settings {
             self.warn(name, &origin, UnusedReason::Ignored(NEAREST_APPLIES));
         }
         let mut value = nearest.unwrap_or_else(|| value.to_owned());
-        if key.name == "store" {
-            (value, self.store_password) = hide_password(&value);
+        if matches!(key.name, "store" | "state") {
+            (value, *self.passwords.entry(key.name).or_default()) = hide_password(&value);
         }
         let mut new = Setting { value, origin };
         let alias = self.aliases.get(key.name).map(String::as_str);
@@ -333,8 +338,12 @@ impl Settings {
 
     /// The value in effect: the configured one, or else the default.
     pub fn get(&self, name: &str) -> Setting {
+        let default = || match name {
+            "store.shards" if !self.get("state").value.is_empty() => STATELESS_SHARDS,
+            _ => keys::find(name).map_or("", |key| key.default),
+        };
         self.values.get(name).cloned().unwrap_or_else(|| Setting {
-            value: keys::find(name).map_or("", |key| key.default).to_owned(),
+            value: default().to_owned(),
             origin: Origin::Default,
         })
     }

@@ -1,9 +1,11 @@
-//! Parses the `store` URL, which selects the storage backend, and keeps its secrets out of logs and
-//! error messages.
+//! Parses the URLs in `store` and `state`, which select where records and the volume are kept, and
+//! keeps their secrets out of logs and error messages.
 
 use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+
+use store_adapter::server::Server;
 
 use super::{ConfigError, Settings, StoreKind};
 
@@ -53,8 +55,12 @@ pub(super) fn hide_password(url: &str) -> (String, Option<Password>) {
 }
 
 #[cfg(feature = "postgres")]
-fn postgres(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
-    let url_password = settings.store_password.as_ref();
+fn postgres(settings: &Settings, key: &str) -> Result<Option<Server>, ConfigError> {
+    let url = settings.get(key).value;
+    if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
+        return Ok(None);
+    }
+    let url_password = settings.passwords.get(key).and_then(Option::as_ref);
     let url_password =
         url_password.map(|it| percent_encoding::percent_decode_str(&it.0).decode_utf8_lossy());
     let password = url_password
@@ -73,11 +79,26 @@ fn postgres(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
     let url = format!("{base}?{}{query}", defaults.concat());
     let read = |path: &str| super::read_text(Path::new(path), 1).map_err(|it| it.to_string());
     let config = store_adapter::postgres::PostgresConfig::parse(&url, password.as_deref(), read);
-    let config = config
-        .map_err(|reason| settings.invalid_value("store", format!("a URL in which {reason}")))?;
-    Ok(StoreKind::Remote(store_adapter::server::Server::Postgres(
-        Box::new(config),
-    )))
+    let config =
+        config.map_err(|reason| settings.invalid_value(key, format!("a URL in which {reason}")))?;
+    Ok(Some(Server::Postgres(Box::new(config))))
+}
+
+impl Settings {
+    /// The server that holds the volume (`state`), or `None` if the data directory does.
+    ///
+    /// # Errors
+    /// If the URL is invalid.
+    pub fn state(&self) -> Result<Option<Server>, ConfigError> {
+        #[cfg(feature = "postgres")]
+        if let Some(server) = postgres(self, "state")? {
+            return Ok(Some(server));
+        }
+        match self.get("state").value.as_str() {
+            "" => Ok(None),
+            _ => Err(self.invalid_value("state", r#""postgres://USER@HOST/DB", or empty"#)),
+        }
+    }
 }
 
 #[cfg(feature = "s3")]
@@ -87,9 +108,7 @@ fn s3(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
     let config = store_adapter::s3::S3Config::parse(url, variables);
     let config = config
         .map_err(|reason| settings.invalid_value("store", format!("a URL for which {reason}")))?;
-    Ok(StoreKind::Remote(store_adapter::server::Server::S3(
-        Box::new(config),
-    )))
+    Ok(StoreKind::Remote(Server::S3(Box::new(config))))
 }
 
 /// The store and the data directory.
@@ -98,14 +117,19 @@ pub(super) fn parse(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigE
     if dirs.is_empty() {
         return Err(settings.invalid_value("log.dirs", "a directory path"));
     }
-    let url = settings.get("store").value;
+    let (url, state) = (settings.get("store").value, settings.state()?);
     #[cfg(feature = "postgres")]
-    if url.starts_with("postgres://") || url.starts_with("postgresql://") {
-        return Ok((postgres(settings, &url)?, dirs.into()));
+    if let Some(server) = postgres(settings, "store")? {
+        return Ok((StoreKind::Remote(server), dirs.into()));
     }
     #[cfg(feature = "s3")]
     if url.starts_with("s3://") {
         return Ok((s3(settings, &url)?, dirs.into()));
+    }
+    if state.is_some() {
+        let allowed =
+            "a postgres:// or s3:// URL if state is set; any other store needs a local volume";
+        return Err(settings.invalid_value("store", allowed));
     }
     let stores =
         r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#;

@@ -89,7 +89,7 @@ pub(super) enum Command {
     User(User),
     /// Compare the topics, records and group offsets of two Kafka clusters
     Verify(Verify),
-    /// Test whether a file system is suitable for a data directory
+    /// Test a file system, or copy or recover the state of a cluster
     Volume(VolumeCommand),
 }
 
@@ -130,6 +130,10 @@ pub(super) struct Sources {
     /// [default: sled:]
     #[arg(long, value_name = "URL")]
     store: Option<String>,
+    /// Keep the cluster's state in PostgreSQL instead of the data directory (state):
+    /// postgres://USER@HOST/DB
+    #[arg(long, value_name = "URL")]
+    state: Option<String>,
     /// Address of the HTTP admin API for health, metrics and transactions (admin.listen) [default:
     /// 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
@@ -265,6 +269,7 @@ impl Sources {
             ("--data-dir", "log.dirs", &self.data_dir),
             ("--broker-id", "node.id", &self.broker_id),
             ("--store", "store", &self.store),
+            ("--state", "state", &self.state),
             ("--admin-listen", "admin.listen", &self.admin_listen),
             (
                 "--admin-token-file",

@@ -48,7 +48,7 @@ fn main() -> ExitCode {
         Command::Fault(fault) => run_async(fault.run()),
         Command::Mirror(mirror) => run_async(mirror.run()),
         Command::Verify(verify) => run_async(verify.run()),
-        Command::Volume(volume) => output::finish(volume.run()),
+        Command::Volume(volume) => run_async(volume.run()),
     }
 }
 

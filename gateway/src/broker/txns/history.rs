@@ -223,7 +223,7 @@ impl Worker {
             };
             match first {
                 None => return,
-                Some(Command::Flush(done)) => drop(done),
+                Some(Command::Flush(_done)) => self.flush().await,
                 Some(Command::Read(slot, id, reply)) => {
                     // The read ended a batch early. The rest of that batch does not wait again.
                     due = due.saturating_sub(BATCH_INTERVAL);
@@ -287,6 +287,15 @@ impl Worker {
             }
         }
         next
+    }
+
+    /// A volume in a database buffers writes in this process, so they would be lost at its exit.
+    async fn flush(&self) {
+        if self.volume.database().is_some() {
+            for active in self.active_files.values() {
+                active.file.sync_data().await.unwrap_or_default();
+            }
+        }
     }
 
     fn is_paused(&self) -> bool {

@@ -5,11 +5,19 @@ use super::{COUNT, Key, Kind, used};
 
 pub(super) const KEYS: &[Key] = &[
     used(
+        "state",
+        Kind::Text,
+        "",
+        "`postgres://USER@HOST/DB` keeps the cluster's state in PostgreSQL instead of the data \
+         directory, so that brokers need no disk. The store must be PostgreSQL or S3.",
+    ),
+    used(
         "store.shards",
         Kind::Int { min: 1, max: 1024 },
         "1",
         "The minimum number of shards, the units in which partitions move between brokers. A \
-         cluster has at least four per live broker, and the number never shrinks.",
+         cluster has at least four per live broker, and the number never shrinks. With `state`, \
+         the default is 3.",
     ),
     used(
         "peer.listen",

@@ -23,7 +23,7 @@ pub(crate) fn show(config: &Config, addresses: &Addresses) {
             broker = config.broker_id.0,
             store = config.store.label(),
             durability = config.durability(),
-            volume = %config.data_dir.display(),
+            volume = config.volume_name(),
             kafka = addresses.kafka,
             admin = addresses.admin,
             listeners = listeners.join(","),
@@ -55,6 +55,9 @@ fn text(config: &Config, addresses: &Addresses) -> String {
         "\nfencepost {VERSION}, broker {}\n  store       {store}\n  durability  {durability}\n",
         config.broker_id.0
     );
+    if let Ok(Some(state)) = config.broker.settings.state() {
+        writeln!(text, "  state       {state}").unwrap_or_default();
+    }
     for (name, advertised) in &addresses.listeners {
         // Writing to a string cannot fail.
         let line = writeln!(text, "  {name:<11} advertised as {advertised}");

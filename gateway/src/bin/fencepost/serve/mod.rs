@@ -118,8 +118,8 @@ async fn run_gateway(config: Config, print_addresses: bool) -> ExitCode {
             tracing::info!(signal = name, "shutting down; signal again to exit immediately");
             ExitCode::SUCCESS
         }
-        () = gateway.fenced() => {
-            tracing::error!("another process with this broker ID has taken over; shutting down");
+        reason = gateway.fenced_because() => {
+            tracing::error!("{reason}; shutting down");
             ExitCode::from(EXIT_FAILURE)
         }
     };

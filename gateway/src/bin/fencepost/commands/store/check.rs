@@ -3,17 +3,17 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::sync::Arc;
 
 use clap::Args;
 use coordinator::service::cluster::{Audit, AuditError, StartError, audit};
 use serde::Serialize;
 use store_adapter::ids::ShardId;
-use store_adapter::local::ProcHost;
 use store_adapter::offline::Finding;
 use store_adapter::remote::RECOVERY_ADVICE;
 use store_adapter::runtime::Env;
+use store_adapter::volume::VolumeStatus;
 
+use super::location::host_for;
 use super::shard::Shard;
 use super::{OpenedStore, partition_files, to_failure};
 use crate::output::{Failure, Format, document};
@@ -130,7 +130,7 @@ impl Check {
 }
 
 /// The shards that a broker would leave offline: those that fail to open, and those on a server
-/// that are older or newer than the data directory.
+/// that are older or newer than the volume. After a rollback of the volume, that is all of them.
 fn unusable_shards(store: &OpenedStore) -> impl Iterator<Item = Finding> {
     let with_advice = |(shard, reason): &(ShardId, String)| {
         (
@@ -140,7 +140,12 @@ fn unusable_shards(store: &OpenedStore) -> impl Iterator<Item = Finding> {
     };
     let mismatches = store.mismatched_shards.iter().map(with_advice);
     let all = store.failed_shards.iter().cloned().chain(mismatches);
-    all.map(|(path, what)| Finding { path, what })
+    let rollback = match &store.status {
+        VolumeStatus::NeedsRecovery(message) => Some(("state".to_owned(), message.clone())),
+        _ => None,
+    };
+    all.chain(rollback)
+        .map(|(path, what)| Finding { path, what })
 }
 
 /// Finds the corrupt files that a broker would report at startup or later.
@@ -148,7 +153,7 @@ async fn audit_findings(env: &Env, store: &OpenedStore) -> Vec<Finding> {
     let Audit {
         damage: corrupt_files,
         errors,
-    } = audit(env, &store.volume, Arc::new(ProcHost)).await;
+    } = audit(env, &store.volume, host_for(&*store.volume)).await;
     let corrupt_files = corrupt_files.into_iter().map(|finding| Finding {
         path: finding.path,
         what: finding.why,

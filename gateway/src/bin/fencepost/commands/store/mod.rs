@@ -8,14 +8,15 @@ mod dump;
 mod export;
 mod holes;
 mod json;
+pub(super) mod location;
 mod partition_files;
-mod recover;
+pub(super) mod recover;
 mod scratch;
 mod shard;
 mod txn_outcomes;
 
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use store_adapter::ids::{LogId, ShardId};
 use store_adapter::local::{Host, ProcHost};
 use store_adapter::offline::{Layout, OfflineLog, StoredShard, layouts};
 use store_adapter::runtime::Env;
-use store_adapter::volume::{PosixVolume, Volume, VolumeError, block_on};
+use store_adapter::volume::{Volume, VolumeError, VolumeStatus, block_on};
 use tokio::sync::oneshot;
 
 use crate::arguments::data_dir_or_default;
@@ -35,11 +36,12 @@ use crate::signals::SignalsWithHangUp;
 use check::Check;
 use dump::Dump;
 use export::Export;
+use location::Location;
 use recover::Recover;
 use scratch::Scratch;
 use shard::Shard;
 
-/// How long an unparsable broker registration is watched for changes: two heartbeat intervals.
+/// How long an unverifiable registration is watched for changes: two heartbeat intervals.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(2);
 /// Maximum size of a broker registration, in bytes.
 const REGISTRATION_MAX: u64 = 1 << 20;
@@ -50,6 +52,9 @@ pub(crate) struct Store {
     /// Data directory [default: log.dirs from the environment, or data]
     #[arg(id = "store-dir", long = "data-dir", value_name = "DIR", global = true)]
     data_dir: Option<PathBuf>,
+    /// URL of the state, if it is in PostgreSQL instead of a data directory: postgres://...
+    #[arg(long, value_name = "URL", global = true, conflicts_with = "store-dir")]
+    state: Option<String>,
     /// URL of the store, if it is on a server: postgres://... or s3://...
     #[arg(id = "store-url", long = "store", value_name = "URL", global = true)]
     url: Option<String>,
@@ -100,6 +105,27 @@ impl LogRange {
     }
 }
 
+/// Runs a command that blocks on a thread of its own, until it completes or a signal arrives.
+pub(super) async fn run_blocking(
+    command: impl AsyncFnOnce(&Env) -> Result<String, Failure> + Send + 'static,
+) -> Result<String, Failure> {
+    let mut signals = SignalsWithHangUp::new()
+        .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
+    let (sender, outcome) = oneshot::channel();
+    let env = Env::real();
+    let runtime = Arc::clone(&env.runtime);
+    // The receiver is gone if a signal interrupted the command.
+    let work = async move { sender.send(block_on(command(&env))).unwrap_or_default() };
+    drop(runtime.spawn_io("store", Box::pin(work)));
+    tokio::select! {
+        outcome = outcome => match outcome {
+            Ok(outcome) => outcome,
+            Err(_) => Err(Failure::Rejected("internal error: the command panicked".to_owned())),
+        },
+        name = signals.next() => Err(Failure::Rejected(format!("interrupted by {name}"))),
+    }
+}
+
 impl Store {
     /// Runs the command until it completes or a signal arrives, then removes temporary copies.
     pub(crate) async fn run(self) -> Result<String, Failure> {
@@ -111,59 +137,53 @@ impl Store {
         if let Some(help) = help {
             return help;
         }
-        let mut signals = SignalsWithHangUp::new()
-            .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         let scratch = Arc::new(Scratch::default());
-        let (sender, outcome) = oneshot::channel();
         let task_scratch = Arc::clone(&scratch);
-        let env = Env::real();
-        let runtime = Arc::clone(&env.runtime);
-        let work = Box::pin(async move {
-            // The receiver is gone if a signal interrupted the command.
-            sender
-                .send(block_on(self.execute(&env, &task_scratch)))
-                .unwrap_or_default();
-        });
-        drop(runtime.spawn_io("store", work));
-        let outcome = tokio::select! {
-            outcome = outcome => match outcome {
-                Ok(outcome) => outcome,
-                Err(_) => Err(Failure::Rejected("internal error: the command panicked".to_owned())),
-            },
-            name = signals.next() => Err(Failure::Rejected(format!("interrupted by {name}"))),
-        };
+        let outcome = run_blocking(async move |env| self.execute(env, &task_scratch).await).await;
         scratch.remove();
         outcome
     }
 
     /// Opens the store and runs the subcommand. Blocks its thread.
     async fn execute(self, env: &Env, scratch: &Scratch) -> Result<String, Failure> {
-        let dir = data_dir_or_default(self.data_dir.clone());
-        let store = self.open(env, &dir, scratch);
+        let location = match &self.state {
+            Some(url) => Location::server("--state", url)?,
+            None => Location::Dir(data_dir_or_default(self.data_dir.clone())),
+        };
+        let store = self.open(env, &location, scratch);
         match (self.verb.clone(), &self.url) {
             (Verb::Check(check), _) => check.run(env, &store.await?).await,
             (Verb::Dump(dump), _) => dump.run(&store.await?).await,
             (Verb::Export(export), _) => export.run(&store.await?).await,
-            (Verb::Recover(recover), Some(url)) if !self.live => recover.run(env, &dir, url).await,
+            (Verb::Recover(recover), Some(url)) if !self.live => {
+                recover.run(env, &location, url).await
+            }
             (Verb::Recover(_), _) => Err(Failure::Usage(
                 "recover needs --store URL, and does not take --live".to_owned(),
             )),
         }
     }
 
-    async fn open(&self, env: &Env, dir: &Path, scratch: &Scratch) -> Result<OpenedStore, Failure> {
-        let volume = PosixVolume::existing(dir);
-        let volume = volume.map_err(|error| to_failure(&error))?.into_volume();
+    async fn open(
+        &self,
+        env: &Env,
+        location: &Location,
+        scratch: &Scratch,
+    ) -> Result<OpenedStore, Failure> {
+        let (volume, status) = location.read(env).await?;
+        let no_cluster = || to_failure(&format!("{location} holds no cluster"));
+        if status == VolumeStatus::Missing {
+            return Err(no_cluster());
+        }
         let shard_layouts = layouts(&volume).await.map_err(|error| to_failure(&error))?;
-        let dir = dir.display();
         if shard_layouts.is_empty() && self.url.is_none() {
             return Err(Failure::Rejected(format!(
-                "no store found in {dir}; if its records are on a server, pass --store URL"
+                "no store found in {location}; if its records are on a server, pass --store URL"
             )));
         }
         if !shard_layouts.is_empty() && self.url.is_some() {
             return Err(Failure::Rejected(format!(
-                "{dir} has a local store; omit --store"
+                "{location} has a local store; omit --store"
             )));
         }
         // With `layout=kv`, a copy of the database is read. It cannot be copied while it is
@@ -179,9 +199,10 @@ impl Store {
             ensure_stopped(&volume, (env, &ProcHost), advice).await?;
         }
         let mut store = OpenedStore::read(volume, &shard_layouts, self.live, scratch).await?;
+        store.status = status;
         if let Some(url) = &self.url {
             let cluster = shard::cluster_id(&*store.volume).await?;
-            let cluster = cluster.ok_or_else(|| to_failure(&format!("{dir} holds no cluster")))?;
+            let cluster = cluster.ok_or_else(no_cluster)?;
             let volume = Some(&store.volume).filter(|_| !self.live);
             let remote = Shard::remote(env, &cluster, url, volume).await?;
             (store.shards, store.mismatched_shards) = remote;
@@ -193,6 +214,7 @@ impl Store {
 /// A store opened for reading.
 struct OpenedStore {
     volume: Arc<dyn Volume>,
+    status: VolumeStatus,
     shards: Vec<Shard>,
     /// Shards that can't be opened, by path, with the reason.
     failed_shards: Vec<(String, String)>,
@@ -229,6 +251,7 @@ impl OpenedStore {
         }
         Ok(Self {
             volume,
+            status: VolumeStatus::Usable,
             shards,
             failed_shards,
             mismatched_shards: Vec::new(),
@@ -286,7 +309,7 @@ async fn ensure_stopped(
         Err(error) if error.is_not_found() => return Ok(()),
         names => names.map_err(|error| to_failure(&error))?,
     };
-    let mut unparsable = Vec::new();
+    let mut watched = Vec::new();
     for entry in names {
         let path = brokers_dir().join(&entry.name);
         let bytes = match volume.read(&path, REGISTRATION_MAX).await {
@@ -294,9 +317,14 @@ async fn ensure_stopped(
             bytes => bytes.map_err(|error| to_failure(&error))?,
         };
         let Ok(broker) = decode::<Registration>(&bytes) else {
-            unparsable.push((path, bytes));
+            watched.push((path, bytes));
             continue;
         };
+        // A database may be a copy of the one that the registered process uses.
+        if volume.database().is_some() && !broker.stopped {
+            watched.push((path, bytes));
+            continue;
+        }
         let is_local = broker.host == host.name() && broker.boot_id == host.boot_id();
         let is_running = if is_local {
             host.is_running(broker.pid, broker.start_time)
@@ -312,12 +340,12 @@ async fn ensure_stopped(
             )));
         }
     }
-    if unparsable.is_empty() {
+    if watched.is_empty() {
         return Ok(());
     }
     // A running broker keeps rewriting its registration.
     env.clock.sleep(HEARTBEAT_WAIT).await;
-    for (path, before) in unparsable {
+    for (path, before) in watched {
         let now = volume.read(&path, REGISTRATION_MAX).await;
         if now.is_ok_and(|now| now != before) {
             return Err(Failure::Rejected(format!(

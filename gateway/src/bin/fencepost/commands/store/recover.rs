@@ -1,31 +1,33 @@
-//! `fencepost store recover`: makes the data directory (the volume) agree with a PostgreSQL or S3
-//! store, after the directory was lost or either was restored. It scans every shard (the logs of a
+//! `fencepost store recover` and `volume recover`: make the volume agree with a PostgreSQL or S3
+//! store, after the volume was lost or either was restored. It scans every shard (the logs of a
 //! set of partitions) for topics, producers and open transactions.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 
 use clap::Args;
 use coordinator::service::cluster::{StoreContents, recover};
+use coordinator::volume::format::{AssignmentFile, Format as _, decode};
+use coordinator::volume::layout::StateFile;
 use serde::Serialize;
-use store_adapter::batch::BatchHeader;
+use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::{OwnerEpoch, ProducerId, ShardId};
-use store_adapter::local::ProcHost;
 use store_adapter::offline::{OfflineLog, layouts};
 use store_adapter::remote::forget_commit_counts;
 use store_adapter::runtime::Env;
 use store_adapter::store::{LogStore, StoreError};
-use store_adapter::volume::{MemoryVolume, Overlay, PosixVolume, Volume};
+use store_adapter::volume::{MemoryVolume, Overlay, Volume, VolumeStatus};
 
+use super::location::{Location, host_for};
 use super::shard::{Shard, cluster_id, parse_server};
 use super::{log_name, to_failure};
 use crate::output::{Failure, Format, Row, help, render};
 
 #[derive(Debug, Clone, Args)]
-pub(super) struct Recover {
-    /// ID of the store's cluster, if the data directory is empty
+#[group(skip)]
+pub(crate) struct Recover {
+    /// ID of the store's cluster, if the data directory or state is empty
     #[arg(long, value_name = "ID")]
     cluster_id: Option<String>,
     /// Make the changes, and accept any loss. Without it, they are only listed
@@ -52,16 +54,21 @@ impl Row for Change {
 }
 
 impl Recover {
-    pub(super) fn help(&self) -> Option<Result<String, Failure>> {
+    pub(crate) fn help(&self) -> Option<Result<String, Failure>> {
         (self.format == Format::Help).then(help::<Change>)
     }
 
-    pub(super) async fn run(&self, env: &Env, dir: &Path, url: &str) -> Result<String, Failure> {
-        let existing: Arc<dyn Volume> = if dir.exists() {
-            Arc::new(PosixVolume::existing(dir).map_err(|error| to_failure(&error))?)
-        } else {
-            Arc::new(MemoryVolume::new())
+    pub(crate) async fn run(
+        &self,
+        env: &Env,
+        location: &Location,
+        url: &str,
+    ) -> Result<String, Failure> {
+        let existing = match location {
+            Location::Dir(dir) if !dir.exists() => None,
+            _ => Some(location.read(env).await?).filter(|it| it.1 != VolumeStatus::Missing),
         };
+        let existing = existing.map_or(Arc::new(MemoryVolume::new()) as Arc<dyn Volume>, |it| it.0);
         let local_shards = layouts(&existing)
             .await
             .map_err(|error| to_failure(&error))?;
@@ -70,7 +77,7 @@ impl Recover {
         }
         let cluster = self.cluster(cluster_id(&*existing).await?)?;
         let run = async |volume, contents: &StoreContents| {
-            let changes = recover(env, (&volume, Arc::new(ProcHost)), &cluster, contents);
+            let changes = recover(env, (&volume, host_for(&*existing)), &cluster, contents);
             changes.await.map_err(|error| to_failure(&error))
         };
         // An overlay keeps all writes in memory, which gives a dry run.
@@ -79,29 +86,32 @@ impl Recover {
         run(overlay(), &StoreContents::default()).await?;
         let (shards, mismatches) = Shard::remote(env, &cluster, url, Some(&existing)).await?;
         let (mut contents, mut open_txns) = (StoreContents::default(), Vec::new());
+        contents.is_rollback = matches!(location, Location::Server(_));
+        // If the store matches a state that was rolled back, the coordinators know every outcome.
+        let may_lack_markers = !contents.is_rollback || !mismatches.is_empty();
         for shard in &shards {
             for log in shard.logs() {
-                open_txns.extend(scan(shard, log, &mut contents).await?);
+                open_txns.extend(scan(shard, log, may_lack_markers, &mut contents).await?);
             }
         }
         let changes = if self.execute {
+            let (volume, locked) = location.write(env, true).await?;
             // `true`: the store must already exist on the server.
             let store = parse_server(url)?.store(env.clone(), true);
             let store = store.map_err(|error| to_failure(&error))?;
+            let known = highest_shard_epoch(&*volume).await.unwrap_or(0);
             for shard in shards.iter().map(Shard::id) {
-                let epoch = fence_owner(&store, shard)
-                    .await
-                    .map_err(|error| to_failure(&error))?;
-                contents.add_shard(shard, epoch);
+                let epoch = fence_owner(&store, shard, known).await;
+                contents.add_shard(shard, epoch.map_err(|error| to_failure(&error))?);
             }
-            let volume = PosixVolume::open(dir)
-                .map_err(|error| to_failure(&error))?
-                .into_volume();
             let changes = run(volume.clone(), &contents).await?;
             // Brokers leave a shard offline if the volume's count of its commits differs from the
             // store's (INV-S7). Removing the counts accepts the store as it is.
             let forgotten = forget_commit_counts(&*volume).await;
             forgotten.map_err(|error| to_failure(&error))?;
+            if let Some(locked) = locked {
+                (locked.end_recovery().await).map_err(|error| location.failure(error))?;
+            }
             changes
         } else {
             run(overlay(), &contents).await?
@@ -117,9 +127,16 @@ impl Recover {
             what,
         });
         let rows: Vec<_> = mismatches.chain(changes).chain(open_txns).collect();
-        let mut text = render(&rows, self.format)?;
+        self.report(&rows, contents.is_rollback)
+    }
+
+    fn report(&self, rows: &[Change], is_rollback: bool) -> Result<String, Failure> {
+        let mut text = render(rows, self.format)?;
         if matches!(self.format, Format::Table | Format::Wide) {
-            text.push_str(if self.execute {
+            text.push_str(if self.execute && is_rollback {
+                "Fenced every producer and raised every epoch. Start the brokers, and restart \
+                 the clients.\n"
+            } else if self.execute {
                 "Raised every leader epoch. Start the brokers.\n"
             } else {
                 "Nothing was changed. Pass --execute to accept the store as it is.\n"
@@ -144,30 +161,39 @@ impl Recover {
     }
 }
 
+async fn highest_shard_epoch(volume: &dyn Volume) -> Option<u32> {
+    let path = StateFile::Assignment.path();
+    let bytes = volume.read(&path, AssignmentFile::LEN_MAX).await.ok()?;
+    let shards = decode::<AssignmentFile>(&bytes).ok()?.shards;
+    shards.iter().map(|shard| shard.epoch).max()
+}
+
 /// Fences the broker that last owned the shard, by opening it with a higher owner epoch, which is
-/// returned. The last epoch is unknown, so the guess doubles until the store accepts it.
-async fn fence_owner(store: &dyn LogStore, shard: ShardId) -> Result<u32, StoreError> {
+/// returned. The last epoch may be above the `known` one, so the step doubles until it suffices.
+async fn fence_owner(store: &dyn LogStore, shard: ShardId, known: u32) -> Result<u32, StoreError> {
     let mut owner = OwnerEpoch::default();
-    loop {
-        let higher = owner.assignment.checked_mul(2).ok_or(StoreError::Fenced)?;
-        owner.assignment = higher.max(2);
+    for doublings in 1..u32::BITS {
+        owner.assignment = known.saturating_add(1 << doublings);
         match store.open_shard(shard, owner).await {
             Err(StoreError::Fenced) => {}
             Err(error) => return Err(error),
             Ok(_) => return store.close_shard(shard).await.map(|()| owner.assignment),
         }
     }
+    Err(StoreError::Fenced)
 }
 
-/// Reads a whole log into `contents`, and returns its open transactions.
+/// Reads a whole log into `contents`, and returns the open transactions that the operator must end.
 async fn scan(
     shard: &Shard,
     log: &OfflineLog,
+    may_lack_markers: bool,
     contents: &mut StoreContents,
 ) -> Result<Vec<Change>, Failure> {
     let (epoch, end) = (log.epoch.map_or(0, |it| it.0), log.bounds.end);
     contents.add_log((log.id, shard.id()), &log.name, epoch, end);
     let (mut open_txns, mut next) = (BTreeMap::new(), log.bounds.start);
+    let mut last_markers = BTreeMap::new();
     while next < end {
         let read_failed = |reason: &dyn std::fmt::Display| {
             Failure::Rejected(format!(
@@ -179,6 +205,10 @@ async fn scan(
         let batches = batches.map_err(|error| read_failed(&error))?;
         for batch in &batches {
             let header = BatchHeader::read(&batch.bytes).map_err(|error| read_failed(&error))?;
+            if contents.is_rollback && header.leader_epoch == IMPORTED_EPOCH {
+                // Its producer belongs to another cluster, and the mirror ends its transaction.
+                continue;
+            }
             let (id, marker) = (header.producer_id, EndTxnMarker::read(&batch.bytes));
             // Unlike Kafka's, a marker carries the coordinator's number for the transaction.
             let txn_seq = marker.and_then(|it| it.txn_seq).unwrap_or(0);
@@ -186,6 +216,7 @@ async fn scan(
             contents.add_batch(id, header.producer_epoch, txn_seq);
             if marker.is_some() {
                 open_txns.remove(&id);
+                last_markers.insert(id, txn_seq.unwrap_or(0));
             } else if header.is_transactional() && header.records_count > 0 {
                 open_txns.entry(id).or_insert(header.base_offset);
             }
@@ -196,7 +227,13 @@ async fn scan(
         next = last.last_offset + 1;
     }
     for id in open_txns.keys() {
-        contents.add_open_transaction(*id);
+        contents.add_unmarked(*id, log.id, last_markers.get(id).copied().unwrap_or(0));
+        if may_lack_markers {
+            contents.add_open_transaction(*id);
+        }
+    }
+    if contents.is_rollback {
+        return Ok(Vec::new());
     }
     let unknown = |(id, offset): (ProducerId, i64)| Change {
         kind: "transaction",

@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use coordinator::volume::format::{ClusterFile, Format as _, decode};
-use coordinator::volume::layout::StateFile;
+use coordinator::service::cluster::read_cluster_id;
 use gateway::config::{Config, Origin, Settings, StoreKind};
 use store_adapter::ids::{LogId, ShardId};
 use store_adapter::offline::{Finding, Layout, OfflineFile, OfflineLog, StoredShard};
@@ -60,15 +59,7 @@ pub(super) fn parse_server(url: &str) -> Result<Server, Failure> {
 
 /// `None` if the volume holds no cluster.
 pub(super) async fn cluster_id(volume: &dyn Volume) -> Result<Option<String>, Failure> {
-    let bytes = match volume
-        .read(&StateFile::Cluster.path(), ClusterFile::LEN_MAX)
-        .await
-    {
-        Err(error) if error.is_not_found() => return Ok(None),
-        bytes => bytes.map_err(|error| to_failure(&error))?,
-    };
-    let cluster = decode::<ClusterFile>(&bytes).map_err(|error| to_failure(&error))?;
-    Ok(Some(cluster.cluster_id))
+    (read_cluster_id(volume).await).map_err(|error| to_failure(&error))
 }
 
 impl Shard {

@@ -1,6 +1,7 @@
-//! `fencepost volume check`: tests whether a file system gives the guarantees that brokers need
-//! from the data directory that they share (the volume).
+//! `fencepost volume`: tests, copies and recovers the volume, which holds the state that brokers
+//! share.
 
+mod copy;
 mod mount;
 mod probes;
 
@@ -9,7 +10,11 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use store_adapter::volume::PosixVolume;
 
+use self::copy::CopyState;
 use super::health::{CheckResult, State};
+use super::store::location::Location;
+use super::store::recover::Recover;
+use super::store::run_blocking;
 use crate::arguments::data_dir_or_default;
 use crate::output::{Failure, Format, help, render};
 
@@ -25,6 +30,22 @@ enum Verb {
     /// Test syncs, exclusive creation, renames and mount options in a temporary subdirectory. Safe
     /// while brokers run. Exits with code 1 if a guarantee is missing
     Check(Check),
+    /// Copy a stopped cluster's state from a directory into PostgreSQL or back, and check the copy.
+    /// Its records must be in PostgreSQL or S3
+    Copy(CopyState),
+    /// Make a state in PostgreSQL usable after a restore or a failover that lost writes: abort open
+    /// transactions, fence all producers and raise all epochs. Stop all brokers first. Reads every
+    /// record
+    Recover {
+        /// URL of the state: postgres://...
+        #[arg(long, value_name = "URL")]
+        state: String,
+        /// URL of the store: postgres://... or s3://...
+        #[arg(long, value_name = "URL")]
+        store: String,
+        #[command(flatten)]
+        recover: Recover,
+    },
 }
 
 #[derive(Debug, Clone, Args)]
@@ -42,8 +63,25 @@ struct Check {
 
 impl VolumeCommand {
     /// Runs the command.
-    pub(crate) fn run(self) -> Result<String, Failure> {
-        let Verb::Check(check) = self.verb;
+    pub(crate) async fn run(self) -> Result<String, Failure> {
+        match self.verb {
+            Verb::Check(check) => run_blocking(async |_| Self::check(check)).await,
+            Verb::Copy(copy) => run_blocking(async move |env| copy.run(env).await).await,
+            Verb::Recover {
+                state,
+                store,
+                recover,
+            } => {
+                if let Some(help) = recover.help() {
+                    return help;
+                }
+                let state = Location::server("--state", &state)?;
+                run_blocking(async move |env| recover.run(env, &state, &store).await).await
+            }
+        }
+    }
+
+    fn check(check: Check) -> Result<String, Failure> {
         if check.format == Format::Help {
             return help::<CheckResult>();
         }
