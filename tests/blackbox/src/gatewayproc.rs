@@ -40,6 +40,9 @@ pub struct GatewayOptions {
     pub binary: Option<PathBuf>,
     /// Keeps the records, in a store that belongs to the data directory.
     pub server: Option<Arc<Server>>,
+    /// Keeps the volume, in a schema that belongs to the data directory. The broker then does not
+    /// create that directory.
+    pub state: Option<Arc<Server>>,
     /// The network namespace in which it runs. Its admin port then requires [`TOKEN`].
     pub host: Option<Host>,
     /// The data directory on a mount of its own. The given directory then only names the log.
@@ -155,10 +158,12 @@ impl Gateway {
         let mut stdin = tempfile::tempfile()?;
         stdin.write_all(input.as_bytes())?;
         stdin.rewind()?;
+        let data_dir = self.options.mount.as_ref().unwrap_or(&self.data_dir);
+        let existing = data_dir.ancestors().find(|dir| dir.exists());
         let output = Command::new(binary()?)
             .args(arguments.split_whitespace())
             .args(["-b", &self.address(), "--timeout", "60000"])
-            .current_dir(self.options.mount.as_ref().unwrap_or(&self.data_dir))
+            .current_dir(existing.unwrap_or(data_dir))
             .stdin(stdin)
             .output()?;
         ensure!(output.status.success(), "{arguments}: {output:?}");
@@ -295,9 +300,11 @@ fn launch(
         let setting = setting.replace("{listeners}", &format!("PLAINTEXT://{listen}"));
         command.args(["--override", &setting]);
     }
-    if let Some(server) = &options.server {
-        command.args(["--store", &server.url(&Server::name_for(data_dir))]);
-        command.envs(credentials());
+    for (flag, server) in [("--store", &options.server), ("--state", &options.state)] {
+        if let Some(server) = server {
+            command.args([flag, &server.url(&Server::name_for(data_dir))]);
+            command.envs(credentials());
+        }
     }
     command
         .args(&options.args)

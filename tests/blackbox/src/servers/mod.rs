@@ -47,13 +47,22 @@ pub struct Server {
 
 /// The server that concurrent tests share, if `FENCEPOST_WIRE_STORE` is `postgres:` or `s3:`.
 pub fn from_env() -> Option<Arc<Server>> {
-    static SHARED: Mutex<Weak<Server>> = Mutex::new(Weak::new());
-    let product = match std::env::var("FENCEPOST_WIRE_STORE").ok()?.as_str() {
+    shared("FENCEPOST_WIRE_STORE")
+}
+
+/// The same for the volume, if `FENCEPOST_WIRE_STATE` is `postgres:`.
+pub fn state_from_env() -> Option<Arc<Server>> {
+    shared("FENCEPOST_WIRE_STATE")
+}
+
+fn shared(variable: &str) -> Option<Arc<Server>> {
+    static SHARED: [Mutex<Weak<Server>>; 2] = [const { Mutex::new(Weak::new()) }; 2];
+    let product = match std::env::var(variable).ok()?.as_str() {
         "postgres:" => Product::Postgres,
         "s3:" => Product::Minio,
         _ => return None,
     };
-    let mut shared = SHARED.lock();
+    let mut shared = SHARED[product as usize].lock();
     let server = shared
         .upgrade()
         .unwrap_or_else(|| Server::start(product).unwrap());

@@ -126,6 +126,7 @@ impl Target {
                 overrides: std::iter::once(version).chain(settings).collect(),
                 args: store_arguments(),
                 server: blackbox::servers::from_env(),
+                state: blackbox::servers::state_from_env(),
                 ..GatewayOptions::default()
             };
             let gateway = Gateway::start(&dir.path().join("data"), &options).unwrap();

@@ -5,7 +5,8 @@
 //! instead, which validates the expectations. `differences.rs` lists every deliberate difference
 //! with its reason. Tests of Fencepost's own durability are skipped on Kafka.
 //! `FENCEPOST_WIRE_STORE` sets the brokers' `--store`; `scripts/test.sh` uses it to repeat
-//! store-dependent tests on other stores.
+//! store-dependent tests on other stores. With a store on a server,
+//! `FENCEPOST_WIRE_STATE=postgres:` adds `--state`.
 
 mod admin_tools;
 mod apis;

@@ -36,6 +36,7 @@ fn options(_: usize) -> GatewayOptions {
     GatewayOptions {
         overrides: settings.map(str::to_owned).into(),
         server: blackbox::servers::from_env(),
+        state: blackbox::servers::state_from_env(),
         ..GatewayOptions::default()
     }
 }

@@ -38,6 +38,7 @@ impl Node {
         ];
         let options = GatewayOptions {
             overrides: settings.map(str::to_owned).into(),
+            state: server.as_ref().and(blackbox::servers::state_from_env()),
             server,
             ..GatewayOptions::default()
         };
