@@ -6,7 +6,7 @@
 )]
 
 use std::io::Read as _;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, UdpSocket};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, ExitStatus};
 use std::time::Duration;
@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::net::TcpSocket;
 
 use crate::wallclock::{now, poll_until};
 
@@ -67,7 +68,11 @@ pub fn free_port() -> Result<Port> {
 pub fn free_ports(count: u16) -> Result<Vec<Port>> {
     let take = |number| {
         let held = UdpSocket::bind((Ipv4Addr::LOCALHOST, number)).ok()?;
-        TcpListener::bind((Ipv4Addr::LOCALHOST, number)).ok()?;
+        // The probe must not listen. A child that another thread is spawning keeps a copy of it
+        // until its exec, and a listening copy would fail the broker's bind.
+        let probe = TcpSocket::new_v4().ok()?;
+        probe.set_reuseaddr(true).ok()?;
+        probe.bind((Ipv4Addr::LOCALHOST, number).into()).ok()?;
         Some(Port {
             number,
             _held: held,
