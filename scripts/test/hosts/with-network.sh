@@ -12,6 +12,8 @@ export PATH=$PATH:/usr/sbin:/sbin
 connect_hosts() {
     # This keeps the names of the namespaces private.
     mount -t tmpfs tmpfs /run
+    # With --ipc, this releases the shared memory that a killed PostgreSQL leaves behind.
+    mount -t tmpfs tmpfs /dev/shm
     ip netns attach hub $$
     ip link set lo up
     ip link add name switch up type bridge
@@ -26,5 +28,5 @@ connect_hosts() {
     done
 }
 
-exec unshare --net --mount \
+exec unshare --net --mount --ipc \
     bash -euc "$(declare -f connect_hosts); connect_hosts; exec \"\$@\"" "$0" "$@"

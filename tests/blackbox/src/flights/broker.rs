@@ -89,15 +89,26 @@ impl Broker {
         settings: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
         let start_server = |product| match hosts {
-            Some(Hosts::Network) => Server::start_at(product, network::HUB.ip),
+            Some(Hosts::Network | Hosts::Stateless(_)) => {
+                Server::start_at(product, network::HUB.ip)
+            }
             _ => Server::start(product),
         };
         let server = store.map(start_server).transpose()?;
+        let state = match (hosts, store) {
+            (Some(Hosts::Stateless(_)), Some(Product::Postgres)) => server.clone(),
+            (Some(Hosts::Stateless(_)), _) => Some(start_server(Product::Postgres)?),
+            _ => None,
+        };
+        if let Some(state) = &state {
+            state.start_partner()?;
+        }
         let mut overrides = vec![format!("num.partitions={PARTITIONS}")];
         overrides.extend(settings.iter().map(|(key, value)| format!("{key}={value}")));
         let options = GatewayOptions {
             overrides,
             server: server.clone(),
+            state,
             binary,
             ..GatewayOptions::default()
         };

@@ -2,6 +2,7 @@
 
 pub mod network;
 pub mod nfs;
+pub mod stateless;
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -24,6 +25,8 @@ pub enum Hosts {
     Nfs(&'static str),
     /// Each in its own network namespace.
     Network,
+    /// The same with `--state` and no shared directory, under these faults.
+    Stateless(&'static [stateless::Fault]),
 }
 
 impl Hosts {
@@ -44,7 +47,7 @@ impl Hosts {
                 return Ok(());
             }
             Self::Nfs(options) => ("with-nfs.sh", Some(("NFS_OPTIONS", options))),
-            Self::Network => ("with-network.sh", None),
+            Self::Network | Self::Stateless(_) => ("with-network.sh", None),
         };
         let thread = std::thread::current();
         let name = thread.name().context("not the thread of a test")?;
@@ -84,14 +87,16 @@ impl Hosts {
         match self {
             Self::Nfs(_) => nfs::place(id, options),
             Self::Network => options.host = Some(network::Host::of_broker(id)),
+            Self::Stateless(_) => stateless::place(id, options),
         }
     }
 
-    /// The number of different faults.
+    /// The number of faults.
     pub fn faults(self) -> usize {
         match self {
             Self::Nfs(_) => nfs::FAULTS.len(),
             Self::Network => network::PARTITIONS.len(),
+            Self::Stateless(faults) => faults.len(),
         }
     }
 
@@ -101,7 +106,12 @@ impl Hosts {
         let id = (cluster.controller()? + number % 2) % 3;
         match self {
             Self::Nfs(_) => nfs::FAULTS[number].inject(id, cluster),
-            Self::Network => network::PARTITIONS[number].inject(id, cluster),
+            Self::Network => {
+                let store = cluster.brokers[id].options().server.clone();
+                let store = store.context("the store has no server")?;
+                network::PARTITIONS[number].inject(id, &store, cluster)
+            }
+            Self::Stateless(faults) => faults[number].inject(id, cluster),
         }
     }
 }

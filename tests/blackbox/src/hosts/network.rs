@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::cluster::Cluster;
 use crate::gatewayproc::Gateway;
 use crate::process::output;
+use crate::servers::Server;
 use crate::wallclock::{now, pause, poll_until};
 
 /// Twice `broker.session.timeout.ms`, and longer than the session of a group member.
@@ -69,27 +70,41 @@ pub(super) const PARTITIONS: [Partition; 5] = [
     Partition::StoreBothWays,
 ];
 
-/// The traffic that one broker loses. It always reaches the volume and the Kafka clients.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Partition {
+/// The traffic that one broker loses. It always reaches its data directory and the Kafka clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Partition {
     /// The other brokers cannot call it, but it can call them.
     PeersOneWay,
+    /// All packets to and from the other brokers.
     PeersBothWays,
+    /// Its packets to the store.
     StoreRequests,
     /// The store still executes the requests that arrive.
     StoreResponses,
+    /// All packets to and from the store.
     StoreBothWays,
 }
 
 impl Partition {
-    /// The partition lasts at least until the affected brokers report it.
-    pub(super) fn inject(self, id: usize, cluster: &mut Cluster) -> Result<()> {
-        let filters = self.filters(id, cluster)?;
+    /// The partition lasts at least until the affected brokers report it. A broker that loses its
+    /// state must also lose its work to the others, and is left marked as down.
+    pub(super) fn inject(self, id: usize, store: &Server, cluster: &mut Cluster) -> Result<()> {
+        let state = cluster.brokers[id].options().state.as_ref();
+        let loses_state = state.is_some_and(|state| state.port() == store.port())
+            && !matches!(self, Self::PeersOneWay | Self::PeersBothWays);
+        let filters = self.filters(id, store, cluster)?;
         for (host, filter) in &filters {
             host.drop_packets(filter)?;
         }
         let start = now();
-        for (witness, symptom) in self.symptoms(id) {
+        let symptoms = if loses_state {
+            cluster.mark_down(id);
+            cluster.await_takeover()?;
+            vec![(id, "[-]".to_owned())]
+        } else {
+            self.symptoms(id)
+        };
+        for (witness, symptom) in symptoms {
             await_symptom(&cluster.brokers[witness], &symptom)
                 .with_context(|| format!("{self:?} of broker {id}, at broker {witness}"))?;
         }
@@ -105,12 +120,12 @@ impl Partition {
     }
 
     /// The packets that each host drops, in nftables syntax.
-    fn filters(self, id: usize, cluster: &mut Cluster) -> Result<Vec<(Host, String)>> {
+    fn filters(self, id: usize, store: &Server, cluster: &Cluster) -> Result<Vec<(Host, String)>> {
         let [own, second, third] = [0, 1, 2].map(|n| Host::of_broker((id + n) % 3));
         let peer = cluster.status()?["members"][id]["peer"].take();
         let peer: SocketAddr = serde_json::from_value(peer)?;
-        let store = cluster.brokers[id].options().server.as_ref();
-        let store = store.context("the store has no server")?.port();
+        let ports: Vec<String> = store.ports().map(|port| port.to_string()).collect();
+        let store = format!("{{ {} }}", ports.join(", "));
         let requests = (HUB, format!("ip saddr {} tcp dport {store}", own.ip));
         let responses = (own, format!("ip saddr {} tcp sport {store}", HUB.ip));
         let from_peers = format!("ip saddr {{ {}, {} }}", second.ip, third.ip);

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -43,6 +43,8 @@ pub struct Server {
     ip: Ipv4Addr,
     port: Port,
     dir: TempDir,
+    /// The other server of a synchronous pair. Either may be the primary.
+    partner: OnceLock<Arc<Self>>,
 }
 
 /// The server that concurrent tests share, if `FENCEPOST_WIRE_STORE` is `postgres:` or `s3:`.
@@ -87,6 +89,7 @@ impl Server {
             ip,
             port: free_port()?,
             dir: tempfile::tempdir()?,
+            partner: OnceLock::new(),
         })
     }
 
@@ -111,6 +114,11 @@ impl Server {
         self.port.number()
     }
 
+    /// Its port and its partner's.
+    pub(crate) fn ports(&self) -> impl Iterator<Item = u16> {
+        std::iter::once(self.port()).chain(self.partner.get().map(|it| it.port()))
+    }
+
     /// A file or directory of the server.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
@@ -131,7 +139,9 @@ impl Server {
         let ip = self.ip;
         match self.product {
             Product::Postgres => {
-                format!("postgres://{USER}@{ip}:{port}/postgres?schema={name}")
+                let partner = self.partner.get().map(|it| format!(",{ip}:{}", it.port()));
+                let partner = partner.unwrap_or_default();
+                format!("postgres://{USER}@{ip}:{port}{partner}/postgres?schema={name}")
             }
             Product::Minio => {
                 format!("s3://{BUCKET}/{name}?endpoint=http://{ip}:{port}&interval_ms=2")

@@ -43,7 +43,7 @@ impl Server {
             format!("-D data -U {USER} -A scram-sha-256 --pwfile password -E UTF8 --no-locale -N");
         output(self.unprivileged(program("initdb"))?.args(init.split(' ')))?;
         if !self.ip.is_loopback() {
-            let rule = "host all all samenet scram-sha-256\n";
+            let rule = "host all,replication all samenet scram-sha-256\n";
             std::fs::write(self.path("data/pg_hba.conf"), rule)?;
         }
         let certify = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 \
@@ -59,12 +59,55 @@ impl Server {
     /// Starts a standby that streams from this server. `SELECT pg_promote()` makes it a primary.
     pub fn start_standby(&self) -> Result<Arc<Self>> {
         let standby = Self::new(Product::Postgres, self.ip)?;
+        self.replicate_to(&standby)?;
+        Ok(Arc::new(standby))
+    }
+
+    fn replicate_to(&self, standby: &Self) -> Result<()> {
         let (ip, port) = (self.ip, self.port());
         let copy = format!("-D data -R -N -c fast -h {ip} -p {port} -U {USER}");
         let mut command = standby.unprivileged(program("pg_basebackup"))?;
         output(command.args(copy.split(' ')).env("PGPASSWORD", PASSWORD))?;
-        standby.restart()?;
-        Ok(Arc::new(standby))
+        standby.restart()
+    }
+
+    /// Starts a synchronous standby, which this server's URLs then list too.
+    pub(crate) fn start_partner(&self) -> Result<()> {
+        // The standby copies this setting, so no commit ever depends on one server alone.
+        self.set("synchronous_standby_names", "*")?;
+        let is_first = self.partner.set(self.start_standby()?).is_ok();
+        ensure!(is_first, "the server already has a partner");
+        self.await_synchronous_standby()
+    }
+
+    /// Kills the primary of the pair and promotes the standby. The former primary loses its files,
+    /// and returns as the standby.
+    pub(crate) fn fail_over(&self) -> Result<()> {
+        let partner: &Self = self.partner.get().context("the server has no partner")?;
+        let (primary, standby) = match self.sql("SELECT pg_is_in_recovery()")?.as_str() {
+            "f" => (self, partner),
+            _ => (partner, self),
+        };
+        primary.await_synchronous_standby()?;
+        primary.kill()?;
+        std::fs::remove_dir_all(primary.path("data"))?;
+        ensure!(
+            standby.sql("SELECT pg_promote()")? == "t",
+            "the promotion timed out"
+        );
+        standby.replicate_to(primary)?;
+        standby.await_synchronous_standby()
+    }
+
+    fn await_synchronous_standby(&self) -> Result<()> {
+        let states = || self.sql("SELECT sync_state FROM pg_stat_replication");
+        let has_one = || states().is_ok_and(|it| it == "sync");
+        ensure!(
+            poll_until(Duration::from_mins(1), Duration::from_millis(100), has_one),
+            "no synchronous standby: {:?}",
+            states()
+        );
+        Ok(())
     }
 
     /// Changes a setting of the running server. Its sessions follow shortly afterwards.

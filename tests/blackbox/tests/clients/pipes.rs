@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use blackbox::flights::broker::Kind;
-use blackbox::hosts::Hosts;
+use blackbox::hosts::{Hosts, stateless};
 use blackbox::pipes::Client;
 use blackbox::pipes::scenario::{Scenario, run};
 use blackbox::servers::Product;
@@ -214,14 +214,18 @@ fn on_hosts(hosts: Hosts, store: Option<Product>) -> anyhow::Result<()> {
     let (clients, records_a_second) = match hosts {
         // The guest has one slow CPU.
         Hosts::Nfs(_) => (&THREE[..1], 40),
-        Hosts::Network => (&THREE[..2], 200),
+        Hosts::Network | Hosts::Stateless(_) => (&THREE[..2], 200),
     };
     let scenario = Scenario {
         records: usize::from(seconds) * records_a_second,
         store,
-        hosts: Some(hosts),
         ..outages(clients, 2, seconds)?
     };
+    run_on_hosts(hosts, scenario)
+}
+
+fn run_on_hosts(hosts: Hosts, mut scenario: Scenario) -> anyhow::Result<()> {
+    scenario.hosts = Some(hosts);
     hosts.enter(|dir| {
         let report = run(Kind::Cluster, scenario, dir)?;
         println!("{report:?}");
@@ -253,4 +257,45 @@ fn network_partitions_on_postgres() -> anyhow::Result<()> {
 #[ignore = "stage hosts: needs root, clients and MinIO"]
 fn network_partitions_on_s3() -> anyhow::Result<()> {
     on_hosts(Hosts::Network, Some(Product::Minio))
+}
+
+/// Every fault twice. To repeat a part of the run, set `FENCEPOST_PIPES_FIRST_OUTAGE` and the
+/// number of outages in `FENCEPOST_PIPES_KILLS`.
+fn stateless_for_ten_minutes(store: Product) -> anyhow::Result<()> {
+    let all = 2 * stateless::FAULTS.len();
+    let first = env_number("FENCEPOST_PIPES_FIRST_OUTAGE", 0)?.try_into()?;
+    let count = env_number("FENCEPOST_PIPES_KILLS", all as u64)?.try_into()?;
+    let faults = stateless::FAULTS.into_iter().cycle();
+    let faults: Vec<_> = faults.skip(first).take(count).collect();
+    let scenario = Scenario {
+        broker_kills: count,
+        store: Some(store),
+        ..outages(&THREE[..2], 2, (600 * count / all).try_into()?)?
+    };
+    run_on_hosts(Hosts::Stateless(faults.leak()), scenario)
+}
+
+#[test]
+#[ignore = "stage hosts: needs root, and takes ten minutes"]
+fn stateless_on_postgres_for_ten_minutes() -> anyhow::Result<()> {
+    stateless_for_ten_minutes(Product::Postgres)
+}
+
+#[test]
+#[ignore = "stage hosts: needs root, and takes ten minutes"]
+fn stateless_on_s3_for_ten_minutes() -> anyhow::Result<()> {
+    stateless_for_ten_minutes(Product::Minio)
+}
+
+#[test]
+#[ignore = "stage stateless: needs root, clients and PostgreSQL"]
+fn stateless_through_a_kill_a_partition_a_pause_and_a_failover() -> anyhow::Result<()> {
+    let faults = &stateless::FAULTS[..4];
+    let scenario = Scenario {
+        broker_kills: faults.len(),
+        client_kills: 0,
+        store: Some(Product::Postgres),
+        ..outages(&THREE[..2], 2, 30)?
+    };
+    run_on_hosts(Hosts::Stateless(faults), scenario)
 }
