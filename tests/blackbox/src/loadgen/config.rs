@@ -131,6 +131,9 @@ pub struct Args {
     /// Transact: backoff after a retriable error, in ms.
     #[arg(long, default_value_t = 5)]
     pub retry_ms: u64,
+    /// Transact: each id connects to its own leader and coordinator, and retries through outages.
+    #[arg(long, conflicts_with_all = ["connections", "transaction_version", "wait"])]
+    pub follow: bool,
     /// Print a line when everything is prepared, and begin at the next line of standard input.
     #[arg(long)]
     pub wait: bool,
@@ -217,6 +220,9 @@ impl Args {
         }
         if self.mode != Mode::Transact && self.rate.is_some() {
             bail!("--rate is for transact");
+        }
+        if self.mode != Mode::Transact && self.follow {
+            bail!("--follow is for transact");
         }
         if self.wait && (self.rate.is_some() || self.rate_mb.is_some()) {
             bail!("--wait goes with full speed: what is due does not wait");

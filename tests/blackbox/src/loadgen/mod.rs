@@ -12,10 +12,13 @@
 //! At a fixed rate, latency is measured from when the request was *due*, so it includes the time
 //! spent waiting for a stalled broker. Any error code, gap in fetched offsets or lost connection
 //! fails the run: there is no partial result.
+//!
+//! All this needs one broker to serve the whole load. `transact --follow` works on a cluster.
 
 mod config;
 mod engine;
 mod fetch;
+mod follow;
 mod produce;
 mod report;
 mod response;
@@ -25,5 +28,6 @@ mod transact;
 mod wire;
 
 pub use config::{Args, Mode, StartAt};
+pub use follow::{Router, TxnProducer};
 pub use report::{Latency, Report};
 pub use run::run;

@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::MetadataResponse;
 
 use super::config::{Args, Mode, StartAt};
 use super::engine::{Limits, Peer, drive};
 use super::fetch::{Fetcher, Position};
+use super::follow;
 use super::produce::{Producer, Schedule};
 use super::report::{Report, Tally};
 use super::template::{Payload, Template};
@@ -39,6 +41,13 @@ pub fn run(args: &Args) -> Result<Report> {
             let mut peers = producers(args, &leader, &identities)?;
             measure(args, &mut peers)
         }
+        Mode::Transact if args.follow => runtime.block_on(async {
+            ensure_topic(args).await?;
+            let cpu_before = cpu_seconds();
+            let mut report = follow::transact(args, &ids(args), &records(args)).await?;
+            report.client_cpu_seconds = cpu_seconds() - cpu_before;
+            Ok(report)
+        }),
         Mode::Transact => {
             let prepared = runtime.block_on(prepare_transact(args))?;
             let mut peers = transactors(args, prepared)?;
@@ -98,6 +107,11 @@ async fn prepare_produce(args: &Args) -> Result<(String, Vec<Option<(i64, i16)>>
 
 /// A connection, and the address of the topic's leader.
 async fn prepare_topic(args: &Args) -> Result<(RawClient, String)> {
+    let (client, metadata) = ensure_topic(args).await?;
+    Ok((client, ops::sole_leader(&metadata)?))
+}
+
+async fn ensure_topic(args: &Args) -> Result<(RawClient, MetadataResponse)> {
     let mut client = RawClient::connect(&args.bootstrap).await?;
     let found = ops::metadata(&mut client, &args.topic).await?;
     let code = found.topics.first().map_or(0, |topic| topic.error_code);
@@ -107,32 +121,39 @@ async fn prepare_topic(args: &Args) -> Result<(RawClient, String)> {
     } else {
         ops::await_topic(&mut client, &args.topic, args.partitions).await?
     };
-    Ok((client, ops::sole_leader(&metadata)?))
+    Ok((client, metadata))
 }
 
 /// Returns the leader's address and the transactional IDs with their sessions. The leader is
 /// assumed to be the coordinator of every ID.
 async fn prepare_transact(args: &Args) -> Result<(String, Vec<(String, txn::Session)>)> {
     let (mut client, leader) = prepare_topic(args).await?;
-    let numbers = (0..args.ids).map(|index| index * args.id_step);
-    let ids: Vec<String> = numbers
-        .map(|number| format!("{}-{number}", args.id_prefix))
-        .collect();
+    let ids = ids(args);
     txn::await_coordinator(&mut client, &args.id_prefix).await?;
     let sessions = txn::init_producer_ids(&mut client, &ids, TRANSACTION_TIMEOUT_MS).await?;
     Ok((leader, ids.into_iter().zip(sessions).collect()))
 }
 
-fn transactors(
-    args: &Args,
-    (leader, ids): (String, Vec<(String, txn::Session)>),
-) -> Result<Vec<Transactor>> {
+fn ids(args: &Args) -> Vec<String> {
+    let name = |index| format!("{}-{}", args.id_prefix, index * args.id_step);
+    (0..args.ids).map(name).collect()
+}
+
+/// The records of one transaction.
+fn records(args: &Args) -> Vec<Record> {
     let mut random = fastrand::Rng::with_seed(0x5EED);
     let records = (0..args.transaction_records).map(|_| {
         let mut value = vec![0; args.record_bytes];
         random.fill(&mut value);
         Record::value(value)
     });
+    records.collect()
+}
+
+fn transactors(
+    args: &Args,
+    (leader, ids): (String, Vec<(String, txn::Session)>),
+) -> Result<Vec<Transactor>> {
     let plan = Arc::new(Plan {
         topic: args.topic.clone(),
         dialect: if args.transaction_version == 1 {
@@ -140,7 +161,7 @@ fn transactors(
         } else {
             Dialect::V2
         },
-        records: records.collect(),
+        records: records(args),
         retry: Duration::from_millis(args.retry_ms),
     });
     let count = ids.len();
