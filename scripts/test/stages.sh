@@ -319,6 +319,14 @@ stage_containers() {
     run_marked containers 2
 }
 
+# The Helm chart on a real control plane, with its pods in Podman.
+stage_kubernetes() {
+    can_run_containers kubernetes || return 0
+    scripts/test/hosts/setup-containers.sh kubernetes
+    use_release_broker
+    run_marked kubernetes 2
+}
+
 # Three brokers on three kernel NFS clients, in a User-Mode Linux guest.
 stage_nfs() {
     can_mount || { skip_marked nfs "needs root to create namespaces"; return; }

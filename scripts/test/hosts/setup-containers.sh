@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Usage: setup-containers.sh [all]
+# Usage: setup-containers.sh [all | kubernetes]
 #
 # Installs what with-podman.sh needs: Podman, Docker's client, Compose and the Dockerfile's base
 # images. `all` adds the Compose file's third-party images and the Testcontainers modules.
+# `kubernetes` adds the PostgreSQL image, Helm, kubectl and a control plane.
 #
 # The images are stand-ins made from Debian's, conda-forge's and Maven's packages, so no image
 # registry is needed. PULL_IMAGES=1 pulls the real ones instead. Needs root, on x86_64.
@@ -29,14 +30,19 @@ once() {
     install -D -m 644 /dev/stdin "$stamp" <<<"$want"
 }
 
-# conda_program PROGRAM PACKAGE SHA256
-conda_program() (
+# conda_programs FILE SHA256 PROGRAM...
+conda_programs() (
     cd "$(mktemp -dp "$scratch")"
-    curl -fsSLO "https://conda.anaconda.org/conda-forge/linux-64/$2.conda"
-    sha256sum --check --quiet <<<"$3  $2.conda"
-    python3 -m zipfile -e "$2.conda" .
-    tar --zstd -xf "pkg-$2.tar.zst"
-    install -D "bin/$1" "$cache/bin/$1"
+    curl -fsSLO "https://conda.anaconda.org/conda-forge/linux-64/$1"
+    sha256sum --check --quiet <<<"$2  $1"
+    if [[ $1 == *.conda ]]; then
+        python3 -m zipfile -e "$1" .
+        tar --zstd -xf pkg-*.tar.zst
+    else
+        python3 -m tarfile -e "$1" .
+    fi
+    cd bin
+    install -D -t "$cache/bin" "${@:3}"
 )
 
 # Podman on the cache's images. Its mounts end with the command.
@@ -123,12 +129,25 @@ module_node() {
 
 scripts/setup-clients.sh debian podman crun netavark aardvark-dns catatonit iptables iproute2 \
     mmdebstrap binutils ca-certificates curl openssl python3 zstd
-once docker conda_program docker docker-cli-29.5.2-h280c20c_0 \
-    6b952a650bc9e75b03146765cad68dae96c2adc05b29485ce677bdf430826c86
-once compose conda_program docker-compose docker-compose-5.5.1-hfc2019e_0 \
-    3e0d851dd1a79de75ae7b07d4821179dac2724d870a76b207a6832670bec1bc0
+once docker conda_programs docker-cli-29.5.2-h280c20c_0.conda \
+    6b952a650bc9e75b03146765cad68dae96c2adc05b29485ce677bdf430826c86 docker
+once compose conda_programs docker-compose-5.5.1-hfc2019e_0.conda \
+    3e0d851dd1a79de75ae7b07d4821179dac2724d870a76b207a6832670bec1bc0 docker-compose
 image docker.io/library/debian:bookworm-slim
 image docker.io/library/rust:1.95-bookworm
+if [[ ${1:-} == kubernetes ]]; then
+    scripts/setup-clients.sh debian jq
+    image docker.io/library/postgres:15
+    once helm conda_programs kubernetes-helm-4.2.0-h519d9b9_0.conda \
+        3ffe57d53a8e727ac8c896efad0c2cd334bda2aa9d79332a0b63beccbbff693b helm
+    once kubectl conda_programs kubernetes-client-1.34.3-h6950dcc_0.conda \
+        1d64241b9bc5bd6513094543b98e19ce80918b9df392cee6e001aebaafadcc8e kubectl
+    once control-plane conda_programs kubernetes-server-1.34.3-h6950dcc_0.conda \
+        631a0431adb3dde7c9599b4dc0f8b8b2c53d2c7bb3b1dc558f66adef0024c907 \
+        kube-apiserver kube-controller-manager
+    once etcd conda_programs etcd-3.4.16-ha8f183a_0.tar.bz2 \
+        0ecaf7feef2caa0eb0d9f7fb5054c40a54d269167020ec870f8697617361e8a4 etcd
+fi
 [[ ${1:-} == all ]] || exit 0
 
 scripts/setup-clients.sh packages toolchains java servers

@@ -1,8 +1,9 @@
-//! The images and the Compose file in a container engine. Each test has its own engine.
+//! The images, the Compose file and the Helm chart. Each test has its own container engine.
 
 mod compose;
 mod engine;
 mod image;
+mod kubernetes;
 mod testcontainers;
 
 use blackbox::manual;
