@@ -88,7 +88,7 @@ services:
     stop_grace_period: 30s
   postgres:
     image: postgres:15
-    profiles: [postgres]
+    profiles: [postgres, stateless]
     environment:
       POSTGRES_USER: fencepost
       POSTGRES_PASSWORD: *password
@@ -128,6 +128,53 @@ services:
       start_period: 60s
     volumes:
       - minio:/data
+
+  # Three brokers that keep everything in PostgreSQL: see docs/cluster.md.
+  stateless-0:
+    <<: &stateless
+      build: .
+      profiles: [stateless]
+      command: [serve,
+        --state, &database "postgres://fencepost@postgres/fencepost?schema=stateless",
+        --store, *database, --admin-listen, "0.0.0.0:9644",
+        --admin-token-file, /tmp/admin-token, --generate-admin-token]
+      depends_on:
+        postgres: {condition: service_healthy}
+      read_only: true
+      # The second one replaces the anonymous volume that the image would get.
+      tmpfs: [/tmp, /var/lib/fencepost]
+      stop_grace_period: 30s
+    hostname: stateless-0
+    environment:
+      <<: &stateless-environment
+        PGPASSWORD: *password
+        KAFKA_LISTENERS: PLAINTEXT://0.0.0.0:9092,INSIDE://0.0.0.0:19092
+        KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,INSIDE:PLAINTEXT
+      KAFKA_NODE_ID: "0"
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://localhost:9192,INSIDE://stateless-0:19092
+    ports:
+      - "127.0.0.1:9192:9092"
+      - "127.0.0.1:9744:9644"
+  stateless-1:
+    <<: *stateless
+    hostname: stateless-1
+    environment:
+      <<: *stateless-environment
+      KAFKA_NODE_ID: "1"
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://localhost:9193,INSIDE://stateless-1:19092
+    ports:
+      - "127.0.0.1:9193:9092"
+      - "127.0.0.1:9745:9644"
+  stateless-2:
+    <<: *stateless
+    hostname: stateless-2
+    environment:
+      <<: *stateless-environment
+      KAFKA_NODE_ID: "2"
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://localhost:9194,INSIDE://stateless-2:19092
+    ports:
+      - "127.0.0.1:9194:9092"
+      - "127.0.0.1:9746:9644"
 
   # A source to migrate from: see docs/migration.md.
   kafka:

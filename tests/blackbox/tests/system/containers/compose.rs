@@ -61,6 +61,36 @@ fn the_cluster_serves_on_every_broker_and_survives_kills() {
     assert_eq!(engine.transact(9095), 4);
 }
 
+#[test]
+#[ignore = "stage containers: needs root and Podman"]
+fn the_stateless_brokers_need_only_the_database() {
+    let (engine, page) = (Engine::start(), "docs/containers.md");
+    let up = quoted(
+        page,
+        "docker compose up stateless-0 stateless-1 stateless-2",
+    );
+    engine.serve(up, 4);
+    assert_eq!(
+        [9192, 9193, 9194].map(|port| engine.transact(port)),
+        [1, 2, 3]
+    );
+    assert_eq!(engine.run("docker volume ls --quiet"), "project_postgres\n");
+    let token = quoted(page, "docker compose exec stateless-0 cat /tmp/admin-token");
+    let members = engine.run(&format!(
+        r#"curl -H "Authorization: Bearer $({token})" 127.0.0.1:9744/api/v1/cluster |
+            jq '.members | length'"#
+    ));
+    assert_eq!(members, "3\n");
+    let inside = "docker compose exec stateless-1 fencepost consume greetings -e \
+        -b stateless-0:19092";
+    assert_eq!(engine.run(inside), "hello\n".repeat(3));
+    engine.run("docker compose kill stateless-0 stateless-1");
+    assert_eq!(engine.transact(9194), 4);
+    engine.run("docker compose --profile stateless down");
+    engine.serve(up, 4);
+    assert_eq!(engine.transact(9192), 5);
+}
+
 fn records_outlive_the_containers(up: &str, port: u16) {
     let engine = Engine::start();
     for records in [1, 2] {
