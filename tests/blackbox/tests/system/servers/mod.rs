@@ -3,6 +3,7 @@
 mod postgres;
 mod recovery;
 mod s3;
+mod state;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A broker on PostgreSQL.
 
 mod connections;
-mod failover;
+pub(super) mod failover;
 mod parameters;
 mod readiness;
 
@@ -16,7 +16,7 @@ use blackbox::wallclock::poll_until;
 use super::Setup;
 
 #[track_caller]
-fn eventually(what: &str, condition: impl FnMut() -> bool) {
+pub(super) fn eventually(what: &str, condition: impl FnMut() -> bool) {
     let (timeout, interval) = (Duration::from_mins(1), Duration::from_millis(50));
     assert!(poll_until(timeout, interval, condition), "{what}");
 }

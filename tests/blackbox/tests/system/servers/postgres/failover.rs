@@ -9,7 +9,7 @@ fn both_hosts(it: &Setup, standby: &Server) -> String {
     it.url.replace("/postgres?", &hosts)
 }
 
-fn await_replay(primary: &Server, standby: &Server) {
+pub(crate) fn await_replay(primary: &Server, standby: &Server) {
     let written = primary.sql("SELECT pg_current_wal_flush_lsn()").unwrap();
     await_sql(standby, &format!("pg_last_wal_replay_lsn() >= '{written}'"));
 }
