@@ -14,7 +14,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-default=(setup lint scripts build tests exactly-once security servers console wheel container)
+default=(setup lint scripts build tests exactly-once security servers stateless console wheel
+    container)
 full=(stores simulation space full-disks power-cuts kafka clients frameworks cluster upgrade suites
     install containers kubernetes nfs hosts fresh)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)

@@ -137,6 +137,17 @@ stage_servers() {
     run_marked servers 2
 }
 
+# Three brokers in network namespaces that share only PostgreSQL, for a minute.
+stage_stateless() {
+    if ! can_mount || ! unshare --net --pid --fork --mount-proc true 2>/dev/null; then
+        skip_marked stateless "needs root and namespaces"
+        return
+    fi
+    scripts/setup-clients.sh packages python java flights servers
+    scripts/test/hosts/with-network.sh true
+    run_marked stateless 1
+}
+
 # The wire tests that depend on the store or on transaction.version, with the other choices.
 stage_stores() {
     local status=0 store

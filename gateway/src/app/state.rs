@@ -51,7 +51,8 @@ pub(super) async fn open(
         (
             format!("the data directory {}", config.data_dir.display()),
             local_cluster_id(env, config).await?,
-            "move it with `fencepost volume copy`, or set --data-dir to an unused directory",
+            "move it with `fencepost volume copy`, set another --data-dir, or remove it if a \
+             rejected startup without --state has created it",
         ),
         (
             format!("the store {store}"),

@@ -46,6 +46,18 @@ pub(crate) fn handle(
         claimed: txn_request::session(request.producer_id, request.producer_epoch),
         client: Some(txn_request::client(context)),
     };
+    // The coordinator would give it a new ID if a rollback has lost its transactional ID.
+    if broker
+        .fences()
+        .table()
+        .predates_recovery(request.claimed.pid)
+    {
+        return Staged::Now(build_response(Err(if context.version < 4 {
+            ResponseError::InvalidProducerEpoch
+        } else {
+            ResponseError::ProducerFenced
+        })));
+    }
     // Starts now, so that the change is queued before the connection's next request is read.
     txn_request::start(async move {
         let session = broker.txns().init_producer_id(&id, &request).await;

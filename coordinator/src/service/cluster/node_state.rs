@@ -138,8 +138,8 @@ impl NodeState {
             if reported.is_some() && failures.log_limiter.is_due(self.clock.monotonic()) {
                 tracing::warn!(
                     %error,
-                    "failed to write a heartbeat or assignment to the volume; make the file \
-                     system writable, then check /readyz"
+                    "failed to write a heartbeat or assignment to the volume; make its file \
+                     system or database writable, then check /readyz"
                 );
             } else {
                 tracing::debug!(%error, "failed to write a heartbeat or assignment");

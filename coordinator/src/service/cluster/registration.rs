@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use serde_json::Value;
 use store_adapter::ids::BrokerId;
 use store_adapter::local::Host;
@@ -314,8 +315,8 @@ impl Heartbeat {
     /// With `repair`, a missing or corrupt registration is written again.
     pub(super) async fn write(&mut self, files: &Files, repair: bool) -> Result<(), OwnedError> {
         self.registration.counter = self.registration.counter.saturating_add(1);
-        let written = self.write_counter(files).await;
-        self.claim.check().await?;
+        let (written, is_owner) = join(self.write_counter(files), self.claim.check()).await;
+        is_owner?;
         match written {
             Ok(found) if found == self.registration => return Ok(()),
             Ok(_) => {}

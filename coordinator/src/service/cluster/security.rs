@@ -13,6 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -249,8 +250,8 @@ impl SecurityFollower {
 
     /// Brings `view` up to date.
     pub(super) async fn poll(&mut self, files: &Files, view: &mut SecurityView) {
-        let acls = self.acls.poll::<Acl>(files, ACLS).await;
-        let credentials = self.credentials.poll(files, CREDENTIALS).await;
+        let acls = self.acls.poll::<Acl>(files, ACLS);
+        let (acls, credentials) = join(acls, self.credentials.poll(files, CREDENTIALS)).await;
         let problem = acls.as_ref().err().or(credentials.as_ref().err()).cloned();
         if let Some(error) = problem.as_ref().filter(|_| problem != view.problem) {
             tracing::error!(error, "failed to load ACLs or credentials");

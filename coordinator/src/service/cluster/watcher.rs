@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{join, join_all};
 use store_adapter::volume::VolumeError;
 use store_adapter::volume::owned::{Area, OwnedError, OwnedFiles};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -137,14 +138,7 @@ impl Watcher {
                 self.write_heartbeat().await;
                 next_heartbeat = clock.monotonic() + interval;
             }
-            // `None` if this broker's settings rule out sharing the volume with others.
-            let is_current = match context.shared_membership() {
-                Some(membership) if self.shared.state.is_running() => {
-                    self.poll_cluster(membership).await
-                }
-                _ => self.shared.state.is_running(),
-            };
-            self.poll_security().await;
+            let is_current = self.poll().await;
             for reply in refreshes {
                 reply.send(is_current).unwrap_or_default();
             }
@@ -162,16 +156,34 @@ impl Watcher {
 
     async fn follow_security(&mut self) -> Result<(), String> {
         self.security = Some(SecurityFollower::new(&self.shared.files).await?);
-        self.poll_security().await;
+        Self::poll_security(&self.shared, self.security.as_mut()).await;
         let problem = self.shared.state.security.read().problem.clone();
         problem.map_or(Ok(()), Err)
     }
 
-    async fn poll_security(&mut self) {
-        if let Some(follower) = &mut self.security {
-            let published = &self.shared.state.security;
+    /// Returns whether the view is up to date. Independent reads are issued together, so that they
+    /// share a statement in a database. A file system runs them in order.
+    async fn poll(&mut self) -> bool {
+        let (shared, mut security) = (self.shared.clone(), self.security.take());
+        let cluster = async {
+            // `None` if this broker's settings rule out sharing the volume with others.
+            match shared.context.shared_membership() {
+                Some(membership) if shared.state.is_running() => {
+                    self.poll_cluster(membership).await
+                }
+                _ => shared.state.is_running(),
+            }
+        };
+        let (is_current, ()) = join(cluster, Self::poll_security(&shared, security.as_mut())).await;
+        self.security = security;
+        is_current
+    }
+
+    async fn poll_security(shared: &Shared, follower: Option<&mut SecurityFollower>) {
+        if let Some(follower) = follower {
+            let published = &shared.state.security;
             let mut view = Arc::unwrap_or_clone(published.read().clone());
-            follower.poll(&self.shared.files, &mut view).await;
+            follower.poll(&shared.files, &mut view).await;
             // The old copy is freed after the lock is released.
             let _old = std::mem::replace(&mut *published.write(), Arc::new(view));
         }
@@ -287,8 +299,9 @@ impl Watcher {
         ids.extend(view.assignment.brokers.iter().map(|broker| broker.id));
         ids.extend(role.and_then(|role| Some(role.holder?.broker)));
         ids.remove(&files.broker);
-        for id in ids {
-            match registration::read_one(files, id).await {
+        let reads = join_all(ids.iter().map(|id| registration::read_one(files, *id))).await;
+        for (id, read) in ids.into_iter().zip(reads) {
+            match read {
                 Ok(found) => {
                     liveness::observe(&mut self.others, id, found.and_then(Result::ok), elapsed);
                 }

@@ -29,9 +29,14 @@ impl FenceTable {
         }
     }
 
+    /// Whether a recovery has fenced every epoch of this producer.
+    pub fn predates_recovery(&self, id: ProducerId) -> bool {
+        id_block::is_below(id, self.id_floor)
+    }
+
     /// Whether a data batch of this producer and epoch must be rejected.
     pub fn is_stale(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
-        if id_block::is_below(id, self.id_floor) {
+        if self.predates_recovery(id) {
             return true;
         }
         if id.0 < 0 || !self.has_entries.load(Ordering::Acquire) {

@@ -19,7 +19,7 @@ app.kubernetes.io/instance: {{ include "fencepost.name" . | quote }}
 {{/* The broker configs that `config` may override. An empty host binds IPv4 and IPv6. */}}
 {{- define "fencepost.defaults" -}}
 {{- $service := print (include "fencepost.name" .) "-brokers." (include "fencepost.domain" .) }}
-{{- $sasl := hasKey .Values.config "sasl.enabled.mechanisms" | ternary "SASL_" "" }}
+{{- $sasl := empty (get .Values.config "sasl.enabled.mechanisms") | ternary "" "SASL_" }}
 {{- $transport := empty .Values.tls.secret | ternary "PLAINTEXT" "SSL" }}
 admin.listen: 0.0.0.0:9644
 listeners: CLIENT://:9092

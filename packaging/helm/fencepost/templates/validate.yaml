@@ -16,7 +16,7 @@
 {{- fail "store must be a postgres:// or s3:// URL; omit it to store records with the state" }}
 {{- end }}
 {{- range $name, $url := pick . "state" "store" }}
-{{- if regexMatch "://[^/@]*:[^/@]*@|[?&]password=" $url }}
+{{- if regexMatch "://[^?]*:[^?]*@|[?&]password=" $url }}
 {{- fail (print $name " contains a password; put it into envSecret, as PGPASSWORD") }}
 {{- end }}
 {{- end }}
@@ -24,7 +24,12 @@
 {{- fail "tls.admin and tls.keystore need tls.secret" }}
 {{- end }}
 {{- $fixed := include "fencepost.fixed" $ | fromYaml }}
+{{- $config := mergeOverwrite (include "fencepost.defaults" $ | fromYaml) .config }}
+{{- $hasSasl := get $config "listener.security.protocol.map" | toString | contains "SASL_" }}
 {{- range $key, $value := .config }}
+{{- if and $value (regexMatch "sasl|scram" $key) (not $hasSasl) }}
+{{- fail (print "config has " $key ", but no listener uses SASL; set sasl.enabled.mechanisms") }}
+{{- end }}
 {{- if or (hasKey $fixed $key) (has $key (list "broker.id" "log.dir" "data.dir")) }}
 {{- fail (print "config must not have " $key ", which the chart sets; see values.yaml") }}
 {{- end }}

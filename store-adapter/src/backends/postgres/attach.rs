@@ -10,6 +10,8 @@ use crate::store::StoreError;
 
 /// The version of `schema.sql`.
 const FORMAT: i32 = 1;
+/// Keeps a broker that is paused or cut off within a transaction from blocking the others.
+pub(super) const IDLE_TIMEOUT: &str = "SET LOCAL idle_in_transaction_session_timeout = 10000";
 
 /// Whether the schema has a table. Fails if the user may not use the schema.
 pub(super) async fn has_table(
@@ -42,10 +44,8 @@ pub(super) async fn prepare_schema(
 ) -> Result<bool, StoreError> {
     let reject = |reason: String| Err(StoreError::Offline(reason));
     let (schema, lock) = (&config.schema, "SELECT pg_advisory_xact_lock(hashtext($1))");
-    // A broker that is paused or cut off here must not keep the others from starting.
-    let timeouts =
-        "SET LOCAL lock_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 10000";
-    txn.batch_execute(timeouts).await.map_err(store_error)?;
+    let timeouts = format!("SET LOCAL lock_timeout = 0; {IDLE_TIMEOUT}");
+    txn.batch_execute(&timeouts).await.map_err(store_error)?;
     txn.execute(lock, &[schema]).await.map_err(store_error)?;
     let has_table = has_table(txn, config, table).await?;
     let exists = "SELECT FROM pg_namespace WHERE nspname = $1::text";

@@ -21,7 +21,8 @@ pub(crate) fn check_identity(
     } else if stored_id != cluster_id {
         format!(
             "belongs to cluster {stored_id}, but this data directory to cluster {cluster_id}; \
-             check the URL, or see `fencepost store recover --help` if its data directory was lost"
+             check the URL, add --state if its state is in PostgreSQL, or see \
+             `fencepost store recover --help` if its data directory was lost"
         )
     } else {
         return Ok(());

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use store_adapter::ids::BrokerId;
 use store_adapter::runtime::BoxFuture;
@@ -131,9 +132,8 @@ impl FenceFiles for VolumeFenceFiles {
 
     fn others(&self) -> BoxFuture<'_, Vec<(BrokerId, Arc<FencesFile>)>> {
         Box::pin(async move {
-            for broker in self.other_brokers().await {
-                self.reload(broker).await;
-            }
+            let brokers = self.other_brokers().await.into_iter();
+            join_all(brokers.map(|broker| self.reload(broker))).await;
             let cache = self.cache.lock();
             let known = cache.iter();
             known

@@ -12,9 +12,9 @@ use crate::service::cluster::topic_limits;
 use crate::service::metadata::view::{Topic, TopicIndex};
 use crate::volume::format::TxnEntryFile;
 
-/// The logs in which each producer has an open transaction, with the transaction number of its last
-/// marker there, or 0.
-pub(super) type OpenTxns = BTreeMap<ProducerId, BTreeMap<LogId, u64>>;
+/// The logs in which each producer has an open transaction, with the epoch of its records, and the
+/// transaction number of its last marker there or 0.
+pub(super) type OpenTxns = BTreeMap<ProducerId, BTreeMap<LogId, (ProducerEpoch, u64)>>;
 
 #[derive(Debug)]
 pub(super) struct StoredLog {
@@ -38,6 +38,8 @@ pub struct StoreContents {
     /// Producers whose last batch in some log has no marker.
     open_producers: BTreeSet<i64>,
     pub(super) open_txns: OpenTxns,
+    /// The transaction number and the epoch of each producer's latest commit marker.
+    pub(super) commits: BTreeMap<ProducerId, (u64, ProducerEpoch)>,
     /// Whether the volume was rolled back. The recovery then also fences every producer, and aborts
     /// the open transactions.
     pub is_rollback: bool,
@@ -74,13 +76,25 @@ impl StoreContents {
         }
     }
 
-    /// Adds a transaction to abort after a rollback, unless its coordinator will end it.
+    /// Adds a transaction to end after a rollback, unless its coordinator will end it.
     /// `last_marker` is the `txn_seq` of the producer's last marker in that log, or 0.
-    pub fn add_unmarked(&mut self, id: ProducerId, log: LogId, last_marker: u64) {
+    pub fn add_unmarked(
+        &mut self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+        log: LogId,
+        last_marker: u64,
+    ) {
         self.open_txns
             .entry(id)
             .or_default()
-            .insert(log, last_marker);
+            .insert(log, (epoch, last_marker));
+    }
+
+    /// Adds a commit marker.
+    pub fn add_commit(&mut self, id: ProducerId, epoch: ProducerEpoch, txn_seq: u64) {
+        let latest = self.commits.entry(id).or_insert((txn_seq, epoch));
+        *latest = (txn_seq, epoch).max(*latest);
     }
 
     /// Adds a producer whose transaction has no marker in some log, and may have lost it.

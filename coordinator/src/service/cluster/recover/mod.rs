@@ -18,7 +18,6 @@ use store_adapter::volume::owned::{Area, OwnedFiles};
 
 use self::contents::OpenTxns;
 pub use self::contents::StoreContents;
-use self::rollback::EPOCH_MARGIN;
 use super::audit;
 use super::error::StartError;
 use super::files::Files;
@@ -333,11 +332,9 @@ impl Recovery<'_> {
 
     async fn raise_epochs(&self, files: &TopicFiles, topics: &TopicIndex) -> Outcome {
         let broker = self.files.broker;
-        let step = if self.store.is_rollback {
-            EPOCH_MARGIN
-        } else {
-            1
-        };
+        // The undone takeovers have used unknown epochs. This floor grows by one every two seconds.
+        let floor = u32::try_from(self.files.id_floor / 1000)?;
+        let raise = |epoch: u32| floor.max(epoch + 1);
         let file = files.read_assignment().await?;
         let mut file = file.ok_or("assignment.json is missing or corrupt")?;
         let old = file.partitions.drain(..);
@@ -351,7 +348,7 @@ impl Recovery<'_> {
                     topic: name,
                     partition,
                     broker,
-                    epoch: assigned.max(stored.map(|it| it.epoch)).unwrap_or(0) + step,
+                    epoch: raise(assigned.max(stored.map(|it| it.epoch)).unwrap_or(0)),
                     role: Role::Leader,
                     extra: Extra::new(),
                 });
@@ -370,10 +367,10 @@ impl Recovery<'_> {
         }
         for shard in &mut file.shards {
             let stored = stored.get(&ShardId(shard.slot)).copied();
-            shard.epoch = stored.unwrap_or(0).max(shard.epoch + step);
+            shard.epoch = stored.unwrap_or(0).max(raise(shard.epoch));
         }
         for slot in file.txn_slots.iter_mut().chain(&mut file.group_slots) {
-            slot.epoch += step;
+            slot.epoch = raise(slot.epoch);
         }
         file.assignment_version += 1;
         Ok(files.write_assignment(&file).await?)

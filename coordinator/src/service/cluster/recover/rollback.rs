@@ -17,8 +17,7 @@ use crate::slot_hash::fnv1a32;
 use crate::volume::format::{self, Extra, TXN_SLOTS, TxnEntryFile, TxnSlotFile};
 use crate::volume::layout::StateFile;
 
-/// How far epochs are raised, to exceed those of the takeovers that the rollback has undone.
-pub(super) const EPOCH_MARGIN: u32 = 10_000;
+const COMMITTED: &str = "committed, because another partition has its commit marker";
 
 impl Recovery<'_> {
     /// A position in each broker's range of producer IDs that no ID has reached.
@@ -49,15 +48,19 @@ impl Recovery<'_> {
         };
         let mut unmarked = self.store.open_txns.clone();
         for (id, file) in slots.values_mut().flat_map(|slot| &mut slot.ids) {
-            let (entry, extra) = file.clone().into_entry(now_ms);
-            if entry.state == TxnState::Ongoing {
+            let (mut entry, extra) = file.clone().into_entry(now_ms);
+            let commit = self.store.commits.get(&entry.pid);
+            if entry.state == TxnState::Ongoing && commit == Some(&(entry.txn_seq, entry.epoch)) {
+                entry.state = TxnState::PrepareCommit;
+                self.note("transactional-id", id, format!("transaction {COMMITTED}"));
+            } else if entry.state == TxnState::Ongoing {
                 self.note("transactional-id", id, "transaction aborted".to_owned());
             }
             let entry = txn::retire(&entry, new_pid());
             for pid in txn::producers(&entry) {
                 let pending = txn::awaiting_marker(&entry, pid);
                 let logs = unmarked.entry(pid).or_default();
-                logs.retain(|log, last_marker| {
+                logs.retain(|log, (_, last_marker)| {
                     let topic = self.topics.by_id(log.topic);
                     let partitions = topic.and_then(|topic| pending.get(&topic.name));
                     entry.txn_seq <= *last_marker
@@ -82,8 +85,24 @@ impl Recovery<'_> {
         }
         for (pid, logs) in open {
             let mut entry = TxnEntry::new(pid, TIMEOUT_DEFAULT_MS, now_ms);
-            (entry.state, entry.epoch) = (TxnState::Ongoing, ProducerEpoch(EPOCH_LAST));
-            for (log, last_marker) in logs {
+            // From transaction version 2, a marker has the epoch after that of its records.
+            let is_committed = self
+                .store
+                .commits
+                .get(&pid)
+                .is_some_and(|(txn_seq, epoch)| {
+                    (logs.values()).all(|it| it.0.0 == epoch.0 - 1 && it.1 < *txn_seq)
+                });
+            let (state, outcome) = if is_committed {
+                (TxnState::PrepareCommit, COMMITTED)
+            } else {
+                (
+                    TxnState::Ongoing,
+                    "aborted, although its outcome is unknown",
+                )
+            };
+            (entry.state, entry.epoch) = (state, ProducerEpoch(EPOCH_LAST));
+            for (log, (_, last_marker)) in logs {
                 let Some(topic) = topics.by_id(log.topic) else {
                     continue;
                 };
@@ -91,10 +110,7 @@ impl Recovery<'_> {
                 entry.topic_ids.insert(topic.name.clone(), topic.id);
                 let partitions = entry.partitions.entry(topic.name.clone()).or_default();
                 partitions.insert(log.partition.cast_signed());
-                let detail = format!(
-                    "aborted, although its outcome is unknown: producer {}",
-                    pid.0
-                );
+                let detail = format!("{outcome}: producer {}", pid.0);
                 self.note(
                     "transaction",
                     &format!("{}-{}", topic.name, log.partition),

@@ -11,7 +11,7 @@ use tokio_postgres::GenericClient;
 use uuid::Uuid;
 
 use crate::backends::postgres::PostgresConfig;
-use crate::backends::postgres::attach::{has_table, prepare_schema};
+use crate::backends::postgres::attach::{IDLE_TIMEOUT, has_table, prepare_schema};
 use crate::backends::postgres::connection::{Session, store_error};
 use crate::backends::postgres::pool::{Pool, Purpose};
 use crate::runtime::Env;
@@ -175,6 +175,7 @@ impl Server {
     pub(super) async fn record_rollback(&self, since: SystemTime) -> Result<String, StoreError> {
         let work = async move |client: &mut Session| {
             let txn = client.transaction().await.map_err(store_error)?;
+            txn.batch_execute(IDLE_TIMEOUT).await.map_err(store_error)?;
             let sql = "UPDATE state_format SET needs_recovery = $1 WHERE since <= $2";
             let count = txn.execute(sql, &[&LOST_WRITES, &since]).await;
             if count.map_err(store_error)? == 0 {

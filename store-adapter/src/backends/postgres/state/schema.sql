@@ -3,9 +3,11 @@
 
 -- A dump omits the rows of a materialized view, so a restore draws a new value.
 CREATE MATERIALIZED VIEW state_origin AS SELECT gen_random_uuid() AS origin;
+COMMENT ON MATERIALIZED VIEW state_origin IS 'Do not refresh: brokers take that for a restore.';
 
 CREATE TABLE state_format (
-    version integer NOT NULL,
+    -- Without a key, a publication of all tables would forbid updates.
+    version integer PRIMARY KEY,
     -- The value of state_origin at the creation or the last recovery, and the time of that.
     origin uuid NOT NULL,
     since timestamptz NOT NULL,

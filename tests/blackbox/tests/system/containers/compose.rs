@@ -43,7 +43,8 @@ fn the_default_service_keeps_its_token_and_its_records() {
 #[ignore = "stage containers: needs root and Podman"]
 fn the_cluster_serves_on_every_broker_and_survives_kills() {
     let engine = Engine::start();
-    let commands = manual::commands("docs/cluster.md", "Start three brokers").unwrap();
+    let commands =
+        manual::commands("docs/cluster.md", "Start three brokers on a directory").unwrap();
     let [token, up, curl] = commands.last_chunk().unwrap();
     engine.run(token);
     engine.serve(up, 3);

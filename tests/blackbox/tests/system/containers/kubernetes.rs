@@ -159,6 +159,11 @@ fn bad_values_are_rejected_with_their_cause() {
         ("state=s3://bucket", "state must be a postgres:// URL"),
         ("state=postgres://a@b/c,store=sled:", "store must be"),
         ("state=postgres://a:secret@b/c", "state contains a password"),
+        ("state=postgres://a:x/y@b/c", "state contains a password"),
+        (
+            r"config.listener\.name\.client\.sasl\.enabled\.mechanisms=PLAIN",
+            "no listener uses SASL",
+        ),
         ("tls.admin=true", "need tls.secret"),
         (r"config.node\.id=1", "config must not have node.id"),
         ("config.num.partitions=1", "must be a single value"),

@@ -14,6 +14,7 @@ use store_adapter::volume::{PosixVolume, ServerVolume, Volume, VolumeStatus};
 use super::to_failure;
 use crate::output::Failure;
 
+#[derive(PartialEq, Eq)]
 pub(crate) enum Location {
     Dir(PathBuf),
     Server(Server),

@@ -12,7 +12,7 @@ use coordinator::volume::layout::StateFile;
 use serde::Serialize;
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::control::EndTxnMarker;
-use store_adapter::ids::{OwnerEpoch, ProducerId, ShardId};
+use store_adapter::ids::{LogId, OwnerEpoch, ProducerId, ShardId};
 use store_adapter::offline::{OfflineLog, layouts};
 use store_adapter::remote::forget_commit_counts;
 use store_adapter::runtime::Env;
@@ -21,7 +21,7 @@ use store_adapter::volume::{MemoryVolume, Overlay, Volume, VolumeStatus};
 
 use super::location::{Location, host_for};
 use super::shard::{Shard, cluster_id, parse_server};
-use super::{log_name, to_failure};
+use super::{ensure_stopped, log_name, to_failure};
 use crate::output::{Failure, Format, Row, help, render};
 
 #[derive(Debug, Clone, Args)]
@@ -84,6 +84,7 @@ impl Recover {
         let overlay = || -> Arc<dyn Volume> { Arc::new(Overlay::new(Arc::clone(&existing))) };
         // Fail on a running broker or a corrupt file now, before the long scan or any change.
         run(overlay(), &StoreContents::default()).await?;
+        ensure_store_unused(env, url, location).await?;
         let (shards, mismatches) = Shard::remote(env, &cluster, url, Some(&existing)).await?;
         let (mut contents, mut open_txns) = (StoreContents::default(), Vec::new());
         contents.is_rollback = matches!(location, Location::Server(_));
@@ -96,13 +97,12 @@ impl Recover {
         }
         let changes = if self.execute {
             let (volume, locked) = location.write(env, true).await?;
-            // `true`: the store must already exist on the server.
-            let store = parse_server(url)?.store(env.clone(), true);
-            let store = store.map_err(|error| to_failure(&error))?;
-            let known = highest_shard_epoch(&*volume).await.unwrap_or(0);
-            for shard in shards.iter().map(Shard::id) {
-                let epoch = fence_owner(&store, shard, known).await;
-                contents.add_shard(shard, epoch.map_err(|error| to_failure(&error))?);
+            fence_owners(env, (url, &*volume), &shards, &mut contents).await?;
+            // A broker may have started or resumed during the scan.
+            if log_ends(&Shard::remote(env, &cluster, url, None).await?.0) != log_ends(&shards) {
+                return Err(to_failure(
+                    &"the store has changed; stop all brokers, and repeat this",
+                ));
             }
             let changes = run(volume.clone(), &contents).await?;
             // Brokers leave a shard offline if the volume's count of its commits differs from the
@@ -154,11 +154,47 @@ impl Recover {
                 )))
             }
             (stored_id, flag_id) => stored_id.or(flag_id.clone()).ok_or_else(|| {
-                let reason = "the data directory holds no cluster; pass the store's --cluster-id";
+                let reason = "the state or data directory holds no cluster; pass the store's \
+                              --cluster-id (with a wrong one, the error shows it)";
                 Failure::Usage(reason.to_owned())
             }),
         }
     }
+}
+
+/// Fails if brokers run on another state in the store's own schema. Recovering a copy of that state
+/// would fence them.
+async fn ensure_store_unused(env: &Env, url: &str, state: &Location) -> Result<(), Failure> {
+    let beside_store = Location::Server(parse_server(url)?);
+    if beside_store != *state
+        && let Ok((volume, VolumeStatus::Usable)) = beside_store.read(env).await
+    {
+        let advice = "it uses the state beside the store, so check both URLs";
+        ensure_stopped(&volume, (env, &*host_for(&*volume)), advice).await?;
+    }
+    Ok(())
+}
+
+fn log_ends(shards: &[Shard]) -> Vec<(LogId, i64)> {
+    let logs = shards.iter().flat_map(Shard::logs);
+    logs.map(|log| (log.id, log.bounds.end)).collect()
+}
+
+async fn fence_owners(
+    env: &Env,
+    (url, volume): (&str, &dyn Volume),
+    shards: &[Shard],
+    contents: &mut StoreContents,
+) -> Result<(), Failure> {
+    // `true`: the store must already exist on the server.
+    let store = parse_server(url)?.store(env.clone(), true);
+    let store = store.map_err(|error| to_failure(&error))?;
+    let known = highest_shard_epoch(volume).await.unwrap_or(0);
+    for shard in shards.iter().map(Shard::id) {
+        let epoch = fence_owner(&store, shard, known).await;
+        contents.add_shard(shard, epoch.map_err(|error| to_failure(&error))?);
+    }
+    Ok(())
 }
 
 async fn highest_shard_epoch(volume: &dyn Volume) -> Option<u32> {
@@ -214,11 +250,16 @@ async fn scan(
             let txn_seq = marker.and_then(|it| it.txn_seq).unwrap_or(0);
             let txn_seq = header.is_transactional().then_some(txn_seq);
             contents.add_batch(id, header.producer_epoch, txn_seq);
-            if marker.is_some() {
+            if let Some(marker) = marker {
+                if marker.commit {
+                    contents.add_commit(id, header.producer_epoch, txn_seq.unwrap_or(0));
+                }
                 open_txns.remove(&id);
                 last_markers.insert(id, txn_seq.unwrap_or(0));
             } else if header.is_transactional() && header.records_count > 0 {
-                open_txns.entry(id).or_insert(header.base_offset);
+                open_txns
+                    .entry(id)
+                    .or_insert((header.base_offset, header.producer_epoch));
             }
         }
         let last = batches
@@ -226,8 +267,13 @@ async fn scan(
             .ok_or_else(|| read_failed(&"no batch found"))?;
         next = last.last_offset + 1;
     }
-    for id in open_txns.keys() {
-        contents.add_unmarked(*id, log.id, last_markers.get(id).copied().unwrap_or(0));
+    for (id, (_, epoch)) in &open_txns {
+        contents.add_unmarked(
+            *id,
+            *epoch,
+            log.id,
+            last_markers.get(id).copied().unwrap_or(0),
+        );
         if may_lack_markers {
             contents.add_open_transaction(*id);
         }
@@ -235,7 +281,7 @@ async fn scan(
     if contents.is_rollback {
         return Ok(Vec::new());
     }
-    let unknown = |(id, offset): (ProducerId, i64)| Change {
+    let unknown = |(id, (offset, _)): (ProducerId, (i64, _))| Change {
         kind: "transaction",
         name: format!("{}-{}", log.name, log.id.partition),
         what: format!("outcome unknown: producer {}, start offset {offset}", id.0),

@@ -22,6 +22,13 @@ pub(super) struct CopyState {
 fn location(flag: &'static str, text: &str) -> Result<Location, Failure> {
     if text.contains(":/") || text.is_empty() {
         Location::server(flag, text)
+    } else if text
+        .split('/')
+        .next()
+        .is_some_and(|it| it.contains(['@', '=']))
+    {
+        let advice = "begin a URL with postgres://, or such a directory with ./";
+        Err(Failure::Usage(format!("{flag} is ambiguous; {advice}")))
     } else {
         Ok(Location::Dir(text.into()))
     }
@@ -58,13 +65,21 @@ impl CopyState {
         if let Some(problem) = errors.chain(corrupt).next() {
             return Err(reject(&problem));
         }
+        // Opening it for writing would add a session.
+        if let Location::Server(_) = to
+            && let (target, VolumeStatus::Usable | VolumeStatus::NeedsRecovery(_)) =
+                to.read(env).await?
+            && read_cluster_id(&*target).await != Ok(None)
+        {
+            return Err(reject(&"the target already holds a cluster"));
+        }
         let (target, _) = to.write(env, false).await?;
         let count = copy_volume(&*source, &*target)
             .await
             .map_err(|it| reject(&it))?;
         Ok(format!(
             "Copied and checked {count} files of cluster {cluster}.\n\
-             Start the brokers on {to}, and never again on {from}.\n"
+             Start the brokers on {to}. One that starts on {from} would disrupt them.\n"
         ))
     }
 }

@@ -86,6 +86,7 @@ fn a_rejected_copy_writes_nothing() {
         it.copy(1, &it.state, "used", "holds");
         it.copy(1, &it.state, &it.state, "holds");
         it.copy(1, "journal", &empty, "needs a local volume");
+        it.copy(2, "used", "user@host/database", "ambiguous");
         it.copy(1, "missing", &empty, "missing");
         it.copy(1, &empty, "new", "holds no cluster");
     });

@@ -291,3 +291,59 @@ async fn a_lossy_failover_stops_all_brokers_until_it_is_recovered() {
     assert_eq!(offset(first, "x", "t", true).await, 1);
     earlier.assert_is_fenced(&cluster).await;
 }
+
+#[tokio::test]
+#[ignore = "stage stores: needs PostgreSQL"]
+async fn an_older_state_completes_a_commit_that_reached_some_partitions() {
+    let (old, mut new) = (Stateless::new(), Stateless::new());
+    let mut broker = old.start();
+    broker.command("topic create t -p 3", "").unwrap();
+    let mut producers = [producer(&broker, "a").await, producer(&broker, "b").await];
+    for producer in &mut producers {
+        begin(producer, "t", 1).await;
+    }
+    new.restore(&old.dump());
+    new.store.clone_from(&old.store);
+    new.expect(1, "volume recover --execute", "check both URLs");
+
+    let alter = |how: &str| old.sql(&format!("ALTER TABLE fencepost.batches {how}"));
+    alter("ADD CONSTRAINT blocked CHECK (kind <> 'commit' OR shard <> 0)");
+    let mut client = RawClient::connect(broker.address()).await.unwrap();
+    // Only version 5 raises the epoch.
+    for (producer, version) in producers.iter().zip([4, 5]) {
+        let end = txn::end_request(&producer.id, producer.session, true);
+        assert_eq!(client.call(&end, version).await.unwrap().error_code, 15);
+    }
+    eventually("two partitions have both markers", || {
+        old.sql("SELECT count(*) FROM fencepost.batches WHERE kind = 'commit' AND shard <> 0")
+            == "4"
+    });
+    broker.process().kill().unwrap();
+    alter("DROP CONSTRAINT blocked");
+    new.expect(0, "volume recover --execute", "committed, because");
+    await_values(&new.start(), "t", "a:1,b:1,");
+}
+
+#[tokio::test]
+#[ignore = "stage stores: needs PostgreSQL"]
+async fn a_second_restore_of_a_dump_reuses_no_epoch_and_no_producer_id() {
+    let old = Stateless::new();
+    // As tools for change data capture do.
+    old.sql("CREATE PUBLICATION everything FOR ALL TABLES");
+    fill(&old.start()).await;
+    let mut highest = (0, 0);
+    for new in [Stateless::new(), Stateless::new()] {
+        new.restore(&old.dump());
+        new.expect(0, "volume recover --execute", "aborted");
+        let broker = new.start();
+        let now = (
+            partitions(&broker).await[0].leader_epoch,
+            new_session(&broker).await.0,
+        );
+        assert!(
+            now.0 > highest.0 && now.1 > highest.1,
+            "{now:?} after {highest:?}"
+        );
+        highest = now;
+    }
+}
