@@ -17,7 +17,7 @@ impl Stateless {
 }
 
 #[tokio::test]
-#[ignore = "stage servers: needs PostgreSQL"]
+#[ignore = "stage stores: needs PostgreSQL"]
 async fn a_cluster_moves_into_postgres_and_back() {
     let it = Stateless::new();
     let local = format!("--store {}", it.store);

@@ -147,13 +147,17 @@ impl Earlier {
     }
 }
 
-/// Checks that the rollback is reported until it is recovered, and starts the brokers.
-fn recover(it: &Stateless) -> Cluster {
+/// Slow, because each command first watches for the heartbeats of the killed brokers.
+fn assert_commands_report_the_rollback(it: &Stateless) {
     it.writes_nothing(|| {
-        it.rejects(1, &it.flags(), ADVICE);
         it.expect(1, "store check", ADVICE);
         it.expect(0, "volume recover", "--execute");
     });
+}
+
+/// Checks that no broker starts before the recovery, and starts three after it.
+fn recover(it: &Stateless) -> Cluster {
+    it.writes_nothing(|| it.rejects(1, &it.flags(), ADVICE));
     it.expect(0, "volume recover --execute", "");
     it.expect(0, "store check --deep", "no problems found");
     it.cluster()
@@ -211,6 +215,9 @@ async fn restores_a_dump(bucket: Option<&Server>) {
     drop((cluster, old));
 
     new.restore(&dump);
+    if bucket.is_some() {
+        assert_commands_report_the_rollback(&new);
+    }
     let cluster = recover(&new);
     let first = &cluster.brokers[0];
     await_stable(first, "t", "after").await;
@@ -284,6 +291,7 @@ async fn a_lossy_failover_stops_all_brokers_until_it_is_recovered() {
     }
     assert!(cluster.brokers[0].log().unwrap().contains(ADVICE));
 
+    assert_commands_report_the_rollback(&it);
     let cluster = recover(&it);
     let first = &cluster.brokers[0];
     await_stable(first, "t", "after").await;

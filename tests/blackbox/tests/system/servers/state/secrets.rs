@@ -85,7 +85,7 @@ fn a_role_that_reads_every_table_sees_no_secret() {
 }
 
 #[test]
-#[ignore = "stage servers: needs PostgreSQL"]
+#[ignore = "stage stores: needs PostgreSQL"]
 fn the_password_of_the_state_is_never_shown() {
     let mut it = Stateless::new();
     let plain = it.state.clone();
