@@ -59,9 +59,10 @@ pub struct Scenario {
     pub is_shared: bool,
     /// The commit of the release that the brokers start with, and are upgraded from.
     pub release: Option<&'static str>,
-    /// The hosts of a cluster. Their faults are the first of the `broker_kills`, and compaction and
-    /// retention run throughout.
+    /// The hosts of a cluster. Their faults are the first of the `broker_kills`.
     pub hosts: Option<Hosts>,
+    /// Compaction and retention run throughout, and must progress after each outage on hosts.
+    pub has_cleanup: bool,
 }
 
 impl Scenario {
@@ -118,7 +119,7 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
     if kind != Kind::Kafka {
         settings.push(("transaction.version", &version));
     }
-    if scenario.hosts.is_some() {
+    if scenario.has_cleanup {
         settings.extend(cleanup::SETTINGS);
     }
     let released = |commit| cache_dir().join(format!("released/fencepost-{commit}"));
@@ -190,7 +191,7 @@ impl Run<'_> {
                     group::await_coordinator(&mut client, scenario.group(*one)).await?;
                 }
             }
-            if scenario.hosts.is_some() {
+            if scenario.has_cleanup {
                 cleanup::create_topics(&mut client).await?;
             }
             if !input_duration.is_zero() {
@@ -240,8 +241,10 @@ impl Run<'_> {
 
     fn feed(&mut self, values: &[&[u8]]) -> anyhow::Result<()> {
         let (mut topics, mut limit) = (vec![(INPUT, values.len())], values.len());
-        if self.scenario.hosts.is_some() {
+        if self.scenario.has_cleanup {
             topics.extend(cleanup::TOPICS.map(|topic| (topic, cleanup::KEYS)));
+        }
+        if self.scenario.hosts.is_some() {
             limit = self.scenario.share(0, 2);
         }
         let (broker, input_duration) = (self.broker.address(), self.scenario.input_duration);
@@ -344,7 +347,9 @@ impl Run<'_> {
             self.apply(Event::KillBroker)?;
         }
         self.broker.cluster()?.await_balance()?;
-        self.cleanup.await_progress(&self.broker)?;
+        if self.scenario.has_cleanup {
+            self.cleanup.await_progress(&self.broker)?;
+        }
         self.allow(self.scenario.share(number + 1, 2));
         Ok(())
     }
@@ -408,7 +413,9 @@ impl Run<'_> {
             for feed in &mut self.feeds {
                 feed.finish(self.deadline)?;
             }
-            self.cleanup.verify(&self.broker, values)?;
+            if self.scenario.has_cleanup {
+                self.cleanup.verify(&self.broker, values)?;
+            }
             self.broker.cluster()?.ensure_no_corruption()?;
         }
         if self.broker.kind() == Kind::Cluster {

@@ -38,6 +38,7 @@ fn run_all_clients(version: u8) -> anyhow::Result<()> {
         is_shared: false,
         release: None,
         hosts: None,
+        has_cleanup: false,
     };
     run_scenario(kind, scenario)
 }
@@ -79,6 +80,7 @@ fn librdkafka_and_java_through_a_kill() -> anyhow::Result<()> {
         is_shared: false,
         release: None,
         hosts: None,
+        has_cleanup: false,
     };
     run_scenario(Kind::from_env()?, scenario)
 }
@@ -102,6 +104,7 @@ fn outages(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Res
         is_shared: false,
         release: None,
         hosts: None,
+        has_cleanup: false,
     })
 }
 
@@ -218,6 +221,7 @@ fn on_hosts(hosts: Hosts, store: Option<Product>) -> anyhow::Result<()> {
     };
     let scenario = Scenario {
         records: usize::from(seconds) * records_a_second,
+        has_cleanup: true,
         store,
         ..outages(clients, 2, seconds)?
     };
@@ -269,6 +273,7 @@ fn stateless_for_ten_minutes(store: Product) -> anyhow::Result<()> {
     let faults: Vec<_> = faults.skip(first).take(count).collect();
     let scenario = Scenario {
         broker_kills: count,
+        has_cleanup: true,
         store: Some(store),
         ..outages(&THREE[..2], 2, (600 * count / all).try_into()?)?
     };
