@@ -167,6 +167,11 @@ stage_stores() {
             migration::mirror --skip an_incompatible_broker --skip a_source_that_was_truncated ||
             status=1
     done
+    # The tests that are skipped also need a data directory.
+    FENCEPOST_WIRE_STORE=postgres: FENCEPOST_WIRE_STATE=postgres: wire brokers:: kill:: \
+        transactions:: idempotence:: --skip an_incompatible_broker \
+        --skip every_broker_routes_and_forwards --skip second_process_on_the_same_data_dir \
+        --skip partition_that_blocks_a_commit_after_restart_is_reported || status=1
     run_marked stores 1 || status=1
     return "$status"
 }

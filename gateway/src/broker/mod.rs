@@ -270,7 +270,7 @@ impl Broker {
         let clock = || self.env.clock.monotonic();
         let skipped = shutdown::write_largest_first(changed, write, clock).await;
         if skipped > 0 {
-            let message = "the disk is too slow to snapshot every partition at shutdown; the next \
+            let message = "storage is too slow to snapshot every partition at shutdown; the next \
                         startup will replay the remaining partitions from their previous snapshots";
             tracing::warn!(partitions = skipped, "{message}");
         }

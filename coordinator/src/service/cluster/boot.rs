@@ -60,19 +60,10 @@ pub(super) async fn boot(
     // Check before any write, so that another cluster's volume is left untouched.
     let cluster = check_volume(&context, &files).await?;
     files.id_floor = cluster.as_ref().map_or(0, ClusterFile::id_floor);
-    let cluster_id = cluster.map(|cluster| cluster.cluster_id);
     make_dirs(&files, id).await?;
     check_rename(&files, id).await?;
     let mut scan = registration::scan(&files, &context).await?;
-    let running = scan.others.values().find(|other| other.seen_running);
-    if let (Some(other), Some(found), Some(own_id)) = (running, cluster_id, &context.new_cluster_id)
-        && found != *own_id
-    {
-        return Err(StartError::CannotJoin {
-            broker: other.registration.id,
-            why: format!("its cluster id is {found}, but this broker's cluster.id is {own_id}"),
-        });
-    }
+    check_cluster_id(&context, &scan, cluster)?;
     let claim = Arc::new(owned_files.claim_next(Area::Broker(id), id, None).await?);
     // The heartbeat counter continues from that of this broker's earlier processes.
     let heartbeat = registration::register(&files, &claim, &context, scan.counter).await?;
@@ -123,6 +114,27 @@ pub(super) async fn boot(
         watcher_commands,
         node,
     })
+}
+
+/// Rejects a `cluster.id` that differs from that of the running brokers.
+fn check_cluster_id(
+    context: &NodeContext,
+    scan: &registration::StartupScan,
+    cluster: Option<ClusterFile>,
+) -> Result<(), StartError> {
+    let running = scan.others.values().find(|other| other.seen_running);
+    if let (Some(other), Some(found), Some(own_id)) = (
+        running,
+        cluster.map(|it| it.cluster_id),
+        &context.new_cluster_id,
+    ) && found != *own_id
+    {
+        return Err(StartError::CannotJoin {
+            broker: other.registration.id,
+            why: format!("its cluster id is {found}, but this broker's cluster.id is {own_id}"),
+        });
+    }
+    Ok(())
 }
 
 /// Becomes the controller if no other broker runs, and otherwise joins.

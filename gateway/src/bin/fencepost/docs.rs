@@ -19,7 +19,7 @@ const HEADER: &str = "# Command line
 - `health` and `fault` use the admin API of a Fencepost broker.
 - `check-config` and `config` read the same file, environment and options as `serve`, without
   starting a broker. `check-config` also reports invalid values.
-- `store` reads a data directory; only `store recover --execute` modifies it. With `layout=kv` it
+- `store` reads a volume; only `store recover --execute` modifies it. With `layout=kv` it
   reads a temporary copy of the database, which it creates in `TMPDIR`.
 
 ## Exit codes

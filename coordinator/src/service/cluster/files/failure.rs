@@ -12,6 +12,8 @@ use crate::service::cluster::error::is_disk_full;
 
 /// How long a failure is reported if nothing writes its file again.
 const REPORTED_FOR: Duration = Duration::from_secs(30);
+/// The same in a database. There the usual cause is an outage, whose end heartbeats reveal.
+const REPORTED_FOR_DATABASE: Duration = Duration::from_secs(3);
 
 impl Files {
     /// Records the outcome of a write. A takeover, corruption and a full disk are reported
@@ -36,6 +38,10 @@ impl Files {
     pub(in crate::service::cluster) fn failed_write(&self) -> Option<String> {
         let failure = self.corruption_log.write_failure.lock();
         let WriteFailure { path, cause, at } = failure.as_ref()?;
-        (self.clock.monotonic() < *at + REPORTED_FOR).then(|| format!("{path}: {cause}"))
+        let period = self
+            .volume
+            .database()
+            .map_or(REPORTED_FOR, |_| REPORTED_FOR_DATABASE);
+        (self.clock.monotonic() < *at + period).then(|| format!("{path}: {cause}"))
     }
 }

@@ -129,7 +129,7 @@ async fn a_killed_database_causes_retriable_errors_and_moves_nothing() {
         } else {
             server.kill()
         }
-        .unwrap()
+        .unwrap();
     };
     rides_out_an_outage(&it, set_up).await;
 }
