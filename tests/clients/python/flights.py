@@ -1,6 +1,7 @@
 """Moves the lines of the flights suite through confluent-kafka.
 
     flights.py produce BOOTSTRAP TOPIC < LINES        a line: partition TAB value
+    flights.py produce-keyed BOOTSTRAP TOPIC < LINES  a line: key TAB value
     flights.py consume BOOTSTRAP TOPIC PARTITIONS COUNT > LINES
 
 consume reads every partition from its start, without a group, until COUNT records have come;
@@ -20,7 +21,7 @@ PATIENT = {
 CALLBACK_EVERY = 2_000
 
 
-def produce(bootstrap, topic):
+def produce(bootstrap, topic, is_keyed=False):
     failures = []
 
     def on_delivery(error, message):
@@ -38,17 +39,18 @@ def produce(bootstrap, topic):
             "enable.idempotence": True,
             "acks": "all",
             "message.timeout.ms": 180_000,
-            "compression.type": "gzip",
+            "compression.type": "none" if is_keyed else "gzip",
             "linger.ms": 2,
             "error_cb": on_error,
             "on_delivery": on_delivery,
         }
     )
     for number, line in enumerate(sys.stdin.buffer):
-        partition, _, value = line.rstrip(b"\n").partition(b"\t")
+        head, _, value = line.rstrip(b"\n").partition(b"\t")
+        routing = {"key": head} if is_keyed else {"partition": int(head)}
         while True:
             try:
-                producer.produce(topic, value, partition=int(partition))
+                producer.produce(topic, value, **routing)
                 break
             except BufferError:
                 producer.poll(0.1)
@@ -92,6 +94,8 @@ def main(arguments):
     match arguments:
         case ["produce", bootstrap, topic]:
             produce(bootstrap, topic)
+        case ["produce-keyed", bootstrap, topic]:
+            produce(bootstrap, topic, is_keyed=True)
         case ["consume", bootstrap, topic, partitions, count]:
             consume(bootstrap, topic, int(partitions), int(count))
         case _:

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use crate::flights::child::{ChildProcess, Streams};
 use crate::flights::clients::{Client, Target};
@@ -30,12 +30,10 @@ impl Feed {
         dir: &Path,
     ) -> Result<Self> {
         let name = format!("feed-{}", target.topic);
-        let mut writer = ChildProcess::start(
-            &name,
-            Client::Kcat.writer(target)?,
-            Streams::StdinPiped,
-            dir,
-        )?;
+        // Not kcat: Debian's librdkafka is older than 2.3, and can fail fatally after a timeout.
+        let mut command = Client::PythonConfluent.program()?;
+        command.args(["produce-keyed", &target.broker.to_string(), target.topic]);
+        let mut writer = ChildProcess::start(&name, command, Streams::StdinPiped, dir)?;
         let line = |(n, value): (usize, &&[u8])| {
             [format!("{}\t", n % keys).as_bytes(), value, b"\n"].concat()
         };
@@ -62,6 +60,13 @@ impl Feed {
     pub(super) fn allow(&self, records: usize) {
         // The thread ends after the last record.
         self.limits.send(records).ok();
+    }
+
+    /// Fails with the producer's last messages if it has exited with an error.
+    pub(super) fn check(&mut self) -> Result<()> {
+        let status = self.writer.try_wait()?;
+        ensure!(status.is_none_or(|it| it.success()), self.writer.tail());
+        Ok(())
     }
 
     /// Waits until every record is acknowledged.

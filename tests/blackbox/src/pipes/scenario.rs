@@ -308,6 +308,7 @@ impl Run<'_> {
                 let config = self.pipe_config(self.pipes[index].client);
                 self.pipes[index].restart_if_exited(&config, self.scenario.broker_kills)?;
             }
+            self.feeds.iter_mut().try_for_each(Feed::check)?;
             for reader in &mut self.readers {
                 reader.check()?;
             }
