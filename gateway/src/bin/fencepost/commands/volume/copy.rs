@@ -69,7 +69,10 @@ impl CopyState {
         if let Location::Server(_) = to
             && let (target, VolumeStatus::Usable | VolumeStatus::NeedsRecovery(_)) =
                 to.read(env).await?
-            && read_cluster_id(&*target).await != Ok(None)
+            && read_cluster_id(&*target)
+                .await
+                .map_err(|it| reject(&it))?
+                .is_some()
         {
             return Err(reject(&"the target already holds a cluster"));
         }
