@@ -146,10 +146,11 @@ fn crates_depend_only_on_what_the_graph_allows() {
         let manifest: toml::Table = text.parse().unwrap();
         for (kind, other) in dependencies(&manifest) {
             if allowed.contains_key(other.as_str()) {
-                // Tests may use what lies further below.
+                // Tests may use what lies further below, and the servers that blackbox starts.
                 let below = edges.iter().flat_map(|edge| &allowed[edge]);
                 let edge = edges.contains(&other.as_str())
-                    || (kind == "dev-dependencies" && below.into_iter().any(|b| *b == other));
+                    || (kind == "dev-dependencies"
+                        && below.chain(&["blackbox"]).any(|b| *b == other));
                 assert!(edge, "{name} must not depend on {other}");
             }
         }

@@ -4,7 +4,7 @@
 //! therefore stops all writers for good.
 
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tokio::sync::{SetOnce, oneshot};
 use tokio_postgres::GenericClient;
@@ -23,13 +23,16 @@ const FORMAT: i32 = 1;
 const STARTUP_TIMEOUT: Duration = Duration::from_mins(1);
 const LOST_WRITES: &str = "has lost acknowledged writes, for example in a failover";
 
+/// `state_format.since`, in seconds since the Unix epoch.
+type Since = f64;
+
 /// The database, and this process's right to write to it.
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) env: Env,
     pub(super) pool: Arc<Pool>,
     /// The token of this process's session, and the value of `state_format.since` when it began.
-    pub(super) session: OnceLock<(Uuid, SystemTime)>,
+    pub(super) session: OnceLock<(Uuid, Since)>,
     /// Set when this process has lost its session.
     pub(super) rollback: SetOnce<String>,
 }
@@ -77,7 +80,7 @@ async fn attach(
     config: &PostgresConfig,
     token: Uuid,
     recovers: bool,
-) -> Result<SystemTime, StoreError> {
+) -> Result<Since, StoreError> {
     let txn = client.transaction().await.map_err(store_error)?;
     let sql = if prepare_schema(&txn, config, "state_format").await? {
         // Waits for a broker that is recording a rollback.
@@ -102,7 +105,7 @@ async fn attach(
     };
     txn.batch_execute(sql).await.map_err(store_error)?;
     let sql = "INSERT INTO state_sessions VALUES ($1, 0, now()) \
-               RETURNING (SELECT since FROM state_format)";
+               RETURNING (SELECT date_part('epoch', since) FROM state_format)";
     let row = txn.query_one(sql, &[&token]).await.map_err(store_error)?;
     txn.commit().await.map_err(store_error)?;
     Ok(row.get(0))
@@ -158,7 +161,7 @@ impl Server {
     pub(super) async fn end_recovery(self: Arc<Self>) -> Result<(), StoreError> {
         let (token, since) = self.session.get().copied().ok_or(StoreError::Fenced)?;
         let sql = "UPDATE state_format SET needs_recovery = NULL FROM state_sessions \
-                   WHERE token = $1 AND since = $2";
+                   WHERE token = $1 AND date_part('epoch', since) = $2";
         let work = async move |client: &mut Session| {
             (client.execute(sql, &[&token, &since]).await).map_err(store_error)
         };
@@ -172,11 +175,12 @@ impl Server {
 
     /// Stops all brokers after this one has lost its session, which began under `since`. If a
     /// recovery has followed, it stops only this one. Returns the message for the operator.
-    pub(super) async fn record_rollback(&self, since: SystemTime) -> Result<String, StoreError> {
+    pub(super) async fn record_rollback(&self, since: Since) -> Result<String, StoreError> {
         let work = async move |client: &mut Session| {
             let txn = client.transaction().await.map_err(store_error)?;
             txn.batch_execute(IDLE_TIMEOUT).await.map_err(store_error)?;
-            let sql = "UPDATE state_format SET needs_recovery = $1 WHERE since <= $2";
+            let sql = "UPDATE state_format SET needs_recovery = $1 \
+                       WHERE date_part('epoch', since) <= $2";
             let count = txn.execute(sql, &[&LOST_WRITES, &since]).await;
             if count.map_err(store_error)? == 0 {
                 return Ok("the state was recovered while this process ran; restart it".to_owned());
