@@ -3,7 +3,7 @@
 use tokio_postgres::{GenericClient, IsolationLevel, Transaction};
 
 use super::PostgresConfig;
-use super::connection::{Session, store_error};
+use super::connection::{Session, error_text, store_error};
 use crate::ids::ShardId;
 use crate::remote::{Logs, check_identity, not_found};
 use crate::store::StoreError;
@@ -103,7 +103,25 @@ pub(super) async fn attach(
             .map_err(store_error)?;
     }
     check_format(&txn, config, cluster_id).await?;
+    create_functions(&txn).await.map_err(store_error)?;
     txn.commit().await.map_err(store_error)
+}
+
+/// Runs `records.sql` if the store lacks its functions. The broker itself does not need them.
+async fn create_functions(txn: &Transaction<'_>) -> Result<(), tokio_postgres::Error> {
+    let missing = "SELECT WHERE to_regprocedure('topic_records(text, bigint)') IS NULL";
+    if txn.execute(missing, &[]).await? == 0 {
+        return Ok(());
+    }
+    txn.batch_execute("SAVEPOINT records").await?;
+    if let Err(error) = txn.batch_execute(include_str!("records.sql")).await {
+        txn.batch_execute("ROLLBACK TO records").await?;
+        tracing::warn!(
+            error = error_text(&error),
+            "failed to create the SQL function topic_records; start a broker as the schema's owner"
+        );
+    }
+    Ok(())
 }
 
 async fn check_format(
