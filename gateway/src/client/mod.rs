@@ -333,6 +333,8 @@ impl Client {
     ) -> Result<R::Response, ClientError> {
         let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
         let retry_loop = async {
+            // A transaction usually completes within milliseconds.
+            let mut backoff = Duration::from_millis(2);
             loop {
                 let (_, coordinator) = self.coordinator(key).await?;
                 let response = self
@@ -341,7 +343,8 @@ impl Client {
                 if !key.is_retriable(code(&response)) {
                     return Ok(response);
                 }
-                self.clock.sleep(RETRY_BACKOFF).await;
+                self.clock.sleep(backoff).await;
+                backoff = (backoff * 2).min(RETRY_BACKOFF);
             }
         };
         let target = format!("coordinator of {key}");

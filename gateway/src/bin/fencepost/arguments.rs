@@ -81,6 +81,9 @@ pub(super) enum Command {
     Produce(Produce),
     /// Inspect a stopped broker's data directory; only `recover --execute` modifies it
     Store(Store),
+    /// Move records between PostgreSQL tables and topics, exactly once
+    #[cfg(feature = "postgres")]
+    Table(crate::commands::table::TableCommand),
     /// Manage topics
     Topic(Topic),
     /// Inspect and abort transactions

@@ -39,6 +39,8 @@ fn main() -> ExitCode {
         Command::Health(health) => run_async(health.run()),
         Command::Produce(produce) => run_async(produce.run()),
         Command::Store(store) => run_async(store.run()),
+        #[cfg(feature = "postgres")]
+        Command::Table(table) => run_async(table.run()),
         Command::Topic(topic) => run_async(topic.run()),
         Command::Txn(txn) => run_async(txn.run()),
         Command::Acl(acl) => run_async(acl.run()),

@@ -17,7 +17,7 @@ use crate::runtime::Env;
 use crate::store::StoreError;
 
 /// The message of an error with its causes.
-pub(super) fn error_text(error: &Error) -> String {
+pub fn error_text(error: &Error) -> String {
     match (error.as_db_error(), error.source().map(ToString::to_string)) {
         (Some(error), _) => error.message().to_owned(),
         (None, Some(cause)) if cause == "password missing" => {
@@ -61,7 +61,7 @@ pub(super) fn commit_error(error: Error) -> StoreError {
 
 /// A database session. Dropping it closes the connection, even while a statement runs.
 #[derive(Debug)]
-pub(super) struct Session {
+pub struct Session {
     client: Client,
     statements: Mutex<BTreeMap<String, Statement>>,
     is_unreplicated: Arc<AtomicBool>,
@@ -105,7 +105,8 @@ impl Session {
         })
     }
 
-    pub(super) async fn prepare_cached(&self, sql: &str) -> Result<Statement, Error> {
+    /// Prepares a statement once for the life of the session.
+    pub async fn prepare_cached(&self, sql: &str) -> Result<Statement, Error> {
         let cached = self.statements.lock().get(sql).cloned();
         if let Some(statement) = cached {
             return Ok(statement);

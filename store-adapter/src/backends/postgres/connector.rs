@@ -59,6 +59,17 @@ fn is_retriable(error: &Error) -> bool {
         || io_kind(error).is_some_and(|it| !permanent.contains(&it))
 }
 
+/// Opens one session on the primary, with a broker's checks and settings. Its calls have no
+/// timeout, so TCP gives up on a silent server after a minute.
+pub async fn open_session(mut config: PostgresConfig) -> Result<Session, StoreError> {
+    for (_, driver) in &mut config.hosts {
+        driver.tcp_user_timeout(Duration::from_mins(1));
+    }
+    let connector = Connector::new(config);
+    connector.is_broker.store(true, Ordering::SeqCst);
+    connector.open_first().await
+}
+
 #[derive(Debug)]
 pub(super) struct Connector {
     pub(super) config: PostgresConfig,

@@ -18,9 +18,15 @@ use std::time::Duration;
 use futures_util::TryFutureExt as _;
 
 pub use self::config::PostgresConfig;
-use self::connection::{Session, store_error};
+use self::connection::store_error;
+// For the `fencepost` binary only.
 use self::pool::{Pool, Purpose};
 pub(crate) use self::state::PostgresVolume;
+#[doc(hidden)]
+pub use self::{
+    connection::{Session, error_text},
+    connector::open_session,
+};
 use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, GroupCommit, Logs, Row, RowSpan};
 use crate::store::{BatchRange, StoreError, StoreFuture};

@@ -30,15 +30,19 @@ pub(crate) struct ConnectArgs {
 impl ConnectArgs {
     /// A client that has not connected yet. Must be called on a tokio runtime.
     pub(crate) fn client(&self) -> Client {
-        Client::new(&ConnectOptions {
+        Client::new(&self.options())
+    }
+
+    pub(crate) fn options(&self) -> ConnectOptions {
+        ConnectOptions {
             bootstrap: self.bootstrap_server.clone(),
             security: self.command_config.clone(),
             timeout: self.timeout(),
-        })
+        }
     }
 
     /// Whether `-b` or `--command-config` is given.
-    fn selects_cluster(&self) -> bool {
+    pub(crate) fn selects_cluster(&self) -> bool {
         self.bootstrap_server.is_some() || self.command_config.is_some()
     }
 

@@ -14,6 +14,8 @@ pub(crate) mod health;
 pub(crate) mod migration;
 pub(crate) mod produce;
 pub(crate) mod store;
+#[cfg(feature = "postgres")]
+pub(crate) mod table;
 pub(crate) mod topic;
 pub(crate) mod txn;
 pub(crate) mod user;

@@ -10,6 +10,7 @@ use std::process::ExitCode;
 
 use clap::ValueEnum;
 use gateway::client::error::{self, ClientError};
+use gateway::client::is_retriable;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use serde::{Serialize, Serializer};
@@ -77,6 +78,16 @@ impl Failure {
     /// Whether this is a connection failure or timeout, which would affect other requests too.
     pub(crate) fn is_connection_error(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::TimedOut(_))
+    }
+
+    /// Whether a retry may succeed without a change to the command or the topics.
+    pub(crate) fn is_transient(&self) -> bool {
+        let mut known = (1..).map_while(|code| {
+            ResponseError::try_from_code(code).filter(|it| !matches!(it, ResponseError::Unknown(_)))
+        });
+        self.is_connection_error()
+            || matches!(self, Self::Inconclusive(_))
+            || known.any(|error| is_retriable(error.code()) && self.is(error))
     }
 
     /// Whether [`check`] created this failure from `error`.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use gateway::client::batch_builder::BatchBuilder;
+use gateway::client::leaders::Scope;
 use gateway::client::topics::{Cluster, str_bytes};
 use gateway::client::{Client, ConnectOptions};
 use kafka_protocol::messages::txn_offset_commit_request::{
@@ -45,10 +46,10 @@ impl Producer {
     ) -> Result<Self, Failure> {
         // `true` lets the broker create the topic.
         let cluster = Cluster::load(&mut client, Some(&[topic.to_owned()]), true).await?;
-        let session = Session::begin(&mut client, topic, Some((id, timeout_ms))).await?;
+        let session = Session::begin(&mut client, Some((id, timeout_ms))).await?;
         Ok(Self {
             seed: session.producer.id.0.unsigned_abs() << 8,
-            sender: Sender::new(topic, session, cluster),
+            sender: Sender::new(session, cluster, Scope::ExistingTopic(topic.to_owned())),
             client,
             id,
             topic,
@@ -72,7 +73,7 @@ impl Producer {
                 let record = (Some(key.as_bytes()), Some(value.as_bytes()));
                 batch.push(0, self.client.now_ms(), record, &[]);
             }
-            let batches = BTreeMap::from([(*partition, batch)]);
+            let batches = BTreeMap::from([((self.topic.to_owned(), *partition), batch)]);
             let sent = self.sender.send(&mut self.client, batches).await;
             sent.map_err(|unacked| unacked.reason)?;
             let pause = Duration::from_millis(self.random(pause_ms));

@@ -14,26 +14,27 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
+use gateway::client::Client;
 use gateway::client::batch_builder::{BatchBuilder, Header, partition_of};
+use gateway::client::leaders::Scope;
 use gateway::client::topics::Cluster;
-use gateway::client::{Client, RETRY_BACKOFF, is_retriable};
 use serde::Serialize;
 use store_adapter::runtime::Env;
 
 use crate::commands::connect::ConnectArgs;
 use crate::output::bytes::Delimiter;
-use crate::output::{Failure, Format, Row, check, help, or_dash, render};
+use crate::output::{Failure, Format, Row, help, or_dash, render};
 use crate::signals::Signals;
 use input::Input;
-use sender::{AckedRecords, SendError, Sender};
+use sender::{AckedRecords, SendError, Sender, await_topic};
 use session::Session;
 
 /// Batch size in bytes that triggers a send. It is below every broker's default limit.
-const BATCH_LEN: usize = 512 << 10;
+pub(crate) const BATCH_LEN: usize = 512 << 10;
 /// Maximum number of queued input chunks to add to one send.
 const CHUNKS_PER_SEND: usize = 8;
 /// Pending bytes across all partitions that trigger a send.
-const PENDING_LEN: usize = 4 << 20;
+pub(crate) const PENDING_LEN: usize = 4 << 20;
 
 /// Arguments of `fencepost produce`.
 #[derive(Debug, Clone, Args)]
@@ -146,7 +147,7 @@ impl Produce {
             }
         };
         let client = &mut self.connect.client();
-        let cluster = self.cluster(client).await?;
+        let cluster = await_topic(client, &self.topic, true).await?;
         client.add_bootstrap(cluster.brokers.values());
         let partitions = self.partitions(&cluster)?;
         let transaction = self
@@ -154,12 +155,12 @@ impl Produce {
             .as_deref()
             .map(|transaction| (transaction, self.txn_timeout));
         // Obtains the producer ID and epoch.
-        let session = Session::begin(client, &self.topic, transaction).await?;
+        let session = Session::begin(client, transaction).await?;
         let env = Env::real();
         let random = env.random.next_u64();
         let delimiter = self.delimiter.clone().map_or(b"\n".to_vec(), |d| d.0);
         let mut run = Run {
-            sender: Sender::new(&self.topic, session, cluster),
+            sender: Sender::new(session, cluster, Scope::ExistingTopic(self.topic.clone())),
             pending: BTreeMap::new(),
             sticky_index: usize::try_from(random % 0x7fff_ffff).unwrap_or(0),
             partitions,
@@ -169,33 +170,6 @@ impl Produce {
         let mut input = Input::begin(&env, source, delimiter);
         let outcome = run.send_all(client, &mut input, signals).await;
         run.finish(client, outcome).await
-    }
-
-    /// Fetches the topic's metadata, which creates a missing topic if the cluster allows that.
-    async fn cluster(&self, client: &mut Client) -> Result<Cluster, Failure> {
-        let topic = [self.topic.clone()];
-        let deadline = client.monotonic() + client.timeout();
-        loop {
-            let cluster = Cluster::load(client, Some(&topic), true).await?;
-            let code = cluster
-                .topics
-                .get(&self.topic)
-                .map_or(0, |metadata| metadata.code);
-            let leaders = cluster.leaders();
-            if code == 0 && !leaders.is_empty() && leaders.len() == cluster.partitions.len() {
-                return Ok(cluster);
-            }
-            if client.monotonic() >= deadline || code != 0 && !is_retriable(code) {
-                check(code, || format!("topic {}", self.topic))?;
-                if leaders.is_empty() {
-                    let topic = &self.topic;
-                    let reason = format!("topic {topic}: no partition has a leader");
-                    return Err(Failure::Rejected(reason));
-                }
-                return Ok(cluster);
-            }
-            client.sleep(RETRY_BACKOFF).await;
-        }
     }
 
     /// Partitions that records may go to.
@@ -358,7 +332,10 @@ impl Run<'_> {
             return Ok(());
         }
         self.sticky_index = self.sticky_index.wrapping_add(1);
-        let sent = self.sender.send(client, pending).await;
+        let batches = pending
+            .into_iter()
+            .map(|(index, batch)| ((self.args.topic.clone(), index), batch));
+        let sent = self.sender.send(client, batches.collect()).await;
         sent.map_err(RunError::Unacked)
     }
 
@@ -420,7 +397,7 @@ impl Run<'_> {
         if self.args.quiet {
             return Ok(String::new());
         }
-        let rows = self.sender.acked().iter().map(|(partition, acked)| {
+        let rows = self.sender.acked().iter().map(|((_, partition), acked)| {
             let AckedRecords {
                 records,
                 first_offset,

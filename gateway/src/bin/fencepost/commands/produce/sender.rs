@@ -7,13 +7,13 @@ use gateway::client::batch_builder::BatchBuilder;
 use gateway::client::leaders::{Leaders, RetryTimer, Scope};
 use gateway::client::produce::Produce;
 use gateway::client::topics::{Cluster, PartitionId};
-use gateway::client::{Client, is_retriable};
+use gateway::client::{Client, RETRY_BACKOFF, is_retriable};
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use store_adapter::ids::Sequence;
 
 use super::session::Session;
-use crate::output::{Failure, check_with_message};
+use crate::output::{Failure, check, check_with_message};
 
 /// The last Produce version before transaction protocol 2. It still identifies topics by name.
 const PRODUCE_VERSION_MAX: i16 = 11;
@@ -27,6 +27,8 @@ const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 /// `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_PRODUCER_EPOCH`, `INVALID_PRODUCER_ID_MAPPING`,
 /// `UNKNOWN_PRODUCER_ID` and `PRODUCER_FENCED`.
 const AMBIGUOUS_ERRORS: [i16; 5] = [45, 47, 49, 59, 90];
+
+type Queues = BTreeMap<PartitionId, VecDeque<BatchBuilder>>;
 
 /// The acknowledged records of one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -44,17 +46,19 @@ pub(crate) struct SendError {
     pub(super) record: u64,
     /// Whether that record is known not to have been written.
     pub(super) is_unwritten: bool,
+    /// The position of a record that the broker rejected.
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
+    pub(crate) rejected: Option<u64>,
 }
 
-/// Sends batches to the partition leaders of one topic.
+/// Sends batches to the partition leaders.
 #[derive(Debug)]
 pub(crate) struct Sender {
-    topic: String,
     /// The producer ID and epoch, and the transaction, if any.
     pub(crate) session: Session,
-    leaders: Leaders,
-    sequences: BTreeMap<i32, Sequence>,
-    acked: BTreeMap<i32, AckedRecords>,
+    pub(crate) leaders: Leaders,
+    sequences: BTreeMap<PartitionId, Sequence>,
+    acked: BTreeMap<PartitionId, AckedRecords>,
     total: u64,
 }
 
@@ -66,11 +70,10 @@ enum BatchOutcome {
 }
 
 impl Sender {
-    pub(crate) fn new(topic: &str, session: Session, cluster: Cluster) -> Self {
+    pub(crate) fn new(session: Session, cluster: Cluster, scope: Scope) -> Self {
         Self {
-            topic: topic.to_owned(),
             session,
-            leaders: Leaders::new(cluster, Scope::ExistingTopic(topic.to_owned())),
+            leaders: Leaders::new(cluster, scope),
             sequences: BTreeMap::new(),
             acked: BTreeMap::new(),
             total: 0,
@@ -78,7 +81,7 @@ impl Sender {
     }
 
     /// What was acknowledged so far, by partition.
-    pub(super) fn acked(&self) -> &BTreeMap<i32, AckedRecords> {
+    pub(super) fn acked(&self) -> &BTreeMap<PartitionId, AckedRecords> {
         &self.acked
     }
 
@@ -96,22 +99,23 @@ impl Sender {
     pub(crate) async fn send(
         &mut self,
         client: &mut Client,
-        batches: BTreeMap<i32, BatchBuilder>,
+        batches: BTreeMap<PartitionId, BatchBuilder>,
     ) -> Result<(), SendError> {
         let firsts = batches.values().map(BatchBuilder::first_record);
         let first = firsts.min().unwrap_or_default();
-        let unsent = |reason| SendError {
+        let unsent = |(reason, topic): (_, Option<String>)| SendError {
+            rejected: (batches.iter().find(|it| Some(&it.0.0) == topic.as_ref()))
+                .map(|it| it.1.first_record()),
             reason,
             record: first,
             is_unwritten: true,
         };
-        let partitions = batches.keys().copied();
         self.session
-            .add_partitions(client, partitions)
+            .add_partitions(client, batches.keys())
             .await
             .map_err(unsent)?;
         let batches = batches.into_iter();
-        let mut queues: BTreeMap<i32, VecDeque<BatchBuilder>> = batches
+        let mut queues: Queues = batches
             .map(|(partition, batch)| (partition, VecDeque::from([batch])))
             .collect();
         let mut timer = RetryTimer::start(client);
@@ -134,6 +138,7 @@ impl Sender {
                     reason,
                     record: first_unacked(&queues),
                     is_unwritten: !maybe_written,
+                    rejected: None,
                 });
             }
             self.leaders.prepare_retry(client).await;
@@ -145,10 +150,10 @@ impl Sender {
     async fn send_once(
         &mut self,
         client: &mut Client,
-        queues: &mut BTreeMap<i32, VecDeque<BatchBuilder>>,
+        queues: &mut Queues,
         maybe_written: &mut bool,
     ) -> Result<Option<Failure>, SendError> {
-        let tps: Vec<_> = queues.keys().map(|it| (self.topic.clone(), *it)).collect();
+        let tps: Vec<_> = queues.keys().cloned().collect();
         let mut routes = self.leaders.route(&tps, |_| ());
         let mut retry_error = routes.leaderless.pop().map(|(_, reason)| reason.into());
         for (((), leader), tps) in routes.requests {
@@ -157,7 +162,7 @@ impl Sender {
                 transactional_id: self.session.transactional_id.as_deref(),
                 version_max: PRODUCE_VERSION_MAX,
             };
-            let data = |tp: &PartitionId| self.next_batch(tp.1, queues);
+            let data = |tp: &PartitionId| self.next_batch(tp, queues);
             let sent = produce.send(client, &self.leaders.cluster, &leader, &tps, data);
             let results = match sent.await.map_err(Failure::from) {
                 Ok(results) => results,
@@ -173,21 +178,22 @@ impl Sender {
                         reason,
                         record,
                         is_unwritten,
+                        rejected: None,
                     });
                 }
             };
             // Process every partition in the response, even after a rejection.
             let mut rejection: Option<SendError> = None;
-            for (_, result) in &results {
-                match self.handle_response(result, queues, maybe_written) {
+            for (tp, result) in &results {
+                match self.handle_response(tp, result, queues, maybe_written) {
                     Ok(BatchOutcome::Acked | BatchOutcome::Split) => {}
                     Ok(BatchOutcome::Retry(failure)) => retry_error = Some(failure),
                     Err(unacked) => rejection = Some(rejection.unwrap_or(unacked)),
                 }
             }
-            for (_, index) in tps {
-                if !results.iter().any(|(tp, _)| tp.1 == *index) {
-                    let (topic, reason) = (&self.topic, "is missing from the Produce response");
+            for tp in tps {
+                if !results.iter().any(|it| it.0 == *tp) {
+                    let ((topic, index), reason) = (tp, "is missing from the Produce response");
                     *maybe_written = true;
                     retry_error = Some(Failure::Unreachable(format!("{topic}-{index} {reason}")));
                 }
@@ -206,30 +212,26 @@ impl Sender {
         Ok(retry_error)
     }
 
-    fn sequence(&self, partition: i32) -> Sequence {
-        let next = self.sequences.get(&partition).copied();
+    fn sequence(&self, tp: &PartitionId) -> Sequence {
+        let next = self.sequences.get(tp).copied();
         next.unwrap_or(Sequence(0))
     }
 
     /// The first queued batch of a partition, with its sequence number.
-    fn next_batch(
-        &self,
-        index: i32,
-        queues: &BTreeMap<i32, VecDeque<BatchBuilder>>,
-    ) -> PartitionProduceData {
-        let batch = queues.get(&index).and_then(VecDeque::front);
-        let batch = batch.map(|it| it.build(self.session.producer, self.sequence(index)));
+    fn next_batch(&self, tp: &PartitionId, queues: &Queues) -> PartitionProduceData {
+        let batch = queues.get(tp).and_then(VecDeque::front);
+        let batch = batch.map(|it| it.build(self.session.producer, self.sequence(tp)));
         PartitionProduceData::default().with_records(batch.map(|it| it.bytes().clone()))
     }
 
     fn handle_response(
         &mut self,
+        tp: &PartitionId,
         result: &PartitionProduceResponse,
-        queues: &mut BTreeMap<i32, VecDeque<BatchBuilder>>,
+        queues: &mut Queues,
         maybe_written: &mut bool,
     ) -> Result<BatchOutcome, SendError> {
-        let index = result.index;
-        let Some(queue) = queues.get_mut(&index) else {
+        let Some(queue) = queues.get_mut(tp) else {
             return Ok(BatchOutcome::Acked);
         };
         let Some(batch) = queue.front() else {
@@ -237,11 +239,7 @@ impl Sender {
         };
         let code = result.error_code;
         if code == 0 || code == DUPLICATE_SEQUENCE_NUMBER {
-            self.acknowledge(
-                index,
-                batch.count,
-                (code == 0).then_some(result.base_offset),
-            );
+            self.acknowledge(tp, batch.count, (code == 0).then_some(result.base_offset));
             queue.pop_front();
             return Ok(BatchOutcome::Acked);
         }
@@ -253,7 +251,7 @@ impl Sender {
             queue.push_front(first_half);
             return Ok(BatchOutcome::Split);
         }
-        let topic = &self.topic;
+        let (topic, index) = tp;
         let message = result.error_message.as_ref();
         let checked = check_with_message(code, message, || match rejected_record(result, batch) {
             Some(number) => format!("{topic}-{index}, record {number}"),
@@ -270,21 +268,51 @@ impl Sender {
         Err(SendError {
             record: batch.first_record(),
             reason: failure,
+            rejected: rejected_record(result, batch).or(batch.record_number(0)),
             is_unwritten: !*maybe_written && !AMBIGUOUS_ERRORS.contains(&code),
         })
     }
 
-    fn acknowledge(&mut self, partition: i32, count: i32, base: Option<i64>) {
-        let sequence = self.sequence(partition).plus(count);
-        self.sequences.insert(partition, sequence);
+    fn acknowledge(&mut self, tp: &PartitionId, count: i32, base: Option<i64>) {
+        let sequence = self.sequence(tp).plus(count);
+        self.sequences.insert(tp.clone(), sequence);
         let records = u64::try_from(count).unwrap_or(0);
         self.total += records;
-        let acked = self.acked.entry(partition).or_default();
+        let acked = self.acked.entry(tp.clone()).or_default();
         acked.records += records;
         if let Some(base) = base.filter(|base| *base >= 0) {
             acked.first_offset.get_or_insert(base);
             acked.last_offset = Some(base + i64::from(count) - 1);
         }
+    }
+}
+
+/// Fetches a topic's metadata. `create` creates a missing topic if the cluster allows that.
+pub(crate) async fn await_topic(
+    client: &mut Client,
+    topic: &str,
+    create: bool,
+) -> Result<Cluster, Failure> {
+    let deadline = client.monotonic() + client.timeout();
+    loop {
+        let cluster = Cluster::load(client, Some(&[topic.to_owned()]), create).await?;
+        let code = cluster
+            .topics
+            .get(topic)
+            .map_or(0, |metadata| metadata.code);
+        let leaders = cluster.leaders();
+        if code == 0 && !leaders.is_empty() && leaders.len() == cluster.partitions.len() {
+            return Ok(cluster);
+        }
+        if client.monotonic() >= deadline || code != 0 && !is_retriable(code) {
+            check(code, || format!("topic {topic}"))?;
+            if leaders.is_empty() {
+                let reason = format!("topic {topic}: no partition has a leader");
+                return Err(Failure::Rejected(reason));
+            }
+            return Ok(cluster);
+        }
+        client.sleep(RETRY_BACKOFF).await;
     }
 }
 
@@ -294,7 +322,7 @@ fn rejected_record(result: &PartitionProduceResponse, batch: &BatchBuilder) -> O
     batch.record_number(first.batch_index)
 }
 
-fn first_unacked(queues: &BTreeMap<i32, VecDeque<BatchBuilder>>) -> u64 {
+fn first_unacked(queues: &Queues) -> u64 {
     let batches = queues.values().flatten();
     batches
         .map(BatchBuilder::first_record)

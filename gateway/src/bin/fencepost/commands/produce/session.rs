@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use gateway::client::batch_builder::Producer;
-use gateway::client::topics::str_bytes;
+use gateway::client::topics::{PartitionId, str_bytes};
 use gateway::client::{Client, CoordinatorKey, RETRY_BACKOFF, is_retriable};
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
@@ -20,22 +20,21 @@ use crate::output::{Failure, check};
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 /// The last EndTxn version that keeps the producer epoch.
 const END_TXN_VERSION_MAX: i16 = 4;
+const OPERATION_NOT_ATTEMPTED: i16 = 55;
 
 /// A producer with an assigned ID and epoch.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) producer: Producer,
     pub(crate) transactional_id: Option<String>,
-    topic: String,
     /// Partitions added to the transaction.
-    txn_partitions: BTreeSet<i32>,
+    txn_partitions: BTreeSet<PartitionId>,
 }
 
 impl Session {
     /// Initializes the producer. `transaction` is a transactional ID and a timeout in milliseconds.
     pub(crate) async fn begin(
         client: &mut Client,
-        topic: &str,
         transaction: Option<(&str, i32)>,
     ) -> Result<Self, Failure> {
         let response = match transaction {
@@ -63,47 +62,44 @@ impl Session {
                 is_transactional: transaction.is_some(),
             },
             transactional_id: transaction.map(|(id, _)| id.to_owned()),
-            topic: topic.to_owned(),
             txn_partitions: BTreeSet::new(),
         })
     }
 
-    /// Puts partitions into the transaction, if there is one and they are not in it yet.
+    /// Puts partitions into the transaction, if there is one and they are not in it yet. The error
+    /// has the topic that was rejected, if any.
     pub(crate) async fn add_partitions(
         &mut self,
         client: &mut Client,
-        partitions: impl IntoIterator<Item = i32>,
-    ) -> Result<(), Failure> {
+        partitions: impl IntoIterator<Item = &PartitionId>,
+    ) -> Result<(), (Failure, Option<String>)> {
         let Some(id) = &self.transactional_id else {
             return Ok(());
         };
         let new = partitions
             .into_iter()
-            .filter(|p| !self.txn_partitions.contains(p));
-        let new: Vec<i32> = new.collect();
+            .filter(|p| !self.txn_partitions.contains(*p));
+        let new: Vec<PartitionId> = new.cloned().collect();
         if new.is_empty() {
             return Ok(());
         }
-        let topic = AddPartitionsToTxnTopic::default()
-            .with_name(TopicName(str_bytes(&self.topic)))
-            .with_partitions(new.clone());
+        let topics = new.chunk_by(|a, b| a.0 == b.0).map(|tps| {
+            AddPartitionsToTxnTopic::default()
+                .with_name(TopicName(str_bytes(&tps[0].0)))
+                .with_partitions(tps.iter().map(|tp| tp.1).collect())
+        });
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(TransactionalId(str_bytes(id)))
             .with_v3_and_below_producer_id(self.producer.id.0.into())
             .with_v3_and_below_producer_epoch(self.producer.epoch.0)
-            .with_v3_and_below_topics(vec![topic]);
-        let code = |response: &AddPartitionsToTxnResponse| {
-            let topics = response.results_by_topic_v3_and_below.iter();
-            let partitions = topics.flat_map(|topic| &topic.results_by_partition);
-            let codes = partitions.map(|partition| partition.partition_error_code);
-            codes.into_iter().find(|code| *code != 0).unwrap_or(0)
-        };
+            .with_v3_and_below_topics(topics.collect());
+        let code = |response: &_| first_error(response).map_or(0, |it| it.0);
         let build = |_| request.clone();
-        let response =
-            call_with_retries(client, id, ADD_PARTITIONS_VERSION_MAX, build, code).await?;
-        check(code(&response), || {
-            format!("failed to add partitions to transaction {id}")
-        })?;
+        let response = call_with_retries(client, id, ADD_PARTITIONS_VERSION_MAX, build, code).await;
+        if let Some((code, topic)) = first_error(&response.map_err(|it| (it, None))?) {
+            let context = || format!("failed to add partitions to transaction {id}");
+            check(code, context).map_err(|it| (it, Some(topic.to_string())))?;
+        }
         self.txn_partitions.extend(new);
         Ok(())
     }
@@ -113,7 +109,7 @@ impl Session {
         let Some(id) = &self.transactional_id else {
             return Ok(());
         };
-        if std::mem::take(&mut self.txn_partitions).is_empty() {
+        if self.txn_partitions.is_empty() {
             return Ok(());
         }
         let build = |_| {
@@ -125,10 +121,20 @@ impl Session {
         };
         let code = |response: &EndTxnResponse| response.error_code;
         let response = call_with_retries(client, id, END_TXN_VERSION_MAX, build, code).await?;
+        self.txn_partitions.clear();
         check(response.error_code, || {
             format!("failed to end transaction {id}")
         })
     }
+}
+
+/// The first error that is not just a consequence of another partition's, with its topic.
+fn first_error(response: &AddPartitionsToTxnResponse) -> Option<(i16, &TopicName)> {
+    let codes = (response.results_by_topic_v3_and_below.iter()).flat_map(|topic| {
+        (topic.results_by_partition.iter()).map(|it| (it.partition_error_code, &topic.name))
+    });
+    let errors = codes.filter(|it| it.0 != 0);
+    errors.min_by_key(|it| it.0 == OPERATION_NOT_ATTEMPTED)
 }
 
 /// Sends an idempotent request to the coordinator of `id`, retrying while it is unreachable.

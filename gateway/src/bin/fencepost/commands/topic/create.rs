@@ -105,3 +105,21 @@ impl Create {
         Ok(outcome)
     }
 }
+
+/// Creates a compacted topic, unless it exists.
+#[cfg(feature = "postgres")]
+pub(crate) async fn create_compacted(
+    client: &mut Client,
+    topic: &str,
+    partitions: Option<i32>,
+) -> Result<(), Failure> {
+    let create = Create {
+        topics: vec![topic.to_owned()],
+        partitions,
+        replication_factor: None,
+        configs: vec![("cleanup.policy".to_owned(), "compact".to_owned())],
+        if_not_exists: true,
+        dry_run: false,
+    };
+    create.run(client).await?.check_one(topic)
+}

@@ -69,3 +69,12 @@ impl Delete {
         Ok(outcome)
     }
 }
+
+#[cfg(feature = "postgres")]
+pub(crate) async fn delete_if_exists(client: &mut Client, topic: &str) -> Result<(), Failure> {
+    let delete = Delete {
+        topics: vec![topic.to_owned()],
+        if_exists: true,
+    };
+    delete.run(client).await?.check_one(topic)
+}

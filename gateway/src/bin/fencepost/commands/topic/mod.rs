@@ -3,8 +3,8 @@
 
 mod alter;
 mod configs;
-mod create;
-mod delete;
+pub(crate) mod create;
+pub(crate) mod delete;
 mod records;
 mod show;
 
@@ -108,6 +108,13 @@ impl<R: Row> Outcome<R> {
             Ok(row) => self.succeeded.push(row),
             Err(failure) => self.failures.push(failure),
         }
+    }
+
+    /// Succeeds if the only topic of a request did.
+    #[cfg(feature = "postgres")]
+    fn check_one(mut self, topic: &str) -> Result<(), Failure> {
+        let failure = || self.failures.pop().unwrap_or_else(|| missing_result(topic));
+        self.succeeded.pop().map(drop).ok_or_else(failure)
     }
 
     /// Renders the successes, even if part of the command failed.

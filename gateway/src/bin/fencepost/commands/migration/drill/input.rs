@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use gateway::client::batch_builder::{BatchBuilder, Producer, partition_of};
+use gateway::client::leaders::Scope;
 use gateway::client::remote::{ClusterClient, all};
 use gateway::client::topics::PartitionId;
 use gateway::config::read_text;
@@ -145,18 +146,13 @@ pub(super) async fn write_aborted(
     remote: &mut ClusterClient,
     slice: &Slice,
 ) -> Result<(), Failure> {
-    let mut topics: BTreeMap<&str, BTreeMap<i32, BatchBuilder>> = BTreeMap::new();
-    for ((topic, partition), records) in slice {
-        let batches = topics.entry(topic).or_default();
-        batches.insert(*partition, records.clone());
-    }
     let client = &mut remote.client;
-    for (topic, batches) in topics {
-        let session = Session::begin(client, topic, Some(ABORTING_PRODUCER)).await?;
-        let mut sender = Sender::new(topic, session, (*remote.cluster).clone());
-        sender.send(client, batches).await.map_err(|it| it.reason)?;
-        // `false` aborts.
-        sender.end(client, false).await?;
-    }
-    Ok(())
+    let session = Session::begin(client, Some(ABORTING_PRODUCER)).await?;
+    let mut sender = Sender::new(session, (*remote.cluster).clone(), Scope::Cluster);
+    sender
+        .send(client, slice.clone())
+        .await
+        .map_err(|it| it.reason)?;
+    // `false` aborts.
+    sender.end(client, false).await
 }

@@ -19,7 +19,6 @@ use gateway::client::security::Security;
 use gateway::client::topics::PartitionId;
 use gateway::client::{ConnectOptions, acls, configs};
 use gateway::import::HOSTS_CONFIG;
-use kafka_protocol::error::ResponseError;
 use serde::Serialize;
 use store_adapter::runtime::Env;
 
@@ -201,18 +200,6 @@ impl Mirror {
     }
 }
 
-/// Whether a retry may succeed without a change to the command or the topics.
-fn is_transient(failure: &Failure) -> bool {
-    let known = (1..).map_while(|code| match ResponseError::try_from_code(code) {
-        Some(ResponseError::Unknown(_)) => None,
-        error => error,
-    });
-    let mut retriable = known.filter(ResponseError::is_retriable);
-    failure.is_connection_error()
-        || matches!(failure, Failure::Inconclusive(_))
-        || retriable.any(|error| failure.is(error))
-}
-
 impl Progress {
     async fn show(&self) -> std::convert::Infallible {
         let (clock, mut reported_bytes) = (Env::real().clock, 0);
@@ -256,7 +243,7 @@ impl Run<'_> {
                     print_diagnostic(&"the copy has resumed");
                 }
                 Ok(false) => {}
-                Err(failure) if is_transient(&failure) => {
+                Err(failure) if failure.is_transient() => {
                     print_diagnostic(&format!("warning: {failure}; retrying"));
                     is_failing = true;
                     self.source.client.sleep(SYNC_INTERVAL).await;
@@ -326,7 +313,8 @@ impl Run<'_> {
             return Ok(is_complete);
         }
         failures.dedup();
-        let (transient, permanent): (Vec<_>, Vec<_>) = failures.into_iter().partition(is_transient);
+        let (transient, permanent): (Vec<_>, Vec<_>) =
+            failures.into_iter().partition(Failure::is_transient);
         let joined = |failures: &[Failure]| {
             let lines: Vec<String> = failures.iter().map(ToString::to_string).collect();
             lines.join(MESSAGE_SEPARATOR)

@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
 };
 
 use super::plan::PartitionCopy;
-use super::{POLL_INTERVAL, Run, is_transient};
+use super::{POLL_INTERVAL, Run};
 use crate::commands::migration::portable::{self, Configs, PortableConfigs, portable};
 use crate::output::{Failure, check, check_with_message};
 
@@ -41,7 +41,7 @@ impl Run<'_> {
                     Failure::TimedOut("the target has not applied a topic change".to_owned())
                 }
                 // A topic is being created or deleted. A lost connection was retried already.
-                Err(reason) if is_transient(&reason) && !reason.is_connection_error() => reason,
+                Err(reason) if reason.is_transient() && !reason.is_connection_error() => reason,
                 Err(reason) => return Err(reason),
             };
             if self.target.client.monotonic() > *deadline.get_or_insert(self.target.deadline()) {

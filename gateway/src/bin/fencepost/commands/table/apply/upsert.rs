@@ -1,0 +1,219 @@
+//! Turns JSON records into statements that upsert and delete rows. It reads only the field names:
+//! PostgreSQL converts the values and compares the keys. No I/O.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer as _};
+
+use super::chunk::{Record, put_json};
+use crate::commands::table::database::quote;
+
+#[derive(Debug)]
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) sql_type: String,
+    pub(super) is_key: bool,
+    pub(super) is_generated: bool,
+    /// `GENERATED ALWAYS AS IDENTITY`, which can be inserted but not updated.
+    pub(super) is_identity: bool,
+}
+
+/// JSON objects, and the number of each one's record in its run.
+#[derive(Debug, Default)]
+pub(super) struct Objects {
+    elements: Vec<u8>,
+    pub(super) numbers: Vec<i32>,
+}
+
+impl Objects {
+    /// Returns the buffer to which the next object must be appended.
+    fn begin(&mut self, number: i32) -> &mut Vec<u8> {
+        if !self.numbers.is_empty() {
+            self.elements.push(b',');
+        }
+        self.numbers.push(number);
+        &mut self.elements
+    }
+
+    pub(super) fn json(&self) -> String {
+        format!("[{}]", String::from_utf8_lossy(&self.elements))
+    }
+}
+
+/// Consecutive records whose values have the same fields.
+#[derive(Debug, Default)]
+pub(super) struct Run {
+    /// Whether the values have a field, for each column.
+    pub(super) fields: Vec<bool>,
+    pub(super) upserts: Objects,
+    pub(super) deletes: Objects,
+}
+
+/// Notes which columns a JSON object has fields for, and yields a field that has no column.
+struct Fields<'a>(&'a [Column], &'a mut [bool]);
+
+impl<'de> Visitor<'de> for Fields<'_> {
+    type Value = Option<Cow<'de, str>>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        #[derive(Deserialize)]
+        struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+        let mut unknown = None;
+        self.1.fill(false);
+        while let Some((Name(name), IgnoredAny)) = map.next_entry()? {
+            match self.0.iter().position(|it| it.name == name) {
+                Some(index) => self.1[index] = true,
+                None => unknown = Some(name),
+            }
+        }
+        Ok(unknown)
+    }
+}
+
+impl Fields<'_> {
+    fn scan(self, json: &str) -> serde_json::Result<Option<Cow<'_, str>>> {
+        let mut parser = serde_json::Deserializer::from_str(json);
+        let unknown = parser.deserialize_map(self)?;
+        parser.end().map(|()| unknown)
+    }
+}
+
+fn missing_key<'a>(columns: &'a [Column], fields: &[bool]) -> Option<&'a str> {
+    let missing = columns.iter().zip(fields).find(|it| it.0.is_key && !it.1);
+    missing.map(|it| it.0.name.as_str())
+}
+
+/// Decodes UTF-8, without the byte order mark that the first line of a file may have.
+fn text<'a>(bytes: &'a [u8], what: &str) -> Result<&'a str, String> {
+    let text = str::from_utf8(bytes).map_err(|_| format!("the {what} is not UTF-8"))?;
+    Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
+}
+
+/// Appends a record's key as a JSON object that has all columns of the primary key.
+fn put_key(
+    out: &mut Vec<u8>,
+    columns: &[Column],
+    scratch: &mut [bool],
+    key: Option<&[u8]>,
+) -> Result<(), String> {
+    let key = key.ok_or("the record has no key, and no value with the primary key's fields")?;
+    let (key, mut key_columns) = (text(key, "key")?, columns.iter().filter(|it| it.is_key));
+    if key.trim_start().starts_with('{') && Fields(columns, scratch).scan(key).is_ok() {
+        if let Some(name) = missing_key(columns, scratch) {
+            return Err(format!("the key has no field {name:?}"));
+        }
+        out.extend_from_slice(key.trim().as_bytes());
+    } else if let (Some(column), None) = (key_columns.next(), key_columns.next()) {
+        out.push(b'{');
+        put_json(out, &column.name);
+        out.push(b':');
+        if key.starts_with('"') && serde_json::from_str::<IgnoredAny>(key).is_ok() {
+            out.extend_from_slice(key.as_bytes());
+        } else {
+            put_json(out, &key);
+        }
+        out.push(b'}');
+    } else {
+        return Err("the key is not a JSON object, but the primary key has several columns".into());
+    }
+    Ok(())
+}
+
+/// Takes the first run from `records`. Fails with the reason why one of them is invalid.
+pub(super) fn next_run(
+    columns: &[Column],
+    records: &mut &[Record<'_>],
+    ignores_unknown: bool,
+) -> Result<Run, String> {
+    let (mut run, mut fields) = (Run::default(), vec![false; columns.len()]);
+    for (number, record) in (0..).zip(*records) {
+        if let Some(value) = record.value {
+            let value = text(value, "value")?.trim();
+            let unknown = Fields(columns, &mut fields).scan(value);
+            let unknown = unknown.map_err(|it| format!("the value is not a JSON object: {it}"))?;
+            if let (Some(name), false) = (unknown, ignores_unknown) {
+                return Err(format!(
+                    "the table has no column {name:?}; add it, or pass --ignore-unknown-fields"
+                ));
+            }
+            if run.fields.is_empty() {
+                run.fields.clone_from(&fields);
+            } else if run.fields != fields {
+                break;
+            }
+            let out = run.upserts.begin(number);
+            if missing_key(columns, &fields).is_none() {
+                out.extend_from_slice(value.as_bytes());
+            } else {
+                put_key(out, columns, &mut fields, record.key)?;
+                if run.fields.contains(&true) {
+                    // Merges both objects. Of two fields with one name, PostgreSQL takes the last.
+                    out.pop();
+                    out.push(b',');
+                    out.extend_from_slice(&value.as_bytes()[1..]);
+                }
+            }
+        } else {
+            put_key(run.deletes.begin(number), columns, &mut fields, record.key)?;
+        }
+        *records = &records[1..];
+    }
+    Ok(run)
+}
+
+/// Joins the results of `each`, which gets a column's number, quoted name and type.
+fn list(columns: &[&Column], each: fn(usize, &str, &str) -> String) -> String {
+    let items = (columns.iter().enumerate()).map(|(n, it)| each(n, &quote(&it.name), &it.sql_type));
+    items.collect::<Vec<_>>().join(", ")
+}
+
+fn record_set(parameter: u8, columns: &[&Column]) -> String {
+    let definitions = list(columns, |_, name, sql_type| format!("{name} {sql_type}"));
+    format!("json_to_recordset(${parameter}::json) AS ({definitions})")
+}
+
+/// Deletes the rows whose keys are in the JSON array $1.
+pub(super) fn delete_sql(table: &str, columns: &[Column]) -> String {
+    let key: Vec<_> = columns.iter().filter(|it| it.is_key).collect();
+    let (names, keys) = (
+        list(&key, |_, name, _| name.to_owned()),
+        record_set(1, &key),
+    );
+    format!("DELETE FROM {table} WHERE ({names}) IN (SELECT * FROM {keys})")
+}
+
+/// Upserts the last row of each key in the JSON array $3, unless $1 has a later tombstone. $4 and
+/// $2 are the numbers of their records.
+pub(super) fn upsert_sql(table: &str, columns: &[Column], fields: &[bool]) -> String {
+    let key: Vec<_> = columns.iter().filter(|it| it.is_key).collect();
+    let given = columns
+        .iter()
+        .zip(fields)
+        .filter_map(|(it, has_field)| has_field.then_some(it));
+    let mut others: Vec<_> = given.filter(|it| !it.is_key && !it.is_generated).collect();
+    let all = [key.as_slice(), &others].concat();
+    let [key_names, names] = [&key, &all].map(|it| list(it, |_, name, _| name.to_owned()));
+    let [key_aliases, aliases] = [&key, &all].map(|it| list(it, |n, _, _| format!("c{n}")));
+    let row_key = list(&key, |n, _, _| format!("r.c{n}"));
+    others.retain(|it| !it.is_identity);
+    let action = match list(&others, |_, name, _| format!("{name} = excluded.{name}")) {
+        assignments if assignments.is_empty() => "NOTHING".to_owned(),
+        assignments => format!("UPDATE SET {assignments}"),
+    };
+    let (tombstones, rows) = (record_set(1, &key), record_set(3, &all));
+    format!(
+        "INSERT INTO {table} AS target ({names}) OVERRIDING SYSTEM VALUE SELECT {aliases} FROM (
+            SELECT DISTINCT ON ({key_aliases}) * FROM ROWS FROM ({rows}, unnest($4)) r ({aliases}, n)
+            ORDER BY {key_aliases}, n DESC
+        ) r WHERE NOT EXISTS (
+            SELECT FROM ROWS FROM ({tombstones}, unnest($2)) d ({key_aliases}, n)
+            WHERE ({key_aliases}) = ({row_key}) AND d.n > r.n
+        ) ON CONFLICT ({key_names}) DO {action}"
+    )
+}

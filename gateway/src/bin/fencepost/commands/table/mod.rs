@@ -1,0 +1,44 @@
+//! `fencepost table`: moves records between PostgreSQL tables and topics, exactly once. `publish`
+//! and `apply` are the two directions; `job` keeps either running.
+
+mod apply;
+mod database;
+mod job;
+mod publish;
+
+use clap::{Args, Subcommand};
+
+use self::apply::Apply;
+use self::publish::{Publish, Unpublish};
+use super::connect::ConnectArgs;
+use crate::output::Failure;
+
+/// Arguments of `fencepost table`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct TableCommand {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+enum Verb {
+    /// Send the changes of published tables, and records produced from SQL, to their topics
+    Publish(Publish),
+    /// Remove one table's triggers, or everything that publish has installed
+    Unpublish(Unpublish),
+    /// Write the committed records of a topic to a table
+    Apply(Apply),
+}
+
+impl TableCommand {
+    /// Runs the command.
+    pub(crate) async fn run(self) -> Result<String, Failure> {
+        match self.verb {
+            Verb::Publish(publish) => Box::pin(publish.run(&self.connect)).await,
+            Verb::Unpublish(unpublish) => Box::pin(unpublish.run(&self.connect)).await,
+            Verb::Apply(apply) => Box::pin(apply.run(&self.connect)).await,
+        }
+    }
+}

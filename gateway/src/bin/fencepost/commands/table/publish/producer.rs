@@ -1,0 +1,186 @@
+//! The relay's transactional producer: it partitions the records of any topics, and sends them in
+//! bounded memory.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use gateway::client::Client;
+use gateway::client::batch_builder::{BatchBuilder, Header, partition_of};
+use gateway::client::leaders::Scope;
+use gateway::client::topics::Cluster;
+use kafka_protocol::error::ResponseError as Code;
+
+use crate::commands::produce::sender::{SendError, Sender, await_topic};
+use crate::commands::produce::session::Session;
+use crate::commands::produce::{BATCH_LEN, PENDING_LEN};
+use crate::output::Failure;
+
+/// The ID of the position record. No outbox record has it.
+const POSITION_ID: i64 = i64::MAX;
+
+/// What the broker objects to. It would reject every other record that shares it, too.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Defect {
+    Topic,
+    Size,
+    Content,
+}
+
+#[derive(Debug)]
+pub(super) enum DeliveryError {
+    /// The record with this outbox ID cannot be delivered.
+    Record(i64, Defect, Failure),
+    Other(Failure),
+}
+
+impl<T: Into<Failure>> From<T> for DeliveryError {
+    fn from(failure: T) -> Self {
+        Self::Other(failure.into())
+    }
+}
+
+impl DeliveryError {
+    fn new(id: Option<i64>, failure: Failure) -> Self {
+        let defects = [
+            (Code::UnknownTopicOrPartition, Defect::Topic),
+            (Code::TopicAuthorizationFailed, Defect::Topic),
+            (Code::InvalidTopicException, Defect::Topic),
+            (Code::MessageTooLarge, Defect::Size),
+            (Code::InvalidRecord, Defect::Content),
+        ];
+        match (id, defects.iter().find(|it| failure.is(it.0))) {
+            (Some(id), Some(it)) if id != POSITION_ID => Self::Record(id, it.1, failure),
+            _ => Self::Other(failure),
+        }
+    }
+}
+
+/// Whether a transaction has timed out, or its producer was fenced or has expired.
+pub(super) fn needs_new_epoch(failure: &Failure) -> bool {
+    let codes = [
+        Code::ProducerFenced,
+        Code::InvalidProducerEpoch,
+        Code::InvalidProducerIdMapping,
+        Code::InvalidTxnState,
+        Code::UnknownProducerId,
+        Code::OutOfOrderSequenceNumber,
+        Code::TransactionAbortable,
+    ];
+    codes.into_iter().any(|it| failure.is(it))
+}
+
+#[derive(Debug)]
+pub(super) struct Producer {
+    client: Client,
+    sender: Sender,
+    /// The unsent records of each partition of the topics whose metadata is loaded.
+    topics: BTreeMap<String, Vec<BatchBuilder>>,
+    pending_len: usize,
+    /// Chooses the partition for records without a key, which stay in order within a transaction.
+    transactions: usize,
+}
+
+impl Producer {
+    /// Fences earlier producers with this transactional ID, and ends their transaction.
+    pub(super) async fn begin(
+        mut client: Client,
+        id: &str,
+        timeout_ms: i32,
+    ) -> Result<Self, Failure> {
+        let session = Session::begin(&mut client, Some((id, timeout_ms))).await?;
+        Ok(Self {
+            client,
+            sender: Sender::new(session, Cluster::default(), Scope::Cluster),
+            topics: BTreeMap::new(),
+            pending_len: 0,
+            transactions: 0,
+        })
+    }
+
+    /// Makes the next transaction notice added partitions.
+    pub(super) fn forget_topics(&mut self) {
+        self.topics.clear();
+    }
+
+    pub(super) async fn push(
+        &mut self,
+        (id, topic): (i64, &str),
+        (key, value): (Option<&[u8]>, Option<&[u8]>),
+        headers: &[Header],
+    ) -> Result<(), DeliveryError> {
+        let batches = loop {
+            if let Some(batches) = self.topics.get_mut(topic) {
+                break batches;
+            }
+            let loaded = Box::pin(self.load_topic(topic, id != POSITION_ID)).await;
+            loaded.map_err(|it| DeliveryError::new(Some(id), it))?;
+        };
+        let partition = match key {
+            _ if id == POSITION_ID => 0,
+            Some(key) => partition_of(key, u32::try_from(batches.len()).unwrap_or(1)) as usize,
+            None => self.transactions % batches.len(),
+        };
+        let batch = &mut batches[partition];
+        let len_before = batch.len();
+        batch.push(
+            id.cast_unsigned(),
+            self.client.now_ms(),
+            (key, value),
+            headers,
+        );
+        self.pending_len += batch.len() - len_before;
+        if batch.len() > BATCH_LEN || self.pending_len > PENDING_LEN {
+            Box::pin(self.flush()).await?;
+        }
+        Ok(())
+    }
+
+    async fn load_topic(&mut self, topic: &str, create: bool) -> Result<(), Failure> {
+        let loaded = await_topic(&mut self.client, topic, create).await?;
+        let batches = vec![BatchBuilder::default(); loaded.partitions.len()];
+        self.topics.insert(topic.to_owned(), batches);
+        let cluster = Rc::make_mut(&mut self.sender.leaders.cluster);
+        cluster.brokers.extend(loaded.brokers);
+        cluster.partitions.extend(loaded.partitions);
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), DeliveryError> {
+        let mut pending = BTreeMap::new();
+        for (topic, batches) in &mut self.topics {
+            for (partition, batch) in (0..).zip(batches).filter(|it| !it.1.is_empty()) {
+                pending.insert((topic.clone(), partition), std::mem::take(batch));
+            }
+        }
+        self.pending_len = 0;
+        let sent = self.sender.send(&mut self.client, pending).await;
+        sent.map_err(
+            |SendError {
+                 reason, rejected, ..
+             }| {
+                // The coordinator may not know a new topic yet.
+                let rejected = rejected.filter(|_| !reason.is_transient());
+                DeliveryError::new(rejected.map(u64::cast_signed), reason)
+            },
+        )
+    }
+
+    /// Commits the records together with their batch's position.
+    pub(super) async fn commit(
+        &mut self,
+        topic: &str,
+        position: &str,
+    ) -> Result<(), DeliveryError> {
+        let record = (Some(b"position".as_slice()), Some(position.as_bytes()));
+        self.push((POSITION_ID, topic), record, &[]).await?;
+        self.flush().await?;
+        self.transactions += 1;
+        Ok(self.sender.end(&mut self.client, true).await?)
+    }
+
+    /// Tries to abort an open transaction, so that consumers need not wait for the next relay.
+    pub(super) async fn abort(mut self) {
+        // The old connections may have a request in flight.
+        self.sender.end(&mut self.client.fork(), false).await.ok();
+    }
+}
