@@ -159,8 +159,15 @@ async fn postgres_format_1() {
     restore.args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"]);
     let restored = restore.arg(server.path("dump/store.sql")).output().unwrap();
     assert!(restored.status.success(), "{restored:?}");
+    let reader = "CREATE ROLE reader; GRANT USAGE ON SCHEMA fixture TO reader; \
+        GRANT SELECT ON fixture.committed_batches TO reader; \
+        ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC";
+    server.sql(reader).unwrap();
     assert_opens_intact("postgres-1/volume.tar.gz", &server.url("fixture")).await;
-    let values = "SELECT convert_from(value, 'UTF8') FROM fixture.records('prices', 0)";
+    let values = "SET ROLE reader; \
+        SELECT convert_from(value, 'UTF8') FROM fixture.records('prices', 0)";
+    assert_eq!(server.sql(values).unwrap(), "2\n3\n4");
+    let values = "SELECT convert_from(value, 'UTF8') FROM fixture.topic_records('prices')";
     assert_eq!(server.sql(values).unwrap(), "2\n3\n4");
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use blackbox::gatewayproc::Gateway;
 use blackbox::migration::{Log, spec};
+use blackbox::raw::batch::seal;
 use blackbox::raw::{RawClient, ops};
 use blackbox::servers::{PASSWORD, Product, Server, USER, credentials};
 use blackbox::wallclock::poll_until;
@@ -130,30 +131,116 @@ async fn sql_reads_what_a_read_committed_consumer_does() {
         .txn(2, "f=open")
         .records("g=later");
     log.create(&broker.address(), "t", "").await;
-    let records = |arguments: &str| {
+    let read = |call: &str| {
         let columns = r#""offset" || ':' || convert_from(key || '=' || value, 'UTF8')"#;
-        it.server.sql(&format!(
-            "SELECT {columns} FROM {}.records({arguments})",
-            it.name
-        ))
+        it.server
+            .sql(&format!("SELECT {columns} FROM {}.{call}", it.name))
     };
-    assert_eq!(records("'t', 0").unwrap(), "0:a=1\n1:b=2\n3:d=3\n6:e=4");
     let consumed = broker.command(r"consume t -e -f %o:%k=%s\n", "").unwrap();
-    assert_eq!(consumed.trim_end(), records("'t', 0").unwrap());
-    assert_eq!(records("'t', 0, 1").unwrap(), "1:b=2\n3:d=3\n6:e=4");
+    assert_eq!(consumed, "0:a=1\n1:b=2\n3:d=3\n6:e=4\n");
+    for call in ["records('t', 0, 1)", "topic_records('t', 1)"] {
+        assert_eq!(read(call).unwrap(), "1:b=2\n3:d=3\n6:e=4");
+    }
     let count = format!(
         "SELECT count(*) FROM {}.committed_batches WHERE topic = 't'",
         it.name
     );
     assert_eq!(it.server.sql(&count).unwrap(), "3");
 
+    broker.command("topic create empty -p 1", "").unwrap();
     broker
         .command("topic create z -p 1 -c compression.type=lz4", "")
         .unwrap();
     broker.command("produce z", "x\n").unwrap();
-    let error = format!("{:#}", records("'z', 0").unwrap_err());
-    assert!(
-        error.contains("the batch at offset 0 is compressed"),
-        "{error}"
+    for call in ["records('TOPIC', 0)", "topic_records('TOPIC')"] {
+        let records = |topic| read(&call.replace("TOPIC", topic));
+        assert_eq!(records("t").unwrap(), consumed.trim_end());
+        assert_eq!(records("empty").unwrap(), "");
+        for (topic, part) in [
+            ("z", "the batch at offset 0 is compressed"),
+            ("z", "fencepost table apply"),
+            ("missing", r#"topic \"missing\" does not exist"#),
+        ] {
+            let error = format!("{:#}", records(topic).unwrap_err());
+            assert!(error.contains(part), "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs PostgreSQL"]
+async fn sql_reads_headers_of_any_bytes() {
+    let it = Setup::new(Product::Postgres);
+    let broker = it.start(&it.url, credentials());
+    // The count, then each key and value after its length, as zigzag varints.
+    let headers = b"\x08\x02a\x04\xc3\xa9\x02a\x01\x02\0\x02\xff\0\0";
+    let mut batch = spec("tombstone").build().to_vec();
+    batch.pop();
+    batch.extend(headers);
+    batch[61] = u8::try_from((batch.len() - 62) * 2).unwrap();
+    seal(&mut batch);
+    let log = Log::default().batch(&batch).records("a=1");
+    log.create(&broker.address(), "t", "").await;
+    let sql = format!(
+        "SELECT json_agg(headers) FROM {}.topic_records('t')",
+        it.name
     );
+    let read: serde_json::Value = it.server.sql(&sql).unwrap().parse().unwrap();
+    let first = serde_json::json!([
+        {"key": "a", "value": "é"},
+        {"key": "a", "value": null},
+        {"keyBase64": "AA==", "valueBase64": "/w=="},
+        {"key": "", "value": ""},
+    ]);
+    assert_eq!(read, serde_json::json!([first, []]));
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn sql_decodes_only_the_batches_that_a_reader_uses() {
+    let it = Setup::new(Product::Postgres);
+    let (broker, name) = (it.start(&it.url, credentials()), &it.name);
+    broker.command("topic create t -p 2", "").unwrap();
+    for partition in [1, 0, 1, 0] {
+        broker
+            .command(&format!("produce t -p {partition}"), "x\n")
+            .unwrap();
+    }
+    for (clause, rows, batches) in [
+        ("", "0|0\n0|1\n1|0\n1|1", 4),
+        ("LIMIT 1", "0|0", 1),
+        ("WHERE partition = 1", "1|0\n1|1", 2),
+    ] {
+        let read = it.server.sql(&format!(
+            "BEGIN; CREATE ROLE reader; GRANT USAGE ON SCHEMA {name} TO reader;
+            GRANT SELECT ON {name}.committed_batches TO reader;
+            SET track_functions = pl; SET search_path = ''; SET ROLE reader;
+            CREATE TEMPORARY TABLE logs ();
+            SELECT partition, r.offset FROM {name}.topic_records('t') r {clause};
+            SELECT calls FROM pg_stat_xact_user_functions WHERE funcname = 'batch_records';
+            ROLLBACK"
+        ));
+        assert_eq!(read.unwrap(), format!("{rows}\n{batches}"), "{clause}");
+    }
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn a_broker_that_may_not_create_sql_functions_starts() {
+    let it = Setup::new(Product::Postgres);
+    with_topic(&it, &it.url).stop().unwrap();
+    let name = &it.name;
+    let prepare = format!(
+        "DROP FUNCTION {name}.topic_records; CREATE USER guest PASSWORD '{PASSWORD}';
+        GRANT USAGE ON SCHEMA {name} TO guest; GRANT ALL ON ALL TABLES IN SCHEMA {name} TO guest"
+    );
+    it.server.sql(&prepare).unwrap();
+    let mut broker = it.start(&it.url.replace(USER, "guest"), credentials());
+    broker.command("produce t", "b\n").unwrap();
+    broker.stop().unwrap();
+    let log = broker.log().unwrap();
+    assert!(log.contains("failed to create the SQL function"), "{log}");
+    let _owner = it.start(&it.url, credentials());
+    let count = format!("SELECT count(*) FROM {name}.topic_records('t')");
+    assert_eq!(it.server.sql(&count).unwrap(), "2");
 }
