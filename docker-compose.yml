@@ -88,7 +88,7 @@ services:
     stop_grace_period: 30s
   postgres:
     image: postgres:15
-    profiles: [postgres, stateless]
+    profiles: [postgres, stateless, tables]
     environment:
       POSTGRES_USER: fencepost
       POSTGRES_PASSWORD: *password
@@ -176,6 +176,68 @@ services:
       - "127.0.0.1:9194:9092"
       - "127.0.0.1:9746:9644"
 
+  # A table that is published to a topic, and applied to a second table: see docs/containers.md.
+  tables-setup:
+    image: postgres:15
+    profiles: [tables]
+    command:
+      - sh
+      - -c
+      - |
+        psql -h postgres -U fencepost -v ON_ERROR_STOP=1 <<'SQL'
+        SELECT to_regrole('shop') IS NULL AS is_new \gset
+        \if :is_new
+          \getenv password PGPASSWORD
+          CREATE USER shop PASSWORD :'password';
+          CREATE DATABASE shop OWNER shop;
+          \connect shop shop
+          CREATE TABLE orders (id integer PRIMARY KEY, item text NOT NULL);
+          CREATE TABLE orders_copy (LIKE orders INCLUDING ALL);
+          INSERT INTO orders VALUES (1, 'tea'), (2, 'milk');
+        \endif
+        SQL
+    environment:
+      PGPASSWORD: *password
+    depends_on:
+      postgres: {condition: service_healthy}
+  tables-broker:
+    build: .
+    profiles: [tables]
+    environment:
+      KAFKA_LISTENERS: PLAINTEXT://0.0.0.0:9092,INSIDE://0.0.0.0:19092
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://localhost:9099,INSIDE://tables-broker:19092
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,INSIDE:PLAINTEXT
+    ports:
+      - "127.0.0.1:9099:9092"
+    volumes:
+      - tables:/var/lib/fencepost
+    stop_grace_period: 30s
+  tables-publish:
+    build: .
+    profiles: [tables]
+    command: [table, publish, --db, &shop "postgres://shop@postgres/shop",
+      -b, &tables-broker "tables-broker:19092", --table, orders, --topic, orders]
+    environment:
+      PGPASSWORD: *password
+    depends_on:
+      tables-setup: {condition: service_completed_successfully}
+      tables-broker: {condition: service_healthy}
+    # Makes tables-apply wait for the topic.
+    healthcheck:
+      test: [CMD, fencepost, topic, describe, orders, -b, *tables-broker]
+      interval: 5s
+      start_period: 60s
+  tables-apply:
+    build: .
+    profiles: [tables]
+    command: [table, apply, --db, *shop, -b, *tables-broker, --topic, orders, --table, orders_copy,
+      --upsert]
+    environment:
+      PGPASSWORD: *password
+    depends_on:
+      tables-publish: {condition: service_healthy}
+    healthcheck: {disable: true}
+
   # A source to migrate from: see docs/migration.md.
   kafka:
     image: apache/kafka:4.3.1
@@ -206,6 +268,7 @@ volumes:
   postgres: {}
   on-s3: {}
   minio: {}
+  tables: {}
 secrets:
   admin-token:
     file: token

@@ -7,6 +7,7 @@ use std::process::Command;
 use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
 use blackbox::manual;
 use blackbox::process::repository;
+use blackbox::servers::{PASSWORD, Product, Server, USER};
 
 fn page(path: &str) -> String {
     fs::read_to_string(repository().join(path)).unwrap()
@@ -37,6 +38,24 @@ fn the_quick_start_commits_a_transaction() {
     assert_eq!(printed[1], "hello\n");
     let is_committed = |line: &str| line.starts_with("first") && line.contains("CompleteCommit");
     assert!(printed[2].lines().any(is_committed), "{}", printed[2]);
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn the_readme_copies_a_table_through_a_topic() {
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = Gateway::start(&dir.path().join("data"), &GatewayOptions::default()).unwrap();
+    let server = Server::start(Product::Postgres).unwrap();
+    let create = "CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (7)";
+    server.sql(create).unwrap();
+    let heading = "Put Kafka clients in front of PostgreSQL or S3";
+    let database = format!("{USER}:{PASSWORD}@127.0.0.1:{}/postgres", server.port());
+    let script = manual::blocks("README.md", heading, "sh").unwrap()[0]
+        .replace("user@localhost/db", &database)
+        .replace("--db", &format!("-b {} --db", gateway.address()));
+    shell(dir.path(), &script);
+    let values = server.sql("SELECT convert_from(value, 'UTF8') FROM orders_log");
+    assert_eq!(values.unwrap(), r#"{"id":7}"#);
 }
 
 #[test]

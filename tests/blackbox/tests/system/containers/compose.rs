@@ -130,3 +130,25 @@ fn the_migration_profile_mirrors_a_transaction() {
         "hello\nhello\n"
     );
 }
+
+#[test]
+#[ignore = "stage containers: needs root and Podman"]
+fn the_tables_profile_copies_a_table_across_restarts() {
+    let engine = Engine::start();
+    let [up, insert, consume, select] =
+        commands("docs/containers.md", "Copy a table through a topic");
+    let await_copy = |rows: &str| {
+        engine.run(&format!(
+            "until [[ $({select} -At) == '{rows}' ]]; do sleep 0.5; done"
+        ));
+    };
+    engine.run(&up);
+    engine.run(&insert);
+    let records = engine.run(&consume);
+    assert!(records.contains(r#"{"id":1,"item":"tea"}"#), "{records}");
+    await_copy("1|tea\n2|milk\n3|bread");
+    engine.run("docker compose --profile tables down");
+    engine.run(&up);
+    engine.run("docker compose exec postgres psql -U shop -c 'DELETE FROM orders WHERE id = 1'");
+    await_copy("2|milk\n3|bread");
+}
