@@ -11,4 +11,5 @@ mod released_data;
 mod servers;
 mod service_files;
 mod space;
+mod tables;
 mod tidy;

@@ -1,0 +1,138 @@
+//! A topic as a table.
+
+use blackbox::migration::Log;
+use blackbox::raw::{RawClient, group};
+
+use super::{APPEND, UPSERT, start};
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn records_of_every_codec_are_appended_once() {
+    let (it, broker) = start();
+    broker.command("topic create orders -p 2", "").unwrap();
+    for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
+        let record = format!("{codec}={}", "v".repeat(500));
+        it.send(&format!("orders -p 0 -z {codec}"), &record);
+    }
+    it.once(APPEND);
+    it.send("orders -p 1 -H z=1 -H a -H z=2", "gone=");
+    it.once(APPEND);
+    let rows = it.sql(
+        r#"SELECT partition, "offset", encode(key, 'escape'), value = repeat('v', 500)::bytea
+           FROM log WHERE timestamp BETWEEN pg_postmaster_start_time() AND now() ORDER BY 1, 2"#,
+    );
+    assert_eq!(
+        rows,
+        "0|0|none|t\n0|1|gzip|t\n0|2|snappy|t\n0|3|lz4|t\n0|4|zstd|t\n1|0|gone|"
+    );
+    assert_eq!(
+        it.sql("SELECT headers FROM log WHERE partition = 1"),
+        r#"[{"key": "z", "value": "1"}, {"key": "a", "value": null}, {"key": "z", "value": "2"}]"#
+    );
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs PostgreSQL"]
+async fn aborted_records_are_skipped_and_leave_no_lag() {
+    let (it, _broker) = start();
+    let log = Log::default()
+        .txn(1, "a=1")
+        .txn(2, "b=2")
+        .marker(1, false)
+        .marker(2, true);
+    let log = log
+        .txn(1, "c=3")
+        .marker(1, true)
+        .txn(2, "d=4")
+        .marker(2, false);
+    log.create(&it.bootstrap, "orders", "").await;
+    it.once(&format!("{APPEND} --key-type text --value-type jsonb"));
+    let rows = it.sql("SELECT key, value, pg_typeof(value) FROM log ORDER BY 1");
+    assert_eq!(rows, "b|2|jsonb\nc|3|jsonb");
+    it.once("apply --topic orders --table other --group named");
+    let mut client = RawClient::connect(&it.bootstrap).await.unwrap();
+    for name in ["fencepost-apply-postgres.public.log", "named"] {
+        assert_eq!(
+            group::committed(&mut client, name, "orders", 1)
+                .await
+                .unwrap(),
+            [8]
+        );
+    }
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn upsert_maps_fields_to_columns() {
+    let (it, _broker) = start();
+    it.sql(
+        "ALTER TABLE replica ALTER id ADD GENERATED ALWAYS AS IDENTITY, ADD n int DEFAULT 5,
+         ADD twice int GENERATED ALWAYS AS (n * 2) STORED",
+    );
+    for records in [
+        r#"9={"id":1,"v":"a","twice":0} ={"id":1,"n":6} {"id":2}={"v":"b"} 2={"n":null}"#,
+        r#"3={"v":"c","n":1} 3= 3={} 4={"v":"d"} {"id":4}= 8= 5={"v":"x"} ={"id":"05","v":"e"}"#,
+    ] {
+        it.send("orders", records);
+    }
+    it.once(UPSERT);
+    assert_eq!(
+        it.sql("TABLE replica ORDER BY id"),
+        "1|a|6|12\n2|b||\n3||5|10\n5|e|5|10"
+    );
+    it.send("orders", r#"1={"colour":"red"}"#);
+    it.rejects(UPSERT, &["colour", "offset 12"]);
+    it.sql("ALTER TABLE replica ADD colour text");
+    it.once(UPSERT);
+    it.send("orders", r#"1={"size":1,"n":7}"#);
+    it.once(&format!("{UPSERT} --ignore-unknown-fields"));
+    assert_eq!(it.sql("SELECT * FROM replica WHERE id = 1"), "1|a|7|14|red");
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn rejected_record_stops_apply_or_is_a_dead_letter() {
+    let (it, _broker) = start();
+    it.sql("ALTER TABLE replica ADD CONSTRAINT short CHECK (length(v) < 3)");
+    it.send(
+        "orders",
+        r#"1={"v":"a"} 1={"v":"long"} 2={ 3=[] x={} ={} 4={"v":"\u0000"} x= 5={"v":"b"}"#,
+    );
+    let offsets = r#"SELECT array_agg("offset" ORDER BY "offset") FROM"#;
+    let append = format!("{APPEND} --value-type jsonb");
+    for (command, parts, table, dead) in [
+        (UPSERT, ["offset 1", "short"], "dead", "{1,2,3,4,5,6,7}"),
+        (&append, ["offset 2", "json"], "dead_log", "{2,6}"),
+    ] {
+        it.rejects(command, &parts);
+        it.once(&format!("{command} --dead-letter {table}"));
+        it.once(command);
+        assert_eq!(
+            it.sql(&format!("{offsets} {table} WHERE error <> ''")),
+            dead
+        );
+    }
+    assert_eq!(it.sql("TABLE replica ORDER BY id"), "1|a\n5|b");
+    assert_eq!(it.sql(&format!("{offsets} log")), "{0,1,3,4,5,7,8}");
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn removed_records_and_a_new_topic_need_a_reset() {
+    let (it, broker) = start();
+    let reset = || {
+        it.rejects(UPSERT, &["--reset"]);
+        it.once(&format!("{UPSERT} --reset"));
+        it.sql("SELECT array_agg(id ORDER BY id) FROM replica")
+    };
+    it.send("orders", "1={}");
+    it.once(UPSERT);
+    it.send("orders", "2={} 3={}");
+    broker
+        .command("topic delete-records orders -p 0 --before 2", "")
+        .unwrap();
+    assert_eq!(reset(), "{1,3}");
+    broker.command("topic delete orders", "").unwrap();
+    it.send("orders", "4={} 5={} 6={} 7={}");
+    assert_eq!(reset(), "{1,3,4,5,6,7}");
+}
