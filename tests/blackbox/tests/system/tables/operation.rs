@@ -34,7 +34,10 @@ fn startup_names_the_obstacle() {
     it.once(PUBLISH);
     it.rejects("apply --topic orders --table orders --upsert", &["loop"]);
     it.once(UPSERT);
-    it.rejects("publish --topic orders --table replica", &["loop"]);
+    let second = "publish --topic orders --table replica";
+    it.rejects(second, &["already published"]);
+    it.spawn("unpublish --table orders").exits(0, &[]);
+    it.rejects(second, &["loop"]);
     broker.stop().unwrap();
     it.spawn(PUBLISH).exits(3, &[&it.bootstrap]);
     it.spawn("publish --table orders --topic a/b")
@@ -97,7 +100,7 @@ fn running_relay_serves_a_new_table_and_refills_a_deleted_topic() {
 }
 
 #[test]
-#[ignore = "stage servers: needs PostgreSQL"]
+#[ignore = "stage tables: needs PostgreSQL"]
 fn unpublish_leaves_nothing() {
     let (it, broker) = start();
     let before = it.dump();

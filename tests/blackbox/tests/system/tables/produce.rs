@@ -57,7 +57,7 @@ fn keys_are_partitioned_as_by_java() {
 }
 
 #[test]
-#[ignore = "stage servers: needs PostgreSQL"]
+#[ignore = "stage tables: needs PostgreSQL"]
 fn invalid_records_and_other_roles_fail_in_the_caller() {
     let (it, _broker) = start();
     it.once("publish");
