@@ -33,10 +33,12 @@ fn startup_names_the_obstacle() {
     it.as_app().sql("DROP OWNED BY app CASCADE");
     it.once(PUBLISH);
     it.rejects("apply --topic orders --table orders --upsert", &["loop"]);
-    it.once(UPSERT);
+    it.sql("INSERT INTO orders VALUES (1)");
+    it.once("publish");
     let second = "publish --topic orders --table replica";
     it.rejects(second, &["already published"]);
-    it.spawn("unpublish --table orders").exits(0, &[]);
+    let _apply = it.spawn(UPSERT);
+    it.await_sql("SELECT count(*) = 1 FROM replica");
     it.rejects(second, &["loop"]);
     broker.stop().unwrap();
     it.spawn(PUBLISH).exits(3, &[&it.bootstrap]);
