@@ -259,6 +259,12 @@ stage_suites() {
     run_marked suites 5
 }
 
+# `fencepost table` on PostgreSQL, also against Apache Kafka.
+stage_tables() {
+    scripts/setup-clients.sh packages java servers
+    run_marked tables 2
+}
+
 # Installs in each documented way, then commits and reads a transaction with each binary.
 stage_install() {
     local archive binary

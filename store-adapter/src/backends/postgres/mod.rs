@@ -1,7 +1,7 @@
 //! The PostgreSQL store: an [`Engine`] that runs each [`GroupCommit`] as one statement. A row of
 //! `shards` records which broker has claimed a set of logs, and in `round` the number of its last
-//! commit. `schema.sql` defines the tables, and a view and a function for querying records with
-//! SQL. `state` keeps the volume in PostgreSQL too.
+//! commit. `schema.sql` defines the tables, and `records.sql` the functions for querying
+//! records. `state` keeps the volume in PostgreSQL too.
 
 mod attach;
 mod commits;

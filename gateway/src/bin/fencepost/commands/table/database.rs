@@ -52,7 +52,9 @@ pub(super) struct DatabaseArgs {
 
 impl DatabaseArgs {
     pub(super) async fn connect(&self) -> Result<Session, Failure> {
-        let Location::Server(Server::Postgres(config)) = Location::server("--db", &self.db)? else {
+        let location =
+            (self.db.starts_with("postgres")).then(|| Location::server("--db", &self.db));
+        let Some(Location::Server(Server::Postgres(config))) = location.transpose()? else {
             return Err(Failure::Usage("--db must be a postgres:// URL".to_owned()));
         };
         let db = Box::pin(open_session(*config))

@@ -7,6 +7,7 @@ mod job;
 mod publish;
 
 use clap::{Args, Subcommand};
+use coordinator::service::cluster::{NameError, validate_topic_name};
 
 use self::apply::Apply;
 use self::publish::{Publish, Unpublish};
@@ -30,6 +31,10 @@ enum Verb {
     Unpublish(Unpublish),
     /// Write the committed records of a topic to a table
     Apply(Apply),
+}
+
+fn topic_name(text: &str) -> Result<String, NameError> {
+    validate_topic_name(text).map(|()| text.to_owned())
 }
 
 impl TableCommand {

@@ -34,7 +34,7 @@ pub(super) struct Apply {
     #[command(flatten)]
     job: JobArgs,
     /// The topic to read
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = super::topic_name)]
     topic: String,
     /// The table to write; without --upsert, a missing one is created
     #[arg(long, value_name = "NAME")]
@@ -164,7 +164,8 @@ impl Job for Applier<'_> {
             return Ok(());
         }
         let is_published = "SELECT FROM pg_trigger WHERE tgrelid = $1 \
-            AND tgname = 'fencepost_publish' AND tgargs = convert_to($2, 'UTF8') || decode('00', 'hex')";
+            AND tgname = 'fencepost_publish' \
+            AND tgargs = convert_to($2, 'UTF8') || decode('00', 'hex')";
         if db.execute(is_published, &[&table.oid, &topic]).await? > 0 {
             return Err(table.loop_error(topic));
         }

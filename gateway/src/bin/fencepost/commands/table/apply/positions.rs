@@ -92,7 +92,8 @@ impl Positions<'_> {
         }
         let sql = "WITH stale AS (
                 DELETE FROM fencepost_apply.positions
-                WHERE relation = $1::oid AND topic = $2 AND topic_id <> $3 AND partition <> ALL ($4))
+                WHERE relation = $1::oid AND topic = $2
+                    AND topic_id <> $3 AND partition <> ALL ($4))
             INSERT INTO fencepost_apply.positions
             SELECT $1::oid, $2, unnest($4::integer[]), $3, unnest($5::bigint[])
             ON CONFLICT (relation, topic, partition)

@@ -209,7 +209,8 @@ pub(super) fn upsert_sql(table: &str, columns: &[Column], fields: &[bool]) -> St
     let (tombstones, rows) = (record_set(1, &key), record_set(3, &all));
     format!(
         "INSERT INTO {table} AS target ({names}) OVERRIDING SYSTEM VALUE SELECT {aliases} FROM (
-            SELECT DISTINCT ON ({key_aliases}) * FROM ROWS FROM ({rows}, unnest($4)) r ({aliases}, n)
+            SELECT DISTINCT ON ({key_aliases}) *
+            FROM ROWS FROM ({rows}, unnest($4)) r ({aliases}, n)
             ORDER BY {key_aliases}, n DESC
         ) r WHERE NOT EXISTS (
             SELECT FROM ROWS FROM ({tombstones}, unnest($2)) d ({key_aliases}, n)

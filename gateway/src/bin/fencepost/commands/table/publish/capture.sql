@@ -26,8 +26,8 @@ $$;
 
 -- An expression for the record key of the row with this alias.
 CREATE FUNCTION key_sql(relation regclass, alias text) RETURNS text LANGUAGE sql STABLE AS $$
-    SELECT format($f$ convert_to('{' || %s || '}', 'UTF8') $f$, each_key(
-        relation, $f$ %7$L || ':' || to_json(%2$s.%1$I)::text $f$, $f$ || ',' || $f$, alias))
+    SELECT format($f$ convert_to(concat('{', %s, '}'), 'UTF8') $f$, each_key(
+        relation, $f$ %7$L, ':', to_json(%2$s.%1$I) $f$, $f$, ',', $f$, alias))
 $$;
 
 -- A statement that records the present state of a row's key, unless the row `other` has that key
@@ -81,7 +81,12 @@ CREATE FUNCTION install_triggers(publication integer)
 RETURNS void LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
     p publications := (SELECT x FROM publications x WHERE id = publication);
-    key regclass := (SELECT indexrelid FROM pg_index WHERE indrelid = p.relation AND indisprimary);
+    -- Whether the key's index still has its columns, and no more. Its whole definition is slow.
+    is_same_key text := (
+        SELECT string_agg(format('pg_get_indexdef(to_regclass(%L), %s, false) = %L',
+            indexrelid::regclass, n, pg_get_indexdef(indexrelid, n, false)), ' AND ')
+        FROM pg_index, generate_series(1, indnkeyatts + 1) n
+        WHERE indrelid = p.relation AND indisprimary);
     missing record;
 BEGIN
     IF p.id IS NULL THEN
@@ -100,11 +105,11 @@ BEGIN
             BEGIN
                 IF TG_OP = 'TRUNCATE' THEN
                     PERFORM capture_truncate(TG_RELID, %1$L);
-                ELSIF pg_get_indexdef(to_regclass(%2$L)) = %3$L AND (to_regclass(%4$L) = TG_RELID
-                    OR to_regclass(%4$L) = pg_partition_root(TG_RELID))
+                ELSIF %2$s AND (to_regclass(%3$L) = TG_RELID
+                    OR to_regclass(%3$L) = pg_partition_root(TG_RELID))
                 THEN
-                    IF TG_OP <> 'INSERT' THEN %5$s; END IF;
-                    IF TG_OP <> 'DELETE' THEN %6$s; END IF;
+                    IF TG_OP <> 'INSERT' THEN %4$s; END IF;
+                    IF TG_OP <> 'DELETE' THEN %5$s; END IF;
                 ELSE
                     IF TG_OP <> 'INSERT' THEN
                         EXECUTE change_sql(TG_RELID, %1$L, '($1)', '($2)') USING OLD, NEW;
@@ -115,7 +120,7 @@ BEGIN
                 END IF;
                 RETURN NULL;
             END $f$,
-            p.topic, key, pg_get_indexdef(key), p.relation,
+            p.topic, is_same_key, p.relation,
             change_sql(p.relation, p.topic, 'OLD', 'NEW'), change_sql(p.relation, p.topic, 'NEW')),
         (SELECT relowner::regrole FROM pg_class WHERE oid = p.relation));
     FOR missing IN
@@ -145,6 +150,7 @@ CREATE FUNCTION is_published(target regclass, target_topic text)
 RETURNS boolean LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
     p publications;
+    class pg_class := (SELECT c FROM pg_class c WHERE oid = target);
 BEGIN
     PERFORM check_topic(target_topic);
     FOR p IN
@@ -156,13 +162,11 @@ BEGIN
         END IF;
         RAISE 'table % is already published to topic %', p.relation, p.topic;
     END LOOP;
-    IF (SELECT relnamespace FROM pg_class WHERE oid = target) = 'fencepost_tables'::regnamespace THEN
+    IF class.relnamespace = 'fencepost_tables'::regnamespace THEN
         RAISE 'table % is internal', target;
-    ELSIF NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = target), 'USAGE') THEN
+    ELSIF NOT pg_has_role(class.relowner, 'USAGE') THEN
         RAISE 'role % must be the owner of table %', user, target;
-    ELSIF EXISTS (
-        SELECT FROM pg_inherits JOIN pg_class ON oid = inhparent WHERE oid = target AND relkind = 'r')
-    THEN
+    ELSIF class.relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = target) THEN
         RAISE 'other tables inherit from %, so its primary key is not unique', target;
     END IF;
     RETURN false;

@@ -23,7 +23,7 @@ pub(super) struct Publish {
     #[arg(long, value_name = "NAME", requires = "topic")]
     table: Option<String>,
     /// The table's topic; a missing one is created with cleanup.policy=compact
-    #[arg(long, value_name = "NAME", requires = "table")]
+    #[arg(long, value_name = "NAME", requires = "table", value_parser = super::topic_name)]
     topic: Option<String>,
     /// Number of partitions of a new topic [default: the broker's num.partitions]
     #[arg(long, value_name = "N", requires = "topic")]
