@@ -136,3 +136,54 @@ fn removed_records_and_a_new_topic_need_a_reset() {
     it.send("orders", "4={} 5={} 6={} 7={}");
     assert_eq!(reset(), "{1,3,4,5,6,7}");
 }
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn cascades_and_caseless_keys_lose_no_row() {
+    let (it, broker) = start();
+    for table in ["orders", "replica"] {
+        it.sql(&format!(
+            "ALTER TABLE {table} ADD p int REFERENCES {table} ON DELETE CASCADE"
+        ));
+    }
+    for changes in [
+        "INSERT INTO orders (id, p) VALUES (1, NULL), (2, 1), (3, 2)",
+        "UPDATE orders SET p = NULL WHERE id = 2; DELETE FROM orders WHERE id = 1",
+    ] {
+        it.sql(changes);
+        it.once(&format!("{} --partitions 1", super::PUBLISH));
+        it.once(UPSERT);
+    }
+    it.assert_equal("orders", "replica");
+    broker.command("topic create wide -p 2", "").unwrap();
+    it.rejects(
+        "apply --topic wide --table replica --upsert",
+        &["replica_p_fkey"],
+    );
+    it.sql("CREATE EXTENSION citext; CREATE TABLE names (k citext PRIMARY KEY)");
+    it.rejects(
+        "apply --topic wide --table names --upsert",
+        &["ignores case"],
+    );
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn hstore_and_json_null_round_trip_and_no_date_is_guessed() {
+    let (it, _broker) = start();
+    it.sql("CREATE EXTENSION hstore");
+    for table in ["orders", "replica"] {
+        it.sql(&format!(
+            "ALTER TABLE {table} ADD h hstore, ADD j jsonb NOT NULL, ADD d date"
+        ));
+    }
+    it.sql(
+        "INSERT INTO orders (id, h, j)
+         VALUES (1, 'a=>1,b=>NULL', 'null'), (2, '', '1'), (3, NULL, '[]')",
+    );
+    it.once(super::PUBLISH);
+    it.once(UPSERT);
+    it.assert_equal("orders", "replica");
+    it.send("orders", r#"4={"j":1,"d":"01/02/2024"}"#);
+    it.rejects(UPSERT, &["01/02/2024"]);
+}

@@ -132,7 +132,11 @@ impl Shop {
     }
 
     fn use_new_broker(&mut self, name: &str) -> Gateway {
-        let broker = Gateway::start(&self.server.path(name), &GatewayOptions::default()).unwrap();
+        let options = GatewayOptions {
+            overrides: vec!["enable.faults=true".to_owned()],
+            ..GatewayOptions::default()
+        };
+        let broker = Gateway::start(&self.server.path(name), &options).unwrap();
         self.bootstrap = broker.address();
         broker
     }

@@ -122,3 +122,20 @@ fn undeliverable_record_stops_the_relay_or_is_a_dead_letter() {
     let dead = it.sql("SELECT topic, key, length(value), error <> '' FROM dead");
     assert_eq!(dead, r"small|\x62|6400|t");
 }
+
+/// An EndTxn request that seemed lost could otherwise commit a part of the next batch.
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn failed_commit_starts_a_new_producer_session() {
+    let (it, broker) = start();
+    it.once("publish");
+    let faults = ["disconnect", "lose-response", "fence", "timeout"];
+    for fault in faults {
+        let admin = broker.admin_address();
+        let add = format!("fault add {fault} --api EndTxn --nth 1 --admin {admin}");
+        blackbox::migration::expect(0, &add);
+        it.sql(&format!("SELECT produce('t', 'k', '{fault}')"));
+        it.spawn("publish --once").exits(0, &["retrying"]);
+    }
+    assert_eq!(it.lines("t"), faults.map(|it| format!("k={it}")));
+}

@@ -220,3 +220,45 @@ fn changes_by_other_triggers_and_reused_keys_are_not_overwritten() {
     );
     it.assert_published("orders", "orders");
 }
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn migrations_fail_no_write_and_hide_no_loss() {
+    let (it, _broker) = start();
+    it.once(PUBLISH);
+    let predicate_locks = "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO orders VALUES (1);
+        SELECT count(*) FROM pg_locks WHERE mode = 'SIReadLock'; COMMIT";
+    assert_eq!(it.sql(predicate_locks), "0");
+    it.sql(
+        "ALTER TABLE orders DISABLE TRIGGER USER; INSERT INTO orders VALUES (2);
+         ALTER TABLE orders ENABLE TRIGGER USER",
+    );
+    it.assert_published("orders", "orders");
+    it.sql(
+        "ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+         CREATE POLICY open ON orders USING (true); UPDATE orders SET id = 3 WHERE id = 1",
+    );
+    it.assert_published("orders", "orders");
+    it.sql("DROP TABLE orders");
+    it.spawn("publish --once")
+        .exits(0, &["topic orders was dropped"]);
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn default_privileges_do_not_open_the_outbox() {
+    let (it, _broker) = start();
+    for kind in ["SCHEMAS", "TABLES", "FUNCTIONS"] {
+        it.sql(&format!(
+            "ALTER DEFAULT PRIVILEGES GRANT ALL ON {kind} TO app"
+        ));
+    }
+    it.once(PUBLISH);
+    for sql in [
+        "TABLE outbox",
+        "TABLE sealed_records",
+        "SELECT produce('t', 'k', 'v')",
+    ] {
+        it.as_app().sql_fails(sql, "permission denied");
+    }
+}

@@ -19,6 +19,7 @@ use crate::output::{Failure, check, check_with_message};
 const PRODUCE_VERSION_MAX: i16 = 11;
 /// `acks=all`.
 const ACKS_ALL: i16 = -1;
+const LEADER_NOT_AVAILABLE: i16 = 5;
 /// The batch exceeds the broker's size limit, so it is split and retried.
 const MESSAGE_TOO_LARGE: i16 = 10;
 /// The batch was already written, but its offset is unknown.
@@ -307,8 +308,9 @@ pub(crate) async fn await_topic(
         if client.monotonic() >= deadline || code != 0 && !is_retriable(code) {
             check(code, || format!("topic {topic}"))?;
             if leaders.is_empty() {
-                let reason = format!("topic {topic}: no partition has a leader");
-                return Err(Failure::Rejected(reason));
+                check(LEADER_NOT_AVAILABLE, || {
+                    format!("topic {topic}: no partition has a leader")
+                })?;
             }
             return Ok(cluster);
         }

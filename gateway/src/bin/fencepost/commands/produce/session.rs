@@ -27,6 +27,9 @@ const OPERATION_NOT_ATTEMPTED: i16 = 55;
 pub(crate) struct Session {
     pub(crate) producer: Producer,
     pub(crate) transactional_id: Option<String>,
+    /// Whether EndTxn is retried after a connection error. The lost request could still arrive,
+    /// and would then end a later transaction of the same epoch.
+    pub(crate) retries_end: bool,
     /// Partitions added to the transaction.
     txn_partitions: BTreeSet<PartitionId>,
 }
@@ -62,6 +65,7 @@ impl Session {
                 is_transactional: transaction.is_some(),
             },
             transactional_id: transaction.map(|(id, _)| id.to_owned()),
+            retries_end: true,
             txn_partitions: BTreeSet::new(),
         })
     }
@@ -120,7 +124,14 @@ impl Session {
                 .with_committed(commit)
         };
         let code = |response: &EndTxnResponse| response.error_code;
-        let response = call_with_retries(client, id, END_TXN_VERSION_MAX, build, code).await?;
+        let response = if self.retries_end {
+            call_with_retries(client, id, END_TXN_VERSION_MAX, build, code).await?
+        } else {
+            let key = CoordinatorKey::Transaction(id);
+            client
+                .call_coordinator_with_max_version(key, END_TXN_VERSION_MAX, build, code)
+                .await?
+        };
         self.txn_partitions.clear();
         check(response.error_code, || {
             format!("failed to end transaction {id}")

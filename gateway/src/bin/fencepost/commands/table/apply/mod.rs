@@ -154,8 +154,9 @@ impl Applier<'_> {
 
 impl Job for Applier<'_> {
     async fn attempt(&mut self, db: &Session) -> Result<(), Failure> {
-        // Writes wait for the application's locks, and its triggers get the usual plans.
-        db.batch_execute("SET lock_timeout = 0; RESET enable_seqscan")
+        // Writes wait for the application's locks, and its triggers get the usual plans. A date
+        // such as 01/02/2024 is rejected rather than guessed.
+        db.batch_execute("SET lock_timeout = 0; RESET enable_seqscan; SET datestyle = YMD")
             .await?;
         let (table, topic, ends) = (&self.table, self.args.topic.as_str(), self.ends.as_ref());
         let positions = Positions { db, table, topic };
@@ -180,7 +181,7 @@ impl Job for Applier<'_> {
             applier: self,
             positions,
         };
-        writer.check_columns().await?;
+        writer.check_table(bounds.len()).await?;
         print_diagnostic(&format!("applying topic {topic} to {}", table.name));
         let (chunks, mut received) = mpsc::channel(1);
         let read = async {

@@ -11,6 +11,7 @@ use super::chunk::{Record, put_json};
 use crate::commands::table::database::quote;
 
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "a row of the catalog")]
 pub(super) struct Column {
     pub(super) name: String,
     pub(super) sql_type: String,
@@ -18,6 +19,28 @@ pub(super) struct Column {
     pub(super) is_generated: bool,
     /// `GENERATED ALWAYS AS IDENTITY`, which can be inserted but not updated.
     pub(super) is_identity: bool,
+    pub(super) is_required: bool,
+}
+
+impl Column {
+    fn is_hstore(&self) -> bool {
+        self.sql_type.rsplit('.').next() == Some("hstore")
+    }
+
+    /// The column's value, from field `number` of a record set.
+    fn value(&self, number: usize) -> String {
+        let (field, sql_type) = (format!("c{number}"), self.sql_type.as_str());
+        if self.is_hstore() {
+            format!(
+                "(SELECT coalesce({sql_type}(array_agg(key), array_agg(value)), '') \
+                 FROM json_each_text({field}) HAVING {field} IS NOT NULL)"
+            )
+        } else if self.is_required && ["json", "jsonb"].contains(&sql_type) {
+            format!("coalesce({field}, 'null')")
+        } else {
+            field
+        }
+    }
 }
 
 /// JSON objects, and the number of each one's record in its run.
@@ -126,15 +149,20 @@ fn put_key(
 }
 
 /// Takes the first run from `records`. Fails with the reason why one of them is invalid.
+/// A run's deletes come before its upserts. With `keeps_order`, it ends where its records differ.
 pub(super) fn next_run(
     columns: &[Column],
     records: &mut &[Record<'_>],
     ignores_unknown: bool,
+    keeps_order: bool,
 ) -> Result<Run, String> {
     let (mut run, mut fields) = (Run::default(), vec![false; columns.len()]);
     for (number, record) in (0..).zip(*records) {
         if let Some(value) = record.value {
             let value = text(value, "value")?.trim();
+            if value.is_empty() {
+                return Err("the value is empty, but not null".to_owned());
+            }
             let unknown = Fields(columns, &mut fields).scan(value);
             let unknown = unknown.map_err(|it| format!("the value is not a JSON object: {it}"))?;
             if let (Some(name), false) = (unknown, ignores_unknown) {
@@ -159,6 +187,8 @@ pub(super) fn next_run(
                     out.extend_from_slice(&value.as_bytes()[1..]);
                 }
             }
+        } else if keeps_order && !run.fields.is_empty() {
+            break;
         } else {
             put_key(run.deletes.begin(number), columns, &mut fields, record.key)?;
         }
@@ -167,14 +197,17 @@ pub(super) fn next_run(
     Ok(run)
 }
 
-/// Joins the results of `each`, which gets a column's number, quoted name and type.
-fn list(columns: &[&Column], each: fn(usize, &str, &str) -> String) -> String {
-    let items = (columns.iter().enumerate()).map(|(n, it)| each(n, &quote(&it.name), &it.sql_type));
+/// Joins the results of `each`, which gets a column's number, its quoted name and the column.
+fn list(columns: &[&Column], each: fn(usize, &str, &Column) -> String) -> String {
+    let items = (columns.iter().enumerate()).map(|(n, it)| each(n, &quote(&it.name), it));
     items.collect::<Vec<_>>().join(", ")
 }
 
 fn record_set(parameter: u8, columns: &[&Column]) -> String {
-    let definitions = list(columns, |_, name, sql_type| format!("{name} {sql_type}"));
+    let definitions = list(columns, |_, name, it| {
+        let sql_type = if it.is_hstore() { "json" } else { &it.sql_type };
+        format!("{name} {sql_type}")
+    });
     format!("json_to_recordset(${parameter}::json) AS ({definitions})")
 }
 
@@ -200,6 +233,7 @@ pub(super) fn upsert_sql(table: &str, columns: &[Column], fields: &[bool]) -> St
     let all = [key.as_slice(), &others].concat();
     let [key_names, names] = [&key, &all].map(|it| list(it, |_, name, _| name.to_owned()));
     let [key_aliases, aliases] = [&key, &all].map(|it| list(it, |n, _, _| format!("c{n}")));
+    let values = list(&all, |n, _, it| it.value(n));
     let row_key = list(&key, |n, _, _| format!("r.c{n}"));
     others.retain(|it| !it.is_identity);
     let action = match list(&others, |_, name, _| format!("{name} = excluded.{name}")) {
@@ -208,7 +242,7 @@ pub(super) fn upsert_sql(table: &str, columns: &[Column], fields: &[bool]) -> St
     };
     let (tombstones, rows) = (record_set(1, &key), record_set(3, &all));
     format!(
-        "INSERT INTO {table} AS target ({names}) OVERRIDING SYSTEM VALUE SELECT {aliases} FROM (
+        "INSERT INTO {table} AS target ({names}) OVERRIDING SYSTEM VALUE SELECT {values} FROM (
             SELECT DISTINCT ON ({key_aliases}) *
             FROM ROWS FROM ({rows}, unnest($4)) r ({aliases}, n)
             ORDER BY {key_aliases}, n DESC

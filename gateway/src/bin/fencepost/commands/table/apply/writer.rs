@@ -15,8 +15,8 @@ use crate::commands::table::database::has_state;
 use crate::output::{Failure, print_diagnostic};
 
 /// SQLSTATE prefixes that blame a value: invalid data, constraints, size limits, an exception of a
-/// trigger, and the syntax error with which types such as `tsvector` reject input.
-const BAD_VALUE: [&str; 5] = ["22", "23", "54", "P0", "42601"];
+/// trigger, and the codes with which `tsvector` and the types of extensions reject input.
+const BAD_VALUE: [&str; 6] = ["22", "23", "54", "P0", "42601", "XX000"];
 
 enum WriteError {
     /// A record was rejected for this reason.
@@ -44,7 +44,7 @@ impl Writer<'_> {
     /// Reads the table's columns, which may change between transactions.
     async fn columns(&self) -> Result<Vec<Column>, Error> {
         let Positions { db, table, .. } = self.positions;
-        let sql = "SELECT attname::text, format_type(atttypid, atttypmod),
+        let sql = "SELECT attname::text, format_type(atttypid, atttypmod), attnotnull,
                 coalesce(attnum = ANY (conkey), false), attgenerated <> '', attidentity = 'a'
             FROM pg_attribute LEFT JOIN pg_constraint ON conrelid = attrelid AND contype = 'p'
             WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
@@ -54,16 +54,42 @@ impl Writer<'_> {
         let columns = rows.iter().map(|row| Column {
             name: row.get(0),
             sql_type: row.get(1),
-            is_key: row.get(2),
-            is_generated: row.get(3),
-            is_identity: row.get(4),
+            is_required: row.get(2),
+            is_key: row.get(3),
+            is_generated: row.get(4),
+            is_identity: row.get(5),
         });
         Ok(columns.collect())
     }
 
-    pub(super) async fn check_columns(&self) -> Result<(), Failure> {
+    /// Rejects a table that could lose rows because records of different topics or partitions have
+    /// no order, or that lacks a column.
+    pub(super) async fn check_table(&self, partitions: usize) -> Result<(), Failure> {
         if !self.applier.args.upsert {
-            log::encode(&self.columns().await?, &[])?;
+            return log::encode(&self.columns().await?, &[]).map(drop);
+        }
+        let Positions { db, table, .. } = self.positions;
+        let sql =
+            "SELECT format('its foreign key %I changes rows when another is deleted; drop it',
+                conname)
+            FROM pg_constraint WHERE conrelid = $1 AND confdeltype IN ('c', 'n', 'd')
+                AND conparentid = 0 AND ($2 OR confrelid <> conrelid)
+            UNION ALL
+            SELECT format('its key %I ignores case; make it text, or use one partition', attname)
+            FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
+            JOIN pg_type t ON t.oid = atttypid JOIN pg_collation c ON c.oid = attcollation
+            WHERE conrelid = $1 AND contype = 'p' AND $2
+                AND (typoutput::text ~ 'citextout$' OR NOT collisdeterministic)
+            LIMIT 1";
+        let problem: Option<String> = db
+            .query_opt_scalar(sql, &[&table.oid, &(partitions > 1)])
+            .await?;
+        if let Some(problem) = problem {
+            return Err(Failure::Rejected(format!(
+                "{} could lose rows, because only the records of one partition have an order, and \
+                 {problem}",
+                table.name
+            )));
         }
         Ok(())
     }
@@ -133,8 +159,19 @@ impl Writer<'_> {
             let reason = format!("{} has no primary key", table.name);
             return Err(WriteError::Other(Failure::Rejected(reason)));
         }
+        // A cascade or a trigger can tell a delete before an upsert from one after it.
+        let sql = "SELECT FROM pg_trigger WHERE tgrelid = $1 AND tgname NOT LIKE 'fencepost%'";
+        let keeps_order = db
+            .execute(&db.prepare_cached(sql).await?, &[&table.oid])
+            .await?
+            > 0;
         while !records.is_empty() {
-            let run = upsert::next_run(&columns, &mut records, args.ignore_unknown_fields);
+            let run = upsert::next_run(
+                &columns,
+                &mut records,
+                args.ignore_unknown_fields,
+                keeps_order,
+            );
             let run = run.map_err(WriteError::Record)?;
             let (keys, rows) = (run.deletes.json(), run.upserts.json());
             if !run.deletes.numbers.is_empty() {

@@ -30,19 +30,31 @@ CREATE FUNCTION key_sql(relation regclass, alias text) RETURNS text LANGUAGE sql
         relation, $f$ %7$L, ':', to_json(%2$s.%1$I) $f$, $f$, ',', $f$, alias))
 $$;
 
--- A statement that records the present state of a row's key, unless the row `other` has that key
--- too. It reads the row again, because another trigger may have changed it. age() excludes a
+-- A trigger loses this if its table gets another owner, or forces row-level security.
+CREATE FUNCTION can_read(relation oid) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT has_table_privilege(relation, 'SELECT') AND NOT row_security_active(relation)
+$$;
+
+CREATE FUNCTION same_key_sql(relation regclass, alias text) RETURNS text LANGUAGE sql STABLE AS $$
+    SELECT each_key(relation, 't.%1$I OPERATOR(%5$s.%6$s) %2$s.%1$I', ' AND ', alias)
+$$;
+
+-- A statement that records the present state of a row's key, unless the row's `successor` has that
+-- key too. It reads the row again, because another trigger may have changed it. age() excludes a
 -- deleted row with that key, which an old snapshot still shows.
-CREATE FUNCTION change_sql(relation regclass, topic text, alias text, other text DEFAULT NULL)
+CREATE FUNCTION change_sql(relation regclass, topic text, alias text, successor text DEFAULT NULL)
 RETURNS text LANGUAGE sql STABLE AS $$
     SELECT format(
-        $f$ INSERT INTO outbox (topic, key, value) SELECT %1$L, %2$s, (
-            SELECT convert_to(to_json(t.*)::text, 'UTF8') FROM %3$s t
-            WHERE %4$s AND age(t.xmin) <= 0 AND %5$s = %2$s LIMIT 1) $f$
-            || CASE WHEN other IS NULL THEN '' ELSE 'WHERE %2$s IS DISTINCT FROM %6$s' END,
-        topic, key_sql(relation, alias), relation,
-        each_key(relation, 't.%1$I OPERATOR(%5$s.%6$s) %2$s.%1$I', ' AND ', alias),
-        key_sql(relation, 't'), key_sql(relation, other))
+        concat(
+            'INSERT INTO outbox (topic, key, value) SELECT %1$L, %2$s, convert_to((',
+            CASE WHEN can_read(relation) THEN
+                'SELECT to_json(t.*) FROM %3$s t
+                WHERE %4$s AND age(t.xmin) <= 0 AND %5$s = %2$s LIMIT 1'
+            WHEN successor IS NULL THEN 'to_json(%7$s)' ELSE 'NULL' END,
+            ')::text, ''UTF8'')',
+            CASE WHEN successor IS NOT NULL THEN ' WHERE %2$s <> %6$s' END),
+        topic, key_sql(relation, alias), relation, same_key_sql(relation, alias),
+        key_sql(relation, 't'), key_sql(relation, successor), alias)
 $$;
 
 -- A table, and those of its partitions that hold rows.
@@ -54,6 +66,25 @@ CREATE FUNCTION has_trigger(relation regclass, name name) RETURNS boolean LANGUA
     SELECT EXISTS (
         SELECT FROM pg_trigger WHERE tgrelid = relation AND tgname = name AND tgenabled <> 'D')
 $$;
+
+-- A trigger that was disabled and enabled again has lost its ALWAYS.
+CREATE FUNCTION is_capturing(relation regclass) RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT EXISTS (
+        SELECT FROM pg_trigger
+        WHERE tgrelid = relation AND tgname = 'fencepost_publish' AND tgenabled = 'A')
+$$;
+
+-- The publications that miss changes.
+CREATE VIEW problems AS
+SELECT topic, problem FROM publications LEFT JOIN pg_class c ON oid = relation, LATERAL (
+    SELECT CASE WHEN c.oid IS NULL THEN 'was dropped'
+        WHEN NOT EXISTS (SELECT FROM pg_index WHERE indrelid = relation AND indisprimary)
+            THEN 'has no primary key'
+        WHEN NOT is_capturing(relation)
+            THEN 'had its trigger disabled; it is copied again when the relay starts'
+        WHEN relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE inhparent = relation)
+            THEN 'has child tables, whose changes are not sent' END
+) t (problem) WHERE problem IS NOT NULL;
 
 -- Writes the tombstones for a TRUNCATE, also those of partitions that have no trigger for it yet.
 CREATE FUNCTION capture_truncate(relation regclass, topic text) RETURNS void LANGUAGE plpgsql AS $$
@@ -89,7 +120,7 @@ DECLARE
         WHERE indrelid = p.relation AND indisprimary);
     missing record;
 BEGIN
-    IF p.id IS NULL THEN
+    IF is_same_key IS NULL THEN
         RETURN;
     END IF;
     EXECUTE format(
@@ -105,11 +136,17 @@ BEGIN
             BEGIN
                 IF TG_OP = 'TRUNCATE' THEN
                     PERFORM capture_truncate(TG_RELID, %1$L);
-                ELSIF %2$s AND (to_regclass(%3$L) = TG_RELID
+                ELSIF %2$s AND can_read(to_regclass(%3$L)) AND (to_regclass(%3$L) = TG_RELID
                     OR to_regclass(%3$L) = pg_partition_root(TG_RELID))
                 THEN
                     IF TG_OP <> 'INSERT' THEN %4$s; END IF;
-                    IF TG_OP <> 'DELETE' THEN %5$s; END IF;
+                    IF TG_OP <> 'DELETE' THEN
+                        -- Unlike a read by key, this causes no serialization failures.
+                        INSERT INTO outbox (topic, key, value)
+                        SELECT %1$L, %6$s, convert_to(to_json(t.*)::text, 'UTF8')
+                        FROM %3$s t WHERE t.ctid = NEW.ctid AND %7$s;
+                        IF NOT FOUND THEN %5$s; END IF;
+                    END IF;
                 ELSE
                     IF TG_OP <> 'INSERT' THEN
                         EXECUTE change_sql(TG_RELID, %1$L, '($1)', '($2)') USING OLD, NEW;
@@ -121,7 +158,10 @@ BEGIN
                 RETURN NULL;
             END $f$,
             p.topic, is_same_key, p.relation,
-            change_sql(p.relation, p.topic, 'OLD', 'NEW'), change_sql(p.relation, p.topic, 'NEW')),
+            change_sql(p.relation, p.topic, 'OLD', 'NEW'), change_sql(p.relation, p.topic, 'NEW'),
+            key_sql(p.relation, 't'),
+            CASE WHEN pg_partition_root(p.relation) IS NULL THEN 't.tableoid = NEW.tableoid'
+                ELSE same_key_sql(p.relation, 'NEW') END),
         (SELECT relowner::regrole FROM pg_class WHERE oid = p.relation));
     FOR missing IN
         SELECT * FROM (
@@ -129,7 +169,7 @@ BEGIN
             UNION ALL
             SELECT 'fencepost_truncate', 'BEFORE TRUNCATE', with_partitions(p.relation), 'STATEMENT'
         ) t (name, events, part, level)
-        WHERE NOT has_trigger(p.relation, 'fencepost_publish') OR NOT has_trigger(part, name)
+        WHERE NOT is_capturing(p.relation) OR NOT has_trigger(part, name)
         ORDER BY name
     LOOP
         -- The argument lets `table apply` detect a loop without rights on this schema.

@@ -19,7 +19,8 @@ const FORMAT: i32 = 1;
 const SCHEMA: &str = concat!(
     include_str!("outbox.sql"),
     include_str!("capture.sql"),
-    include_str!("relay.sql")
+    include_str!("relay.sql"),
+    include_str!("rights.sql")
 );
 /// The relay's session settings. Triggers copy those that decide the JSON of a row. A bitmap scan
 /// would visit the outbox's deleted rows again and again.
@@ -28,6 +29,9 @@ pub(super) const SETTINGS: &str = "SET timezone = 'UTC'; SET datestyle = ISO; \
     SET enable_bitmapscan = off; SET max_parallel_workers_per_gather = 0";
 const IS_INSTALLED: &str =
     "SELECT FROM pg_tables WHERE (schemaname, tablename) = ('fencepost_tables', 'settings')";
+/// It runs at every start, because a dump may be restored without its privileges.
+const RESTRICT: &str =
+    "REVOKE ALL ON FUNCTION fencepost_tables.produce(text, bytea, bytea, jsonb) FROM PUBLIC";
 const LOCK_ATTEMPTS: u32 = 10;
 
 /// Runs `work` in a transaction. After a lock timeout, it lets writers proceed and tries again.
@@ -67,8 +71,16 @@ pub(super) async fn position_topic(db: &Session) -> Result<Option<String>, Failu
 /// Creates the schema if it is missing, and lets `roles` produce. Returns the position topic.
 pub(super) async fn install_schema(db: &Session, roles: &[String]) -> Result<String, Failure> {
     db.batch_execute(SETTINGS).await?;
-    // Rejects a newer format.
-    position_topic(db).await?;
+    // Its owner could replace the functions that this role runs.
+    let is_foreign = "SELECT FROM pg_namespace WHERE nspname = 'fencepost_tables' \
+                      AND NOT pg_has_role(nspowner, 'USAGE')";
+    if db.execute(is_foreign, &[]).await? > 0 {
+        let reason = "permission denied for schema fencepost_tables; connect as its owner";
+        return Err(Failure::Rejected(reason.to_owned()));
+    }
+    if position_topic(db).await?.is_some() {
+        show_problems(db, &mut Vec::new()).await?;
+    }
     transact(db, async || {
         // An administrator may have created the schema for a role that may not.
         let has_schema = "SELECT FROM pg_namespace WHERE nspname = 'fencepost_tables'";
@@ -78,6 +90,7 @@ pub(super) async fn install_schema(db: &Session, roles: &[String]) -> Result<Str
         if db.execute(IS_INSTALLED, &[]).await? == 0 {
             db.batch_execute(SCHEMA).await?;
         }
+        db.batch_execute(RESTRICT).await?;
         for role in roles {
             let sql = "SELECT fencepost_tables.grant_produce($1::text::regrole)";
             db.execute(sql, &[&quote(role)]).await?;
@@ -155,6 +168,18 @@ pub(super) async fn update_triggers(db: &Session) -> Result<(), Failure> {
     {
         transact(db, async || install_triggers(db, id).await).await?;
     }
+    Ok(())
+}
+
+/// Warns about the tables whose changes are missed, unless they are already `shown`.
+pub(super) async fn show_problems(db: &Session, shown: &mut Vec<String>) -> Result<(), Failure> {
+    let sql = "SELECT format('warning: the table of topic %s %s', topic, problem) \
+               FROM fencepost_tables.problems";
+    let all: Vec<String> = db.query_scalar(sql, &[]).await?;
+    all.iter()
+        .filter(|it| !shown.contains(it))
+        .for_each(|it| print_diagnostic(it));
+    *shown = all;
     Ok(())
 }
 

@@ -1,5 +1,5 @@
--- Format 1 of the schema fencepost_tables: its tables, and producing from SQL. This file,
--- capture.sql and relay.sql run together, with the relay's session settings.
+-- Format 1 of the schema fencepost_tables: its tables, and producing from SQL. The SQL files of
+-- this folder run together, with the relay's session settings.
 
 SET LOCAL search_path = fencepost_tables, pg_temp;
 
@@ -118,7 +118,6 @@ BEGIN
     VALUES (check_topic(topic), key, value, headers);
 END
 $$;
-REVOKE ALL ON FUNCTION produce FROM PUBLIC;
 
 -- The same for the other types of keys and values.
 DO $$
@@ -134,17 +133,5 @@ BEGIN
             RETURNS void LANGUAGE sql AS $f$ SELECT fencepost_tables.produce($1, %s, %s, $4) $f$',
             k.name, v.name, format(k.bytes, 2), format(v.bytes, 3)), ';')
         FROM types k, types v WHERE k.name <> 'bytea' OR v.name <> 'bytea');
-END
-$$;
-
-CREATE FUNCTION grant_produce(grantee regrole)
-RETURNS void LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
-BEGIN
-    EXECUTE format(
-        'GRANT USAGE ON SCHEMA fencepost_tables TO %1$s; GRANT SELECT ON status TO %1$s;
-        GRANT EXECUTE ON FUNCTION %2$s TO %1$s',
-        grantee, (
-            SELECT string_agg(oid::regprocedure::text, ',') FROM pg_proc
-            WHERE proname = 'produce' AND pronamespace = 'fencepost_tables'::regnamespace));
 END
 $$;

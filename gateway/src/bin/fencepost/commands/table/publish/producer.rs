@@ -87,7 +87,9 @@ impl Producer {
         id: &str,
         timeout_ms: i32,
     ) -> Result<Self, Failure> {
-        let session = Session::begin(&mut client, Some((id, timeout_ms))).await?;
+        let mut session = Session::begin(&mut client, Some((id, timeout_ms))).await?;
+        // The next attempt takes a new epoch instead, and reads the outcome from the position.
+        session.retries_end = false;
         Ok(Self {
             client,
             sender: Sender::new(session, Cluster::default(), Scope::Cluster),

@@ -130,10 +130,12 @@ impl<'a> Relay<'a> {
             .prepare_cached("SELECT fencepost_tables.advance($1)")
             .await?;
         let (mut interval, mut next_refresh, mut is_copying) = (POLL_MIN, Duration::ZERO, false);
+        let mut problems = Vec::new();
         loop {
             let began = self.remote.client.monotonic();
             if began >= next_refresh {
                 install::check_topics(db, &mut self.remote.client).await?;
+                install::show_problems(db, &mut problems).await?;
                 self.producer.iter_mut().for_each(Producer::forget_topics);
                 is_copying = show_progress(db, is_copying).await?;
                 next_refresh = self.remote.client.monotonic() + REFRESH_INTERVAL;
