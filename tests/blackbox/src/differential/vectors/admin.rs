@@ -287,6 +287,7 @@ const OWN_KEYS: &[&str] = &[
     "peer.listen",
     "queued.max.response.bytes",
     "shutdown.drain.ms",
+    "state",
     "store",
     "store.shards",
     "transaction.poll.interval.ms",
