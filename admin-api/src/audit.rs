@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use crate::listener::{BoundedListener, ConnectionState};
 use crate::model::AuditEntry;
+use crate::problem::Problem;
 
 /// Maximum entries kept in memory.
 const ENTRIES_MAX: usize = 1000;
@@ -51,6 +52,7 @@ pub(crate) fn caller(parts: &Parts) -> Option<String> {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AuditedRequest {
     pub(crate) caller: Option<String>,
+    pub(crate) principal: Option<String>,
     pub(crate) action: &'static str,
     pub(crate) target: Option<String>,
     pub(crate) reason: Option<String>,
@@ -81,9 +83,49 @@ impl Effect {
 
 /// The last sequence number, and the newest entries.
 #[derive(Debug, Default)]
-pub(crate) struct AuditLog(Mutex<(u64, VecDeque<AuditEntry>)>);
+#[non_exhaustive]
+pub struct AuditLog(Mutex<(u64, VecDeque<AuditEntry>)>);
 
 impl AuditLog {
+    /// Records a Kafka request that ends a transaction on behalf of its producer. `result` is its
+    /// effect, or the name of its error code.
+    pub fn record_kafka_request(
+        &self,
+        now_ms: i64,
+        (principal, caller): (&str, Option<String>),
+        (action, target): (&'static str, String),
+        result: Result<&str, &str>,
+    ) {
+        let request = AuditedRequest {
+            caller,
+            principal: Some(principal.to_owned()),
+            action,
+            target: Some(target),
+            ..AuditedRequest::default()
+        };
+        match result {
+            Ok(outcome) => self.record(now_ms, request, Effect::Changed, 200, outcome),
+            Err(error) => self.record(now_ms, request, Effect::Unknown, 409, error),
+        }
+    }
+
+    /// Records an action that has a dry run. A server error leaves its effect unknown.
+    pub(crate) fn record_result(
+        &self,
+        now_ms: i64,
+        request: AuditedRequest,
+        dry_run: bool,
+        result: Result<&str, &Problem>,
+    ) {
+        let (effect, status, outcome) = match result {
+            Ok(outcome) => (Effect::Changed, 200, outcome),
+            Err(it) if it.status() >= 500 => (Effect::Unknown, it.status(), it.detail()),
+            Err(it) => (Effect::Unchanged, it.status(), it.detail()),
+        };
+        let effect = if dry_run { Effect::Unchanged } else { effect };
+        self.record(now_ms, request, effect, status, outcome);
+    }
+
     /// Records and logs the outcome of a request.
     pub(crate) fn record(
         &self,
@@ -96,6 +138,7 @@ impl AuditLog {
         tracing::info!(
             action = request.action,
             who = request.caller.as_deref().unwrap_or("unknown"),
+            principal = request.principal.as_deref(),
             target_of_it = request.target.as_deref().unwrap_or("-"),
             reason = request.reason.as_deref().unwrap_or("-"),
             status,
@@ -112,6 +155,7 @@ impl AuditLog {
             at: rfc3339(now_ms),
             at_ms: now_ms,
             who: request.caller,
+            principal: request.principal,
             action: request.action.into(),
             target: request.target,
             reason: request.reason,

@@ -16,6 +16,7 @@
 //! | `released` | former names of public methods |
 //! | `peers` | responses to the queries of other brokers |
 //! | `forward` | the layer that sends a request to the broker that owns its subject |
+//! | `external` | the layer that limits the API to what a polled cluster can serve |
 //! | `health` | `/livez` and `/readyz` |
 //! | `access` | authentication, the concurrency limit and the request timeout |
 //! | `console` | the web console |
@@ -41,6 +42,7 @@ mod app;
 mod audit;
 mod body;
 mod console;
+mod external;
 mod fault;
 mod forward;
 mod health;
@@ -70,6 +72,8 @@ use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use tokio::sync::Semaphore;
 
+#[doc(hidden)]
+pub use audit::AuditLog;
 pub use fault::{Fault, FaultError, FaultRule, Faults};
 #[doc(hidden)]
 pub use listener::Sleep;
@@ -133,13 +137,14 @@ fn routes_with(deps: Dependencies, options: &Options) -> Router {
         invalid_bearer_log: Arc::default(),
         invalid_sign_in_log: Arc::default(),
         faults_enabled: deps.faults,
-        audit: Arc::default(),
+        audit: Arc::clone(&options.audit),
         request_permits: Arc::new(Semaphore::new(access::IN_FLIGHT_MAX)),
         stream_permits: Arc::new(Semaphore::new(routes::events::STREAMS_MAX)),
         sessions: Arc::default(),
     };
     let forwarding = (app.clone(), peers::responder(&app));
     let api = routes::router().route_layer(from_fn_with_state(forwarding, forward::to_owner));
+    let api = api.route_layer(from_fn_with_state(app.clone(), external::guard));
     console::router(&app, api.clone().with_state(app.clone()))
         .merge(api)
         .route("/problems/{kind}", get(problem_type))
@@ -208,6 +213,8 @@ pub struct Options {
     pub needs_token: bool,
     /// Makes the port HTTPS.
     pub tls: Option<CurrentTls>,
+    /// The audit log, which the broker adds to as well.
+    pub audit: Arc<AuditLog>,
 }
 
 impl std::fmt::Debug for Options {

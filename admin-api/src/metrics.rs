@@ -18,7 +18,7 @@ use crate::queries::offsets::{TopicOffsets, lag};
 use crate::queries::search::Search;
 use crate::queries::summary::TxnStats;
 use crate::queries::{faults, stuck};
-use crate::views::LedPartition;
+use crate::views::{LedPartition, PollStatus};
 
 /// As in Kafka, a transaction is late this long after `transaction.max.timeout.ms`.
 const LATE_PADDING_MS: i64 = 300_000;
@@ -74,6 +74,30 @@ impl Gauges {
             "Longest time that a decided transaction has waited for its markers",
             seconds_since(stats.prepared_since_ms, now_ms),
         );
+    }
+
+    /// Describes the last poll of an external cluster.
+    fn poll(&mut self, poll: &PollStatus, now_ms: i64) {
+        if !poll.unavailable.is_empty() {
+            // The totals so far are only lower bounds, and a zero would pass for an all-clear.
+            let lines = self.0.split_inclusive('\n');
+            self.0 = lines.filter(|line| !line.ends_with(" 0\n")).collect();
+        }
+        let help = "1 if the last poll read everything";
+        self.single(
+            "fencepost_console_complete",
+            help,
+            u8::from(poll.unavailable.is_empty()),
+        );
+        let age = seconds_since(Some(poll.at_ms), now_ms);
+        self.single(
+            "fencepost_console_poll_age_seconds",
+            "Age of the last poll",
+            age,
+        );
+    }
+
+    fn broker(&mut self, app: &App, stats: &TxnStats, now_ms: i64) {
         let queued = stats.marker_queues.iter();
         self.family(
             (
@@ -87,9 +111,6 @@ impl Gauges {
             "Age of the oldest unconfirmed entry queued for another broker",
             seconds_since(stats.marker_queues.values().map(|it| it.1).min(), now_ms),
         );
-    }
-
-    fn broker(&mut self, app: &App, stats: &TxnStats) {
         let ages = app.gateway.data().poll_ages().into_iter();
         self.family(
             (
@@ -173,7 +194,9 @@ impl Gauges {
             ("kafka_topic_partitions", "Partitions of a topic"),
             topics.map(|it| (label("topic", it.name), it.partition_count)),
         );
-        for (name, help, value) in PARTITION {
+        // The gauges of replicas hold only for Fencepost.
+        let count = app.gateway.external().map_or(PARTITION.len(), |_| 3);
+        for (name, help, value) in PARTITION.into_iter().take(count) {
             let series = rows.iter().map(|(labels, it, _)| (labels, value(it)));
             self.family((&format!("kafka_topic_partition_{name}"), help), series);
         }
@@ -186,7 +209,12 @@ impl Gauges {
                 .map(|(labels, it, _)| (labels, it.high_watermark - it.last_stable_offset)),
         );
         // The open transactions of a mirror topic belong to the cluster that it is copied from.
-        let local = rows.iter().filter(|(_, _, is_mirror)| !is_mirror);
+        let is_known = |it: &LedPartition| {
+            it.held_since_ms.is_some() || it.last_stable_offset == it.high_watermark
+        };
+        let local = rows
+            .iter()
+            .filter(|(_, it, is_mirror)| !is_mirror && is_known(it));
         self.family(
             (
                 "fencepost_partition_lso_pinned_seconds",
@@ -252,7 +280,7 @@ impl Gauges {
             ("kafka_consumergroup_members", "Members of a group"),
             groups
                 .iter()
-                .map(|it| (label("consumergroup", &it.id), it.member_count())),
+                .filter_map(|it| Some((label("consumergroup", &it.id), it.member_count()?))),
         );
     }
 }
@@ -275,14 +303,18 @@ async fn gauges(app: &App) -> Result<String, Problem> {
     };
     let ((groups, offsets), findings) = tokio::try_join!(lags, stuck::local(app, search))?;
     app.run_blocking(move |app| {
-        let (stats, now_ms) = (TxnStats::collect(app), app.gateway.now_ms());
+        let (stats, now_ms) = (TxnStats::collect(app), app.gateway.as_of_ms());
         let mut gauges = Gauges::default();
         let local = TopicOffsets::local(app, app.gateway.data().topic_names());
         gauges.transactions(&stats, now_ms);
         let help = "Transactions on this broker's partitions that no coordinator will end";
         gauges.single("fencepost_transactions_hanging", help, findings.hanging);
-        gauges.broker(app, &stats);
-        gauges.late_transactions(app, &local, now_ms);
+        if let Some(cluster) = app.gateway.external() {
+            gauges.poll(&cluster.status(), app.gateway.now_ms());
+        } else {
+            gauges.broker(app, &stats, now_ms);
+            gauges.late_transactions(app, &local, now_ms);
+        }
         if is_detailed {
             gauges.partitions(app, &local, now_ms);
             gauges.groups(&groups, &offsets);

@@ -40,7 +40,7 @@ pub struct Problem {
 }
 
 /// The title and explanation of every problem type.
-const KINDS: [(&str, &str); 15] = [
+const KINDS: [(&str, &str); 16] = [
     (
         "Bad request",
         "The request is malformed and had no effect. The detail field describes the error.",
@@ -61,7 +61,8 @@ const KINDS: [(&str, &str); 15] = [
         "Forbidden",
         "Without --admin-token-file, the Host header must be localhost or a loopback address. A \
          browser can send an action only from a page of the console. A read-only token \
-         cannot send one. If the broker has an authorizer, an action needs a token.",
+         cannot send one. If the broker has an authorizer, an action needs a token. fencepost \
+         console needs --allow-actions, and the permission of its cluster.",
     ),
     (
         "Internal error",
@@ -90,6 +91,10 @@ const KINDS: [(&str, &str); 15] = [
     (
         "Not ready",
         "The broker cannot serve clients. See /readyz?verbose.",
+    ),
+    (
+        "Not supported",
+        "This kind of cluster does not have the requested information or action.",
     ),
     (
         "Precondition failed",
@@ -232,6 +237,11 @@ impl Problem {
         problem.retriable = Some(true);
         problem.also = ExtraHeader::RetryAfter;
         problem
+    }
+
+    /// 501: this kind of cluster cannot serve the request.
+    pub(crate) fn unsupported(detail: &str) -> Self {
+        Self::new(StatusCode::NOT_IMPLEMENTED, "Not supported", detail)
     }
 
     /// 500: an internal error.

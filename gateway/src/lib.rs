@@ -60,7 +60,7 @@ pub use admin_api::{Fault, FaultError, FaultRule, Faults};
 pub use app::gateway::{Addresses, Builder, Gateway, StartError};
 
 #[doc(hidden)]
-pub use app::{boot, gateway};
+pub use app::{boot, gateway, inspector};
 #[doc(hidden)]
 pub use broker::{fetch_session, txns};
 #[doc(hidden)]

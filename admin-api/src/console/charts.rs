@@ -85,6 +85,11 @@ pub(super) fn rate_chart(
     interval_ms: i64,
     count: fn(&Outcomes) -> u64,
 ) -> Markup {
+    // The last interval is still in progress.
+    if outcomes.len() < 2 {
+        let reason = "Unavailable until __transaction_state has been read.";
+        return html! { section.card.padded.chart { h2 { (name) } p.muted { (reason) } } };
+    }
     let peak = outcomes.iter().map(count).max().unwrap_or(0);
     let total: u64 = outcomes.iter().map(count).sum();
     let rate = |count: u64| format!("{:.1}", count as f64 * 1000.0 / interval_ms as f64);

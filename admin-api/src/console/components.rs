@@ -31,10 +31,23 @@ pub(super) fn txn_link(id: &str) -> Markup {
     html! { a.id href=(txn_path(id)) { (truncate(id, ID_CHARS_MAX)) } }
 }
 
+pub(super) fn group_path(id: &str) -> String {
+    path_of("/ui/groups", id)
+}
+
+pub(super) fn records_path(topic: &str) -> String {
+    format!("/ui/topics/{}/records", encode_segment(topic))
+}
+
+/// A value, or the word that marks it as unknown.
+pub(super) fn or_unavailable(value: Option<impl Render>) -> Markup {
+    html! { @if let Some(value) = value { (value) } @else { span.muted { "unavailable" } } }
+}
+
 pub(super) fn group_link(id: &str) -> Markup {
     html! {
         @if id.is_empty() { span.muted { "(empty id)" } }
-        @else { a.id href=(path_of("/ui/groups", id)) { (truncate(id, ID_CHARS_MAX)) } }
+        @else { a.id href=(group_path(id)) { (truncate(id, ID_CHARS_MAX)) } }
     }
 }
 
@@ -77,9 +90,11 @@ pub(super) fn badge(state: &str) -> Markup {
     let tone = match state {
         "CompleteCommit" | "committed" | "Stable" | "alive" | "healthy" => "good",
         "Ongoing" | "ongoing" | "open" => "info",
-        "CompleteAbort" | "aborted" | "hanging" | "dead" | "overdue" | "not ready" => "bad",
+        "CompleteAbort" | "aborted" | "hanging" | "dead" | "overdue" | "not ready" | "blocked" => {
+            "bad"
+        }
         "mirror" | "mirrored" | "staged" => "special",
-        "Empty" | "Dead" | "ignored" | "controller" => "plain",
+        "Empty" | "Dead" | "ignored" | "controller" | "responding" => "plain",
         _ if state.ends_with("marker") => "plain",
         _ => "warn",
     };
@@ -102,7 +117,7 @@ pub(super) fn client(client: Option<&ClientView>) -> Markup {
         @if let Some(client) = client {
             span.id { (truncate(&client.id, ID_CHARS_MAX)) }
             .muted { (client.address) " " (client.software) }
-        } @else { span.muted { "–" } }
+        } @else { span.muted { "unavailable" } }
     }
 }
 

@@ -148,6 +148,9 @@ fn banners(health: &ClusterHealth) -> Markup {
             }))
         }
         (missing_brokers(&health.missing_brokers))
+        @for reason in &health.source.unavailable {
+            p.notice.warn { strong { "Incomplete. " } (capitalize(reason)) "." }
+        }
         @for broker in &health.brokers {
             @for check in &broker.problems {
                 (notice(if check.failed { "bad" } else { "warn" }, &html! {
@@ -209,14 +212,18 @@ pub(super) async fn render(
         a.skip href="#main" { "Skip to content" }
         (sidebar(request, section, page.is_live))
         #stale .notice.bad role="status" hidden {
-            "The broker is not responding. This page is out of date."
+            @if request.is_polled() { "The console" } @else { "The broker" }
+            " is not responding. This page is out of date."
         }
         main #main {
             .banners { @if let Ok(health) = &health { (banners(health)) } }
             (page.body)
             @if let Ok(health) = &health {
                 footer {
-                    "Broker " (health.source.broker) " · " (health.source.as_of) " · "
+                    @if !request.allows_actions() { "Read-only · " }
+                    @if request.is_polled() { "Polled at " }
+                    @else { "Broker " (health.source.broker) " · " }
+                    (health.source.as_of) " · "
                     a href="/openapi.json" { "OpenAPI" } " · " a href="/metrics" { "Metrics" }
                 }
             }

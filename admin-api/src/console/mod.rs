@@ -3,6 +3,7 @@
 
 mod charts;
 mod components;
+mod json;
 mod layout;
 mod page_request;
 mod pages;
@@ -18,7 +19,8 @@ use axum::routing::{get, post};
 use crate::app::App;
 use page_request::Console;
 use pages::{
-    abort, cluster, groups, overview, partition, stuck, topics, transaction, transactions,
+    abort, cluster, groups, overview, partition, reset, search, stuck, topics, transaction,
+    transactions,
 };
 
 /// The path, content type and content of each static file.
@@ -66,6 +68,8 @@ pub(crate) fn router(app: &App, api: Router) -> Router<App> {
             "/ui/topics/{topic}/partitions/{partition}",
             get(partition::page),
         )
+        .route("/ui/topics/{topic}/records", get(search::page))
+        .route("/ui/reset", home().post(reset::submit))
         .route("/ui/groups", get(groups::list))
         .route("/ui/groups/{id}", get(groups::detail_page))
         .route("/ui/cluster", get(cluster::page))

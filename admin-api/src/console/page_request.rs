@@ -17,6 +17,7 @@ use tower::ServiceExt as _;
 use crate::app::App;
 use crate::audit::{self, OnBehalfOf};
 use crate::params::encode_segment;
+use crate::views::ExternalViews;
 
 /// The state of the console's handlers.
 #[derive(Clone)]
@@ -41,6 +42,16 @@ impl PageError {
             detail: detail.to_string(),
         }
     }
+}
+
+/// Parses the time in a form field, to ms since the Unix epoch. Without an offset, it is in UTC.
+pub(super) fn parse_time(text: &str) -> Result<i64, PageError> {
+    let text = text.trim().trim_end_matches(" UTC");
+    let in_utc = |_| jiff::tz::Offset::UTC.to_timestamp(text.parse()?);
+    let time = text.parse::<jiff::Timestamp>().or_else(in_utc);
+    let detail = "a time must look like 2026-01-31 14:05 or 2026-01-31T14:05:00+01:00";
+    let time = time.map_err(|_| PageError::new(400, "Invalid parameter", detail))?;
+    Ok(time.as_millisecond().max(0))
 }
 
 /// Converts a 404 response to `None`.
@@ -94,6 +105,15 @@ pub(super) fn url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a 
 impl PageRequest {
     pub(super) fn has_token(&self) -> bool {
         self.console.app.tokens.is_some()
+    }
+
+    /// Whether the console shows a cluster that it polls through the Kafka protocol.
+    pub(super) fn is_polled(&self) -> bool {
+        self.console.app.gateway.external().is_some()
+    }
+
+    pub(super) fn allows_actions(&self) -> bool {
+        (self.console.app.gateway.external()).is_none_or(ExternalViews::allows_actions)
     }
 
     pub(super) fn is_get(&self) -> bool {

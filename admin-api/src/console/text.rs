@@ -44,6 +44,17 @@ pub(super) fn duration(ms: i64) -> String {
     }
 }
 
+/// A size in its largest binary unit.
+pub(super) fn size(bytes: u64) -> String {
+    let power = (bytes.max(1).ilog2() / 10).min(4);
+    let tenths = (u128::from(bytes) * 10) >> (10 * power);
+    let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
+    match tenths % 10 {
+        0 => format!("{} {unit}", tenths / 10),
+        tenth => format!("{}.{tenth} {unit}", tenths / 10),
+    }
+}
+
 /// Truncates `text` to `max` characters and an ellipsis.
 pub(super) fn truncate(text: &str, max: usize) -> String {
     match text.char_indices().nth(max) {

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{OpenTxn, Source, Transaction};
+use super::{Discards, OpenTxn, Source, Transaction};
 use crate::fault::Fault;
 
 /// A partition that receives an abort marker.
@@ -33,10 +33,16 @@ pub(crate) struct AbortPlan {
     pub(crate) partition_count: usize,
     /// Groups whose staged offsets are discarded.
     pub(crate) groups: Vec<String>,
+    /// On a polled cluster, how the abort can affect another transaction.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warning: Option<String>,
     /// Id of the producer that is fenced. The client must initialize its producer again.
     pub(crate) fenced_producer_id: i64,
     /// Epoch of the producer that is fenced.
     pub(crate) fenced_producer_epoch: i16,
+    /// The records that the abort discards. Counted only in a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) discards: Option<Discards>,
 }
 
 /// The result of an abort request.
@@ -48,7 +54,8 @@ pub(crate) struct AbortOutcome {
     /// True for a dry run, which changes nothing.
     pub(crate) dry_run: bool,
     /// `aborted`: the abort is complete. `deciding`: the abort is final, but its markers are still
-    /// being written. `would-abort`: the dry run succeeded.
+    /// being written. `would-abort`: the dry run succeeded. `fenced`, only on a polled cluster: the
+    /// producer was fenced, but may have ended the transaction first; see its history.
     pub(crate) outcome: String,
     /// The effects of the abort.
     pub(crate) plan: AbortPlan,
@@ -110,8 +117,12 @@ pub(crate) struct AuditEntry {
     /// Remote address of the caller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) who: Option<String>,
+    /// The principal of a Kafka request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) principal: Option<String>,
     /// `abort`, `abort-dry-run`, `abort-hanging`, `abort-hanging-dry-run`, `reaper-run`,
-    /// `reconcile-run`, `fault-add` or `fault-release`.
+    /// `reconcile-run`, `reset-offsets`, `reset-offsets-dry-run`, `fault-add` or `fault-release`.
+    /// From Kafka clients, `kafka-marker` (WriteTxnMarkers) or `kafka-fence` (InitProducerId).
     pub(crate) action: String,
     /// The transactional id, partition or fault id that the request named.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,7 +130,7 @@ pub(crate) struct AuditEntry {
     /// The reason given by the caller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
-    /// HTTP status of the response.
+    /// HTTP status of the response. For a Kafka request, 200 or 409.
     pub(crate) status: u16,
     /// Result of the request, or the error message.
     pub(crate) outcome: String,
@@ -163,4 +174,36 @@ pub(crate) struct HangingAbort {
     pub(crate) transaction: OpenTxn,
     /// Number of offsets from its first record to the high watermark.
     pub(crate) held_back: i64,
+    /// The records that the abort discards. Counted only in a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) discards: Option<Discards>,
+}
+
+/// The change of one committed offset.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct OffsetChange {
+    /// Topic name.
+    pub(crate) topic: String,
+    /// Partition number.
+    pub(crate) partition: i32,
+    /// The committed offset, if there was one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) before: Option<i64>,
+    /// The new offset.
+    pub(crate) after: i64,
+}
+
+/// The result of a request to reset a group's offsets.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct OffsetReset {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    /// True for a dry run, which changes nothing.
+    pub(crate) dry_run: bool,
+    /// `reset` or `would-reset`.
+    pub(crate) outcome: String,
+    /// The offsets, ordered by topic and partition.
+    pub(crate) offsets: Vec<OffsetChange>,
 }

@@ -11,10 +11,10 @@ use utoipa::ToSchema;
 
 use super::Source;
 use crate::fault::Fault;
-use crate::views::{ClusterViews, ConfigEntry};
+use crate::views::{ClusterViews, ConfigEntry, PollStatus};
 
 /// A broker that has registered on the volume.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterMember {
     /// Broker id.
@@ -22,9 +22,13 @@ pub(crate) struct ClusterMember {
     /// `alive`, `draining`, `dead`, or `unknown` until a heartbeat is seen.
     pub(crate) state: String,
     /// Number of the broker's process. It grows with every start.
-    pub(crate) instance: u64,
+    /// Only a polled cluster can lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) instance: Option<u64>,
     /// Software version.
-    pub(crate) version: String,
+    /// Only a polled cluster can lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<String>,
     /// Advertised `HOST:PORT` by listener name.
     pub(crate) listeners: BTreeMap<String, String>,
     /// `HOST:PORT` on which it listens for other brokers.
@@ -65,11 +69,17 @@ pub(crate) struct Cluster {
     /// Cluster id.
     pub(crate) cluster_id: String,
     /// Id of the broker that wrote the assignment.
-    pub(crate) controller: i32,
+    /// Only a polled cluster can lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) controller: Option<i32>,
     /// Grows with every new controller.
-    pub(crate) controller_epoch: u64,
+    /// Only a polled cluster can lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) controller_epoch: Option<u64>,
     /// Grows with every change of the assignment.
-    pub(crate) assignment_version: u64,
+    /// Only a polled cluster can lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) assignment_version: Option<u64>,
     /// Every registered broker, by id.
     pub(crate) members: Vec<ClusterMember>,
     /// Every shard, by number.
@@ -81,6 +91,37 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// A cluster that is known only through the Kafka protocol.
+    pub(crate) fn polled(source: Source, poll: &PollStatus) -> Self {
+        let members = poll.brokers.iter().map(|(id, (address, partitions))| {
+            let unreachable = poll.unreachable.get(id).cloned();
+            ClusterMember {
+                broker: *id,
+                state: if unreachable.is_some() {
+                    "unknown"
+                } else {
+                    "alive"
+                }
+                .to_owned(),
+                listeners: [("kafka".to_owned(), address.clone())].into(),
+                unreachable,
+                partitions: *partitions,
+                ..ClusterMember::default()
+            }
+        });
+        Self {
+            source,
+            cluster_id: poll.cluster_id.clone(),
+            controller: None,
+            controller_epoch: None,
+            assignment_version: None,
+            members: members.collect(),
+            shards: Vec::new(),
+            pending_moves: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+
     pub(crate) fn of(source: Source, views: &dyn ClusterViews) -> Self {
         let (view, roster) = (views.node().view(), views.node().roster().borrow().clone());
         let (assignment, unreachable) = (&view.assignment, views.unreachable());
@@ -113,9 +154,9 @@ impl Cluster {
         Self {
             source,
             cluster_id: view.cluster_id.to_string(),
-            controller: assignment.controller.0,
-            controller_epoch: assignment.controller_epoch,
-            assignment_version: assignment.version,
+            controller: Some(assignment.controller.0),
+            controller_epoch: Some(assignment.controller_epoch),
+            assignment_version: Some(assignment.version),
             pending_moves: leaving
                 .into_iter()
                 .flat_map(ClusterMember::slot_and_shard_names)
@@ -154,8 +195,8 @@ impl ClusterMember {
         Self {
             broker: member.id.0,
             state: state.to_owned(),
-            instance: member.instance,
-            version: member.version.clone(),
+            instance: Some(member.instance),
+            version: Some(member.version.clone()),
             listeners: listeners.collect(),
             peer: member.peer.clone(),
             unreachable: None,

@@ -105,8 +105,9 @@ pub(crate) struct GroupSummary {
     pub(crate) state: String,
     /// `consumer`, `connect`, or empty if the group never had a member.
     pub(crate) protocol_type: String,
-    /// Number of members.
-    pub(crate) member_count: usize,
+    /// Number of members. Absent for a streams or share group of a polled cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) member_count: Option<usize>,
     /// Topics for which it has committed offsets. At most 100 are listed.
     pub(crate) topics: Vec<String>,
     /// Sum of the distances to the high watermarks, including transaction markers. Absent if the
@@ -182,4 +183,7 @@ pub(crate) struct GroupDetail {
     pub(crate) assignment_epoch: Option<i32>,
     /// The members. At most 1,000 are listed.
     pub(crate) members: Vec<GroupMember>,
+    /// Assigned partitions for which the group has committed no offset.
+    #[serde(default)]
+    pub(crate) uncommitted: Vec<TopicPartitions>,
 }

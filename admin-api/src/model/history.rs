@@ -21,7 +21,8 @@ pub(crate) struct HistoryEntry {
     pub(crate) from: String,
     /// State after the transition.
     pub(crate) to: String,
-    /// `client`, `new-session`, `reaper`, `admin`, `finished` or `expired`.
+    /// `client`, `new-session`, `reaper`, `admin`, `finished` or `expired`. On a polled cluster
+    /// also `unknown`, or `observed` if only a poll saw the state.
     pub(crate) cause: String,
     /// What happened and why, in a sentence.
     pub(crate) text: String,
@@ -74,6 +75,8 @@ impl HistoryEntry {
 fn describe(line: &HistoryLine) -> &'static str {
     match (&*line.cause, line.to) {
         ("expired", _) => "The transactional id expired because no producer used it.",
+        ("observed", _) => "A poll found this state. Earlier transitions may be missing.",
+        ("unknown", _) => "The producer, its successor or an administrator asked to abort.",
         ("reaper", _) => "The transaction exceeded its timeout, so the broker aborted it.",
         ("admin", _) => "An administrator aborted the transaction and fenced its producer.",
         (_, TxnState::Empty) => "A producer initialized the transactional id.",
@@ -124,6 +127,9 @@ pub(crate) struct History {
     pub(crate) unreadable: usize,
     /// Number of transitions, of any id, that the broker has failed to record since startup.
     pub(crate) lost: u64,
+    /// Why the history of a polled cluster has only the states that polls have seen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) polled_because: Option<String>,
 }
 
 /// A state transition in the event stream.

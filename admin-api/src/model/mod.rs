@@ -10,6 +10,7 @@ mod cluster;
 mod groups;
 mod history;
 mod partitions;
+mod records;
 mod shared;
 mod stuck;
 mod topics;
@@ -23,19 +24,19 @@ use utoipa::ToSchema;
 
 #[allow(clippy::wildcard_imports, reason = "the models share one namespace")]
 pub(crate) use self::{
-    actions::*, cluster::*, groups::*, history::*, partitions::*, shared::*, stuck::*, topics::*,
-    transactions::*,
+    actions::*, cluster::*, groups::*, history::*, partitions::*, records::*, shared::*, stuck::*,
+    topics::*, transactions::*,
 };
-use crate::views::TxnViews;
+use crate::views::{ExternalViews, TxnViews};
 
 /// Where and when the data in a response was read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Source {
-    /// Id of the responding broker.
+    /// Id of the responding broker, or -1 for `fencepost console`.
     pub(crate) broker: i32,
     /// `owner`: read from the memory of the broker that owns the data. `file`: read from files in
-    /// the data directory.
+    /// the data directory. `poll`: read through the Kafka protocol by `fencepost console`.
     pub(crate) source: String,
     /// Time of the read, in RFC 3339 format.
     pub(crate) as_of: String,
@@ -43,18 +44,27 @@ pub(crate) struct Source {
     pub(crate) as_of_ms: i64,
     /// Maximum age of the data, in ms.
     pub(crate) staleness_ms: i64,
+    /// What `fencepost console` failed to read, and why. The response may then be incomplete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unavailable: Vec<String>,
 }
 
 impl Source {
     fn new(views: &dyn TxnViews, source: &str) -> Self {
-        let now_ms = views.now_ms();
+        let (now_ms, poll) = (views.now_ms(), views.external().map(ExternalViews::status));
+        let as_of_ms = poll.as_ref().map_or(now_ms, |it| it.at_ms);
         Self {
             broker: views.broker(),
-            source: source.into(),
-            as_of: rfc3339(now_ms),
-            as_of_ms: now_ms,
-            staleness_ms: 0,
+            source: if poll.is_some() { "poll" } else { source }.into(),
+            as_of: rfc3339(as_of_ms),
+            as_of_ms,
+            staleness_ms: age(as_of_ms, now_ms),
+            unavailable: poll.map(|it| it.unavailable.clone()).unwrap_or_default(),
         }
+    }
+
+    pub(crate) fn is_polled(&self) -> bool {
+        self.source == "poll"
     }
 
     /// For data read from the owning broker's memory.

@@ -1,4 +1,4 @@
-//! JSON responses about one partition: its producers, its records, and the transactions that hold
+//! JSON responses about one partition: its producers, and the transactions that hold
 //! back its last stable offset (LSO).
 
 use coordinator::machine::producer::{BatchMetadata, ProducerEntry};
@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{ClientView, Next, SlotGapView, Source};
-use crate::views::Record;
 
 /// A transaction that is open on a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -82,6 +81,9 @@ pub(crate) struct LsoView {
     pub(crate) topic_id: String,
     /// Partition number.
     pub(crate) partition: i32,
+    /// Id of the leader. Older brokers do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) leader: Option<i32>,
     /// Leader epoch.
     pub(crate) leader_epoch: u32,
     /// Log start offset.
@@ -129,16 +131,23 @@ pub(crate) struct BatchView {
 pub(crate) struct Producer {
     /// Producer id.
     pub(crate) producer_id: i64,
+    /// The transactional id that has this producer id now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) transactional_id: Option<String>,
     /// Highest producer epoch seen.
     pub(crate) producer_epoch: i16,
     /// Deduplication window: up to 5 recent batches, oldest first, used to detect retries.
-    pub(crate) window: Vec<BatchView>,
+    /// Only a polled cluster can lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) window: Option<Vec<BatchView>>,
     /// Sequence number of the last record, or -1 if there is none.
     pub(crate) last_sequence: i32,
     /// Timestamp of the last batch, in ms since the Unix epoch.
     pub(crate) last_timestamp_ms: i64,
     /// Time of the last append, in ms since the Unix epoch.
-    pub(crate) last_append_ms: i64,
+    /// Only a polled cluster can lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) last_append_ms: Option<i64>,
     /// Time at which this state expires, in ms since the Unix epoch. Absent while the producer has
     /// an open transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -164,10 +173,11 @@ impl Producer {
         Self {
             producer_id,
             producer_epoch: entry.epoch.0,
-            window: entry.window.batches().iter().map(BatchView::from).collect(),
+            transactional_id: None,
+            window: Some(entry.window.batches().iter().map(BatchView::from).collect()),
             last_sequence: entry.window.last_seq().map_or(-1, |sequence| sequence.0),
             last_timestamp_ms: entry.last_timestamp,
-            last_append_ms: entry.last_append_ms,
+            last_append_ms: Some(entry.last_append_ms),
             expires_ms: open.is_none().then_some(expires_ms),
             current_txn_start_offset: open,
             coordinator_epoch: entry.coordinator_epoch,
@@ -206,26 +216,4 @@ impl From<&BatchMetadata> for BatchView {
             timestamp_ms: batch.timestamp,
         }
     }
-}
-
-/// Consecutive records of a partition.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct RecordList {
-    #[serde(flatten)]
-    pub(crate) source: Source,
-    /// Log start offset.
-    pub(crate) log_start_offset: i64,
-    /// Last stable offset.
-    pub(crate) last_stable_offset: i64,
-    /// High watermark.
-    pub(crate) high_watermark: i64,
-    /// True if `admin.record.contents.enable` is false, or the broker has an authorizer and no
-    /// admin token.
-    pub(crate) contents_hidden: bool,
-    /// The records, ordered by offset.
-    pub(crate) records: Vec<Record>,
-    /// Pass as `offset` to continue. Absent at the end of the readable records.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) next_offset: Option<i64>,
 }

@@ -111,3 +111,14 @@ pub(crate) struct Findings {
     /// Number of partitions that could not be checked, because they or their leader are offline.
     pub(crate) missing_partitions: usize,
 }
+
+impl Findings {
+    /// Whether the search covered everything, so that no findings mean no stuck consumers.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.missing_brokers.is_empty()
+            && self.missing_slots.is_empty()
+            && self.missing_partitions == 0
+            && !self.truncated
+            && self.source.unavailable.is_empty()
+    }
+}

@@ -1,5 +1,7 @@
 //! JSON responses about topics: the offsets of their partitions, and their aborted transactions.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -44,6 +46,9 @@ pub(crate) struct TopicDetail {
     pub(crate) source: Source,
     #[serde(flatten)]
     pub(crate) summary: TopicSummary,
+    /// Bytes in one replica of each partition. Absent if the size of any is unavailable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) size_bytes: Option<u64>,
     /// The available partitions on this page, ordered by number.
     pub(crate) partitions: Vec<LedPartition>,
     /// Pass as `page_token` to get the next page. Absent on the last page.
@@ -76,4 +81,13 @@ pub(crate) struct AbortedList {
     /// Pass as `page_token` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_page_token: Option<String>,
+}
+
+/// The sizes of the partitions of a topic that one broker leads.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PartitionSizes {
+    /// Bytes by partition number.
+    #[schema(value_type = BTreeMap<String, u64>)]
+    pub(crate) bytes: BTreeMap<i32, u64>,
 }

@@ -89,7 +89,8 @@ pub(crate) struct Transaction {
     pub(crate) producer_id: i64,
     /// Producer epoch.
     pub(crate) producer_epoch: i16,
-    /// Number of the most recent transaction, or 0 before the first.
+    /// Number of the most recent transaction, or 0 before the first. On a polled cluster, its
+    /// start time.
     pub(crate) txn_seq: u64,
     /// The producer's `transaction.timeout.ms`.
     pub(crate) timeout_ms: i32,
@@ -106,7 +107,9 @@ pub(crate) struct Transaction {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) deadline_ms: Option<i64>,
     /// Time of the last change to the id, in ms since the Unix epoch.
-    pub(crate) last_update_ms: i64,
+    /// Only a polled cluster can lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) last_update_ms: Option<i64>,
     /// Partitions of the open or decided transaction.
     pub(crate) partitions: Vec<TopicPartitions>,
     /// Consumer groups whose offsets the transaction commits.
@@ -115,7 +118,9 @@ pub(crate) struct Transaction {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) client: Option<ClientView>,
     /// Transaction protocol version of the last request. Version 2 bumps the epoch per transaction.
-    pub(crate) transaction_version: i8,
+    /// Only a polled cluster can lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) transaction_version: Option<i8>,
     /// Markers and offset decisions that other brokers have not confirmed yet.
     pub(crate) owed: Vec<OwedView>,
     /// What happens next if no one intervenes.
@@ -179,7 +184,7 @@ impl Transaction {
         });
         Self {
             transactional_id: id.to_owned(),
-            coordinator: source.broker,
+            coordinator: views.coordinator_of(id),
             slot: views.slot_of(id),
             state: txn.state.name().into(),
             slot_state: entry.state.name().into(),
@@ -191,11 +196,11 @@ impl Transaction {
             start: entry.start_ms.map(rfc3339),
             age_ms: age_ms.filter(|_| active),
             deadline_ms,
-            last_update_ms: entry.last_update_ms,
+            last_update_ms: Some(entry.last_update_ms).filter(|it| *it >= 0),
             partitions: partitions_of(&txn.partitions),
             groups: txn.groups.iter().map(ToString::to_string).collect(),
             client: entry.client.as_ref().map(client_of),
-            transaction_version: entry.txn_version,
+            transaction_version: (!source.is_polled()).then_some(entry.txn_version),
             owed: pending.collect(),
             next: next_step(views, id, entry, now_ms),
             etag: etag(entry),
@@ -224,6 +229,7 @@ pub(crate) fn next_step(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms
             (None, Some(reason)) => {
                 format!("Failed to complete the transaction: {reason}. {retry_note}")
             }
+            _ if views.external().is_some() => "The coordinator is writing the markers.".to_owned(),
             (None, None) => format!("The markers are being written. {retry_note}"),
         };
         ("write-markers", None, text)
@@ -395,8 +401,10 @@ pub(crate) struct TransactionDetail {
     /// Staged offsets, by group.
     pub(crate) staged: Vec<StagedGroup>,
     /// The id's entry in its slot file, as the coordinator has it in memory.
-    #[schema(value_type = Object)]
-    pub(crate) slot_entry: serde_json::Value,
+    #[schema(value_type = Option<Object>)]
+    /// Only a polled cluster can lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) slot_entry: Option<serde_json::Value>,
 }
 
 /// The transactions that completed in one interval.
@@ -428,7 +436,8 @@ pub(crate) struct Summary {
     pub(crate) oldest: Option<Transaction>,
     /// Length of each interval of `outcomes`, in ms.
     pub(crate) interval_ms: i64,
-    /// The last five minutes, oldest first. The last interval is still in progress.
+    /// The last five minutes, oldest first. The last interval is still in progress. A polled
+    /// cluster has only the intervals that were read from its transaction log.
     pub(crate) outcomes: Vec<Outcomes>,
     /// Slots whose ids are missing from the counts.
     pub(crate) missing_slots: Vec<SlotGapView>,

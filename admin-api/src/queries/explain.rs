@@ -133,7 +133,14 @@ impl CoordinatorState {
     /// Queries every coordinator of the cluster.
     async fn fetch(app: &App, snapshots: &[PartitionSnapshot]) -> Result<Self, Problem> {
         let open = snapshots.iter().flat_map(|snapshot| &snapshot.open_txns);
-        let pids: BTreeSet<i64> = open.map(|txn| txn.pid).collect();
+        Self::of_producers(app, open.map(|txn| txn.pid).collect()).await
+    }
+
+    pub(crate) fn transactional_id(&self, pid: i64) -> Option<String> {
+        self.owners.get(&pid).map(|it| it.id.clone())
+    }
+
+    pub(crate) async fn of_producers(app: &App, pids: BTreeSet<i64>) -> Result<Self, Problem> {
         if pids.is_empty() {
             return Ok(Self::default());
         }
@@ -184,7 +191,7 @@ impl CoordinatorState {
             let marker_hold = holds.iter().find(|hold| hold.applies_to(Some(&id)));
             let id_state = TxnIdState {
                 id: id.to_string(),
-                next: next_step(views, &id, &entry, views.now_ms()),
+                next: next_step(views, &id, &entry, views.as_of_ms()),
                 held: marker_hold.map(|hold| hold.number),
                 entry: Entry(entry),
             };
@@ -228,7 +235,7 @@ impl CoordinatorState {
             first_record: Some((&snapshot.topic, snapshot.partition, txn.first_offset)),
         };
         let hold_id = self.owners.get(&txn.producer_id).and_then(|it| it.held);
-        remedies(&txn.standing, &target, hold_id, &views.kafka_address())
+        remedies(&txn.standing, &target, hold_id, views)
     }
 
     /// Classifies an open transaction by comparing it with its coordinator's state. The API calls
@@ -338,6 +345,7 @@ impl CoordinatorState {
         let holder = holder.filter(|_| view.last_stable < view.high_watermark);
         let held_back = view.high_watermark.saturating_sub(view.last_stable);
         let summary = match &holder {
+            None if held_back > 0 => "The transaction that held it back has just ended.".to_owned(),
             None => format!(
                 "Nothing is held back. The last stable offset equals the high watermark ({}).",
                 view.last_stable
@@ -351,6 +359,7 @@ impl CoordinatorState {
             topic: snapshot.topic.clone(),
             topic_id: view.topic_id.clone(),
             partition: snapshot.partition,
+            leader: Some(views.leader_of(&snapshot.topic, snapshot.partition)),
             leader_epoch: view.leader_epoch,
             log_start_offset: view.log_start,
             last_stable_offset: view.last_stable,

@@ -17,7 +17,7 @@ use crate::app::App;
 use crate::model::{GroupDetail, GroupList, GroupMember, GroupSummary, Source, TopicPartitions};
 use crate::params::{Page, Params, SortKey};
 use crate::problem::Problem;
-use crate::views::LedPartition;
+use crate::views::{ExternalGroup, ExternalMember, LedPartition};
 
 pub(crate) const FILTERS: [&str; 4] = ["id_contains", "topic", "page_size", "page_token"];
 
@@ -36,10 +36,18 @@ enum Membership {
     Classic(ClassicDescription),
     /// The members of a KIP-848 group, and the coordinator, which maps their topic IDs to names.
     Consumer(Arc<Roster>, Groups),
+    External(Arc<ExternalGroup>),
 }
 
 impl Membership {
-    fn read(groups: &Groups, id: &str) -> Result<Option<Self>, GroupError> {
+    fn read(app: &App, id: &str) -> Result<Option<Self>, GroupError> {
+        let Some(groups) = app.gateway.data().groups() else {
+            let found = app
+                .gateway
+                .external()
+                .and_then(|it| it.groups().get(id).cloned());
+            return Ok(found.map(Self::External));
+        };
         match groups.roster(id)? {
             Some(roster) => Ok(Some(Self::Consumer(roster, groups.clone()))),
             None => Ok(groups.describe(id)?.map(Self::Classic)),
@@ -49,12 +57,7 @@ impl Membership {
 
 impl Group {
     pub(crate) fn read(app: &App, id: &str) -> Result<Self, Problem> {
-        let found = app
-            .gateway
-            .data()
-            .groups()
-            .map(|it| Membership::read(it, id));
-        let found = found.transpose().map_err(Problem::group)?.flatten();
+        let found = Membership::read(app, id).map_err(Problem::group)?;
         let state = found.zip(app.gateway.group(id).map_err(Problem::group)?);
         let missing = || Problem::resource_not_found(format!("group {id:?} does not exist"));
         let (membership, offset_table) = state.ok_or_else(missing)?;
@@ -67,13 +70,16 @@ impl Group {
 
     /// The groups whose ID passes `is_wanted`, except those that cannot be read.
     pub(crate) fn all(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Self>, Problem> {
-        let Some(groups) = app.gateway.data().groups() else {
-            return Ok(Vec::new());
-        };
-        let listing = groups.list().map_err(Problem::group)?;
-        let wanted = listing.iter().filter(|it| is_wanted(&it.group));
-        Ok(wanted
-            .filter_map(|it| Self::read(app, &it.group).ok())
+        let read = |id: &str| is_wanted(id).then(|| Self::read(app, id).ok()).flatten();
+        if let Some(cluster) = app.gateway.external() {
+            return Ok(cluster.groups().keys().filter_map(|id| read(id)).collect());
+        }
+        let listing = app.gateway.data().groups().map(Groups::list);
+        let listing = listing.transpose().map_err(Problem::group)?;
+        Ok(listing
+            .iter()
+            .flatten()
+            .filter_map(|it| read(&it.group))
             .collect())
     }
 
@@ -104,10 +110,11 @@ impl Group {
             .map(ToString::to_string)
     }
 
-    pub(crate) fn member_count(&self) -> usize {
+    pub(crate) fn member_count(&self) -> Option<usize> {
         match &self.membership {
-            Membership::Classic(it) => it.members.len(),
-            Membership::Consumer(it, _) => it.members.len(),
+            Membership::Classic(it) => Some(it.members.len()),
+            Membership::Consumer(it, _) => Some(it.members.len()),
+            Membership::External(it) => it.members.as_ref().map(Vec::len),
         }
     }
 
@@ -122,6 +129,7 @@ impl Group {
                         .map(move |it| classic_member(it, is_consumer)),
                 )
             }
+            Membership::External(it) => Box::new(it.members.iter().flatten().map(external_member)),
             Membership::Consumer(roster, groups) => Box::new(
                 roster
                     .members
@@ -143,18 +151,25 @@ impl Group {
                 Some(sum.saturating_add(lag(offset, end(offsets.get(topic, n)?))))
             })
         };
+        let mut coordinator = app.gateway.broker();
         let (group_type, state, protocol_type) = match &self.membership {
             Membership::Classic(it) => (
-                GroupType::Classic,
+                GroupType::Classic.name(),
                 it.state.name(),
                 it.protocol_type.as_deref(),
             ),
-            Membership::Consumer(it, _) => (GroupType::Consumer, it.state(), Some("consumer")),
+            Membership::Consumer(it, _) => {
+                (GroupType::Consumer.name(), it.state(), Some("consumer"))
+            }
+            Membership::External(it) => {
+                coordinator = it.coordinator;
+                (&*it.group_type, &*it.state, Some(&*it.protocol_type))
+            }
         };
         GroupSummary {
             group: self.id.clone(),
-            coordinator: app.gateway.broker(),
-            group_type: group_type.name().to_owned(),
+            coordinator,
+            group_type: group_type.to_owned(),
             state: state.to_owned(),
             protocol_type: protocol_type.unwrap_or_default().to_owned(),
             member_count: self.member_count(),
@@ -166,16 +181,36 @@ impl Group {
     }
 
     pub(crate) fn detail(&self, app: &App, offsets: &TopicOffsets) -> GroupDetail {
-        let (protocol, roster) = match &self.membership {
+        let (protocol, epochs) = match &self.membership {
             Membership::Classic(it) => (it.protocol_name.as_deref(), None),
-            Membership::Consumer(it, _) => (Some(it.assignor.name()), Some(it)),
+            Membership::Consumer(it, _) => (
+                Some(it.assignor.name()),
+                Some((it.epoch, it.assignment_epoch)),
+            ),
+            Membership::External(it) => {
+                (Some(&*it.protocol).filter(|it| !it.is_empty()), it.epochs)
+            }
         };
+        let mut uncommitted: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+        for TopicPartitions {
+            topic,
+            mut partitions,
+        } in self.assignments()
+        {
+            partitions.retain(|n| self.offset_table.get(&topic, *n).is_none());
+            if !partitions.is_empty() {
+                let all = uncommitted.entry(topic).or_default();
+                all.extend(partitions);
+                all.sort_unstable();
+            }
+        }
         GroupDetail {
             source: Source::owner(&*app.gateway),
             summary: self.summary(app, offsets),
             protocol: protocol.map(str::to_owned),
-            group_epoch: roster.map(|it| it.epoch),
-            assignment_epoch: roster.map(|it| it.assignment_epoch),
+            group_epoch: epochs.map(|it| it.0),
+            assignment_epoch: epochs.map(|it| it.1),
+            uncommitted: by_topic(uncommitted),
             members: self.members().take(MEMBERS_MAX).collect(),
         }
     }
@@ -221,6 +256,22 @@ fn consumer_member(member: &Member, groups: &Groups) -> GroupMember {
     }
 }
 
+fn external_member(member: &ExternalMember) -> GroupMember {
+    let member_type = member
+        .epoch
+        .map_or(GroupType::Classic, |_| GroupType::Consumer);
+    GroupMember {
+        member_id: member.id.clone(),
+        instance_id: member.instance_id.clone(),
+        client_id: member.client_id.clone(),
+        host: member.host.trim_start_matches('/').to_owned(),
+        assignment: by_topic(member.assignment.clone()),
+        member_type: member_type.name().to_owned(),
+        member_epoch: member.epoch,
+        target_assignment: None,
+    }
+}
+
 fn by_topic(topics: BTreeMap<impl ToString, Vec<i32>>) -> Vec<TopicPartitions> {
     let topics = topics
         .into_iter()
@@ -234,7 +285,7 @@ fn by_topic(topics: BTreeMap<impl ToString, Vec<i32>>) -> Vec<TopicPartitions> {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ConsumingGroup {
     pub(crate) group: String,
-    pub(crate) members: usize,
+    pub(crate) members: Option<usize>,
     /// Committed offsets, and -1 for an assigned partition without one.
     pub(crate) offsets: BTreeMap<String, BTreeMap<i32, i64>>,
 }

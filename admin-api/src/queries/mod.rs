@@ -12,6 +12,8 @@ pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod offsets;
 pub(crate) mod passes;
+pub(crate) mod record_search;
+pub(crate) mod records;
 mod remedy;
 pub(crate) mod remote;
 pub(crate) mod search;

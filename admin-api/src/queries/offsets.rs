@@ -29,7 +29,7 @@ impl TopicOffsets {
         let by_topic = topics.into_iter().map(|topic| {
             let mut partitions = app.gateway.data().led(&topic);
             for partition in &mut partitions {
-                partition.leader = app.gateway.broker();
+                partition.leader = app.gateway.leader_of(&topic, partition.partition);
             }
             (topic, partitions)
         });

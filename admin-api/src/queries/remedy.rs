@@ -5,6 +5,7 @@ use serde_json::json;
 
 use crate::model::{Age, OpenTxn, Remedy};
 use crate::params::encode_segment;
+use crate::views::TxnViews;
 
 /// The body template of a request that requires a reason.
 const REASON_BODY: &str = r#"{"reason":"WHY"}"#;
@@ -87,16 +88,16 @@ pub(crate) struct Target<'a> {
     pub(crate) first_record: Option<(&'a str, i32, i64)>,
 }
 
-/// The remedies for a transaction. `hold_id` is the injected fault that delays its markers, if any,
-/// and `address` is where Kafka clients connect.
+/// The remedies for a transaction. `hold_id` is the injected fault that delays its markers, if any.
 pub(crate) fn remedies(
     status: &str,
     txn: &Target<'_>,
     hold_id: Option<u64>,
-    address: &str,
+    views: &dyn TxnViews,
 ) -> Vec<Remedy> {
+    let is_external = views.external().is_some();
     let command = txn.first_record.and_then(|(topic, partition, offset)| {
-        let (address, topic) = (shell_quote(address)?, shell_quote(topic)?);
+        let (address, topic) = (shell_quote(&views.kafka_address())?, shell_quote(topic)?);
         let flags = format!("--topic {topic} --partition {partition} --start-offset {offset}");
         Some(format!("fencepost txn -b {address} abort {flags}"))
     });
@@ -121,6 +122,13 @@ pub(crate) fn remedies(
         "mirrored" => vec![Remedy::text_only(
             "End the transaction on the source cluster, and keep fencepost mirror running.",
         )],
+        "deciding" if is_external => vec![Remedy::text_only(
+            "Check that its partitions have a leader and enough in-sync replicas.",
+        )],
+        "unknown" if is_external => vec![Remedy::text_only(
+            "Check that all coordinators are up, and that this client may describe every \
+             transactional id.",
+        )],
         // The outcome is decided, and the marker is being written or is queued for a broker.
         "deciding" | "queued" => {
             let release = hold_id.map(|number| {
@@ -139,12 +147,16 @@ pub(crate) fn remedies(
         }
         // The coordinator does not know the transaction on this partition, so it will never end it.
         "hanging" => {
+            let text = "Write an abort marker to this partition, so that read_committed consumers \
+                        skip the transaction's records.";
+            let place = if is_external {
+                ""
+            } else {
+                " Run the command on the broker's host."
+            };
             vec![Remedy {
                 command,
-                ..Remedy::text_only(
-                    "Write an abort marker to this partition, so that read_committed consumers \
-                     skip the transaction's records. Run the command on the broker's host.",
-                )
+                ..Remedy::text_only(&format!("{text}{place}"))
             }]
         }
         _ => vec![Remedy::request(

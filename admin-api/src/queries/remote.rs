@@ -8,11 +8,12 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::forwarded::ForwardedRequest;
+use super::forwarded::{ForwardedRequest, ForwardedResponse};
 use super::passes::PassRequest;
 use super::search::Search;
 use super::traces::TraceQuery;
 use crate::app::App;
+use crate::problem::Problem;
 
 /// How long a read waits for another broker before it continues without that broker's response.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -84,6 +85,31 @@ impl App {
         let query = serde_json::to_string(query).map_err(|error| error.to_string())?;
         let response = cluster.ask(broker, query, timeout).await?;
         serde_json::from_str(&response).map_err(|_| "it is starting or overloaded".to_owned())
+    }
+
+    /// Gets a path under `/api/v1/` from another broker.
+    pub(crate) async fn get_from_peer<T: DeserializeOwned>(
+        &self,
+        broker: i32,
+        path: &str,
+    ) -> Result<T, Problem> {
+        let query = Query::Http(ForwardedRequest {
+            method: "GET".to_owned(),
+            uri: format!("/api/v1/{path}"),
+            headers: Vec::new(),
+            body: Vec::new(),
+            client: None,
+            hides_contents: self.hides_contents(),
+        });
+        let failed = |reason: &str| Problem::retry_later(format!("broker {broker}: {reason}"));
+        let response: ForwardedResponse = tokio::select! {
+            response = self.query_peer(broker, &query) => response.map_err(|it| failed(&it))?,
+            () = self.gateway.sleep(READ_TIMEOUT) => return Err(failed("no response in time")),
+        };
+        serde_json::from_str(&response.body).map_err(|_| {
+            let body: serde_json::Value = serde_json::from_str(&response.body).unwrap_or_default();
+            failed(body["detail"].as_str().unwrap_or("unexpected response"))
+        })
     }
 
     /// Queries all other live brokers. Returns their responses, and the IDs of those that failed.

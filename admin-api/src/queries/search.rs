@@ -13,6 +13,9 @@ pub(crate) struct Search {
     pub(crate) min_age_ms: i64,
     pub(crate) only_hanging: bool,
     pub(crate) transactional_id: Option<String>,
+    /// Applied only by the broker that merges the findings.
+    #[serde(skip)]
+    pub(crate) group: Option<String>,
     pub(crate) topic: Option<String>,
     pub(crate) partition: Option<i32>,
     /// If the search names a topic or partition, the producers with a pending TxnOffsetCommit
@@ -47,8 +50,10 @@ impl Search {
         self.transactional_id.is_none() || self.transactional_id.as_deref() == id
     }
 
-    pub(super) fn matches(&self, finding: &Finding) -> bool {
-        finding.age_ms >= self.min_age_ms
+    pub(super) fn matches(&self, finding: &Finding, is_external: bool) -> bool {
+        // On Kafka, the age of a hanging transaction is based on a time that its producer chose.
+        let ignores_age = is_external && finding.cause == "hanging" && !self.only_hanging;
+        (ignores_age || finding.age_ms >= self.min_age_ms)
             && (!self.only_hanging || finding.cause == "hanging")
             && self.matches_id(finding.transactional_id.as_deref())
     }

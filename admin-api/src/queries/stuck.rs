@@ -20,6 +20,7 @@ use crate::model::{
     is_active, reported_state,
 };
 use crate::problem::Problem;
+use crate::views::OFFSETS_TOPIC;
 
 /// Maximum producers that one broker examines.
 const PRODUCERS_MAX: usize = 1000;
@@ -71,7 +72,7 @@ fn new_finding(
     snapshot: &PartitionSnapshot,
     open: &OpenTxnState,
 ) -> Finding {
-    let now_ms = app.gateway.now_ms();
+    let now_ms = app.gateway.as_of_ms();
     let txn = coordinators.open_txn(snapshot, open, now_ms);
     Finding {
         remedies: coordinators.remedies(&*app.gateway, snapshot, &txn),
@@ -129,7 +130,7 @@ fn group_finding(app: &App, txn: Transaction) -> Finding {
         "await-brokers" => "queued",
         _ => "deciding",
     };
-    let (id, address) = (Some(&*txn.transactional_id), app.gateway.kafka_address());
+    let id = Some(&*txn.transactional_id);
     // A hold is an injected fault that delays markers.
     let hold = app
         .gateway
@@ -142,14 +143,8 @@ fn group_finding(app: &App, txn: Transaction) -> Finding {
         producer_id: txn.producer_id,
         first_record: None,
     };
-    let remedies = remedies(cause, &target, hold.map(|hold| hold.number), &address);
+    let remedies = remedies(cause, &target, hold.map(|hold| hold.number), &*app.gateway);
     let groups = txn.groups.into_iter().take(LISTED_MAX);
-    let groups = groups.map(|group| HeldGroup {
-        group,
-        member_count: None,
-        held_back: 0,
-        staged: true,
-    });
     Finding {
         remedies,
         cause: cause.to_owned(),
@@ -165,7 +160,33 @@ fn group_finding(app: &App, txn: Transaction) -> Finding {
         held_back: 0,
         partition_count: 0,
         partitions: Vec::new(),
-        groups: groups.collect(),
+        groups: groups.map(staging_group).collect(),
+    }
+}
+
+/// On Kafka, a transaction without a coordinator can also be open on the topic of committed
+/// offsets. It then blocks the groups whose offsets it has staged.
+fn add_groups_of_offsets_topic(app: &App, findings: &mut [Finding]) {
+    let is_on_topic = |it: &Finding| it.partitions.iter().any(|it| it.topic == OFFSETS_TOPIC);
+    for finding in findings
+        .iter_mut()
+        .filter(|it| it.txn_seq.is_none() && is_on_topic(it))
+    {
+        let groups = Group::all(app, |_| true).into_iter().flatten();
+        let pid = finding.producer_id;
+        let blocked = groups.filter(|it| it.staged_offsets().any(|it| it.0 == pid));
+        finding
+            .groups
+            .extend(blocked.map(|it| staging_group(it.id)));
+    }
+}
+
+fn staging_group(group: String) -> HeldGroup {
+    HeldGroup {
+        group,
+        member_count: None,
+        held_back: 0,
+        staged: true,
     }
 }
 
@@ -237,7 +258,11 @@ pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, P
         findings.extend(offset_txns.iter().map(|((_, id), entry)| {
             group_finding(app, Transaction::of(&*app.gateway, &source, id, entry))
         }));
-        findings.retain(|it| search.matches(it));
+        let is_external = app.gateway.external().is_some();
+        if is_external {
+            add_groups_of_offsets_topic(app, &mut findings);
+        }
+        findings.retain(|it| search.matches(it, is_external));
         BrokerFindings {
             truncated: merge(&mut findings) || truncated,
             findings,
@@ -286,7 +311,7 @@ fn add_blocked_groups(finding: &mut Finding, consumers: &[ConsumingGroup]) {
         };
         let blocked = finding.partitions.iter().filter(waits_for);
         let held_back = blocked.map(HeldPartition::held_back).sum();
-        let member_count = Some(consumer.members);
+        let member_count = consumer.members;
         match finding
             .groups
             .iter_mut()
@@ -330,6 +355,7 @@ fn summary(finding: &Finding) -> String {
 /// The findings of the whole cluster.
 pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Problem> {
     let (min_age_ms, mut missing_brokers) = (search.min_age_ms, Vec::new());
+    let group = search.group.take();
     if search.topic.is_some() || search.partition.is_some() {
         // A producer that staged an offset for a partition blocks its consumers even without
         // writing a record there, so find those producers (`stagers`) first.
@@ -369,9 +395,15 @@ pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Prob
     missing_brokers.sort_unstable();
     missing_brokers.dedup();
     app.run_blocking(move |app| {
+        consumers.retain(|it: &ConsumingGroup| group.as_ref().is_none_or(|id| *id == it.group));
         for finding in &mut total.findings {
             add_blocked_groups(finding, &consumers);
             finding.summary = summary(finding);
+        }
+        if let Some(id) = group {
+            total
+                .findings
+                .retain(|it| it.groups.iter().any(|it| it.group == id));
         }
         Findings {
             source: Source::owner(&*app.gateway),

@@ -10,6 +10,7 @@ use crate::app::App;
 use crate::model::{
     Outcomes, SlotGapView, Source, Summary, Transaction, is_active, reported_state,
 };
+use crate::views::ExternalViews;
 
 const INTERVAL_MS: i64 = 5_000;
 
@@ -32,7 +33,7 @@ pub(crate) struct TxnStats {
 
 impl TxnStats {
     pub(crate) fn collect(app: &App) -> Self {
-        let (mut stats, now_ms) = (Self::default(), app.gateway.now_ms());
+        let (mut stats, now_ms) = (Self::default(), app.gateway.as_of_ms());
         let gaps = app
             .gateway
             .visit(&mut |id, entry| stats.add(id, entry, now_ms));
@@ -53,7 +54,7 @@ impl TxnStats {
         if (self.oldest.as_ref()).is_none_or(|(_, oldest)| entry.start_ms < oldest.start_ms) {
             self.oldest = Some((id.clone(), entry.clone()));
         }
-        if state.prepared().is_some() {
+        if state.prepared().is_some() && updated_ms >= 0 {
             self.prepared_since_ms =
                 Some(updated_ms.min(self.prepared_since_ms.unwrap_or(updated_ms)));
         }
@@ -90,6 +91,9 @@ pub(crate) fn local(app: &App, now_ms: i64) -> Summary {
             interval.commits += commits;
             interval.aborts += aborts;
         }
+    }
+    if let Some(since_ms) = app.gateway.external().map(ExternalViews::history_since_ms) {
+        outcomes.retain(|it| since_ms.as_ref().is_ok_and(|since| it.at_ms >= *since));
     }
     let oldest = stats.oldest.as_ref();
     Summary {

@@ -184,13 +184,17 @@ impl Filter {
 /// Builds the requested page from this broker's matching IDs.
 fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     let source = Source::owner(views);
-    let (broker, now_ms) = (source.broker, source.as_of_ms);
-    let is_local = filter.coordinator.is_none_or(|wanted| wanted == broker);
+    let now_ms = source.as_of_ms;
+    let is_at_coordinator = |id: &str| {
+        filter
+            .coordinator
+            .is_none_or(|it| it == views.coordinator_of(id))
+    };
     let mut page = Page::new(filter.page.clone());
     let mut by_state = BTreeMap::new();
     // `gaps` are the slots (partitions of coordinator state) that could not be read.
     let gaps = views.visit(&mut |id, entry| {
-        if is_local && filter.matches(id, entry, now_ms) {
+        if is_at_coordinator(id) && filter.matches(id, entry, now_ms) {
             let state = reported_state(entry);
             *by_state.entry(state.name()).or_default() += 1;
             let active_since = entry.start_ms.filter(|_| is_active(state));
@@ -236,7 +240,10 @@ pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<TransactionList, Prob
     let order = Order::read(&params)?;
     let mut page = Page::new(params.page(order.name())?);
     let key = |txn: &Transaction| {
-        let rank = order.rank(txn.age_ms.and(txn.start_ms), txn.last_update_ms);
+        let rank = order.rank(
+            txn.age_ms.and(txn.start_ms),
+            txn.last_update_ms.unwrap_or(-1),
+        );
         SortKey(rank, txn.transactional_id.clone())
     };
     page.merge(list.transactions, list.next_page_token.is_some(), key);

@@ -22,7 +22,11 @@ use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::detail::{find, partitions_of};
 use crate::queries::passes::{PassKind, PassRequest, run_local};
+use crate::queries::record_search::{count, open_records};
 use crate::queries::remote::Query;
+
+const UNCONDITIONAL: &str = "Kafka has no conditional abort. The transaction is checked again just \
+    before its id is fenced, but if it ends in between, the abort may hit its successor.";
 
 /// The body of an abort request.
 #[derive(Debug, Default, Deserialize, ToSchema)]
@@ -156,10 +160,18 @@ impl Abort {
                 entry.txn_seq, before.etag
             )));
         }
-        let plan = plan(app, &entry).await;
+        let external = app.gateway.external();
+        if self.dry_run || external.is_some() {
+            validate(app, &entry, self.pid_epoch(&entry))?;
+        }
+        let plan = plan(app, &entry, self.dry_run).await;
         let (outcome, after) = if self.dry_run {
-            validate_dry_run(app, &entry, self.pid_epoch(&entry))?;
             ("would-abort", None)
+        } else if let Some(cluster) = external {
+            let outcome = cluster.fence(&self.id, &entry).await?;
+            let after = find(app, &self.id).ok();
+            audit.state_after = after.as_ref().map(|it| it.state.name().to_owned());
+            (outcome, after)
         } else {
             self.execute(app, &entry, audit).await?
         };
@@ -241,8 +253,8 @@ fn is_decided(before: &TxnEntry, after: Option<&TxnEntry>) -> bool {
     })
 }
 
-/// For a dry run: returns the error with which the abort would be rejected.
-fn validate_dry_run(app: &App, entry: &TxnEntry, pid_epoch: (i64, i16)) -> Result<(), Problem> {
+/// Returns the error with which a Fencepost coordinator would reject the abort.
+fn validate(app: &App, entry: &TxnEntry, pid_epoch: (i64, i16)) -> Result<(), Problem> {
     let error = if pid_epoch.0 != entry.pid.0 {
         TxnError::InvalidProducerIdMapping
     } else if pid_epoch.1 != entry.epoch.0 {
@@ -269,11 +281,17 @@ fn rejection(app: &App, error: TxnError) -> Problem {
     Problem::transaction(error, app.gateway.kafka_code(error), detail)
 }
 
-async fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
+async fn plan(app: &App, entry: &TxnEntry, dry_run: bool) -> AbortPlan {
     // The partition states are only informative, so failing to read them must not stop the abort.
     let (states, _) = partitions_of(app, &view_of(entry))
         .await
         .unwrap_or_default();
+    let partition_count = entry.partitions.values().map(BTreeSet::len).sum();
+    let mut discards = None;
+    if dry_run {
+        let counted = discards.insert(count(app, open_records(entry.pid.0, &states)).await);
+        counted.complete &= states.len() == partition_count;
+    }
     let partitions = states.into_iter().map(|state| MarkedPartition {
         topic: state.topic,
         partition: state.partition,
@@ -282,8 +300,10 @@ async fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
     });
     AbortPlan {
         partitions: partitions.collect(),
-        partition_count: entry.partitions.values().map(BTreeSet::len).sum(),
+        partition_count,
+        discards,
         groups: entry.groups.iter().map(ToString::to_string).collect(),
+        warning: app.gateway.external().map(|_| UNCONDITIONAL.to_owned()),
         fenced_producer_id: entry.pid.0,
         fenced_producer_epoch: entry.epoch.0,
     }

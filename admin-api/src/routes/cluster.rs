@@ -25,6 +25,12 @@ use crate::queries::remote::Query;
 )]
 pub(crate) async fn cluster(State(app): State<App>, uri: Uri) -> ApiResult<Cluster> {
     Params::read(&uri, &[])?;
+    if let Some(cluster) = app.gateway.external() {
+        return Ok(Json(Cluster::polled(
+            Source::file(&*app.gateway),
+            &cluster.status(),
+        )));
+    }
     let views = app.gateway.cluster();
     let views =
         views.ok_or_else(|| Problem::resource_not_found("this broker is not part of a cluster"))?;
@@ -43,7 +49,10 @@ pub(crate) async fn cluster(State(app): State<App>, uri: Uri) -> ApiResult<Clust
 pub(crate) async fn health(State(app): State<App>, uri: Uri) -> ApiResult<ClusterHealth> {
     Params::read(&uri, &[])?;
     let (mut brokers, missing_brokers) = app.query_peers(Query::Health).await;
-    brokers.push(health::local(&app));
+    // Kafka has no readiness checks to report.
+    if app.gateway.external().is_none() {
+        brokers.push(health::local(&app));
+    }
     brokers.sort_by_key(|it| it.broker);
     Ok(Json(ClusterHealth {
         source: Source::owner(&*app.gateway),
@@ -65,6 +74,9 @@ pub(crate) async fn config(State(app): State<App>, uri: Uri) -> ApiResult<Config
     Params::read(&uri, &[])?;
     Ok(Json(Config {
         source: Source::owner(&*app.gateway),
-        configs: app.gateway.data().config(),
+        configs: match app.gateway.external() {
+            Some(cluster) => cluster.broker_config().await?,
+            None => app.gateway.data().config(),
+        },
     }))
 }

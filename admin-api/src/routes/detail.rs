@@ -42,14 +42,15 @@ pub(crate) async fn one(
     let txn = view_of(&entry);
     let (partition_states, partitions_missing) = partitions_of(&app, &txn).await?;
     let etag = HeaderValue::from_str(&transaction.etag).ok();
+    // The entry in the format of the coordinator's state file, without unknown fields.
+    let stored = || serde_json::json!(TxnEntryFile::of(&entry, &Extra::new()));
     let detail = TransactionDetail {
+        slot_entry: (!source.is_polled()).then(stored),
         source,
         transaction,
         partition_states,
         partitions_missing,
         staged: groups_of(&app, &txn).await,
-        // The entry in the format of the coordinator's state file, without unknown fields.
-        slot_entry: serde_json::json!(TxnEntryFile::of(&entry, &Extra::new())),
     };
     let mut response = Json(detail).into_response();
     if let Some(etag) = etag {

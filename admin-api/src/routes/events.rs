@@ -99,7 +99,9 @@ impl Stream {
                 if self.filter.matches_transition(&line) {
                     let data = TransitionEvent {
                         transactional_id: &line.transactional_id,
-                        broker,
+                        broker: (self.app.gateway.external())
+                            .and_then(|it| it.coordinator(&line.transactional_id))
+                            .unwrap_or(broker),
                         transition: HistoryEntry {
                             gap_before: false,
                             ..HistoryEntry::of(&line, None)

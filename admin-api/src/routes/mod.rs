@@ -9,6 +9,8 @@ mod faults;
 mod groups;
 mod offsets;
 mod partitions;
+mod records;
+mod reset;
 mod shared;
 mod stuck;
 mod summary;
@@ -56,7 +58,11 @@ fn router_and_document() -> (Router<App>, OpenApi) {
         .routes(routes!(topics::list))
         .routes(routes!(topics::one))
         .routes(routes!(partitions::aborted))
-        .routes(routes!(partitions::records))
+        .routes(routes!(records::records))
+        .routes(routes!(records::topic_records))
+        .routes(routes!(records::transaction_records))
+        .routes(routes!(topics::sizes))
+        .routes(routes!(reset::reset))
         .routes(routes!(groups::list))
         .routes(routes!(groups::one))
         .routes(routes!(offsets::offsets))

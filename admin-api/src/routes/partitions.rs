@@ -1,20 +1,18 @@
-//! Routes that inspect one partition on its leader: its last stable offset (LSO), producers,
-//! aborted transactions and records.
+//! Routes that inspect one partition on its leader: its last stable offset (LSO), producers and
+//! aborted transactions.
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
-use axum::{Extension, Json};
+
+use coordinator::machine::producer::ProducerEntry;
 
 use crate::app::App;
-use crate::model::{AbortedList, AbortedRange, LsoView, Producer, Producers, RecordList, Source};
+use crate::model::{AbortedList, AbortedRange, LsoView, Producer, Producers, Source};
 use crate::params::{Page, Params, PathParams, SortKey, page_response};
 use crate::problem::{ApiResult, Problem};
-use crate::queries::explain::explain;
-use crate::queries::forwarded::HidesContents;
-
-const RECORDS_DEFAULT: usize = 50;
-const RECORDS_MAX: usize = 500;
+use crate::queries::explain::{CoordinatorState, explain};
 
 /// Get a partition's last stable offset and the transaction that holds it back.
 #[utoipa::path(
@@ -70,35 +68,49 @@ pub(crate) async fn producers(
     let pid_filter: Option<i64> = params.number("producer_id")?;
     let only_open = params.flag("open")?;
     let mut page = Page::new(params.page("id")?);
-    app.run_blocking(move |app| {
-        let view = app.gateway.partition(&topic, partition, &mut |producers| {
-            for (pid, entry) in producers.producers() {
-                let is_wanted = pid_filter.is_none_or(|wanted| wanted == pid.0);
-                if is_wanted && (!only_open || entry.current_txn_first_offset.is_some()) {
-                    page.offer(SortKey(pid.0, String::new()), || entry.clone());
-                }
+    let polled = match app.gateway.external() {
+        Some(cluster) => Some(cluster.producers((&topic, partition)).await?),
+        None => None,
+    };
+    let select = move |app: &App| {
+        let mut offer = |pid, entry: &ProducerEntry| {
+            let is_wanted = pid_filter.is_none_or(|wanted| wanted == pid);
+            if is_wanted && (!only_open || entry.current_txn_first_offset.is_some()) {
+                page.offer(SortKey(pid, String::new()), || entry.clone());
             }
-        })?;
+        };
+        let view = app
+            .gateway
+            .partition(&topic, partition, &mut |local| match &polled {
+                Some(all) => all.iter().for_each(|(pid, entry)| offer(*pid, entry)),
+                None => local
+                    .producers()
+                    .for_each(|(pid, entry)| offer(pid.0, entry)),
+            })?;
         let matched = page.matched;
         let (entries, next_page_token) = page.finish_keyed("id");
         let producers = entries.iter();
         let producers =
             producers.map(|(key, entry)| Producer::of(key.0, entry, view.expiration_ms));
-        let producers = Producers {
+        Ok::<_, Problem>(Producers {
             source: Source::owner(&*app.gateway),
             topic,
             partition,
             matched,
             producers: producers.collect(),
             next_page_token,
-        };
-        Ok(page_response(
-            &uri,
-            producers.next_page_token.as_ref(),
-            &producers,
-        ))
-    })
-    .await?
+        })
+    };
+    let mut list = app.run_blocking(select).await??;
+    let pids = list.producers.iter().map(|it| it.producer_id).collect();
+    let owners = CoordinatorState::of_producers(&app, pids).await?;
+    for it in &mut list.producers {
+        it.transactional_id = owners.transactional_id(it.producer_id);
+        if list.source.is_polled() {
+            (it.window, it.last_append_ms, it.expires_ms) = (None, None, None);
+        }
+    }
+    Ok(page_response(&uri, list.next_page_token.as_ref(), &list))
 }
 
 /// List the aborted transactions that a partition still holds.
@@ -153,87 +165,4 @@ pub(crate) async fn aborted(
         Ok(page_response(&uri, list.next_page_token.as_ref(), &list))
     })
     .await?
-}
-
-/// Read records, each labelled as committed, aborted, open or marker.
-///
-/// Keys and values are cut after 1 KiB. A page can have fewer than `limit` records, or none, before
-/// the end; continue until `nextOffset` is absent.
-#[utoipa::path(
-    get,
-    path = "/api/v1/topics/{topic}/partitions/{partition}/records",
-    tag = "partitions",
-    params(
-        ("topic" = String, Path, description = "Topic name."),
-        ("partition" = i32, Path, description = "Partition number."),
-        ("offset" = Option<u64>, Query, description = "First offset. Default: the log start."),
-        ("limit" = Option<usize>, Query, minimum = 1, maximum = 500,
-            description = "Maximum records, 1 to 500. Default 50."),
-        ("isolation" = Option<String>, Query, pattern = "^read_(un)?committed$",
-            description = "`read_uncommitted` (default) shows everything. `read_committed` shows \
-                           only committed records before the last stable offset.")
-    ),
-    responses(
-        (status = 200, body = RecordList),
-        (status = 404, body = Problem, content_type = "application/problem+json")
-    )
-)]
-pub(crate) async fn records(
-    State(app): State<App>,
-    PathParams((topic, partition)): PathParams<(String, i32)>,
-    forwarder_hides: Option<Extension<HidesContents>>,
-    uri: Uri,
-) -> ApiResult<RecordList> {
-    let params = Params::read(&uri, &["offset", "limit", "isolation"])?;
-    let offset: i64 = params.number("offset")?.unwrap_or(0);
-    let limit = params.number("limit")?.unwrap_or(RECORDS_DEFAULT);
-    if !(1..=RECORDS_MAX).contains(&limit) {
-        return Err(Problem::invalid("limit", "must be between 1 and 500"));
-    }
-    let only_committed = match params.single("isolation")? {
-        None | Some("read_uncommitted") => false,
-        Some("read_committed") => true,
-        Some(_) => {
-            let reason = "must be read_committed or read_uncommitted";
-            return Err(Problem::invalid("isolation", reason));
-        }
-    };
-    let view = app.gateway.partition(&topic, partition, &mut |_| ())?;
-    let end = if only_committed {
-        view.last_stable
-    } else {
-        view.high_watermark
-    };
-    let (mut records, mut next) = (Vec::new(), offset.max(view.log_start));
-    // `read_committed` may filter out every record of a read, so try a few reads to fill the page.
-    for _ in 0..4 {
-        let read_limit = if only_committed { RECORDS_MAX } else { limit };
-        let read = app
-            .gateway
-            .data()
-            .records((&topic, partition), next..end, read_limit);
-        let (mut more, after) = read.await?;
-        more.retain(|it| !only_committed || it.status == "committed");
-        records.extend(more);
-        next = records.get(limit).map_or(after, |it| it.offset);
-        if !only_committed || records.len() >= limit {
-            break;
-        }
-    }
-    records.truncate(limit);
-    // Keys, values and headers are omitted if this broker, or one that forwarded the request, is
-    // set to hide them.
-    let contents_hidden = forwarder_hides.is_some() || app.hides_contents();
-    for record in &mut records {
-        record.contents.take_if(|_| contents_hidden);
-    }
-    Ok(Json(RecordList {
-        source: Source::owner(&*app.gateway),
-        log_start_offset: view.log_start,
-        last_stable_offset: view.last_stable,
-        high_watermark: view.high_watermark,
-        contents_hidden,
-        records,
-        next_offset: (next < end).then_some(next),
-    }))
 }

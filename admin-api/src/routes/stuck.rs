@@ -7,12 +7,14 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use crate::app::App;
-use crate::audit::{AuditedRequest, Effect};
+use crate::audit::AuditedRequest;
 use crate::body::{Body, validate_reason};
 use crate::model::{Findings, HangingAbort};
 use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::explain::explain;
+use crate::queries::record_search::count;
+use crate::queries::records::RecordQuery;
 use crate::queries::search::Search;
 use crate::queries::stuck::find;
 
@@ -27,6 +29,7 @@ const MIN_AGE_MS: i64 = 5_000;
     params(
         ("min_age_ms" = Option<u64>, Query, description = "Minimum age, in ms. Default 5000."),
         ("transactional_id" = Option<String>, Query, description = "Only this id."),
+        ("group" = Option<String>, Query, description = "Only what blocks this group."),
         ("topic" = Option<String>, Query, description = "Only what blocks this topic."),
         ("partition" = Option<u32>, Query, description = "Only partitions with this number.")
     ),
@@ -37,11 +40,18 @@ const MIN_AGE_MS: i64 = 5_000;
 pub(crate) async fn stuck(State(app): State<App>, uri: Uri) -> ApiResult<Findings> {
     let params = Params::read(
         &uri,
-        &["min_age_ms", "transactional_id", "topic", "partition"],
+        &[
+            "min_age_ms",
+            "transactional_id",
+            "group",
+            "topic",
+            "partition",
+        ],
     )?;
     let search = Search {
         min_age_ms: params.number("min_age_ms")?.unwrap_or(MIN_AGE_MS),
         transactional_id: params.single("transactional_id")?.map(str::to_owned),
+        group: params.single("group")?.map(str::to_owned),
         topic: params.single("topic")?.map(str::to_owned),
         partition: params.number("partition")?,
         ..Search::default()
@@ -132,21 +142,8 @@ pub(crate) async fn abort(
         } else {
             Err(Problem::invalid("reason", "is required for the audit log"))
         };
-        let (effect, status, outcome) = match &result {
-            Ok(done) => (Effect::Changed, 200, &*done.outcome),
-            Err(error) if error.status() >= 500 => {
-                (Effect::Unknown, error.status(), error.detail())
-            }
-            Err(error) => (Effect::Unchanged, error.status(), error.detail()),
-        };
-        let effect = if dry_run { Effect::Unchanged } else { effect };
-        (task_app.audit).record(
-            task_app.gateway.now_ms(),
-            request_audit,
-            effect,
-            status,
-            outcome,
-        );
+        let outcome = result.as_ref().map(|it| &*it.outcome);
+        (task_app.audit).record_result(task_app.gateway.now_ms(), request_audit, dry_run, outcome);
         result
     };
     app.run_to_completion(task).await?.map(Json)
@@ -183,7 +180,11 @@ async fn abort_hanging(
             "the transaction is not hanging; its standing is {status}"
         )));
     }
-    if !dry_run {
+    let mut discards = None;
+    if dry_run {
+        let query = RecordQuery::of_producer(pid, offset, Some(view.high_watermark));
+        discards = Some(count(app, vec![(view.topic, view.partition, query)]).await);
+    } else {
         app.gateway
             .data()
             .abort_hanging(partition, pid, producer_state)
@@ -194,6 +195,7 @@ async fn abort_hanging(
         dry_run,
         outcome: if dry_run { "would-abort" } else { "aborted" }.to_owned(),
         transaction,
+        discards,
         held_back: view.high_watermark - offset,
     })
 }

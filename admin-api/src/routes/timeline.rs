@@ -115,12 +115,21 @@ pub(crate) async fn timeline(
     PathParams(id): PathParams<String>,
     uri: Uri,
 ) -> ApiResult<Timeline> {
-    let requested_seq: Option<u64> = Params::read(&uri, &["txn_seq"])?.number("txn_seq")?;
-    let entry = find(&app, &id)?;
+    let txn_seq = Params::read(&uri, &["txn_seq"])?.number("txn_seq")?;
+    Ok(Json(read(&app, &id, txn_seq).await?.0))
+}
+
+/// The timeline of an ID's transaction, by default the latest, and its producer ID.
+pub(super) async fn read(
+    app: &App,
+    id: &str,
+    requested_seq: Option<u64>,
+) -> Result<(Timeline, i64), Problem> {
+    let entry = find(app, id)?;
     let txn_seq = requested_seq.unwrap_or(entry.txn_seq);
     let history = app
         .gateway
-        .history(&id)
+        .history(id)
         .await
         .map_err(Problem::retry_later)?;
     // An ID that is reused after it expired numbers its transactions from the start again.
@@ -143,7 +152,7 @@ pub(crate) async fn timeline(
         txn_seq,
         is_active: timeline.active,
     };
-    let local = query.traces(&app);
+    let local = query.traces(app);
     let (responses, _) = app
         .query_peers::<Vec<Option<Trace>>>(Query::Traces(query))
         .await;
@@ -157,5 +166,5 @@ pub(crate) async fn timeline(
             }
         }
     }
-    Ok(Json(timeline))
+    Ok((timeline, pid))
 }

@@ -1,14 +1,16 @@
 //! Routes for topics. Every broker knows all topics, but each partition's offsets
 //! ([`LedPartition`]) must be fetched from its leader.
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
+use futures_util::future::join_all;
 
 use crate::app::App;
-use crate::model::{Source, TopicDetail, TopicList, TopicSummary};
-use crate::params::{Page, Params, PathParams, SortKey, page_response};
-use crate::problem::Problem;
+use crate::model::{PartitionSizes, Source, TopicDetail, TopicList, TopicSummary};
+use crate::params::{Page, Params, PathParams, SortKey, encode_segment, page_response};
+use crate::problem::{ApiResult, Problem};
 use crate::queries::offsets::TopicOffsets;
 use crate::views::{LedPartition, Topic};
 
@@ -22,6 +24,46 @@ fn summary(topic: Topic, offsets: &TopicOffsets) -> TopicSummary {
         unavailable_count: (topic.partition_count - available).max(0),
         topic,
     }
+}
+
+/// Reads the configs of the topics of an external cluster, which its polls leave out.
+async fn describe(app: &App, topics: &mut [Topic]) -> Source {
+    let mut source = Source::owner(&*app.gateway);
+    if let Some(cluster) = app.gateway.external() {
+        source.unavailable.extend(cluster.describe(topics).await);
+    }
+    source
+}
+
+/// The bytes in a topic, if every partition's leader reports them.
+async fn size(app: &App, topic: &Topic) -> Result<Option<u64>, Problem> {
+    let mut bytes = app.gateway.data().sizes(&topic.name).await?;
+    let path = format!("topics/{}/sizes", encode_segment(&topic.name));
+    let get = |broker| app.get_from_peer::<PartitionSizes>(broker, &path);
+    let responses = join_all(app.live_peers().into_iter().map(get)).await;
+    bytes.extend(responses.into_iter().flatten().flat_map(|it| it.bytes));
+    Ok((0..topic.partition_count).map(|n| bytes.get(&n)).sum())
+}
+
+/// Get the size of each partition of a topic that the responding broker leads.
+#[utoipa::path(
+    get,
+    path = "/api/v1/topics/{topic}/sizes",
+    tag = "topics",
+    params(("topic" = String, Path, description = "Topic name.")),
+    responses(
+        (status = 200, body = PartitionSizes),
+        (status = 404, body = Problem, content_type = "application/problem+json")
+    )
+)]
+pub(crate) async fn sizes(
+    State(app): State<App>,
+    PathParams(name): PathParams<String>,
+    uri: Uri,
+) -> ApiResult<PartitionSizes> {
+    Params::read(&uri, &[])?;
+    let bytes = app.gateway.data().sizes(&name).await?;
+    Ok(Json(PartitionSizes { bytes }))
 }
 
 /// List topics.
@@ -61,10 +103,14 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, P
     let topics = names
         .iter()
         .filter_map(|it| app.gateway.data().topic(it).ok());
+    let mut topics: Vec<_> = topics.collect();
     let list = TopicList {
-        source: Source::owner(&*app.gateway),
+        source: describe(&app, &mut topics).await,
         matched,
-        topics: topics.map(|topic| summary(topic, &offsets)).collect(),
+        topics: topics
+            .into_iter()
+            .map(|topic| summary(topic, &offsets))
+            .collect(),
         next_page_token,
     };
     Ok(page_response(&uri, list.next_page_token.as_ref(), &list))
@@ -93,8 +139,15 @@ pub(crate) async fn one(
 ) -> Result<Response, Problem> {
     let params = Params::read(&uri, &["page_size", "page_token"])?;
     let mut page = Page::new(params.page("partition")?);
-    let topic = app.gateway.data().topic(&name)?;
-    let offsets = TopicOffsets::fetch(&app, [name].into()).await?;
+    let mut topic = app.gateway.data().topic(&name)?;
+    let mut source = describe(&app, std::slice::from_mut(&mut topic)).await;
+    let (offsets, size) =
+        tokio::join!(TopicOffsets::fetch(&app, [name].into()), size(&app, &topic));
+    let offsets = offsets?;
+    let size_bytes = size.unwrap_or_else(|problem| {
+        source.unavailable.push(problem.detail().to_owned());
+        None
+    });
     for entry in offsets.0.values().flatten() {
         page.offer(SortKey(entry.partition.into(), String::new()), || {
             entry.clone()
@@ -102,7 +155,8 @@ pub(crate) async fn one(
     }
     let (partitions, next_page_token) = page.finish("partition");
     let detail = TopicDetail {
-        source: Source::owner(&*app.gateway),
+        source,
+        size_bytes,
         summary: summary(topic, &offsets),
         partitions,
         next_page_token,

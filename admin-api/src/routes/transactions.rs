@@ -126,6 +126,10 @@ pub(crate) async fn history(
         next_page_token: truncated.then(|| SortKey(token, String::new()).token("history")),
         unreadable: stored_history.unreadable,
         lost: stored_history.lost,
+        polled_because: app
+            .gateway
+            .external()
+            .and_then(|it| it.history_since_ms().err()),
     };
     Ok(page_response(
         &uri,

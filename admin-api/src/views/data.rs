@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::record::Record;
+use super::scan::Scan;
 use crate::problem::{NoPartition, Problem};
 
 /// The data of one broker. The default methods return none, so that `()` can stand in for it.
@@ -62,6 +63,47 @@ pub trait DataViews: Send + Sync {
                 "this broker does not show records",
             ))
         })
+    }
+
+    /// Offers a partition's records to `scan` until it is done.
+    fn scan<'a>(
+        &'a self,
+        partition: (&'a str, i32),
+        mut scan: Scan,
+    ) -> BoxFuture<'a, Result<Scan, Problem>> {
+        Box::pin(async move {
+            if scan.has_filter() || scan.keeps_last {
+                return Err(Problem::unsupported("this broker cannot search records"));
+            }
+            let read = self.records(partition, scan.remaining.clone(), scan.limit);
+            let (mut records, next) = read.await?;
+            records.retain(|it| scan.wants_batch(-1, &it.status));
+            (scan.records, scan.remaining.start) = (records.into(), next);
+            Ok(scan)
+        })
+    }
+
+    /// The offset of the first record with this timestamp or a later one, if there is one.
+    fn offset_at<'a>(
+        &'a self,
+        partition: (&'a str, i32),
+        timestamp_ms: i64,
+    ) -> BoxFuture<'a, Result<Option<i64>, Problem>> {
+        Box::pin(async { Err(Problem::unsupported("this broker cannot search by time")) })
+    }
+
+    /// The bytes in each partition of a topic that this broker leads.
+    fn sizes<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Result<BTreeMap<i32, u64>, Problem>> {
+        Box::pin(async { Ok(BTreeMap::new()) })
+    }
+
+    /// Commits offsets, by topic and partition, for a group without members.
+    fn commit_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: &'a BTreeMap<(String, i32), i64>,
+    ) -> BoxFuture<'a, Result<(), Problem>> {
+        Box::pin(async { Err(Problem::unsupported("this broker cannot reset offsets")) })
     }
 
     /// Writes an abort marker, unless the producer's state on the partition is no longer
@@ -130,6 +172,10 @@ pub struct Topic {
     pub mirror: bool,
     /// The configs that are set on the topic.
     pub configs: BTreeMap<String, String>,
+    /// `cleanup.policy`, `retention.ms` and `retention.bytes` as they apply, including defaults.
+    /// Absent if the configs cannot be read.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retention: BTreeMap<String, String>,
 }
 
 /// The offsets of a partition, as reported by its leader.

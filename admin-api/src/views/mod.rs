@@ -5,7 +5,9 @@
 //! state are called through [`TxnViews::work`], off the admin thread.
 
 mod data;
+mod external;
 mod record;
+mod scan;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -24,8 +26,10 @@ use crate::fault::Faults;
 pub use futures_util::future::BoxFuture;
 
 pub use self::data::{ConfigEntry, DataViews, LedPartition, Topic};
+pub use self::external::{ExternalGroup, ExternalMember, ExternalViews, OFFSETS_TOPIC, PollStatus};
 pub(crate) use self::record::Payload;
 pub use self::record::Record;
+pub use self::scan::Scan;
 pub use crate::problem::{KafkaCode, NoPartition};
 
 // Former names, kept for compatibility.
@@ -177,7 +181,13 @@ pub trait ClusterViews: Send + Sync {
     fn respond_with(&self, responder: Weak<Responder>);
 }
 
-/// The broker's transaction state and actions, and its clock and task runner.
+fn not_a_broker<T>() -> BoxFuture<'static, Result<T, String>> {
+    Box::pin(async { Err("this process is not a broker".to_owned()) })
+}
+
+/// The broker's transaction state and actions, and its clock and task runner. The defaults are for
+/// an external cluster, which has no shared files, passes or faults.
+#[allow(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait TxnViews: Send + Sync + 'static {
     /// The time, ms since the Unix epoch.
     fn now_ms(&self) -> i64;
@@ -214,7 +224,9 @@ pub trait TxnViews: Send + Sync + 'static {
     /// If the ID's slot is unavailable on this broker.
     fn transaction(&self, id: &str) -> Result<Option<TxnEntry>, TxnError>;
     /// Why the last attempt to complete the ID's decided transaction failed.
-    fn why_stuck(&self, id: &str) -> Option<Arc<str>>;
+    fn why_stuck(&self, id: &str) -> Option<Arc<str>> {
+        None
+    }
     /// The state transitions of an ID.
     fn history<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<HistoryView, String>>;
 
@@ -242,11 +254,17 @@ pub trait TxnViews: Send + Sync + 'static {
     fn group(&self, group: &str) -> Result<Option<Arc<OffsetTable>>, GroupError>;
 
     /// The lowest accepted producer epochs that each broker has published.
-    fn fences(&self) -> BoxFuture<'_, Result<Vec<BrokerFile<FencesFile>>, String>>;
+    fn fences(&self) -> BoxFuture<'_, Result<Vec<BrokerFile<FencesFile>>, String>> {
+        not_a_broker()
+    }
     /// The markers that are queued for brokers, and how many more there are.
-    fn marker_queue(&self) -> BoxFuture<'_, Result<(Vec<QueuedMarkers>, usize), String>>;
+    fn marker_queue(&self) -> BoxFuture<'_, Result<(Vec<QueuedMarkers>, usize), String>> {
+        not_a_broker()
+    }
     /// The producer ids that brokers have reserved.
-    fn id_blocks(&self) -> BoxFuture<'_, Result<Vec<BrokerFile<IdBlockFile>>, String>>;
+    fn id_blocks(&self) -> BoxFuture<'_, Result<Vec<BrokerFile<IdBlockFile>>, String>> {
+        not_a_broker()
+    }
 
     /// Aborts transaction number `txn_seq` of this producer ID and epoch, as a timeout would.
     fn abort<'a>(
@@ -254,18 +272,30 @@ pub trait TxnViews: Send + Sync + 'static {
         id: &'a str,
         pid_epoch: (i64, i16),
         txn_seq: u64,
-    ) -> BoxFuture<'a, Result<(), TxnError>>;
+    ) -> BoxFuture<'a, Result<(), TxnError>> {
+        Box::pin(async { Err(TxnError::NotCoordinator) })
+    }
     /// Aborts the transactions that have timed out.
-    fn reap(&self) -> BoxFuture<'_, PassResult>;
+    fn reap(&self) -> BoxFuture<'_, PassResult> {
+        Box::pin(async { PassResult::default() })
+    }
     /// Completes the transactions that are decided.
-    fn reconcile(&self) -> BoxFuture<'_, PassResult>;
+    fn reconcile(&self) -> BoxFuture<'_, PassResult> {
+        Box::pin(async { PassResult::default() })
+    }
 
     /// Injects a fault that delays the markers of one ID, or of all; `None` if there are too many.
-    fn hold(&self, transactional_id: Option<&str>) -> Option<HoldView>;
+    fn hold(&self, transactional_id: Option<&str>) -> Option<HoldView> {
+        None
+    }
     /// Releases a hold and triggers the writes that it held. Returns whether the hold existed.
-    fn release(&self, fault_id: u64) -> bool;
+    fn release(&self, fault_id: u64) -> bool {
+        false
+    }
     /// Every hold.
-    fn holds(&self) -> Vec<HoldView>;
+    fn holds(&self) -> Vec<HoldView> {
+        Vec::new()
+    }
 
     /// Faults on Kafka requests, if the broker has them.
     fn faults(&self) -> Option<&dyn Faults> {
@@ -280,5 +310,30 @@ pub trait TxnViews: Send + Sync + 'static {
     /// Topics, groups, records and configuration.
     fn data(&self) -> &dyn DataViews {
         &()
+    }
+
+    /// Set if this process is not a broker, but polls a cluster through the Kafka protocol.
+    fn external(&self) -> Option<&dyn ExternalViews> {
+        None
+    }
+}
+
+impl dyn TxnViews {
+    /// The time that the state describes. Ages count up to it, so that a transaction does not seem
+    /// to grow old between two polls.
+    pub(crate) fn as_of_ms(&self) -> i64 {
+        (self.external()).map_or_else(|| self.now_ms(), |it| it.status().at_ms)
+    }
+
+    /// The leader of a partition that can be read through these views.
+    pub(crate) fn leader_of(&self, topic: &str, partition: i32) -> i32 {
+        let external = self.external().and_then(|it| it.leader(topic, partition));
+        external.unwrap_or(self.broker())
+    }
+
+    /// The coordinator of a transactional ID that can be read through these views.
+    pub(crate) fn coordinator_of(&self, id: &str) -> i32 {
+        let external = self.external().and_then(|it| it.coordinator(id));
+        external.unwrap_or(self.broker())
     }
 }

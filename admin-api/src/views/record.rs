@@ -59,6 +59,7 @@ pub struct Record {
     /// Offset.
     pub offset: i64,
     /// `committed`, `aborted`, `open` or `marker`. A record outside any transaction is `committed`.
+    /// On a polled cluster, a record past the last stable offset can be `unknown`.
     pub status: String,
     /// For a transaction marker, `commit` or `abort`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,6 +71,9 @@ pub struct Record {
     /// Producer id, if the producer is idempotent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub producer_id: Option<i64>,
+    /// The transactional id that has this producer id now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) transactional_id: Option<String>,
     /// Producer epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub producer_epoch: Option<i16>,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::AlterUserScramCredentialsRequest;
+use store_adapter::runtime::Env;
 use store_adapter::volume::VolumeError;
 use tokio_util::sync::CancellationToken;
 
@@ -95,12 +96,24 @@ pub(super) fn start_reloading(broker: &Broker, security: &Arc<Security>, stop: C
         return;
     }
     let security = Arc::clone(security);
+    reload_periodically(broker.env(), stop, move || {
+        security.config.all_tls().for_each(|tls| tls.reload());
+        security.tokens.iter().for_each(TokenFiles::reload);
+    });
+}
+
+/// Calls `reload`, which may block, until `stop`.
+pub(super) fn reload_periodically(
+    env: &Env,
+    stop: CancellationToken,
+    reload: impl Fn() + Send + 'static,
+) {
+    let clock = Arc::clone(&env.clock);
     let task = async move {
-        let pause = || stop.run_until_cancelled(security.clock.sleep(RELOAD_INTERVAL));
+        let pause = || stop.run_until_cancelled(clock.sleep(RELOAD_INTERVAL));
         while pause().await.is_some() {
-            security.config.all_tls().for_each(|tls| tls.reload());
-            security.tokens.iter().for_each(TokenFiles::reload);
+            reload();
         }
     };
-    drop(broker.env().runtime.spawn_io("reload", Box::pin(task)));
+    drop(env.runtime.spawn_io("reload", Box::pin(task)));
 }

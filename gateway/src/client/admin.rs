@@ -26,6 +26,8 @@ pub fn url_encode(text: &str) -> String {
 #[derive(Debug)]
 pub struct Admin {
     pub address: String,
+    /// What errors call it.
+    pub(crate) name: String,
     token: Option<String>,
     pub timeout: Duration,
 }
@@ -34,6 +36,8 @@ pub struct Admin {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Membership {
+    #[serde(default)]
+    source: String,
     cluster_id: String,
     members: Vec<Member>,
 }
@@ -44,6 +48,11 @@ struct Member {
 }
 
 impl Membership {
+    /// Whether the port is that of `fencepost console`, not of a broker.
+    pub fn is_console(&self) -> bool {
+        self.source == "poll"
+    }
+
     /// Why this is not the cluster that a Metadata response describes. Cluster IDs are often copied
     /// from an example, so the two must also have an advertised address in common.
     pub fn differs_from(&self, other: &Cluster) -> Option<String> {
@@ -66,6 +75,7 @@ impl Admin {
         let address = address.trim_start_matches("http://").trim_end_matches('/');
         Self {
             address: address.to_owned(),
+            name: address.to_owned(),
             token: None,
             timeout: TIMEOUT,
         }
@@ -123,7 +133,7 @@ impl Admin {
         };
         match status {
             400 => ClientError::Usage(detail.to_owned()),
-            _ => ClientError::Rejected(format!("{}: {detail} ({status})", self.address)),
+            _ => ClientError::Rejected(format!("{}: {detail} ({status})", self.name)),
         }
     }
 

@@ -67,7 +67,7 @@ impl Source {
 }
 
 /// A config of a topic.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Config {
     pub topic: String,

@@ -25,7 +25,7 @@ const GROUP_ID_NOT_FOUND: i16 = 69;
 /// Returned by a broker whose `group.version` is 0.
 const UNSUPPORTED_VERSION: i16 = 35;
 /// The last version that identifies topics by name; later ones use topic IDs.
-const COMMIT_VERSION_MAX: i16 = 9;
+pub(crate) const COMMIT_VERSION_MAX: i16 = 9;
 
 /// A group of either type as its coordinator sees it. A missing one is in state Dead.
 pub async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup, ClientError> {
@@ -173,13 +173,11 @@ fn offset_fetch_error(response: &OffsetFetchResponse) -> i16 {
     group.unwrap_or(response.error_code)
 }
 
-/// Commits (partition, offset, metadata) entries for a group without members. Returns the rejected
-/// partitions with their error codes.
-pub async fn commit(
-    client: &mut Client,
+/// The request of [`commit`].
+pub(crate) fn commit_request<'a, 'b>(
     group: &str,
-    offsets: impl IntoIterator<Item = (&PartitionId, i64, &str)>,
-) -> Result<BTreeMap<PartitionId, i16>, ClientError> {
+    offsets: impl IntoIterator<Item = (&'a PartitionId, i64, &'b str)>,
+) -> OffsetCommitRequest {
     let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
     for ((topic, partition), offset, metadata) in offsets {
         topics.entry(topic).or_default().push(
@@ -198,6 +196,22 @@ pub async fn commit(
                 .with_partitions(partitions)
         })
         .collect();
+
+    OffsetCommitRequest::default()
+        .with_group_id(GroupId(str_bytes(group)))
+        .with_generation_id_or_member_epoch(-1)
+        .with_retention_time_ms(-1)
+        .with_topics(topics)
+}
+
+/// Commits (partition, offset, metadata) entries for a group without members. Returns the rejected
+/// partitions with their error codes.
+pub async fn commit(
+    client: &mut Client,
+    group: &str,
+    offsets: impl IntoIterator<Item = (&PartitionId, i64, &str)>,
+) -> Result<BTreeMap<PartitionId, i16>, ClientError> {
+    let request = commit_request(group, offsets);
     let first_error = |response: &kafka_protocol::messages::OffsetCommitResponse| {
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions
@@ -209,13 +223,7 @@ pub async fn commit(
         .call_coordinator_with_max_version(
             CoordinatorKey::Group(group),
             COMMIT_VERSION_MAX,
-            |_| {
-                OffsetCommitRequest::default()
-                    .with_group_id(GroupId(str_bytes(group)))
-                    .with_generation_id_or_member_epoch(-1)
-                    .with_retention_time_ms(-1)
-                    .with_topics(topics.clone())
-            },
+            |_| request.clone(),
             first_error,
         )
         .await?;

@@ -10,7 +10,7 @@ use super::{Config, ConfigError, Settings, read_text};
 
 const TOKEN_FILE: &str = "admin.token.file";
 const READ_TOKEN_FILE: &str = "admin.read.token.file";
-const ANONYMOUS_ACCESS: &str = "admin.anonymous.access.enable";
+pub(crate) const ANONYMOUS_ACCESS: &str = "admin.anonymous.access.enable";
 
 /// Reads the admin token from `admin.token.file`, of at most 1 MiB. Errors never include the token.
 pub(super) fn token(settings: &Settings) -> Result<Option<Token>, ConfigError> {

@@ -9,11 +9,12 @@
 
 use std::sync::Arc;
 
-use coordinator::machine::txn::{InitProducerId, Session};
+use coordinator::machine::txn::{InitProducerId, Session, TxnState};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use store_adapter::ids::ProducerEpoch;
 
+use super::shared::audit::Auditor;
 use super::shared::txn_request;
 use crate::broker::Broker;
 use crate::handlers::error_code;
@@ -58,9 +59,22 @@ pub(crate) fn handle(
             ResponseError::ProducerFenced
         })));
     }
+    // A producer that names its own ID is aborting its own transaction.
+    let open = broker.txns().describe(&id).ok().flatten();
+    let open = open.filter(|it| it.state == TxnState::Ongoing && request.claimed.pid.0 < 0);
+    let audit = open.and_then(|open| Some((open.epoch, Auditor::of(&broker, context)?)));
     // Starts now, so that the change is queued before the connection's next request is read.
     txn_request::start(async move {
         let session = broker.txns().init_producer_id(&id, &request).await;
+        if let Some((epoch, auditor)) = audit {
+            // The request can also fail after it has fenced the producer.
+            let after = broker.txns().describe(&id).ok().flatten();
+            let is_fenced =
+                after.is_some_and(|it| it.epoch != epoch && it.client == request.client);
+            let error = session.err().filter(|_| !is_fenced);
+            let code = error.map_or(0, |error| error_code::txn(error).code());
+            auditor.record(("kafka-fence", id.to_string()), code, "fenced");
+        }
         build_response(session.map_err(error_code::txn))
     })
 }

@@ -23,6 +23,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
 use kafka_protocol::messages::{TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
+use super::shared::audit::Auditor;
 use super::shared::txn_request;
 use super::text;
 use crate::broker::Broker;
@@ -48,6 +49,8 @@ pub(crate) fn handle(
     request: WriteTxnMarkersRequest,
 ) -> Staged<ApiResponse> {
     let allowed = txn_request::is_cluster_admin(broker, context);
+    // A client without the permission must not be able to displace entries.
+    let auditor = Auditor::of(broker, context).filter(|_| allowed);
     let broker = Arc::clone(broker);
     Staged::Later(Box::pin(async move {
         let pending = if allowed {
@@ -55,8 +58,33 @@ pub(crate) fn handle(
         } else {
             Err(ResponseError::ClusterAuthorizationFailed)
         };
-        build_response(queue_markers(&broker, &request, &pending)).await
+        let response = build_response(queue_markers(&broker, &request, &pending)).await;
+        if let Some(auditor) = auditor {
+            audit(&auditor, &request, &response);
+        }
+        ApiResponse::WriteTxnMarkers(Box::new(response))
     }))
+}
+
+/// Audits every marker that was written, and the first that failed.
+fn audit(auditor: &Auditor, request: &WriteTxnMarkersRequest, response: &WriteTxnMarkersResponse) {
+    let mut has_failed = false;
+    for (marker, result) in request.markers.iter().zip(&response.markers) {
+        let effect = if marker.transaction_result {
+            "committed"
+        } else {
+            "aborted"
+        };
+        for topic in &result.topics {
+            for it in &topic.partitions {
+                if it.error_code == 0 || !std::mem::replace(&mut has_failed, true) {
+                    let (name, pid) = (topic.name.as_str(), marker.producer_id.0);
+                    let target = format!("{name:.249}-{} producer {pid}", it.partition_index);
+                    auditor.record(("kafka-marker", target), it.error_code, effect);
+                }
+            }
+        }
+    }
 }
 
 /// Queries the coordinators for the producers' pending markers, once for the whole request.
@@ -142,7 +170,7 @@ fn queue(
     }))
 }
 
-async fn build_response(results: ProducerResults) -> ApiResponse {
+async fn build_response(results: ProducerResults) -> WriteTxnMarkersResponse {
     let mut response = WriteTxnMarkersResponse::default();
     for (producer_id, topics) in results {
         let mut result = WritableTxnMarkerResult::default().with_producer_id(producer_id);
@@ -165,5 +193,5 @@ async fn build_response(results: ProducerResults) -> ApiResponse {
         }
         response.markers.push(result);
     }
-    ApiResponse::WriteTxnMarkers(Box::new(response))
+    response
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use admin_api::AuditLog;
 use coordinator::service::cluster::ClusterNode;
 use parking_lot::{Mutex, RwLock};
 use store_adapter::runtime::Clock;
@@ -30,6 +31,8 @@ pub(crate) struct Security {
     pub(crate) config: SecurityConfig,
     /// The token files of the admin API.
     pub(crate) tokens: Option<TokenFiles>,
+    /// The admin API's audit log.
+    pub(crate) audit: Arc<AuditLog>,
     pub(crate) node: ClusterNode,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: SecurityMetrics,
@@ -64,6 +67,7 @@ impl Security {
             metrics: SecurityMetrics::new(sasl.chain(tls.map(|_| "SSL"))),
             config,
             tokens,
+            audit: Arc::default(),
             node,
             clock,
             sessions: RwLock::default(),

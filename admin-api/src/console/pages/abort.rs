@@ -12,7 +12,7 @@ use crate::console::components::{
 use crate::console::layout::{Page, STUCK, render};
 use crate::console::page_request::{PageError, PageRequest, url};
 use crate::console::text::{duration, number, pluralize};
-use crate::model::{AbortOutcome, HangingAbort, HeldPartition};
+use crate::model::{AbortOutcome, Discards, HangingAbort, HeldPartition};
 use crate::params::encode_segment;
 
 fn form(path: &str, target: &[(&str, String)]) -> Markup {
@@ -43,18 +43,35 @@ pub(super) fn hanging_button(partition: &HeldPartition, pid: i64) -> Markup {
 }
 
 #[derive(Default, serde::Deserialize)]
-struct Confirmation {
+pub(super) struct Confirmation {
     /// Absent in the first step.
-    reason: Option<String>,
+    pub(super) reason: Option<String>,
 }
 
 impl Confirmation {
-    fn read(body: &[u8]) -> Self {
+    pub(super) fn read(body: &[u8]) -> Self {
         serde_urlencoded::from_bytes(body).unwrap_or_default()
     }
 
-    fn has_reason(&self) -> bool {
+    pub(super) fn has_reason(&self) -> bool {
         self.reason.as_ref().is_some_and(|it| !it.trim().is_empty())
+    }
+
+    /// The form that asks for the reason, and posts it to `action`.
+    pub(super) fn form(&self, action: &str, label: &str, cancel_url: &str) -> Markup {
+        html! {
+            form.confirm method="post" action=(action) {
+                @if self.reason.is_some() { p.notice.bad role="alert" { "Enter a reason." } }
+                label {
+                    "Reason, for the audit log"
+                    input name="reason" required maxlength="256" autocomplete="off";
+                }
+                .actions {
+                    button.danger.primary { (label) }
+                    a.button href=(cancel_url) { "Cancel" }
+                }
+            }
+        }
     }
 
     /// The confirmation page, whose form posts to the current URL. `STUCK` holds the title and path
@@ -69,17 +86,7 @@ impl Confirmation {
                     ul.effects { (effects) }
                     p { strong { "An abort cannot be undone." } }
                 }
-                form.confirm method="post" action=(request.with_param("", "")) {
-                    @if self.reason.is_some() { p.notice.bad role="alert" { "Enter a reason." } }
-                    label {
-                        "Reason, for the audit log"
-                        input name="reason" required maxlength="256" autocomplete="off";
-                    }
-                    .actions {
-                        button.danger.primary { "Abort transaction" }
-                        a.button href=(cancel_url) { "Cancel" }
-                    }
-                }
+                (self.form(&request.with_param("", ""), "Abort transaction", cancel_url))
             }
         };
         Page::fixed("Abort transaction", body)
@@ -144,13 +151,29 @@ pub(crate) async fn transaction(request: PageRequest, body: Bytes) -> Response {
     respond(&request, outcome.await).await
 }
 
+fn discards(count: Option<Discards>) -> Markup {
+    html! {
+        li {
+            @match count {
+                Some(it) if it.complete => { "Discard " (pluralize(it.records, "record")) "." }
+                Some(it) if it.records > 0 => {
+                    "Discard at least " (pluralize(it.records, "record")) "."
+                }
+                _ => { "Discard its records, whose number is unavailable." }
+            }
+        }
+    }
+}
+
 fn effects(result: &AbortOutcome) -> Markup {
     let (plan, txn) = (&result.plan, &result.before);
     html! {
         li {
-            "End transaction " (txn.txn_seq) ", which began "
+            @if result.source.is_polled() { "End the transaction that began " }
+            @else { "End transaction " (txn.txn_seq) ", which began " }
             (duration(txn.age_ms.unwrap_or(0))) " ago."
         }
+        (discards(plan.discards))
         @if plan.partition_count > 0 {
             li {
                 "Write an abort marker to " (pluralize(plan.partition_count, "partition")) ". "
@@ -174,6 +197,7 @@ fn effects(result: &AbortOutcome) -> Markup {
             "Fence producer " (producer(plan.fenced_producer_id, plan.fenced_producer_epoch))
             ". If it is still running, its application may need a restart."
             div { span.muted { "Client " } (client(txn.client.as_ref())) }
+            @if let Some(warning) = &plan.warning { div { strong { (warning) } } }
         }
     }
 }
@@ -197,6 +221,7 @@ pub(crate) async fn hanging(request: PageRequest, body: Bytes) -> Response {
             return Ok(Step::Done(format!("/ui/{partition_path}?offset={offset}")));
         }
         let effects = html! {
+            (discards(result.discards))
             li {
                 "Write an abort marker for producer "
                 (producer(pid, result.transaction.producer_epoch)) " to this partition only."

@@ -21,14 +21,18 @@ pub(crate) async fn page(request: PageRequest) -> Response {
             "Outcome",
             "From",
         ];
-        let subtitle = "Aborts, passes and fault changes through the console and the admin API.";
+        let subtitle = if request.is_polled() {
+            "The actions of this console. Kafka does not report those of other clients."
+        } else {
+            "Actions through the console and the admin API, and aborts through the Kafka protocol."
+        };
         let body = html! {
             (heading("Audit log", subtitle))
             .card {
                 (table("Audit log", &headings, audit.entries.iter().map(row), "No entries yet."))
                 (pager(
                     &request,
-                    "Each broker keeps its last 1,000 entries until it stops, and logs them all.",
+                    "Each process keeps its last 1,000 entries until it stops, and logs them all.",
                     audit.next_page_token.as_ref(),
                 ))
             }
@@ -44,12 +48,15 @@ fn row(entry: &AuditEntry) -> Markup {
         td.nowrap { (entry.action) }
         td {
             @match (&*entry.action, &entry.target) {
-                ("abort" | "abort-dry-run", Some(id)) => { (txn_link(id)) }
+                ("abort" | "abort-dry-run" | "kafka-fence", Some(id)) => { (txn_link(id)) }
                 (_, target) => { span.id { (target.as_deref().unwrap_or("–")) } }
             }
         }
         td.wide { (entry.reason.as_deref().unwrap_or("–")) }
         td { @if entry.status >= 400 { (badge("failed")) " " } (entry.outcome) }
-        td.mono { (entry.who.as_deref().unwrap_or("–")) }
+        td.mono {
+            @if let Some(principal) = &entry.principal { div { span.id { (principal) } } }
+            (entry.who.as_deref().unwrap_or("–"))
+        }
     }
 }

@@ -6,8 +6,8 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::console::components::{
-    ago, badge, card, group_link, heading, pager, partitions, producer, table, table_card,
-    truncated_list, txn_link,
+    ago, badge, card, group_link, heading, or_unavailable, pager, partitions, producer, table,
+    table_card, truncated_list, txn_link,
 };
 use crate::console::layout::{CLUSTER, Page, TRANSACTIONS, render};
 use crate::console::page_request::{PageRequest, optional, url};
@@ -16,6 +16,13 @@ use crate::model::{Cluster, ClusterHealth, ClusterMember, Fences, MarkerQueue, P
 
 pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {
+        if request.is_polled() {
+            let (cluster, health): (Cluster, _) =
+                tokio::try_join!(request.get("cluster"), request.get("health"))?;
+            let id = format!("Cluster id {}", cluster.cluster_id);
+            let body = html! { (heading("Cluster", &id)) (brokers(&cluster, &health)) };
+            return Ok(Page::live("Cluster", body));
+        }
         let page_token = request.query().filter(|it| it.0 == "page_token");
         let fences_url = url("fences", page_token.chain([("page_size", "20")]));
         let (cluster, health, queue, fence_page, ids) = tokio::try_join!(
@@ -45,6 +52,7 @@ fn health_label<'a>(member: &'a ClusterMember, health: &ClusterHealth) -> &'a st
     let member_health = health.brokers.iter().find(|it| it.broker == member.broker);
     match member_health.map(|it| &it.problems) {
         _ if member.state != "alive" => &member.state,
+        None if health.source.is_polled() => "responding",
         None => "unreachable",
         Some(problems) if problems.iter().any(|it| it.failed) => "not ready",
         Some(problems) if problems.is_empty() => "healthy",
@@ -57,11 +65,11 @@ pub(super) fn brokers(cluster: &Cluster, health: &ClusterHealth) -> Markup {
         html! {
             td.nowrap {
                 "Broker " (member.broker)
-                @if member.broker == cluster.controller { " " (badge("controller")) }
+                @if Some(member.broker) == cluster.controller { " " (badge("controller")) }
             }
             td { (badge(health_label(member, health))) }
             td.mono { @for (name, address) in &member.listeners { div { (name) "://" (address) } } }
-            td { (member.version) }
+            td { (or_unavailable(member.version.as_ref())) }
             td.num { (number(member.partitions)) }
         }
     });

@@ -19,10 +19,10 @@ pub(crate) async fn page(request: PageRequest) -> Response {
             .filter(|it| it.key.contains(&substring));
         let (defaults, overrides): (Vec<_>, Vec<_>) =
             matching.partition(|it| it.origin == "default");
-        let subtitle = format!(
-            "Of broker {}. Secrets are never shown.",
-            config.source.broker
-        );
+        let subtitle = match config.source.broker {
+            ..0 => "Of one of the brokers. Secrets are never shown.".to_owned(),
+            id => format!("Of broker {id}. Secrets are never shown."),
+        };
         let headings = ["Key", "Value", "Description"];
         let body = html! {
             (heading("Configuration", &subtitle))

@@ -4,15 +4,17 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
+use super::overview::problems;
+use super::reset;
 use crate::console::components::{
-    ago, badge, card, detail_heading, group_link, heading, labeled_values, missing_brokers, pager,
-    partition_link, partitions, producer, search, table, table_card, topic_link, truncated_list,
-    txn_link,
+    ago, badge, card, detail_heading, group_link, heading, labeled_values, missing_brokers,
+    or_unavailable, pager, partition_link, partitions, producer, search, table, table_card,
+    topic_link, truncated_list, txn_link,
 };
 use crate::console::layout::{GROUPS, Page, render};
-use crate::console::page_request::PageRequest;
-use crate::console::text::{number, or_dash, pluralize};
-use crate::model::{GroupDetail, GroupList, GroupOffsets};
+use crate::console::page_request::{PageRequest, url};
+use crate::console::text::{number, or_dash, pluralize, ranges};
+use crate::model::{Findings, GroupDetail, GroupList, GroupOffsets, GroupSummary};
 use crate::params::encode_segment;
 
 const ROWS_SHOWN: usize = 100;
@@ -23,7 +25,10 @@ pub(crate) async fn list(request: PageRequest) -> Response {
             "groups",
             &["id_contains", "topic", "page_size", "page_token"],
         );
-        let list: GroupList = request.get(&path).await?;
+        let (list, report) = tokio::try_join!(
+            request.get::<GroupList>(&path),
+            request.get::<Findings>("stuck")
+        )?;
         let subtitle = "Lag counts offsets, including transaction markers. A read_committed \
                     consumer can read only to the last stable offset.";
         let body = html! {
@@ -31,7 +36,7 @@ pub(crate) async fn list(request: PageRequest) -> Response {
             (search(&request, "Id contains", "id_contains"))
             .banners { (missing_brokers(&list.missing_brokers)) }
             .card {
-                (group_table(&list, "No groups found."))
+                (group_table(&list, &report, "No groups found."))
                 (pager(&request, pluralize(list.matched, "group"), list.next_page_token.as_ref()))
             }
         };
@@ -48,14 +53,26 @@ fn lags(lag: Option<i64>, to_stable: Option<i64>) -> Markup {
     }
 }
 
-pub(super) fn group_table(list: &GroupList, empty: &str) -> Markup {
+/// A group's state. `Stable` is green only if no transaction can be blocking the group.
+fn state(group: &GroupSummary, report: &Findings) -> Markup {
+    let mut blocked = report.findings.iter().flat_map(|it| &it.groups);
+    let is_blocked = blocked.any(|it| it.group == group.group);
+    html! {
+        @if is_blocked { (badge("blocked")) " " }
+        @if group.state == "Stable" && (is_blocked || !report.is_complete()) {
+            span.badge.plain { "Stable" }
+        } @else { (badge(&group.state)) }
+    }
+}
+
+pub(super) fn group_table(list: &GroupList, report: &Findings, empty: &str) -> Markup {
     let rows = list.groups.iter().map(|group| {
         html! {
             td { (group_link(&group.group)) }
-            td { (badge(&group.state)) @if group.pending_count > 0 { " " (badge("staged")) } }
+            td { (state(group, report)) @if group.pending_count > 0 { " " (badge("staged")) } }
             td { (group.group_type) }
             td { (truncated_list(&group.topics, 3, |topic| topic_link(topic))) }
-            td.num { (number(group.member_count)) }
+            td.num { (or_unavailable(group.member_count.map(number))) }
             (lags(group.lag, group.lag_to_last_stable))
         }
     });
@@ -77,28 +94,35 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
         let path = format!("groups/{}", encode_segment(id));
         let offsets =
             request.url_with_params(&format!("{path}/offsets"), &["page_size", "page_token"]);
-        let (detail, offsets) = tokio::try_join!(
+        let stuck = url("stuck", [("group", id)]);
+        let (detail, offsets, report) = tokio::try_join!(
             request.get::<GroupDetail>(&path),
-            request.get::<GroupOffsets>(&offsets)
+            request.get::<GroupOffsets>(&offsets),
+            request.get::<Findings>(&stuck)
         )?;
         let summary = &detail.summary;
         let body = html! {
             (detail_heading(&html! { a href=(GROUPS.1) { (GROUPS.0) } }, id, &html! {
-                (badge(&summary.state))
+                (state(summary, &report))
                 span.muted { "Coordinator: broker " (summary.coordinator) }
                 span.muted { "Type: " (summary.group_type) }
                 @if let Some(name) = &detail.protocol { span.muted { "Assignor: " (name) } }
                 @if let Some(epoch) = detail.group_epoch { span.muted { "Epoch: " (epoch) } }
             }))
+            div {
+                @if !report.findings.is_empty() || !report.is_complete() { (problems(&report)) }
+            }
             (labeled_values("stats", &[
-                ("Members", &number(summary.member_count)),
+                ("Members", &or_unavailable(summary.member_count.map(number))),
                 ("Lag to high watermark", &or_dash(summary.lag)),
                 ("Lag to last stable offset", &or_dash(summary.lag_to_last_stable)),
                 ("Staging transactions", &number(summary.pending_count)),
             ]))
             (committed_offsets(&request, &offsets))
+            div { (uncommitted(&detail)) }
             (staged_offsets(&offsets))
             (members(&detail))
+            (reset::form(&request, summary))
         };
         Ok(Page::live(id, body))
     };
@@ -114,7 +138,7 @@ fn committed_offsets(request: &PageRequest, offsets: &GroupOffsets) -> Markup {
             }
             td.num { (number(entry.offset)) }
             (lags(entry.lag, entry.lag_to_last_stable))
-            td { @if let Some(at_ms) = entry.commit_ms { (ago(at_ms, offsets.source.as_of_ms)) } }
+            td { (or_unavailable(entry.commit_ms.map(|at| ago(at, offsets.source.as_of_ms)))) }
         }
     });
     let headings = [
@@ -131,13 +155,25 @@ fn committed_offsets(request: &PageRequest, offsets: &GroupOffsets) -> Markup {
     card("Committed offsets", &body)
 }
 
+fn uncommitted(detail: &GroupDetail) -> Markup {
+    let rows = detail.uncommitted.iter().take(ROWS_SHOWN);
+    let rows =
+        rows.map(|it| html! { td { (topic_link(&it.topic)) } td { (ranges(&it.partitions)) } });
+    html! {
+        @if !detail.uncommitted.is_empty() {
+            (table_card("Assigned, without a committed offset", &["Topic", "Partitions"], rows, ""))
+        }
+    }
+}
+
 fn staged_offsets(offsets: &GroupOffsets) -> Markup {
     let rows = offsets.pending.iter().flat_map(|txn| {
         txn.offsets.iter().map(|entry| {
+            let id = Some(&txn.transactional_id).filter(|it| !it.is_empty());
             html! {
                 td { (partition_link(&entry.topic, entry.partition)) }
                 td.num { (number(entry.offset)) }
-                td { (txn_link(&txn.transactional_id)) }
+                td { (or_unavailable(id.map(|id| txn_link(id)))) }
                 td { (producer(txn.producer_id, txn.producer_epoch)) }
             }
         })
@@ -148,7 +184,11 @@ fn staged_offsets(offsets: &GroupOffsets) -> Markup {
         "Takes effect when this commits",
         "Producer",
     ];
-    let empty = "No open transaction has staged offsets for this group.";
+    let empty = if offsets.source.unavailable.is_empty() {
+        "No open transaction has staged offsets for this group."
+    } else {
+        "None were found, but the search is incomplete."
+    };
     table_card("Staged offsets", &headings, rows.take(ROWS_SHOWN), empty)
 }
 
@@ -177,5 +217,9 @@ fn members(detail: &GroupDetail) -> Markup {
         }
     });
     let headings = ["Client id", "Host", "Assignment", "Member id"];
-    table_card("Members", &headings, rows, "The group has no members.")
+    let empty = detail
+        .summary
+        .member_count
+        .map_or("Unavailable.", |_| "The group has no members.");
+    table_card("Members", &headings, rows, empty)
 }

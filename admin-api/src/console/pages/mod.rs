@@ -8,6 +8,8 @@ pub(super) mod groups;
 pub(super) mod overview;
 pub(super) mod partition;
 mod records;
+pub(super) mod reset;
+pub(super) mod search;
 pub(super) mod stuck;
 pub(super) mod topics;
 pub(super) mod transaction;

@@ -6,7 +6,9 @@ use maud::{Markup, html};
 
 use super::{cluster, stuck, transactions};
 use crate::console::charts::rate_chart;
-use crate::console::components::{badge, card, heading, labeled_values, missing_slots, txn_path};
+use crate::console::components::{
+    badge, card, heading, labeled_values, missing_slots, or_unavailable, txn_path,
+};
 use crate::console::layout::{OVERVIEW, Page, render};
 use crate::console::page_request::{PageError, PageRequest, optional, url};
 use crate::console::text::{duration, number, pluralize};
@@ -42,7 +44,7 @@ async fn overview(request: &PageRequest) -> Result<Page, PageError> {
             .states {
                 @for state in transactions::STATES {
                     a href=(url("/ui/transactions", [("state", state)])) {
-                        strong { (number(summary.by_state.get(state).unwrap_or(&0))) }
+                        strong { (total(&summary, *summary.by_state.get(state).unwrap_or(&0))) }
                         (badge(state))
                     }
                 }
@@ -53,7 +55,7 @@ async fn overview(request: &PageRequest) -> Result<Page, PageError> {
     Ok(Page::live("Overview", body))
 }
 
-fn problems(report: &Findings) -> Markup {
+pub(super) fn problems(report: &Findings) -> Markup {
     html! {
         @if report.findings.is_empty() {
             (stuck::no_findings(report))
@@ -74,6 +76,11 @@ fn problems(report: &Findings) -> Markup {
     }
 }
 
+/// A number of IDs. A zero proves nothing while some IDs cannot be read.
+fn total(summary: &Summary, count: usize) -> Markup {
+    or_unavailable((count > 0 || summary.missing_slots.is_empty()).then(|| number(count)))
+}
+
 fn totals(summary: &Summary) -> Markup {
     let count = |state: &str| summary.by_state.get(state).copied().unwrap_or(0);
     let oldest = html! {
@@ -85,10 +92,10 @@ fn totals(summary: &Summary) -> Markup {
     labeled_values(
         "stats",
         &[
-            ("Open transactions", &number(count("Ongoing"))),
+            ("Open transactions", &total(summary, count("Ongoing"))),
             ("Oldest transaction", &oldest),
-            ("Waiting for markers", &number(pending)),
-            ("Past their timeout", &number(summary.overdue)),
+            ("Waiting for markers", &total(summary, pending)),
+            ("Past their timeout", &total(summary, summary.overdue)),
         ],
     )
 }

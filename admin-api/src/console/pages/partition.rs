@@ -53,14 +53,18 @@ async fn partition(request: &PageRequest) -> Result<Page, PageError> {
     );
     let name = format!("{}-{}", view.topic, view.partition);
     let parent = html! { a href=(TOPICS.1) { (TOPICS.0) } " / " (topic_link(&view.topic)) };
-    let leader = html! { span.muted { "Leader: broker " (view.source.broker) } };
+    let leader = view.leader.unwrap_or(view.source.broker);
+    let leader = html! { span.muted { "Leader: broker " (leader) } };
     let body = html! {
         (detail_heading(&parent, &name, &leader))
         .banners { (mirror_notice(&topic?.summary.topic)) }
         (offsets(&view))
         (open_transactions(&view))
         (record_page.browser(request))
-        (producers(request, &producer_list?))
+        @match &producer_list {
+            Ok(list) => { (producers(request, list)) }
+            Err(error) => { p.notice.warn { "Producers are unavailable: " (error.detail) "." } }
+        }
         @if let Ok(aborted) = &aborted { (aborted_ranges(request, aborted)) }
     };
     Ok(Page::live(&name, body))
@@ -121,10 +125,14 @@ fn open_transactions(view: &LsoView) -> Markup {
 
 fn producers(request: &PageRequest, list: &Producers) -> Markup {
     let rows = list.producers.iter().map(|state| {
+        let last_ms = state.last_append_ms.unwrap_or(state.last_timestamp_ms);
         html! {
-            td { (producer(state.producer_id, state.producer_epoch)) }
+            td {
+                @if let Some(id) = &state.transactional_id { div { (txn_link(id)) } }
+                (producer(state.producer_id, state.producer_epoch))
+            }
             td.wide {
-                @for batch in &state.window {
+                @for batch in state.window.iter().flatten() {
                     span.tag {
                         (batch.first_sequence)
                         @if batch.last_sequence != batch.first_sequence {
@@ -133,10 +141,14 @@ fn producers(request: &PageRequest, list: &Producers) -> Markup {
                         " @ " (batch.base_offset)
                     } " "
                 }
-                @if state.window.is_empty() { span.muted { "empty" } }
+                @match state.window.as_deref() {
+                    Some([]) => { span.muted { "empty" } }
+                    Some(_) => {}
+                    None => { span.muted { "unavailable" } }
+                }
             }
             td.num { (or_dash(state.current_txn_start_offset)) }
-            td { (ago(state.last_append_ms, list.source.as_of_ms)) }
+            td { (ago(last_ms, list.source.as_of_ms)) }
         }
     });
     let window = "Deduplication window (sequences @ offset)";

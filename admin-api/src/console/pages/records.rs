@@ -1,13 +1,29 @@
-//! The record browser on the console's partition page.
+//! The console's tables of records, and the record browser on its partition page.
 
 use maud::{Markup, html};
 
-use crate::console::components::{badge, field, select_field, table, time};
+use crate::console::components::{
+    badge, field, partition_link, select_field, table, time, truncated_list, txn_link,
+};
+use crate::console::json;
 use crate::console::page_request::{PageError, PageRequest, url};
 use crate::console::text::{capitalize, number, pluralize};
-use crate::model::{LsoView, RecordList};
+use crate::model::{LsoView, RecordList, RecordSearch};
 use crate::views::{Payload, Record};
 
+pub(super) const LEVELS: [(&str, &str); 2] = [
+    ("", "read_uncommitted"),
+    ("read_committed", "read_committed"),
+];
+const HEADINGS: [&str; 7] = [
+    "Partition",
+    "#Offset",
+    "Status",
+    "Timestamp (UTC)",
+    "Producer",
+    "Key",
+    "Value",
+];
 const PAGE_SIZE: u8 = 20;
 /// Maximum reads when searching for the records before an offset.
 const READS_MAX: usize = 24;
@@ -77,18 +93,6 @@ impl RecordPage {
     }
 
     pub(super) fn browser(&self, request: &PageRequest) -> Markup {
-        let levels = [
-            ("", "read_uncommitted"),
-            ("read_committed", "read_committed"),
-        ];
-        let headings = [
-            "#Offset",
-            "Status",
-            "Timestamp (UTC)",
-            "Producer",
-            "Key",
-            "Value",
-        ];
         let link =
             |text: &str, page: String| html! { a.button href={ (page) "#records" } { (text) } };
         let from = |offset: &str| request.replace_param("before", "offset", offset);
@@ -98,14 +102,14 @@ impl RecordPage {
                 h2 { "Records" }
                 form.filters action="#records" {
                     (field(request, "From offset", "offset"))
-                    (select_field(request, "Isolation", "isolation", &levels))
+                    (select_field(request, "Isolation", "isolation", &LEVELS))
                     button { "Show" }
                 }
                 @match &self.records {
                     Err(error) => { p.notice.bad { (capitalize(&error.detail)) "." } }
                     Ok(list) => {
                         @let rows = list.records.iter().map(record);
-                        (table("Records", &headings, rows, "No records."))
+                        (table("Records", &HEADINGS[1..], rows, "No records."))
                         .pager {
                             span.muted {
                                 @if list.contents_hidden { "This broker hides record contents." }
@@ -128,11 +132,34 @@ impl RecordPage {
     }
 }
 
+/// The records of several partitions, after the partitions that could not be read.
+pub(super) fn found_records(found: &RecordSearch, empty: &str) -> Markup {
+    let rows = found.records.iter().map(|it| {
+        html! { td { (partition_link(&it.topic, it.partition)) } (record(&it.record)) }
+    });
+    html! {
+        @if !found.missing.is_empty() {
+            .notice.warn {
+                (truncated_list(&found.missing, 3, |it| html! {
+                    (it.topic) "-" (it.partition) " was not read: " (it.reason) "."
+                }))
+            }
+        }
+        @if found.contents_hidden { p.notice.info { "Record contents are hidden." } }
+        (table("Records", &HEADINGS, rows, empty))
+    }
+}
+
 fn payload(payload: Option<&Payload>) -> Markup {
+    let json = payload.and_then(|it| json::indent(it.text.as_ref()?, it.truncated));
     html! {
         @if let Some(it) = payload {
             @if it.base64.is_some() { span.tag { "base64" } " " }
-            span.id { (it.text.as_ref().or(it.base64.as_ref()).map_or("", String::as_str)) }
+            span.id {
+                @if let Some(lines) = &json {
+                    @for (index, line) in lines.iter().enumerate() { @if index > 0 { br; } (line) }
+                } @else { (it.text.as_ref().or(it.base64.as_ref()).map_or("", String::as_str)) }
+            }
             @if it.truncated { "… " span.tag { "cut from " (pluralize(it.size, "byte")) } }
             @if it.size == 0 { span.muted { "empty" } }
         } @else { span.muted { "null" } }
@@ -148,7 +175,9 @@ fn record(record: &Record) -> Markup {
         td.num { (number(record.offset)) }
         td { (badge(status.as_ref().unwrap_or(&record.status))) }
         td { (time(record.timestamp_ms)) }
-        td.mono { (record.producer_id.map_or_else(|| "–".to_owned(), |id| id.to_string())) }
+        @if let Some(id) = &record.transactional_id { td { (txn_link(id)) } } @else {
+            td.mono { (record.producer_id.map_or_else(|| "–".to_owned(), |id| id.to_string())) }
+        }
         @if let Some(contents) = &record.contents {
             td { (payload(contents.key.as_ref())) }
             td.wide {

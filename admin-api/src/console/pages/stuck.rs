@@ -45,7 +45,7 @@ pub(crate) async fn page(request: PageRequest) -> Response {
                 }
                 @if report.truncated { p.notice.warn { "There may be more than are shown here." } }
             }
-            @for one in &report.findings { (finding_card(one)) }
+            @for one in &report.findings { (finding_card(&request, one)) }
             @if report.findings.is_empty() { (no_findings(&report)) }
         };
         Ok(Page::live("Stuck consumers", body))
@@ -64,9 +64,8 @@ pub(crate) async fn reconcile(request: PageRequest) -> Response {
 }
 
 pub(super) fn no_findings(report: &Findings) -> Markup {
-    let is_complete = report.missing_brokers.is_empty() && report.missing_slots.is_empty();
     html! {
-        @if is_complete && report.missing_partitions == 0 && !report.truncated {
+        @if report.is_complete() {
             p.notice.good {
                 strong { "No stuck consumers. " }
                 "No transaction has blocked a partition or a group"
@@ -113,11 +112,11 @@ fn cause(finding: &Finding) -> &'static str {
         "mirrored" => {
             "The transaction is open on the source cluster, or its marker is not copied yet."
         }
-        _ => "Its coordinator may be down, loading or corrupt.",
+        _ => "Its coordinator may be down, loading or corrupt, or may hide its transactional id.",
     }
 }
 
-fn finding_card(finding: &Finding) -> Markup {
+fn finding_card(request: &PageRequest, finding: &Finding) -> Markup {
     let age = html! {
         @if let Some(timeout_ms) = finding.timeout_ms { (age_bar(finding.age_ms, timeout_ms)) }
         @else { (duration(finding.age_ms)) }
@@ -135,7 +134,7 @@ fn finding_card(finding: &Finding) -> Markup {
                 ("Client", &client(finding.client.as_ref())),
             ]))
             .split { (groups(finding)) (blocked_partitions(finding)) }
-            (remedies(finding))
+            (remedies(request, finding))
         }
     }
 }
@@ -152,10 +151,14 @@ fn groups(finding: &Finding) -> Markup {
     // `#` marks a column of numbers.
     let (headings, empty) = (
         ["Group", "#Members", "#Held up"],
-        "No group reads these partitions.",
+        "No known group reads these partitions.",
     );
     html! {
-        div { (table("Groups", &headings, rows, empty)) (more_note(finding.groups.len(), "group")) }
+        div {
+            h3 { "Blocked groups" }
+            (table("Groups", &headings, rows, empty))
+            (more_note(finding.groups.len(), "group"))
+        }
     }
 }
 
@@ -175,6 +178,7 @@ fn blocked_partitions(finding: &Finding) -> Markup {
     let headings = ["Partition", "#First offset", "#Held up"];
     html! {
         div {
+            h3 { "Blocked partitions" }
             (table("Partitions", &headings, rows, "It has written no records."))
             (more_note(finding.partition_count, "partition"))
         }
@@ -189,7 +193,7 @@ fn more_note(count: usize, noun: &str) -> Markup {
     }
 }
 
-fn remedies(finding: &Finding) -> Markup {
+fn remedies(request: &PageRequest, finding: &Finding) -> Markup {
     let pid_epoch = (finding.producer_id, finding.producer_epoch);
     html! {
         .remedies {
@@ -210,9 +214,12 @@ fn remedies(finding: &Finding) -> Markup {
             }
             @let txn = finding.transactional_id.as_deref().zip(finding.txn_seq);
             @match (&*finding.cause, txn, &*finding.partitions) {
+                _ if !request.allows_actions() => {
+                    p.muted { "Read-only. Actions need " code.nowrap { "--allow-actions" } "." }
+                }
                 ("ongoing", Some((id, seq)), _) => { (abort::button(id, pid_epoch, seq)) }
                 ("hanging", _, [held]) => { (abort::hanging_button(held, finding.producer_id)) }
-                ("deciding" | "queued", ..) => {
+                ("deciding" | "queued", ..) if !request.is_polled() => {
                     form method="post" action="/ui/reconcile" { button { "Retry the markers" } }
                 }
                 _ => {}

@@ -7,13 +7,13 @@ use maud::{Markup, html};
 use super::groups;
 use crate::console::charts::offset_bar;
 use crate::console::components::{
-    badge, card, detail_heading, heading, labeled_values, pager, partition_link, search, table,
-    table_card, topic_link,
+    badge, card, detail_heading, heading, labeled_values, or_unavailable, pager, partition_link,
+    records_path, search, table, table_card, topic_link,
 };
 use crate::console::layout::{Page, TOPICS, TRANSACTIONS, render};
 use crate::console::page_request::{PageRequest, url};
-use crate::console::text::{number, pluralize};
-use crate::model::{GroupList, TopicDetail, TopicList};
+use crate::console::text::{capitalize, duration, number, pluralize, size};
+use crate::model::{Findings, GroupList, TopicDetail, TopicList, TopicSummary};
 use crate::params::encode_segment;
 use crate::views::{LedPartition, Topic};
 
@@ -29,8 +29,8 @@ pub(crate) async fn list(request: PageRequest) -> Response {
                     @if summary.unavailable_count > 0 { " " (badge("partly unavailable")) }
                 }
                 td.num { (number(summary.topic.partition_count)) }
-                td.num { (number(summary.offsets)) }
-                td.num { (held_back(summary.held_back)) }
+                td.num { (total(summary, summary.offsets, false)) }
+                td.num { (total(summary, summary.held_back, true)) }
             }
         });
         // `#` marks a column of numbers.
@@ -71,20 +71,32 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
             request.url_with_params(&path, &["page_size", "page_token"]),
             url("groups", [("topic", name)]),
         );
-        let (detail, consumers) = tokio::try_join!(
+        let (detail, consumers, report) = tokio::try_join!(
             request.get::<TopicDetail>(&path),
-            request.get::<GroupList>(&groups_url)
+            request.get::<GroupList>(&groups_url),
+            request.get::<Findings>("stuck")
         )?;
         let (summary, topic) = (&detail.summary, &detail.summary.topic);
+        let groups = groups::group_table(&consumers, &report, "No known group reads this topic.");
+        let no_configs = if topic.retention.is_empty() {
+            "Unavailable."
+        } else {
+            "The broker's defaults apply."
+        };
+        // The banners of every page already have the other reasons.
+        let reasons = detail.source.unavailable.iter();
+        let reasons = reasons.filter(|it| !report.source.unavailable.contains(it));
         let configs = topic.configs.iter();
         let configs = configs.map(|(key, value)| html! { td.mono { (key) } td.id { (value) } });
         let body = html! {
             (detail_heading(&html! { a href=(TOPICS.1) { (TOPICS.0) } }, name, &html! {
                 @if topic.mirror { (badge("mirror")) }
                 a.button href=(url(TRANSACTIONS.1, [("topic", name)])) { "Open transactions" }
+                a.button.primary href=(records_path(name)) { "Records" }
             }))
             .banners {
                 (mirror_notice(topic))
+                @for reason in reasons { p.notice.warn { (capitalize(reason)) "." } }
                 @if summary.unavailable_count > 0 {
                     p.notice.bad {
                         "Unavailable: " (pluralize(summary.unavailable_count, "partition"))
@@ -93,17 +105,57 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
             }
             (labeled_values("stats", &[
                 ("Partitions", &number(topic.partition_count)),
-                ("Offsets", &number(summary.offsets)),
-                ("Held back", &held_back(summary.held_back)),
+                ("Offsets", &total(summary, summary.offsets, false)),
+                ("Held back", &total(summary, summary.held_back, true)),
                 ("Groups", &number(consumers.matched)),
             ]))
+            (storage(&detail))
             (partition_table(&request, &detail))
-            (card("Groups", &groups::group_table(&consumers, "No group reads this topic.")))
-            (table_card("Configs", &["Key", "Value"], configs, "The broker's defaults apply."))
+            (card("Groups", &groups))
+            (table_card("Configs", &["Key", "Value"], configs, no_configs))
         };
         Ok(Page::live(name, body))
     };
     render(&request, TOPICS, page).await
+}
+
+/// A sum over partitions. A zero proves nothing while any of them is unavailable.
+fn total(summary: &TopicSummary, offsets: i64, is_held: bool) -> Markup {
+    let is_known = offsets > 0 || summary.unavailable_count == 0;
+    or_unavailable(
+        is_known.then(|| html! { span.held[is_held && offsets > 0] { (number(offsets)) } }),
+    )
+}
+
+fn storage(detail: &TopicDetail) -> Markup {
+    let retention = &detail.summary.topic.retention;
+    let policy = retention.get("cleanup.policy");
+    let limit = |key: &str, show: fn(i64) -> String| {
+        let value: i64 = retention.get(key)?.parse().ok()?;
+        let applies = value >= 0 && policy?.contains("delete");
+        Some(if applies {
+            show(value)
+        } else {
+            "unlimited".to_owned()
+        })
+    };
+    let bytes = limit("retention.bytes", |it| size(it.unsigned_abs()));
+    let facts = labeled_values(
+        "facts",
+        &[
+            (
+                "Size of one replica",
+                &or_unavailable(detail.size_bytes.map(size)),
+            ),
+            ("Cleanup policy", &or_unavailable(policy)),
+            (
+                "Retention time",
+                &or_unavailable(limit("retention.ms", duration)),
+            ),
+            ("Retention size per partition", &or_unavailable(bytes)),
+        ],
+    );
+    card("Storage", &facts)
 }
 
 fn partition_table(request: &PageRequest, detail: &TopicDetail) -> Markup {

@@ -2,22 +2,29 @@
 //! has staged with TxnOffsetCommit, and the ID's history. `?txn_seq=N` selects the ID's Nth
 //! transaction instead of its latest.
 
+use std::collections::BTreeSet;
+
 use axum::response::Response;
+use coordinator::volume::format::rfc3339;
 use maud::{Markup, html};
 
+use super::records::found_records;
 use super::{abort, transactions};
 use crate::console::charts::timeline;
 use crate::console::components::{
-    ago, badge, card, client, detail_heading, group_link, labeled_values, pager, partition_link,
-    producer, table, table_card, time,
+    badge, card, client, detail_heading, group_link, labeled_values, pager, partition_link,
+    producer, records_path, table, table_card, time,
 };
 use crate::console::layout::{Page, TRANSACTIONS, render};
 use crate::console::page_request::{PageError, PageRequest, optional, url};
 use crate::console::text::{number, or_dash};
-use crate::model::{History, Timeline, TransactionDetail};
+use crate::model::{History, RecordSearch, Timeline, TransactionDetail};
 use crate::params::encode_segment;
+use crate::views::OFFSETS_TOPIC;
 
 const PARTITIONS_SHOWN: usize = 100;
+/// A producer stamps its first record a little before the transaction starts.
+const TIMESTAMP_LEAD_MS: i64 = 1_000;
 const JSON_LINES_SHOWN: usize = 500;
 
 pub(crate) async fn page(request: PageRequest) -> Response {
@@ -40,6 +47,9 @@ async fn transaction(request: &PageRequest) -> Result<Page, PageError> {
         async { optional(request.get::<Timeline>(&timeline_path).await) },
         request.get::<History>(&history),
     )?;
+    let seq = request.query().filter(|it| it.0 == "txn_seq");
+    let records_url = url(&format!("{path}/records"), seq.chain([("limit", "10")]));
+    let found = request.get::<RecordSearch>(&records_url).await;
     let parent = html! { a href=(TRANSACTIONS.1) { (TRANSACTIONS.0) } };
     let body = html! {
         @if let Some(detail) = &detail {
@@ -48,7 +58,7 @@ async fn transaction(request: &PageRequest) -> Result<Page, PageError> {
             @let is_latest = request.param("txn_seq").is_none_or(|requested| requested == seq);
             (detail_heading(&parent, id, &html! {
                 @if is_latest { (transactions::state(txn, detail.source.as_of_ms)) }
-                @if is_latest && txn.state == "Ongoing" {
+                @if is_latest && txn.state == "Ongoing" && request.allows_actions() {
                     (abort::button(id, (txn.producer_id, txn.producer_epoch), txn.txn_seq))
                 }
             }))
@@ -61,6 +71,7 @@ async fn transaction(request: &PageRequest) -> Result<Page, PageError> {
             }
             div { @if let Some(txn_timeline) = &txn_timeline { (timeline_card(txn_timeline)) } }
             div { @if is_latest { (open_partitions(detail)) (staged_offsets(detail)) } }
+            div { @if let Some(it) = &txn_timeline { (records(&found, it, txn.producer_id)) } }
         } @else {
             (detail_heading(&parent, id, &badge("expired")))
             p.notice.info { "This transactional id has expired. Only its history remains." }
@@ -82,7 +93,7 @@ fn summary(detail: &TransactionDetail) -> Markup {
                 ("Producer", &producer(txn.producer_id, txn.producer_epoch)),
                 ("Client", &client(txn.client.as_ref())),
                 ("Coordinator", &coordinator),
-                ("Updated", &ago(txn.last_update_ms, detail.source.as_of_ms)),
+                ("Updated", &transactions::updated(txn, detail.source.as_of_ms)),
             ]))
         }
     }
@@ -96,10 +107,46 @@ fn timeline_card(txn_timeline: &Timeline) -> Markup {
         }
         (timeline(txn_timeline))
     };
+    if txn_timeline.source.is_polled() {
+        return card("Timeline", &body);
+    }
     card(
         &format!("Timeline of transaction {}", txn_timeline.txn_seq),
         &body,
     )
+}
+
+/// The transaction's first records. If there may be more, it links to a search of each topic.
+fn records(found: &Result<RecordSearch, PageError>, timeline: &Timeline, pid: i64) -> Markup {
+    let lanes = timeline.lanes.iter().filter(|it| it.partition.is_some());
+    let topics: BTreeSet<_> = lanes
+        .map(|it| &it.name)
+        .filter(|it| *it != OFFSETS_TOPIC)
+        .collect();
+    let (pid, from) = (
+        pid.to_string(),
+        rfc3339(timeline.start_ms - TIMESTAMP_LEAD_MS),
+    );
+    let search = |topic| {
+        url(
+            &records_path(topic),
+            [("producer_id", &*pid), ("from", &from)],
+        )
+    };
+    let body = html! {
+        @match found {
+            Err(error) => { p.notice.warn { "Unavailable: " (error.detail) "." } }
+            Ok(found) if found.complete => { (found_records(found, "It has no records.")) }
+            Ok(found) => {
+                (found_records(found, "No records could be listed."))
+                .pager {
+                    span.muted { "There may be more. Search by its producer and start time:" }
+                    @for topic in topics { a.id href=(search(topic)) { (topic) } }
+                }
+            }
+        }
+    };
+    card("Records", &body)
 }
 
 fn open_partitions(detail: &TransactionDetail) -> Markup {
@@ -179,7 +226,7 @@ fn transitions(request: &PageRequest, history: &History) -> Markup {
                 @if matches!(&*step.to, "Empty" | "Dead") { span.muted { "–" } }
                 @else {
                     a href=(request.with_param("txn_seq", &step.txn_seq.to_string())) {
-                        (step.txn_seq)
+                        @if history.source.is_polled() { "Show" } @else { (step.txn_seq) }
                     }
                 }
             }
@@ -193,6 +240,9 @@ fn transitions(request: &PageRequest, history: &History) -> Markup {
     });
     let headings = ["Time (UTC)", "#Transaction", "New state", "Cause", "#Epoch"];
     let body = html! {
+        @if let Some(reason) = &history.polled_because {
+            p.notice.info { "Only the states that polls have seen are listed: " (reason) "." }
+        }
         (table("History", &headings, rows, "No transitions are recorded."))
         (pager(request, "Newest first", history.next_page_token.as_ref()))
     };
@@ -201,7 +251,10 @@ fn transitions(request: &PageRequest, history: &History) -> Markup {
 
 /// The ID's entry in its slot, the file that replaces a `__transaction_state` partition.
 fn stored_json(detail: &TransactionDetail) -> Markup {
-    let json = format!("{:#}", detail.slot_entry);
+    let Some(entry) = &detail.slot_entry else {
+        return html! {};
+    };
+    let json = format!("{entry:#}");
     html! {
         details.card {
             summary { "JSON in slot " (detail.transaction.slot) }

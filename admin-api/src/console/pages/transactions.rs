@@ -5,8 +5,8 @@ use maud::{Markup, html};
 
 use crate::console::charts::age_bar;
 use crate::console::components::{
-    ago, badge, field, group_link, heading, missing_slots, pager, partitions, producer,
-    select_field, table, truncated_list, txn_link,
+    ago, badge, field, group_link, heading, missing_slots, or_unavailable, pager, partitions,
+    producer, select_field, table, truncated_list, txn_link,
 };
 use crate::console::layout::{Page, TRANSACTIONS, render};
 use crate::console::page_request::{PageRequest, url};
@@ -54,7 +54,9 @@ pub(crate) async fn page(request: PageRequest) -> Response {
             .iter()
             .map(|it| row(it, list.source.as_of_ms));
         let is_filtered = request.query().any(|it| it.0 != "sort");
-        let empty = if is_filtered {
+        let empty = if !list.missing_slots.is_empty() {
+            "None were found, but the list is incomplete."
+        } else if is_filtered {
             "No transactional id matches these filters."
         } else {
             "No producer has initialized a transactional id yet."
@@ -119,6 +121,10 @@ pub(super) fn age(txn: &Transaction) -> Markup {
     }
 }
 
+pub(super) fn updated(txn: &Transaction, now_ms: i64) -> Markup {
+    or_unavailable(txn.last_update_ms.map(|at_ms| ago(at_ms, now_ms)))
+}
+
 fn row(txn: &Transaction, now_ms: i64) -> Markup {
     html! {
         td { (txn_link(&txn.transactional_id)) }
@@ -127,6 +133,6 @@ fn row(txn: &Transaction, now_ms: i64) -> Markup {
         td { (partitions(&txn.partitions)) }
         td { (truncated_list(&txn.groups, 3, |group| group_link(group))) }
         td { (producer(txn.producer_id, txn.producer_epoch)) }
-        td { (ago(txn.last_update_ms, now_ms)) }
+        td { (updated(txn, now_ms)) }
     }
 }

@@ -5,6 +5,8 @@ pub mod consumer;
 pub mod error;
 pub mod offsets;
 mod subscription;
+
+pub use subscription::partitions as assigned_partitions;
 mod timers;
 
 pub use error::GroupError;

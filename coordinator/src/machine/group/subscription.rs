@@ -59,7 +59,7 @@ pub(super) fn parse_subscription(mut metadata: &[u8]) -> Option<ParsedSubscripti
 }
 
 /// The partitions of a `ConsumerProtocolAssignment`, or `None` if it is malformed.
-pub(super) fn partitions(assignment: &[u8]) -> Option<ByTopic> {
+pub fn partitions(assignment: &[u8]) -> Option<ByTopic> {
     // The first two bytes are the version.
     read_partitions(&mut assignment.get(2..)?)
 }

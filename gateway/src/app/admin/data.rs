@@ -1,17 +1,17 @@
 //! Implements the admin API's [`DataViews`] on a running broker: topics, records, groups,
 //! configuration and recent transaction activity.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::Problem;
-use admin_api::views::{
-    BoxFuture, ConfigEntry, DataViews, LedPartition, NoPartition, Record, Topic,
-};
+use admin_api::views::{BoxFuture, ConfigEntry, DataViews, LedPartition, NoPartition, Scan, Topic};
 use coordinator::machine::producer::ProducerEntry;
 use coordinator::machine::txn::Trace;
 use coordinator::service::groups::Groups;
 use coordinator::volume::format::HistoryLine;
+use kafka_protocol::messages::OffsetCommitResponse;
 use kafka_protocol::protocol::StrBytes;
 use store_adapter::ids::ProducerId;
 
@@ -19,7 +19,14 @@ use super::{config, records};
 use crate::app::boot::RunningBroker;
 use crate::broker::txns::activity::Activity;
 use crate::broker::{Broker, HostedTopic, TopicLookupError};
-use crate::partition::Partition;
+use crate::client::error::check;
+use crate::client::groups::{COMMIT_VERSION_MAX, commit_request};
+use crate::client::topics::PartitionId;
+use crate::partition::{Isolation, Partition};
+use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
+
+pub(in crate::app) const RETENTION_KEYS: [&str; 3] =
+    ["cleanup.policy", "retention.ms", "retention.bytes"];
 
 #[derive(Debug)]
 pub(super) struct BrokerData {
@@ -65,7 +72,39 @@ fn topic_view(hosted: &HostedTopic) -> Topic {
     topic.partition_count = i32::try_from(hosted.partitions.len()).unwrap_or(i32::MAX);
     topic.mirror = hosted.is_mirror;
     topic.configs.clone_from(&hosted.configs);
+    let (rules, limits) = (&hosted.rules, hosted.rules.retention);
+    let policies = [
+        rules.compact.then_some("compact"),
+        rules.delete.then_some("delete"),
+    ];
+    let policy = policies.into_iter().flatten().collect::<Vec<_>>().join(",");
+    let values = [
+        policy,
+        limits.retention_ms.to_string(),
+        limits.retention_bytes.to_string(),
+    ];
+    topic.retention = RETENTION_KEYS
+        .map(str::to_owned)
+        .into_iter()
+        .zip(values)
+        .collect();
     topic
+}
+
+/// Checks that all `count` offsets of a reset were committed.
+pub(in crate::app) fn check_commit(
+    response: &OffsetCommitResponse,
+    count: usize,
+) -> Result<(), Problem> {
+    let partitions = response.topics.iter().flat_map(|it| &it.partitions);
+    let mut codes = partitions.map(|it| it.error_code);
+    let accepted = codes.clone().filter(|code| *code == 0).count();
+    let omitted = if accepted == count { 0 } else { -1 };
+    let code = codes.find(|code| *code != 0).unwrap_or(omitted);
+    let checked = check(code, || {
+        format!("{accepted} of {count} offsets were confirmed")
+    });
+    checked.map_err(|error| Problem::retry_later(error.to_string()))
 }
 
 impl DataViews for BrokerData {
@@ -114,14 +153,62 @@ impl DataViews for BrokerData {
         partition.trace(ProducerId(pid), txn_seq, is_active)
     }
 
-    fn records(
-        &self,
-        topic_partition: (&str, i32),
-        offsets: std::ops::Range<i64>,
-        limit: usize,
-    ) -> BoxFuture<'_, Result<(Vec<Record>, i64), Problem>> {
-        let partition = leader_partition(&self.broker, topic_partition.0, topic_partition.1);
-        Box::pin(async move { records::read(&*partition?, offsets, limit).await })
+    fn scan<'a>(
+        &'a self,
+        (topic, n): (&'a str, i32),
+        scan: Scan,
+    ) -> BoxFuture<'a, Result<Scan, Problem>> {
+        Box::pin(
+            async move { records::read(&*leader_partition(&self.broker, topic, n)?, scan).await },
+        )
+    }
+
+    fn offset_at<'a>(
+        &'a self,
+        (topic, n): (&'a str, i32),
+        timestamp_ms: i64,
+    ) -> BoxFuture<'a, Result<Option<i64>, Problem>> {
+        Box::pin(async move {
+            let partition = leader_partition(&self.broker, topic, n)?;
+            let found = partition.offset_for_timestamp(timestamp_ms, Isolation::ReadUncommitted);
+            let offset = found.await.map_err(records::read_problem)?.offset;
+            Ok((offset >= 0).then_some(offset))
+        })
+    }
+
+    fn sizes<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Result<BTreeMap<i32, u64>, Problem>> {
+        Box::pin(async move {
+            let mut sizes = BTreeMap::new();
+            for (n, partition) in (0..).zip(&hosted_topic(&self.broker, topic)?.partitions) {
+                let uncounted = partition.uncounted_bytes().await.ok();
+                let parts = self.broker.size_of(partition).zip(uncounted);
+                sizes.extend(parts.map(|(size, uncounted)| (n, size.bytes + uncounted)));
+            }
+            Ok(sizes)
+        })
+    }
+
+    fn commit_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        offsets: &'a BTreeMap<PartitionId, i64>,
+    ) -> BoxFuture<'a, Result<(), Problem>> {
+        Box::pin(async move {
+            let request =
+                commit_request(group, offsets.iter().map(|(tp, offset)| (tp, *offset, "")));
+            let now = self.broker.env().clock.monotonic();
+            let context = RequestContext::internal(None, COMMIT_VERSION_MAX, now);
+            let request = ApiRequest::OffsetCommit(Box::new(request));
+            let response = match self.broker.call(&context, request).await {
+                Staged::Now(response) => Some(response),
+                Staged::Later(response) => Some(response.await),
+                _ => None,
+            };
+            match response {
+                Some(ApiResponse::OffsetCommit(response)) => check_commit(&response, offsets.len()),
+                _ => Err(Problem::internal("OffsetCommit had no response".to_owned())),
+            }
+        })
     }
 
     fn abort_hanging(

@@ -4,9 +4,9 @@
 
 mod cluster;
 mod config;
-mod data;
-mod records;
-mod transactions;
+pub(super) mod data;
+pub(super) mod records;
+pub(super) mod transactions;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -278,6 +278,7 @@ pub(crate) fn serve(
 ) -> BoxFuture<'static, ()> {
     let mut options = options(&security.config);
     options.tokens = security.tokens.as_ref().map(|it| it.tokens.clone());
+    options.audit = Arc::clone(&security.audit);
     options.needs_token = needs_token(&config.broker.settings);
     on_thread(env, options.serve(listener, parts, stop.cancelled_owned()))
 }
@@ -300,7 +301,7 @@ pub(crate) fn serve_starting(
     )
 }
 
-fn options(security: &SecurityConfig) -> admin_api::Options {
+pub(super) fn options(security: &SecurityConfig) -> admin_api::Options {
     let mut options = admin_api::Options::default();
     if let Some(tls) = security.admin_tls.clone() {
         options.tls = Some(Arc::new(move || tls.acceptor()));

@@ -108,21 +108,11 @@ impl TxnViews for Transactions {
     }
 
     fn kafka_code(&self, error: TxnError) -> KafkaCode {
-        let error = error_code::txn(error);
-        KafkaCode {
-            code: error.code(),
-            name: error_name(error.code()),
-            retriable: is_retriable(error),
-        }
+        kafka_code(error)
     }
 
     fn id_pattern(&self, pattern: &str) -> Result<IdPattern, String> {
-        let invalid = |_| "must be a valid regular expression that is not too complex".to_owned();
-        let compiled = list_transactions::pattern(pattern).map_err(invalid)?;
-        Ok(Box::new(move |id| {
-            let compiled = compiled.as_ref();
-            compiled.is_none_or(|compiled| compiled.is_match(id))
-        }))
+        id_pattern(pattern)
     }
 
     /// The hash bucket of a transactional ID, which decides its coordinator.
@@ -301,6 +291,24 @@ impl TxnViews for Transactions {
     }
 }
 
+pub(in crate::app) fn kafka_code(error: TxnError) -> KafkaCode {
+    let error = error_code::txn(error);
+    KafkaCode {
+        code: error.code(),
+        name: error_name(error.code()),
+        retriable: is_retriable(error),
+    }
+}
+
+pub(in crate::app) fn id_pattern(pattern: &str) -> Result<IdPattern, String> {
+    let invalid = |_| "must be a valid regular expression that is not too complex".to_owned();
+    let compiled = list_transactions::pattern(pattern).map_err(invalid)?;
+    Ok(Box::new(move |id| {
+        let compiled = compiled.as_ref();
+        compiled.is_none_or(|compiled| compiled.is_match(id))
+    }))
+}
+
 fn hold_view(hold: Hold) -> HoldView {
     HoldView {
         number: hold.number,
@@ -367,7 +375,7 @@ async fn run_for_ids<F: Future<Output = Result<bool, String>> + Send>(
 type ReadJob = Box<dyn FnOnce(SharedFiles) -> BoxFuture<'static, ()> + Send>;
 
 /// Starts a dedicated thread that runs jobs one at a time, until the sender is dropped.
-fn start_worker(env: &Env) -> mpsc::Sender<Job> {
+pub(in crate::app) fn start_worker(env: &Env) -> mpsc::Sender<Job> {
     let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
     let task = async move {
         while let Some(job) = queue.recv().await {

@@ -12,6 +12,7 @@ use gateway::config::{
 use crate::commands::acl::Acl;
 use crate::commands::completions::Completions;
 use crate::commands::configuration::{CheckConfig, Configuration};
+use crate::commands::console::Console;
 use crate::commands::consume::Consume;
 use crate::commands::demo::Demo;
 use crate::commands::doctor::Doctor;
@@ -61,6 +62,8 @@ pub(super) enum Command {
     Completions(Completions),
     /// Show configuration values and explain keys
     Config(Configuration),
+    /// Serve the console, the admin API and transaction metrics for any Kafka cluster
+    Console(Console),
     /// Print the records of a topic
     Consume(Consume),
     /// Run a throw-away broker with sample traffic and a stuck consumer, to try the console
@@ -168,7 +171,7 @@ pub(super) struct Sources {
     log: Option<String>,
 }
 
-fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
     let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE")?;
     Ok((key.trim().to_owned(), value.to_owned()))
 }

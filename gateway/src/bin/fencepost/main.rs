@@ -32,6 +32,7 @@ fn main() -> ExitCode {
         Command::CheckConfig(check) => output::finish(check.run()),
         Command::Completions(completions) => output::finish(Ok(completions.script())),
         Command::Config(config) => output::finish(config.run()),
+        Command::Console(console) => output::finish(console.run()),
         Command::Consume(consume) => run_async(consume.run()),
         Command::Demo(demo) => output::finish(demo.run()),
         Command::Doctor(doctor) => run_async(doctor.run()),

@@ -1,5 +1,6 @@
 //! Code that the handlers of several APIs share.
 
+pub(super) mod audit;
 pub(crate) mod config_resource;
 pub(crate) mod failed;
 pub(super) mod leadership;

@@ -9,6 +9,7 @@ use gateway::client::security::Security;
 use gateway::client::topics::Cluster;
 use gateway::client::{Client, ConnectOptions};
 use gateway::config::read_text;
+use gateway::inspector::{self, HistoryScope};
 
 use crate::output::Failure;
 
@@ -75,6 +76,27 @@ impl AdminArgs {
         let token = self.admin_token_file.as_deref().map(read).transpose()?;
         let address = self.admin.clone().unwrap_or_else(default_address);
         Ok(Admin::new(&address).with_token(token))
+    }
+
+    /// Like [`Self::open_for`], but a cluster without an admin port is read through the Kafka
+    /// protocol, with this much of its `history`.
+    pub(crate) async fn open_or_inspect(
+        &self,
+        connect: &ConnectArgs,
+        history: Option<HistoryScope>,
+    ) -> Result<Admin, Failure> {
+        if !connect.selects_cluster() || self.admin.is_some() || self.admin_token_file.is_some() {
+            return self.open_for(connect).await;
+        }
+        let cluster = Cluster::load(&mut connect.client(), Some(&[]), false).await?;
+        let mut admin = self.open()?;
+        admin.timeout = connect.timeout().unwrap_or(admin.timeout);
+        // A broker at the default address knows more than its Kafka port tells.
+        let local = admin.cluster().await;
+        if local.is_ok_and(|it| !it.is_console() && it.differs_from(&cluster).is_none()) {
+            return Ok(admin);
+        }
+        Ok(Box::pin(inspector::open(&connect.options(), history)).await?)
     }
 
     /// Opens the admin client for a command that also accepts Kafka client flags. If they name a

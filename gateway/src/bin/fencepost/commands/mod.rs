@@ -5,6 +5,7 @@ pub(crate) mod acl;
 pub(crate) mod completions;
 pub(crate) mod configuration;
 mod connect;
+pub(crate) mod console;
 pub(crate) mod consume;
 pub(crate) mod demo;
 pub(crate) mod doctor;

@@ -7,7 +7,7 @@ mod banner;
 mod logfmt;
 pub(crate) mod logging;
 mod targets;
-mod token;
+pub(crate) mod token;
 
 use std::io::{self, Write};
 use std::process::ExitCode;

@@ -12,7 +12,7 @@ use crate::output::bytes::hex;
 const KEY: &str = "admin.token.file";
 
 /// Creates the token file, readable only by its owner. An existing file is kept.
-pub(super) fn generate(settings: &Settings) -> Result<(), ConfigError> {
+pub(crate) fn generate(settings: &Settings) -> Result<(), ConfigError> {
     let create = || {
         let mut random = [0; 16];
         getrandom::fill(&mut random)?;

@@ -100,6 +100,11 @@ impl Finding {
 
 /// Why the response of `/api/v1/stuck` may lack findings.
 async fn incomplete_reason(admin: &Admin, response: &Value) -> Result<Option<String>, Failure> {
+    if let Some(reasons) = response["unavailable"].as_array() {
+        return Ok(Some(
+            reasons.iter().map(text).collect::<Vec<_>>().join("; "),
+        ));
+    }
     if let Some(broker) = response["missingBrokers"].get(0) {
         return Ok(Some(format!("broker {broker} did not respond")));
     }
@@ -148,7 +153,7 @@ impl Explain {
         connect: &ConnectArgs,
         format: Format,
     ) -> Result<String, Failure> {
-        let admin = self.admin.open_for(connect).await?;
+        let admin = self.admin.open_or_inspect(connect, None).await?;
         let (filters, all_clear) = self.scope(&admin).await?;
         let is_exact = self.transactional_id.is_some() || self.partition.is_some();
         let age = self.min_age_ms.or(is_exact.then_some(0));
@@ -170,8 +175,10 @@ impl Explain {
                 let reason = format!("the search is incomplete: {incomplete}");
                 Err(Failure::Inconclusive(reason).with_output(output))
             }
-            (count, _) => {
-                let also = if is_complete { "" } else { " or more" };
+            (count, incomplete) => {
+                let also = incomplete
+                    .map(|it| format!(" or more; {it}"))
+                    .unwrap_or_default();
                 let reason = format!("transactions that block consumers: {count}{also}");
                 Err(Failure::Rejected(reason).with_output(output))
             }

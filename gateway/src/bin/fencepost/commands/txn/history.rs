@@ -6,8 +6,9 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use clap::Args;
-use gateway::client::admin::url_encode;
+use gateway::client::admin::{Admin, url_encode};
 use gateway::client::http;
+use gateway::inspector::HistoryScope;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -81,10 +82,14 @@ pub(super) struct History {
 
 impl History {
     pub(super) async fn run(self, connect: &ConnectArgs) -> Result<Vec<Transition>, Failure> {
-        let admin = self.admin.open_for(connect).await?;
+        let scope = HistoryScope::Of(self.transactional_id.clone());
+        let admin = self.admin.open_or_inspect(connect, Some(scope)).await?;
         let id = url_encode(&self.transactional_id);
         let path = format!("transactions/{id}/history?limit={}", self.limit);
         let history = admin.get(&path).await?;
+        if let Some(reason) = history["polledBecause"].as_str() {
+            print_diagnostic(&format!("warning: only polled states are listed: {reason}"));
+        }
         let mut rows: Vec<Transition> = admin.parse(history["transitions"].clone())?;
         for row in &mut rows {
             row.transactional_id.clone_from(&self.transactional_id);
@@ -166,6 +171,23 @@ impl Printer {
     }
 }
 
+/// Warns whenever part of a polled cluster becomes unavailable, which its stream does not show.
+async fn warn_of_gaps(admin: &Admin) {
+    let mut known = Vec::new();
+    loop {
+        let health = admin.get("health").await.unwrap_or_default();
+        let reasons = health["unavailable"]
+            .as_array()
+            .cloned()
+            .unwrap_or_default();
+        for reason in reasons.iter().filter(|it| !known.contains(*it)) {
+            print_diagnostic(&format!("warning: {}", reason.as_str().unwrap_or_default()));
+        }
+        known = reasons;
+        Env::real().clock.sleep(RECONNECT_PAUSE).await;
+    }
+}
+
 impl Watch {
     pub(super) async fn run(
         self,
@@ -195,9 +217,21 @@ impl Watch {
 
     /// Prints the event stream. Once an event has arrived, it reconnects and resumes after outages.
     async fn follow(&self, connect: &ConnectArgs, format: Format) -> Result<(), Failure> {
-        let admin = self.admin.open_for(connect).await?;
+        let admin = self
+            .admin
+            .open_or_inspect(connect, Some(HistoryScope::New))
+            .await?;
         // The stream has no timeout, so first check that the port responds at all.
-        admin.cluster().await?;
+        if admin.cluster().await?.is_console() {
+            tokio::select! {
+                result = self.stream(&admin, format) => return result,
+                () = warn_of_gaps(&admin) => {}
+            }
+        }
+        self.stream(&admin, format).await
+    }
+
+    async fn stream(&self, admin: &Admin, format: Format) -> Result<(), Failure> {
         let mut is_down = false;
         let mut printer = Printer {
             format,

@@ -44,12 +44,13 @@ enum Verb {
     Abort(Abort),
     /// Abort the open transaction of a transactional ID and fence its producer
     ForceTerminate(ForceTerminate),
-    /// Explain why read_committed consumers are stuck, and what to do. Uses the admin API, and
-    /// exits with code 1 if there is a finding
+    /// Explain why read_committed consumers are stuck, and what to do. Uses the admin API, or any
+    /// cluster with -b. Exits with code 1 if there is a finding
     Explain(Explain),
-    /// Show the state transitions of a transactional ID, with their causes. Uses the admin API
+    /// Show the state transitions of a transactional ID, with their causes. Uses the admin API, or
+    /// any cluster with -b
     History(History),
-    /// Print state transitions as they happen. Uses the admin API
+    /// Print state transitions as they happen. Uses the admin API, or any cluster with -b
     Watch(Watch),
 }
 

@@ -1,0 +1,58 @@
+//! The layer in front of the API when it shows an external cluster. It rejects what such a cluster
+//! cannot serve, and bases every action on a new poll.
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+
+use crate::app::App;
+use crate::problem::Problem;
+
+/// The routes that work while the cluster cannot be read.
+const INDEPENDENT: [&str; 3] = ["/api/v1/health", "/api/v1/audit", "/openapi.json"];
+
+/// Whether only a Fencepost broker can serve a path under `/api/v1/`.
+fn needs_broker(path: &str) -> bool {
+    const RESOURCES: [&str; 6] = [
+        "marker-queue",
+        "fences",
+        "producer-ids",
+        "faults",
+        "reaper",
+        "reconcile",
+    ];
+    match path.split('/').skip(3).collect::<Vec<_>>()[..] {
+        ["topics", _, "partitions", _, "aborted"] => true,
+        [first, ..] => RESOURCES.contains(&first),
+        [] => false,
+    }
+}
+
+pub(crate) async fn guard(
+    State(app): State<App>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let Some(cluster) = app.gateway.external() else {
+        return Ok(next.run(request).await);
+    };
+    let (route, is_action) = (request.uri().path(), !request.method().is_safe());
+    if is_action && !cluster.allows_actions() {
+        return Err(Problem::forbidden(
+            "this console is read-only; start it with --allow-actions",
+        ));
+    }
+    if needs_broker(route) {
+        return Err(Problem::unsupported(
+            "only a Fencepost broker serves this route",
+        ));
+    }
+    if is_action {
+        cluster.refresh().await;
+    }
+    let status = cluster.status();
+    if !status.is_usable && !INDEPENDENT.contains(&route) {
+        return Err(Problem::retry_later(status.unavailable.join("; ")));
+    }
+    Ok(next.run(request).await)
+}

@@ -1,0 +1,224 @@
+//! Reads and filters the records of one partition, on its leader.
+
+use memchr::memmem::Finder;
+use serde::Serialize;
+
+use super::explain::CoordinatorState;
+use crate::app::App;
+use crate::model::{RecordList, Source};
+use crate::params::{Params, encode_segment};
+use crate::problem::Problem;
+use crate::views::{Record, Scan};
+
+const LIMIT: usize = 50;
+const LIMIT_MAX: usize = 500;
+const BYTES: usize = 16 << 20;
+pub(crate) const BYTES_MAX: usize = 64 << 20;
+
+/// The parameters that the routes of a partition and of a topic share.
+pub(crate) const FILTERS: [&str; 8] = [
+    "limit",
+    "isolation",
+    "key",
+    "value",
+    "header",
+    "producer_id",
+    "from_ms",
+    "max_bytes",
+];
+
+/// The parameters of a partition's records route, which documents them.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct RecordQuery {
+    pub(crate) offset: Option<i64>,
+    pub(crate) end_offset: Option<i64>,
+    pub(crate) from_ms: Option<i64>,
+    pub(crate) last: Option<i64>,
+    pub(crate) limit: usize,
+    pub(crate) max_bytes: usize,
+    pub(crate) count: bool,
+    pub(crate) producer_id: Option<i64>,
+    isolation: Option<&'static str>,
+    key: Option<String>,
+    value: Option<String>,
+    header: Option<String>,
+}
+
+impl Default for RecordQuery {
+    fn default() -> Self {
+        Self {
+            offset: None,
+            end_offset: None,
+            from_ms: None,
+            last: None,
+            limit: LIMIT,
+            max_bytes: BYTES,
+            count: false,
+            producer_id: None,
+            isolation: None,
+            key: None,
+            value: None,
+            header: None,
+        }
+    }
+}
+
+impl RecordQuery {
+    pub(crate) fn parse(params: &Params, hides_contents: bool) -> Result<Self, Problem> {
+        let text = |name| match params.single(name)?.filter(|it| !it.is_empty()) {
+            Some(_) if hides_contents => Err(Problem::forbidden(
+                "record contents are hidden, so they cannot be searched",
+            )),
+            text => Ok(text.map(str::to_owned)),
+        };
+        let query = Self {
+            offset: params.number("offset")?,
+            end_offset: params.number("end_offset")?,
+            from_ms: params.number("from_ms")?,
+            last: params.number("last")?,
+            limit: params.number("limit")?.unwrap_or(LIMIT),
+            max_bytes: params.number("max_bytes")?.unwrap_or(BYTES),
+            count: params.flag("count")?,
+            producer_id: params.number("producer_id")?,
+            isolation: match params.single("isolation")? {
+                None | Some("read_uncommitted") => None,
+                Some("read_committed") => Some("read_committed"),
+                Some(_) => {
+                    let reason = "must be read_committed or read_uncommitted";
+                    return Err(Problem::invalid("isolation", reason));
+                }
+            },
+            key: text("key")?,
+            value: text("value")?,
+            header: text("header")?,
+        };
+        if !(1..=LIMIT_MAX).contains(&query.limit) {
+            return Err(Problem::invalid("limit", "must be between 1 and 500"));
+        }
+        if query.max_bytes > BYTES_MAX {
+            return Err(Problem::invalid(
+                "max_bytes",
+                format!("must be at most {BYTES_MAX}"),
+            ));
+        }
+        Ok(query)
+    }
+
+    /// The records of one producer, from `offset` up to `end_offset` or the end of the log.
+    pub(crate) fn of_producer(pid: i64, offset: i64, end_offset: Option<i64>) -> Self {
+        Self {
+            offset: Some(offset),
+            end_offset,
+            producer_id: Some(pid),
+            ..Self::default()
+        }
+    }
+
+    /// Reads nothing, so that the response's next offset is the first one at a time.
+    pub(crate) fn locate(from_ms: i64) -> Self {
+        Self {
+            from_ms: Some(from_ms),
+            max_bytes: 0,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn has_filter(&self) -> bool {
+        let texts = [&self.key, &self.value, &self.header];
+        self.producer_id.is_some() || texts.iter().any(|it| it.is_some())
+    }
+
+    /// Where the records that this query may see end.
+    pub(crate) fn end(&self, last_stable: i64, high_watermark: i64) -> i64 {
+        let end = self.isolation.map_or(high_watermark, |_| last_stable);
+        end.min(self.end_offset.unwrap_or(end))
+    }
+
+    /// Runs the query on a partition that this broker leads.
+    pub(crate) async fn run_local(
+        &self,
+        app: &App,
+        partition: (&str, i32),
+    ) -> Result<RecordList, Problem> {
+        let view = app
+            .gateway
+            .partition(partition.0, partition.1, &mut |_| ())?;
+        let (data, end) = (
+            app.gateway.data(),
+            self.end(view.last_stable, view.high_watermark),
+        );
+        let start = match (self.offset, self.from_ms, self.last) {
+            (Some(offset), ..) => offset,
+            (_, Some(at_ms), _) => data.offset_at(partition, at_ms).await?.unwrap_or(end),
+            (.., last) => last.map_or(0, |last| end - last),
+        };
+        let finder = |text: &Option<String>| Some(Finder::new(text.as_ref()?).into_owned());
+        let scan = Scan {
+            remaining: start.max(view.log_start)..end,
+            max_bytes: self.max_bytes,
+            only_committed: self.isolation.is_some(),
+            producer_id: self.producer_id,
+            key: finder(&self.key),
+            value: finder(&self.value),
+            header: finder(&self.header),
+            limit: if self.count { 0 } else { self.limit },
+            keeps_last: self.count || self.last.is_some(),
+            ..Scan::default()
+        };
+        let scan = data.scan(partition, scan).await?;
+        Ok(RecordList {
+            source: Source::owner(&*app.gateway),
+            log_start_offset: view.log_start,
+            last_stable_offset: view.last_stable,
+            high_watermark: view.high_watermark,
+            contents_hidden: false,
+            records: scan.records.into(),
+            next_offset: Some(scan.remaining.start).filter(|next| *next < end),
+            matched: scan.matched,
+            scanned_bytes: scan.bytes,
+        })
+    }
+
+    /// Runs the query on whichever broker leads the partition.
+    pub(crate) async fn run(
+        &self,
+        app: &App,
+        (topic, n): (&str, i32),
+    ) -> Result<RecordList, Problem> {
+        let cluster = app.gateway.cluster();
+        let leader = cluster.and_then(|it| {
+            it.node()
+                .view()
+                .assignment
+                .leader(topic, n.try_into().ok()?)
+        });
+        match leader
+            .map(|it| it.broker.0)
+            .filter(|it| *it != app.gateway.broker())
+        {
+            Some(leader) => {
+                let query = serde_urlencoded::to_string(self).unwrap_or_default();
+                let topic = encode_segment(topic);
+                let path = format!("topics/{topic}/partitions/{n}/records?omit_ids&{query}");
+                app.get_from_peer(leader, &path).await
+            }
+            None => self.run_local(app, (topic, n)).await,
+        }
+    }
+}
+
+/// Adds the transactional ID to each record of a transaction.
+pub(crate) async fn name_producers(
+    app: &App,
+    mut records: Vec<&mut Record>,
+) -> Result<(), Problem> {
+    records.retain(|it| it.transactional);
+    let pids = records.iter().filter_map(|it| it.producer_id).collect();
+    let owners = CoordinatorState::of_producers(app, pids).await?;
+    for record in records {
+        record.transactional_id = record
+            .producer_id
+            .and_then(|it| owners.transactional_id(it));
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! What the API needs in addition when it shows an *external* cluster: one that this process is not
+//! a broker of, but polls through the Kafka protocol.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coordinator::machine::producer::ProducerEntry;
+use coordinator::machine::txn::TxnEntry;
+use futures_util::future::BoxFuture;
+
+use super::data::{ConfigEntry, Topic};
+use crate::problem::Problem;
+
+/// Kafka's topic of committed offsets.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// An external cluster. The other traits return the results of its last poll.
+pub trait ExternalViews: Send + Sync {
+    /// How complete the last poll was.
+    fn status(&self) -> Arc<PollStatus>;
+    /// Whether the cluster may be changed.
+    fn allows_actions(&self) -> bool;
+    /// Completes after a poll that began after this call.
+    fn refresh(&self) -> BoxFuture<'_, ()>;
+    /// The broker that coordinates a transactional ID.
+    fn coordinator(&self, id: &str) -> Option<i32>;
+    /// The broker that leads a partition.
+    fn leader(&self, topic: &str, partition: i32) -> Option<i32>;
+    /// The groups, by ID.
+    fn groups(&self) -> Arc<BTreeMap<String, Arc<ExternalGroup>>>;
+    /// Since when the history has every transition, in ms since the Unix epoch.
+    ///
+    /// # Errors
+    /// Why it has only those that polls have seen.
+    fn history_since_ms(&self) -> Result<i64, String>;
+    /// All producers of a partition, by ID. Of a window, only the last sequence number is known.
+    fn producers<'a>(
+        &'a self,
+        partition: (&'a str, i32),
+    ) -> BoxFuture<'a, Result<BTreeMap<i64, ProducerEntry>, Problem>>;
+    /// Fills in the configs of topics. Returns why some are missing.
+    fn describe<'a>(&'a self, topics: &'a mut [Topic]) -> BoxFuture<'a, Option<String>>;
+    /// The configs of one of the brokers.
+    fn broker_config(&self) -> BoxFuture<'_, Result<Vec<ConfigEntry>, Problem>>;
+    /// Fences an ID if the transaction of `entry` is still open. Returns the abort's `outcome`.
+    fn fence<'a>(
+        &'a self,
+        id: &'a str,
+        entry: &'a TxnEntry,
+    ) -> BoxFuture<'a, Result<&'static str, Problem>>;
+}
+
+/// The time and completeness of a poll.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct PollStatus {
+    /// When it began, in ms since the Unix epoch.
+    pub at_ms: i64,
+    /// Whether the cluster could be read at all.
+    pub is_usable: bool,
+    /// What could not be read, and why.
+    pub unavailable: Vec<String>,
+    /// The cluster's ID.
+    pub cluster_id: String,
+    /// Each broker's address and the number of partitions that it leads, by ID.
+    pub brokers: BTreeMap<i32, (String, usize)>,
+    /// The brokers that did not respond, and why.
+    pub unreachable: BTreeMap<i32, String>,
+}
+
+/// A group as its coordinator describes it.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ExternalGroup {
+    /// The coordinating broker.
+    pub coordinator: i32,
+    /// Such as `classic` or `consumer`.
+    pub group_type: String,
+    /// Kafka's state name.
+    pub state: String,
+    /// Such as `consumer` or `connect`.
+    pub protocol_type: String,
+    /// The assignor, or empty.
+    pub protocol: String,
+    /// The group epoch and assignment epoch of KIP-848.
+    pub epochs: Option<(i32, i32)>,
+    /// The members; `None` for a type of group that cannot be described.
+    pub members: Option<Vec<ExternalMember>>,
+}
+
+/// A member of an [`ExternalGroup`].
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ExternalMember {
+    /// The member ID.
+    pub id: String,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    /// The client's `client.id`.
+    pub client_id: String,
+    /// The client's host.
+    pub host: String,
+    /// The member epoch, if it uses the protocol of KIP-848.
+    pub epoch: Option<i32>,
+    /// Its partitions, by topic.
+    pub assignment: BTreeMap<String, Vec<i32>>,
+}

@@ -1,0 +1,95 @@
+//! One pass over a range of a partition, which collects the records that match a filter. The broker
+//! reads and decodes the batches, and offers their records.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use memchr::memmem::Finder;
+
+use super::record::Record;
+
+/// A record's key and value.
+type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+
+/// The filter, limits and results of a pass.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Scan {
+    /// The offsets that have not been examined yet.
+    pub remaining: Range<i64>,
+    /// The pass ends with the batch that brings the decompressed bytes to this number.
+    pub max_bytes: usize,
+    pub(crate) only_committed: bool,
+    pub(crate) producer_id: Option<i64>,
+    pub(crate) key: Option<Finder<'static>>,
+    pub(crate) value: Option<Finder<'static>>,
+    pub(crate) header: Option<Finder<'static>>,
+    pub(crate) limit: usize,
+    /// Whether the pass continues past `limit` matches, and keeps the last of them.
+    pub(crate) keeps_last: bool,
+    pub(crate) records: VecDeque<Record>,
+    pub(crate) matched: usize,
+    pub(crate) bytes: usize,
+}
+
+fn contains(bytes: Option<&[u8]>, text: &Finder<'_>) -> bool {
+    bytes.is_some_and(|bytes| text.find(bytes).is_some())
+}
+
+/// `filter` is text in the name or the value, or `NAME=TEXT`.
+fn matches_header((name, value): (&[u8], Option<&[u8]>), filter: &Finder<'_>) -> bool {
+    match filter.needle().strip_prefix(name) {
+        Some([b'=', text @ ..]) => contains(value, &Finder::new(text)),
+        _ => contains(Some(name), filter) || contains(value, filter),
+    }
+}
+
+impl Scan {
+    /// Whether the pass has reached the end of its range or a limit.
+    pub fn is_done(&self) -> bool {
+        self.remaining.is_empty()
+            || self.bytes >= self.max_bytes
+            || (!self.keeps_last && self.matched >= self.limit)
+    }
+
+    pub(super) fn has_filter(&self) -> bool {
+        let texts = [&self.key, &self.value, &self.header];
+        self.producer_id.is_some() || texts.iter().any(|it| it.is_some())
+    }
+
+    /// Whether a batch can hold a match. `status` is that of [`Record`].
+    pub fn wants_batch(&self, producer_id: i64, status: &str) -> bool {
+        self.producer_id.is_none_or(|it| it == producer_id)
+            && (!self.only_committed || status == "committed")
+            && !(self.has_filter() && status == "marker")
+    }
+
+    /// Examines the next record of a wanted batch. `convert` is called only if the record is kept.
+    pub fn offer<'a>(
+        &mut self,
+        offset: i64,
+        (key, value): KeyValue<'_>,
+        mut headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        convert: impl FnOnce() -> Record,
+    ) {
+        if !self.remaining.contains(&offset) {
+            return;
+        }
+        self.remaining.start = offset + 1;
+        if self.key.as_ref().is_none_or(|it| contains(key, it))
+            && self.value.as_ref().is_none_or(|it| contains(value, it))
+            && (self.header.as_ref()).is_none_or(|it| headers.any(|one| matches_header(one, it)))
+        {
+            self.matched += 1;
+            if self.records.len() == self.limit {
+                self.records.pop_front();
+            }
+            self.records.extend((self.limit > 0).then(convert));
+        }
+    }
+
+    /// Counts the bytes of a batch that was examined.
+    pub fn count_bytes(&mut self, bytes: usize) {
+        self.bytes += bytes;
+    }
+}

@@ -1,0 +1,170 @@
+//! Decodes the records of Kafka's internal topics. Their formats only gain tagged fields (KIP-915).
+
+use std::ops::ControlFlow;
+
+use bytes::Buf as _;
+use coordinator::machine::txn::{TxnEntry, TxnState};
+use kafka_protocol::messages::fetch_response::PartitionData;
+use store_adapter::ids::{ProducerEpoch, ProducerId};
+
+use crate::client::batches::{self, FetchedRecord, ReadOptions};
+
+pub(super) const TXN_TOPIC: &str = "__transaction_state";
+
+/// The partition of [`TXN_TOPIC`] that holds an ID, by Java's `String.hashCode`.
+pub(super) fn slot_of(id: &str, slot_count: u32) -> u32 {
+    let hash = id.encode_utf16().fold(0_i32, |hash, unit| {
+        hash.wrapping_mul(31).wrapping_add(unit.into())
+    });
+    hash.checked_abs().unwrap_or(0).unsigned_abs() % slot_count.max(1)
+}
+
+/// Sets the start of a transaction, -1 for none. It also stands in for the transaction's number.
+pub(super) fn set_start(entry: &mut TxnEntry, start_ms: i64) {
+    entry.start_ms = (start_ms >= 0).then_some(start_ms);
+    entry.txn_seq = u64::try_from(start_ms).unwrap_or(0);
+}
+
+/// Visits the fetched records from `position` on, except markers. Returns the next position.
+pub(super) fn visit(
+    data: PartitionData,
+    position: i64,
+    mut visitor: impl FnMut(&FetchedRecord<'_>),
+) -> Result<i64, String> {
+    let options = ReadOptions {
+        position,
+        end_offset: i64::MAX,
+        last_stable_offset: 0,
+        aborted: Vec::new(),
+        shows_all: false,
+    };
+    batches::read(data.records.unwrap_or_default(), &options, |record| {
+        visitor(record);
+        ControlFlow::Continue(())
+    })
+}
+
+fn varint(bytes: &mut &[u8]) -> Option<usize> {
+    let len = bytes.iter().take(4).position(|byte| byte & 0x80 == 0)? + 1;
+    let digits = bytes.split_off(..len)?.iter().rev();
+    Some(digits.fold(0, |value, byte| value << 7 | usize::from(byte & 0x7f)))
+}
+
+/// The length of an array; 0 for null.
+fn count(bytes: &mut &[u8], is_flexible: bool) -> Option<usize> {
+    if is_flexible {
+        return Some(varint(bytes)?.saturating_sub(1));
+    }
+    Some(usize::try_from(bytes.try_get_i32().ok()?).unwrap_or(0))
+}
+
+fn string<'a>(bytes: &mut &'a [u8], is_flexible: bool) -> Option<&'a str> {
+    let len = if is_flexible {
+        count(bytes, true)?
+    } else {
+        bytes.try_get_u16().ok()?.into()
+    };
+    std::str::from_utf8(bytes.split_off(..len)?).ok()
+}
+
+/// The transactional ID in a `TransactionLogKey`; `None` for another type of key.
+pub(super) fn txn_key(mut key: &[u8]) -> Option<&str> {
+    key.try_get_i16().ok().filter(|version| *version == 0)?;
+    string(&mut key, false)
+}
+
+/// Decodes a `TransactionLogValue`.
+pub(super) fn txn_value(mut bytes: &[u8]) -> Option<TxnEntry> {
+    use TxnState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
+    let bytes = &mut bytes;
+    let is_flexible = bytes.try_get_u16().ok().filter(|version| *version <= 1)? == 1;
+    let (pid, epoch) = (bytes.try_get_i64().ok()?, bytes.try_get_i16().ok()?);
+    let mut entry = TxnEntry::new(ProducerId(pid), bytes.try_get_i32().ok()?, 0);
+    entry.epoch = ProducerEpoch(epoch);
+    let states = [
+        Empty,
+        Ongoing,
+        PrepareCommit,
+        PrepareAbort,
+        CompleteCommit,
+        CompleteAbort,
+    ];
+    entry.state = *states.get(usize::from(bytes.try_get_u8().ok()?))?;
+    for _ in 0..count(bytes, is_flexible)? {
+        let topic = string(bytes, is_flexible)?;
+        let numbers = (0..count(bytes, is_flexible)?).map(|_| bytes.try_get_i32().ok());
+        entry
+            .partitions
+            .insert(topic.into(), numbers.collect::<Option<_>>()?);
+        for _ in 0..if is_flexible { varint(bytes)? } else { 0 } {
+            let (_tag, len) = (varint(bytes)?, varint(bytes)?);
+            bytes.split_off(..len)?;
+        }
+    }
+    entry.last_update_ms = bytes.try_get_i64().ok()?;
+    set_start(&mut entry, bytes.try_get_i64().ok()?);
+    Some(entry)
+}
+
+/// An offset commit in `__consumer_offsets`.
+pub(super) struct OffsetCommit<'a> {
+    pub(super) group: &'a str,
+    pub(super) topic: &'a str,
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+    pub(super) leader_epoch: i32,
+    pub(super) metadata: &'a str,
+}
+
+/// Decodes an `OffsetCommitKey` and its value; `None` for another type of record.
+pub(super) fn offset_commit<'a>(
+    mut key: &'a [u8],
+    mut value: &'a [u8],
+) -> Option<OffsetCommit<'a>> {
+    key.try_get_u16().ok().filter(|version| *version <= 1)?;
+    let version = value.try_get_i16().ok()?;
+    Some(OffsetCommit {
+        group: string(&mut key, false)?,
+        topic: string(&mut key, false)?,
+        partition: key.try_get_i32().ok()?,
+        offset: value.try_get_i64().ok()?,
+        leader_epoch: if version >= 3 {
+            value.try_get_i32().ok()?
+        } else {
+            -1
+        },
+        metadata: string(&mut value, version >= 4)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slots_follow_javas_hash() {
+        // Java hashes these to 99162322, -2147483648 and 1772899.
+        let slots = ["hello", "polygenelubricants", "\u{1f600}"].map(|id| slot_of(id, 50));
+        assert_eq!(slots, [22, 0, 49]);
+    }
+
+    #[test]
+    fn both_versions_of_a_value_decode_and_cut_ones_do_not() {
+        let head = b"\0\0\0\0\0\0\0\x07\0\x02\0\0\x03\xe8\x01";
+        let times = [9_i64.to_be_bytes(), 5_i64.to_be_bytes()].concat();
+        let topics: [&[u8]; 2] = [
+            b"\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x03",
+            b"\x02\x02t\x02\0\0\0\x03\x01\x09\x01x",
+        ];
+        for (version, topics) in (0..).zip(topics) {
+            let value = [&[0, version][..], head, topics, &times].concat();
+            let entry = txn_value(&value).unwrap();
+            assert_eq!(
+                (entry.pid.0, entry.state, entry.start_ms),
+                (7, TxnState::Ongoing, Some(5))
+            );
+            assert_eq!(entry.partitions["t"], [3].into());
+            assert!((0..value.len()).all(|len| txn_value(&value[..len]).is_none()));
+        }
+    }
+}

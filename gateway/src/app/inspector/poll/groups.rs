@@ -1,0 +1,191 @@
+//! Lists the groups, and reads their members and committed offsets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use admin_api::views::{ExternalGroup, ExternalMember};
+use coordinator::machine::group::assigned_partitions;
+use coordinator::machine::group::offsets::{CommittedOffset, TableParts};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kafka_protocol::messages::{
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest,
+    OffsetFetchRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use super::Poll;
+use super::staged::Staged;
+use crate::app::inspector::snapshot::Snapshot;
+use crate::client::topics::str_bytes;
+
+/// Groups in one request.
+const GROUPS_MAX: usize = 200;
+const GROUP_ID_NOT_FOUND: i16 = 69;
+
+/// Groups and their offsets, by ID.
+type Groups = BTreeMap<String, (ExternalGroup, TableParts)>;
+
+/// The IDs of the wanted groups, split into requests.
+fn batches(groups: &Groups, is_wanted: impl Fn(&ExternalGroup) -> bool) -> Vec<Vec<GroupId>> {
+    let wanted = groups.iter().filter(|it| is_wanted(&it.1.0));
+    let ids: Vec<_> = wanted.map(|it| GroupId(str_bytes(it.0))).collect();
+    ids.chunks(GROUPS_MAX).map(<[_]>::to_vec).collect()
+}
+
+fn member([id, client_id, host]: [&StrBytes; 3], instance_id: Option<&str>) -> ExternalMember {
+    let mut member = ExternalMember::default();
+    [member.id, member.client_id, member.host] = [id, client_id, host].map(ToString::to_string);
+    member.instance_id = instance_id.map(str::to_owned);
+    member
+}
+
+impl Poll<'_> {
+    pub(super) async fn read_groups(&self, snapshot: &mut Snapshot, mut staged: Staged) {
+        let (all, mut groups) = (
+            self.on_each_broker(|id| self.groups_of(id)).await,
+            BTreeMap::new(),
+        );
+        for (id, (group, mut offsets)) in all.into_iter().flatten() {
+            offsets.staged = staged.remove(&id).unwrap_or_default();
+            snapshot
+                .offsets
+                .insert(id.clone(), Arc::new(offsets.into()));
+            groups.insert(id, Arc::new(group));
+        }
+        snapshot.groups = Arc::new(groups);
+    }
+
+    async fn groups_of(&self, broker: i32) -> Option<Groups> {
+        let listed = self.call(broker, 5, ListGroupsRequest::default()).await?;
+        self.accepts(listed.error_code, "list groups", format!("broker {broker}"));
+        let mut groups = Groups::new();
+        for it in listed.groups {
+            let mut group = ExternalGroup::default();
+            group.coordinator = broker;
+            group.group_type = match it.group_type.as_str() {
+                "" => "classic".to_owned(),
+                name => name.to_lowercase(),
+            };
+            group.state = it.group_state.to_string();
+            group.protocol_type = it.protocol_type.to_string();
+            group.members = (group.state == "Empty").then(Vec::new);
+            groups.insert(it.group_id.to_string(), (group, TableParts::default()));
+        }
+        self.read_offsets(broker, &mut groups).await?;
+        self.describe_classic(broker, &mut groups).await?;
+        self.describe_consumers(broker, &mut groups).await?;
+        Some(groups)
+    }
+
+    /// The group that a result is for. If the result is an error, the group is removed instead.
+    fn group_for<'a>(
+        &self,
+        groups: &'a mut Groups,
+        id: &str,
+        code: i16,
+    ) -> Option<&'a mut (ExternalGroup, TableParts)> {
+        if code == GROUP_ID_NOT_FOUND || !self.accepts(code, "describe a group", id) {
+            groups.remove(id);
+        }
+        groups.get_mut(id)
+    }
+
+    async fn read_offsets(&self, broker: i32, groups: &mut Groups) -> Option<()> {
+        for ids in batches(groups, |it| it.group_type != "share") {
+            let all_topics = |id| {
+                OffsetFetchRequestGroup::default()
+                    .with_group_id(id)
+                    .with_topics(None)
+            };
+            let request = OffsetFetchRequest::default()
+                .with_groups(ids.into_iter().map(all_topics).collect());
+            for result in self.call(broker, 8, request).await?.groups {
+                let id = result.group_id.as_str();
+                let Some((_, table)) = self.group_for(groups, id, result.error_code) else {
+                    continue;
+                };
+                for topic in &result.topics {
+                    let valid = topic.partitions.iter().filter(|it| {
+                        self.accepts(it.error_code, "fetch offsets", id) && it.committed_offset >= 0
+                    });
+                    let offsets = valid.map(|it| {
+                        let offset = CommittedOffset {
+                            offset: it.committed_offset,
+                            leader_epoch: Some(it.committed_leader_epoch).filter(|it| *it >= 0),
+                            metadata: it.metadata.as_deref().unwrap_or_default().into(),
+                            commit_ms: None,
+                            expire_ms: None,
+                            seq: None,
+                        };
+                        (it.partition_index, offset)
+                    });
+                    table
+                        .committed
+                        .insert(topic.name.as_str().into(), offsets.collect());
+                }
+            }
+        }
+        Some(())
+    }
+
+    async fn describe_classic(&self, broker: i32, groups: &mut Groups) -> Option<()> {
+        for ids in batches(groups, |it| {
+            it.group_type == "classic" && it.members.is_none()
+        }) {
+            let request = DescribeGroupsRequest::default().with_groups(ids);
+            for result in self.call(broker, 6, request).await?.groups {
+                let Some((group, _)) = self.group_for(groups, &result.group_id, result.error_code)
+                else {
+                    continue;
+                };
+                let members = result.members.iter().map(|it| {
+                    let mut member = member(
+                        [&it.member_id, &it.client_id, &it.client_host],
+                        it.group_instance_id.as_deref(),
+                    );
+                    if result.protocol_type.as_str() == "consumer" {
+                        member.assignment =
+                            assigned_partitions(&it.member_assignment).unwrap_or_default();
+                    }
+                    member
+                });
+                group.members = Some(members.collect());
+                group.state = result.group_state.to_string();
+                group.protocol = result.protocol_data.to_string();
+            }
+        }
+        Some(())
+    }
+
+    async fn describe_consumers(&self, broker: i32, groups: &mut Groups) -> Option<()> {
+        for ids in batches(groups, |it| it.group_type == "consumer") {
+            let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids);
+            for result in self.call(broker, 1, request).await?.groups {
+                let Some((group, _)) = self.group_for(groups, &result.group_id, result.error_code)
+                else {
+                    continue;
+                };
+                let members = result.members.into_iter().map(|it| {
+                    let mut member = member(
+                        [&it.member_id, &it.client_id, &it.client_host],
+                        it.instance_id.as_deref(),
+                    );
+                    // Type 0 is a classic member.
+                    member.epoch = (it.member_type != 0).then_some(it.member_epoch);
+                    for mut topic in it.assignment.topic_partitions {
+                        topic.partitions.sort_unstable();
+                        member
+                            .assignment
+                            .insert(topic.topic_name.to_string(), topic.partitions);
+                    }
+                    member
+                });
+                group.members = Some(members.collect());
+                group.state = result.group_state.to_string();
+                group.protocol = result.assignor_name.to_string();
+                group.epochs = Some((result.group_epoch, result.assignment_epoch));
+            }
+        }
+        Some(())
+    }
+}
