@@ -439,6 +439,9 @@ pub(crate) struct Summary {
     /// The last five minutes, oldest first. The last interval is still in progress. A polled
     /// cluster has only the intervals that were read from its transaction log.
     pub(crate) outcomes: Vec<Outcomes>,
+    /// Why the transaction log of a polled cluster cannot be read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) polled_because: Option<String>,
     /// Slots whose ids are missing from the counts.
     pub(crate) missing_slots: Vec<SlotGapView>,
 }

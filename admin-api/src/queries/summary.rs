@@ -92,7 +92,8 @@ pub(crate) fn local(app: &App, now_ms: i64) -> Summary {
             interval.aborts += aborts;
         }
     }
-    if let Some(since_ms) = app.gateway.external().map(ExternalViews::history_since_ms) {
+    let since_ms = app.gateway.external().map(ExternalViews::history_since_ms);
+    if let Some(since_ms) = &since_ms {
         outcomes.retain(|it| since_ms.as_ref().is_ok_and(|since| it.at_ms >= *since));
     }
     let oldest = stats.oldest.as_ref();
@@ -106,6 +107,7 @@ pub(crate) fn local(app: &App, now_ms: i64) -> Summary {
         oldest: oldest.map(|(id, entry)| Transaction::of(&*app.gateway, &source, id, entry)),
         interval_ms: INTERVAL_MS,
         outcomes,
+        polled_because: since_ms.and_then(Result::err),
         missing_slots: stats.missing_slots,
         source,
     }

@@ -180,7 +180,10 @@ impl History {
         for (id, txn) in &mut snapshot.txns {
             let entry = &mut txn.entry;
             let mut lines = self.by_id.get(&**id).into_iter().flatten();
-            let logged = lines.rfind(|it| it.cause != OBSERVED && describes(it, entry));
+            // A decision counts from its first sighting, so that a stuck one has an age.
+            let is_decided = entry.state.prepared().is_some();
+            let logged =
+                lines.rfind(|it| (is_decided || it.cause != OBSERVED) && describes(it, entry));
             let start_ms = entry.start_ms.filter(|_| entry.state == TxnState::Ongoing);
             entry.last_update_ms = start_ms.or(logged.map(|it| it.ts)).unwrap_or(-1);
         }

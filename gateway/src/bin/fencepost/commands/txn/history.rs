@@ -175,11 +175,23 @@ impl Printer {
 async fn warn_of_gaps(admin: &Admin) {
     let mut known = Vec::new();
     loop {
-        let health = admin.get("health").await.unwrap_or_default();
-        let reasons = health["unavailable"]
-            .as_array()
-            .cloned()
-            .unwrap_or_default();
+        let summary = admin.get("summary/transactions").await;
+        let reasons: Vec<Value> = match summary {
+            Ok(summary) => {
+                let polled = "the transaction log cannot be read, so short transactions are missed";
+                let polled = summary["polledBecause"]
+                    .as_str()
+                    .map(|it| format!("{polled}: {it}").into());
+                summary["unavailable"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .cloned()
+                    .chain(polled)
+                    .collect()
+            }
+            Err(error) => vec![error.to_string().into()],
+        };
         for reason in reasons.iter().filter(|it| !known.contains(*it)) {
             print_diagnostic(&format!("warning: {}", reason.as_str().unwrap_or_default()));
         }
