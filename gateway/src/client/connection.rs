@@ -2,23 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::mem::MaybeUninit;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
+use socket2::SockRef;
+use store_adapter::runtime::Clock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-use super::CLIENT_ID;
 use super::error::{ClientError, check};
-use super::security::Security;
+use super::{CLIENT_ID, Client};
 
 /// Longest response, in bytes.
 const RESPONSE_LEN_MAX: usize = 128 << 20;
 /// Maximum bytes allocated before a response arrives, because its length prefix may be garbage.
 const PREALLOCATE_MAX: usize = 16 << 20;
+/// Load balancers drop connections that are idle for a few minutes, without closing them.
+const IDLE_MAX: Duration = Duration::from_mins(3);
 
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -27,10 +33,16 @@ pub(super) struct Connection {
     next_correlation_id: i32,
     /// The version range that the broker supports, by API key.
     pub(super) versions: BTreeMap<i16, (i16, i16)>,
+    clock: Arc<dyn Clock>,
+    /// When the last request was sent, in monotonic time.
+    used_at: Duration,
+    /// When the SASL session is about to expire, in monotonic time.
+    replace_at: Duration,
 }
 
 impl Connection {
-    pub(super) async fn open(address: &str, security: &Security) -> Result<Self, ClientError> {
+    pub(super) async fn open(address: &str, client: &Client) -> Result<Self, ClientError> {
+        let security = &client.security;
         let failed =
             |error| ClientError::Unreachable(format!("cannot connect to {address}: {error}"));
         let stream = TcpStream::connect(address).await.map_err(failed)?;
@@ -44,6 +56,9 @@ impl Connection {
             stream,
             next_correlation_id: 0,
             versions: BTreeMap::new(),
+            clock: Arc::clone(&client.clock),
+            used_at: Duration::ZERO,
+            replace_at: Duration::MAX,
         };
         // Every broker supports version 0, and its response lists every API key.
         let response = connection.call(&ApiVersionsRequest::default(), 0).await?;
@@ -60,6 +75,26 @@ impl Connection {
             })?;
         }
         Ok(connection)
+    }
+
+    /// Applies the session lifetime of a SaslAuthenticate response (KIP-368). Zero is unlimited.
+    pub(super) fn limit_session(&mut self, lifetime_ms: i64) {
+        if let Ok(lifetime_ms @ 1..) = u64::try_from(lifetime_ms) {
+            self.replace_at = self.used_at + Duration::from_millis(lifetime_ms) * 4 / 5;
+        }
+    }
+
+    /// Whether this idle connection can carry another request.
+    pub(super) fn is_usable(&self) -> bool {
+        let socket = match &self.stream {
+            Either::Left(socket) => socket,
+            Either::Right(tls) => tls.get_ref().0,
+        };
+        // A broker sends nothing between responses, except to close. This queries the kernel,
+        // because tokio may not have seen the event yet.
+        let peeked = SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]);
+        peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+            && self.clock.monotonic() < self.replace_at.min(self.used_at + IDLE_MAX)
     }
 
     /// The newest version of an API that both sides support, up to `limit`.
@@ -86,6 +121,7 @@ impl Connection {
         request: &R,
         version: i16,
     ) -> Result<R::Response, ClientError> {
+        self.used_at = self.clock.monotonic();
         let id = self.next_correlation_id;
         self.next_correlation_id = id.wrapping_add(1);
         let address = self.address.as_str();

@@ -118,6 +118,9 @@ impl ConnectOptions {
 }
 
 /// Connections to the brokers of one cluster.
+///
+/// A connection that the broker has closed, or whose SASL session is about to expire, is replaced
+/// before a request. Dropping a request's future closes its connection.
 #[derive(Debug)]
 pub struct Client {
     bootstrap: Vec<String>,
@@ -189,16 +192,13 @@ impl Client {
         };
         let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
         let response = async {
-            let connection = self.connection(&address).await?;
+            let mut connection = self.take_connection(&address).await?;
             let version = connection.version::<R>(version_max)?;
-            connection.call(&build(version), version).await
+            let response = connection.call(&build(version), version).await?;
+            self.connections.insert(address.clone(), connection);
+            Ok(response)
         };
-        let response = with_timeout(&clock, timeout, &address, response).await;
-        if response.is_err() {
-            // A late response would be mistaken for the response to the next request.
-            self.connections.remove(&address);
-        }
-        response
+        with_timeout(&clock, timeout, &address, response).await
     }
 
     /// Sends a Metadata request.
@@ -246,8 +246,11 @@ impl Client {
         address: &str,
     ) -> Result<BTreeMap<i16, (i16, i16)>, ClientError> {
         let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
-        let connected = async { Ok(self.connection(address).await?.versions.clone()) };
-        with_timeout(&clock, timeout, address, connected).await
+        let connection = self.take_connection(address);
+        let connection = with_timeout(&clock, timeout, address, connection).await?;
+        let versions = connection.versions.clone();
+        self.connections.insert(address.to_owned(), connection);
+        Ok(versions)
     }
 
     /// The address of every broker, by node ID.
@@ -372,6 +375,7 @@ impl Client {
     /// A bootstrap broker: one that is connected, else the first to respond. They are tried
     /// concurrently, because one that is down may not reject the connection.
     async fn bootstrap(&mut self) -> Result<String, ClientError> {
+        self.connections.retain(|_, it| it.is_usable());
         let addresses = &self.bootstrap;
         if let Some(address) = addresses
             .iter()
@@ -384,26 +388,30 @@ impl Client {
                 "--bootstrap-server must list at least one HOST:PORT".to_owned(),
             ));
         }
-        let security = &self.security;
-        let attempts = addresses.iter().map(|address| {
-            Box::pin(
-                async move { Ok((address.clone(), Connection::open(address, security).await?)) },
-            )
-        });
-        let first = async { select_ok(attempts).await.map(|(first, _)| first) };
-        let (address, connection) =
+        let attempts = select_ok(
+            addresses
+                .iter()
+                .map(|it| Box::pin(Connection::open(it, self))),
+        );
+        let first = async { Ok(attempts.await?.0) };
+        let connection =
             with_timeout(&self.clock, self.timeout, &addresses.join(","), first).await?;
+        let address = connection.address.clone();
         self.connections.insert(address.clone(), connection);
         Ok(address)
     }
 
-    async fn connection(&mut self, address: &str) -> Result<&mut Connection, ClientError> {
-        if !self.connections.contains_key(address) {
-            let connection = Connection::open(address, &self.security).await?;
-            self.connections.insert(address.to_owned(), connection);
+    /// The caller puts the connection back only after a complete exchange. Otherwise a late
+    /// response would be mistaken for the response to the next request.
+    async fn take_connection(&mut self, address: &str) -> Result<Connection, ClientError> {
+        match self
+            .connections
+            .remove(address)
+            .filter(Connection::is_usable)
+        {
+            Some(connection) => Ok(connection),
+            None => Connection::open(address, self).await,
         }
-        let found = self.connections.get_mut(address);
-        found.ok_or_else(|| ClientError::Unreachable(format!("{address}: not connected")))
     }
 }
 

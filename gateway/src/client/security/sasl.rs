@@ -118,6 +118,7 @@ impl Sasl {
         let response = connection.call(&request, version).await?;
         let user = || format!("user {}", self.username);
         check_with_message(response.error_code, response.error_message.as_ref(), user)?;
+        connection.limit_session(response.session_lifetime_ms);
         Ok(String::from_utf8_lossy(&response.auth_bytes).into_owned())
     }
 }
