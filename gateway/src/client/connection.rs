@@ -69,9 +69,9 @@ impl Connection {
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
         if let Some(sasl) = &security.sasl {
-            let authenticated = Box::pin(sasl.authenticate(&mut connection)).await;
+            let authenticated = Box::pin(sasl.authenticate(&mut connection, client)).await;
             authenticated.map_err(|reason| {
-                ClientError::Unreachable(format!("failed to authenticate to {address}: {reason}"))
+                ClientError::Unreachable(format!("failed to authenticate to {address}: {reason:#}"))
             })?;
         }
         Ok(connection)

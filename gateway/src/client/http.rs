@@ -1,21 +1,23 @@
-//! A minimal HTTP client for a broker's admin port. Each request uses its own connection.
+//! A minimal HTTP client for admin ports and identity providers, with one connection per request.
 
 use std::error::Error as _;
 use std::io;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use http_body_util::BodyExt;
 use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, HOST};
+use hyper::header::{CONNECTION, CONTENT_LENGTH, HOST, USER_AGENT};
 use hyper::http::request::Builder;
-use hyper::{HeaderMap, Request};
+use hyper::{HeaderMap, Request, Uri};
 use hyper_util::rt::TokioIo;
 use store_adapter::runtime::Env;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
+use super::CLIENT_ID;
 use super::error::ClientError;
 use super::security::Tls;
 
@@ -110,6 +112,62 @@ pub async fn stream(
     result.map_err(|error| match io_cause(&error) {
         Some(cause) => failed(cause),
         None => failed(&"not an HTTP response; check that this is the admin port, or try https://"),
+    })
+}
+
+/// Parses an HTTP or HTTPS URL. The error omits the URL, which may contain a secret.
+pub(super) fn parse_url(text: &str) -> anyhow::Result<Uri> {
+    let is_valid = |url: &Uri| {
+        let port = url.port().map(|it| format!(":{it}")).unwrap_or_default();
+        let address = format!("{}{port}", url.host().unwrap_or_default());
+        matches!(url.scheme_str(), Some("http" | "https"))
+            && url.authority().is_some_and(|it| it.as_str() == address)
+    };
+    let url = text.parse().ok().filter(is_valid);
+    url.context("expected https://HOST[:PORT]/PATH or http://..., without quotes or a user")
+}
+
+/// Sends a request to a URL from [`parse_url`], without a timeout, and follows no redirect. Without
+/// `tls`, HTTPS trusts the system's certificates.
+pub(super) async fn send_to_url(
+    url: &Uri,
+    tls: Option<&Tls>,
+    (head, body): (Builder, String),
+) -> anyhow::Result<HttpResponse> {
+    let is_https = url.scheme_str() == Some("https");
+    let authority = url.authority().context("the URL has no host")?;
+    let port = url.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+    let address = format!("{}:{port}", authority.host());
+    let query = url.query().map(|it| format!("?{it}")).unwrap_or_default();
+    let request = head
+        .uri(format!("{}{query}", url.path()))
+        .header(HOST, authority.as_str())
+        .header(USER_AGENT, CLIENT_ID)
+        .header(CONNECTION, "close")
+        .header(CONTENT_LENGTH, body.len())
+        .body(body)?;
+    let stream = TcpStream::connect(&address).await;
+    let stream = stream.with_context(|| format!("cannot connect to {address}"))?;
+    let stream = if is_https {
+        let tls = tls.cloned().map_or_else(|| Tls::for_https([]), Ok);
+        let tls = tls.map_err(anyhow::Error::msg)?;
+        Either::Right(Box::new(tls.connect(&address, stream).await?))
+    } else {
+        Either::Left(stream)
+    };
+    let (reader, writer) = tokio::io::split(stream);
+    let limited = tokio::io::join(reader.take(RESPONSE_LEN_MAX), writer);
+    let mut text = Vec::new();
+    let collect = |chunk: &[u8]| {
+        text.extend_from_slice(chunk);
+        ControlFlow::Continue(())
+    };
+    let head = exchange(limited, request, collect).await;
+    let (status, headers) = head.with_context(|| format!("no HTTP response from {address}"))?;
+    Ok(HttpResponse {
+        status,
+        headers,
+        body: String::from_utf8_lossy(&text).into_owned(),
     })
 }
 

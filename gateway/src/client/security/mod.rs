@@ -1,5 +1,9 @@
 //! TLS and SASL settings, from a Java or librdkafka properties file.
 
+mod aws;
+mod cache;
+mod external;
+mod oauth;
 mod sasl;
 mod tls;
 
@@ -11,7 +15,9 @@ pub(super) use self::tls::Tls;
 use crate::config::{parse_properties, read_text};
 
 /// Keys that only librdkafka has. Its files have no escapes, so a backslash is literal.
-const LIBRDKAFKA_KEYS: [&str; 8] = [
+const LIBRDKAFKA_KEYS: [&str; 10] = [
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.method",
     "sasl.mechanisms",
     "sasl.username",
     "ssl.ca.location",
@@ -69,15 +75,17 @@ impl Security {
                 ));
             }
         };
+        let sasl = sasl.then(|| Sasl::new(&properties)).transpose();
         let bootstrap = properties.get(&["bootstrap.servers", "metadata.broker.list"]);
         Ok(Self {
             bootstrap: bootstrap.map(str::to_owned),
             tls: tls.then(|| Tls::new(&properties)).transpose()?,
-            sasl: sasl.then(|| Sasl::new(&properties)).transpose()?,
+            sasl: sasl.map_err(|error| format!("{error:#}"))?,
         })
     }
 }
 
+#[derive(Default)]
 struct Properties(BTreeMap<String, String>);
 
 impl Properties {
@@ -101,6 +109,14 @@ impl Properties {
     fn get(&self, keys: &[&str]) -> Option<&str> {
         let mut values = keys.iter().filter_map(|key| Some(self.0.get(*key)?.trim()));
         values.find(|value| !value.is_empty())
+    }
+
+    /// A boolean that is false by default.
+    fn flag(&self, key: &str) -> anyhow::Result<bool> {
+        let value = self.get(&[key]).unwrap_or("false").to_ascii_lowercase();
+        value
+            .parse()
+            .map_err(|_| anyhow::anyhow!("{key} must be true or false"))
     }
 
     fn list(&self, key: &str) -> Vec<&str> {
@@ -138,8 +154,10 @@ mod tests {
         for text in [java, librdkafka] {
             let security = Security::parse(text).unwrap();
             assert!(!format!("{security:?}").contains("=;"));
-            let sasl = security.sasl.unwrap();
-            assert_eq!((&*sasl.username, &*sasl.password), ("al ice", "p\\w\"=;"));
+            let sasl::Login::Password(login) = &*security.sasl.unwrap().login else {
+                panic!("expected a password");
+            };
+            assert_eq!((&*login.username, &*login.password), ("al ice", "p\\w\"=;"));
         }
     }
 

@@ -1,12 +1,17 @@
-//! SASL PLAIN (RFC 4616) and SCRAM (RFC 5802), as a client.
+//! SASL as a client: PLAIN (RFC 4616), SCRAM (RFC 5802), OAUTHBEARER (RFC 7628) and AWS_MSK_IAM.
 
-use anyhow::{Context as _, Result, ensure};
+use std::sync::Arc;
+
+use anyhow::{Context as _, Error, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 
 use super::Properties;
+use super::aws::{self, Iam};
+use super::oauth::OAuth;
+use crate::client::Client;
 use crate::client::connection::Connection;
 use crate::client::error::{check, check_with_message};
 use crate::config::jaas;
@@ -31,9 +36,44 @@ const KNOWN_PREFIXES: [&str; 12] = [
     "sasl.server.",
 ];
 
+const OAUTHBEARER: &str = "OAUTHBEARER";
+const AWS_MSK_IAM: &str = "AWS_MSK_IAM";
+const MECHANISMS: [&str; 5] = [
+    "PLAIN",
+    "SCRAM-SHA-256",
+    "SCRAM-SHA-512",
+    OAUTHBEARER,
+    AWS_MSK_IAM,
+];
+
+const HANDLER_KEYS: [&str; 2] = [
+    "sasl.login.callback.handler.class",
+    "sasl.client.callback.handler.class",
+];
+const IAM_HANDLERS: [&str; 2] = [
+    "software.amazon.msk.auth.iam.IAMClientCallbackHandler",
+    "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler",
+];
+/// The second is the name in Kafka 3.1 to 3.3.
+const OAUTH_HANDLERS: [&str; 2] = [
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler",
+    "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler",
+];
+
+/// Clones share their cached tokens and credentials.
 #[derive(Clone)]
 pub(in crate::client) struct Sasl {
     mechanism: &'static str,
+    pub(super) login: Arc<Login>,
+}
+
+pub(super) enum Login {
+    Password(Password),
+    OAuth(Box<OAuth>),
+    Iam(Box<Iam>),
+}
+
+pub(super) struct Password {
     /// `None` for PLAIN.
     scram: Option<Scram>,
     pub(super) username: String,
@@ -47,40 +87,53 @@ impl std::fmt::Debug for Sasl {
 }
 
 impl Sasl {
-    pub(super) fn new(properties: &Properties) -> Result<Self, String> {
-        let mechanism = properties
+    pub(super) fn new(properties: &Properties) -> Result<Self> {
+        let name = properties
             .get(&["sasl.mechanism", "sasl.mechanisms"])
             .unwrap_or_default();
-        let scram = Scram::from_name(mechanism);
-        if scram.is_none() && !mechanism.eq_ignore_ascii_case("PLAIN") {
-            return Err("sasl.mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".into());
-        }
-        properties.reject_unsupported("sasl.", |key| {
-            KNOWN_PREFIXES.iter().any(|it| key.starts_with(it))
-        })?;
-        let (_, jaas) = jaas::parse(properties.get(&["sasl.jaas.config"]).unwrap_or_default());
-        if (jaas.get("tokenauth")).is_some_and(|it| it.eq_ignore_ascii_case("true")) {
-            return Err(
-                "sasl.jaas.config has tokenauth, but delegation tokens are not supported".into(),
+        let mechanism = MECHANISMS
+            .into_iter()
+            .find(|it| it.eq_ignore_ascii_case(name))
+            .with_context(|| format!("sasl.mechanism must be one of {}", MECHANISMS.join(", ")))?;
+        let is_one_of = |keys: &[&str], classes: &[&str]| {
+            properties.get(keys).is_some_and(|it| classes.contains(&it))
+        };
+        let is_bearer = mechanism == OAUTHBEARER;
+        let is_iam =
+            mechanism == AWS_MSK_IAM || (is_bearer && is_one_of(&HANDLER_KEYS, &IAM_HANDLERS));
+        let is_known = |key: &str| match key {
+            aws::INSTANCE_METADATA => is_iam,
+            _ if HANDLER_KEYS.contains(&key) => is_iam || is_bearer,
+            _ => KNOWN_PREFIXES.iter().any(|it| key.starts_with(it)),
+        };
+        properties
+            .reject_unsupported("sasl.", is_known)
+            .map_err(Error::msg)?;
+        let handlers = if is_iam { IAM_HANDLERS } else { OAUTH_HANDLERS };
+        for key in HANDLER_KEYS {
+            ensure!(
+                properties.get(&[key]).is_none() || is_one_of(&[key], &handlers),
+                "{key} must be a handler of Apache Kafka or aws-msk-iam-auth; to get tokens in \
+                 another way, replace it with sasl.oauthbearer.token.command"
             );
         }
-        let option = |name: &str| {
-            let property = properties
-                .get(&[&format!("sasl.{name}")])
-                .map(str::to_owned);
-            property
-                .or_else(|| jaas.get(name).cloned())
-                .ok_or_else(|| format!("set sasl.{name}, or {name} in sasl.jaas.config"))
-        };
-        Ok(Self {
-            mechanism: scram.map_or("PLAIN", Scram::name),
-            scram,
-            username: option("username")?,
-            password: option("password")?,
-        })
+        let (_, jaas) = jaas::parse(properties.get(&["sasl.jaas.config"]).unwrap_or_default());
+        let jaas = Properties(jaas);
+        let login = Arc::new(if is_iam {
+            Login::Iam(Box::new(Iam::new(properties, jaas)?))
+        } else if is_bearer {
+            Login::OAuth(Box::new(OAuth::new(properties, &jaas)?))
+        } else {
+            Login::Password(Password::new(mechanism, properties, &jaas)?)
+        });
+        Ok(Self { mechanism, login })
     }
 
-    pub(in crate::client) async fn authenticate(&self, connection: &mut Connection) -> Result<()> {
+    pub(in crate::client) async fn authenticate(
+        &self,
+        connection: &mut Connection,
+        client: &Client,
+    ) -> Result<()> {
         let mechanism = StrBytes::from_static_str(self.mechanism);
         let request = SaslHandshakeRequest::default().with_mechanism(mechanism);
         let response = connection.call(&request, 1).await?;
@@ -92,34 +145,90 @@ impl Sasl {
                 offered.join(", ")
             )
         })?;
+        match &*self.login {
+            Login::Password(password) => password.authenticate(connection).await,
+            Login::OAuth(oauth) => {
+                let token = oauth.token(client).await?;
+                let sent = send_bearer(connection, &token, &oauth.extensions).await;
+                sent.inspect_err(|_| oauth.cache.refresh_soon())
+            }
+            Login::Iam(iam) => {
+                let sent = if self.mechanism == OAUTHBEARER {
+                    let token = iam.token(&connection.address, client).await?;
+                    send_bearer(connection, &token, "").await
+                } else {
+                    let payload = iam.payload(&connection.address, client).await?;
+                    exchange(connection, payload, AWS_MSK_IAM).await.map(drop)
+                };
+                sent.inspect_err(|_| iam.cache.refresh_soon())
+            }
+        }
+    }
+}
+
+async fn send_bearer(connection: &mut Connection, token: &str, extensions: &str) -> Result<()> {
+    let message = format!("n,,\x01auth=Bearer {token}\x01{extensions}\x01");
+    let reason = match exchange(connection, message, OAUTHBEARER).await {
+        Ok(challenge) if challenge.is_empty() => return Ok(()),
+        // A challenge is a rejection. The broker logs it after this acknowledgment.
+        Ok(challenge) => {
+            exchange(connection, "\x01".into(), OAUTHBEARER).await.ok();
+            format!("the broker rejected the token: {challenge}")
+        }
+        Err(error) => error.to_string(),
+    };
+    bail!(reason.replace(token, "[hidden]"))
+}
+
+/// Sends one SASL message, and returns the broker's. An error starts with `subject`.
+async fn exchange(connection: &mut Connection, message: String, subject: &str) -> Result<String> {
+    let version = connection.version::<SaslAuthenticateRequest>(i16::MAX)?;
+    let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
+    let response = connection.call(&request, version).await?;
+    let detail = response.error_message.as_ref();
+    check_with_message(response.error_code, detail, || subject.to_owned())?;
+    connection.limit_session(response.session_lifetime_ms);
+    Ok(String::from_utf8_lossy(&response.auth_bytes).into_owned())
+}
+
+impl Password {
+    fn new(mechanism: &str, properties: &Properties, jaas: &Properties) -> Result<Self> {
+        if jaas.flag("tokenauth").unwrap_or_default() {
+            bail!("sasl.jaas.config has tokenauth, but delegation tokens are not supported");
+        }
+        let option = |name: &str| {
+            let property = properties
+                .get(&[&format!("sasl.{name}")])
+                .map(str::to_owned);
+            property
+                .or_else(|| jaas.0.get(name).cloned())
+                .with_context(|| format!("set sasl.{name}, or {name} in sasl.jaas.config"))
+        };
+        Ok(Self {
+            scram: Scram::from_name(mechanism),
+            username: option("username")?,
+            password: option("password")?,
+        })
+    }
+
+    async fn authenticate(&self, connection: &mut Connection) -> Result<()> {
+        let user = format!("user {}", self.username);
         let Some(scram) = self.scram else {
             let token = format!("\0{}\0{}", self.username, self.password);
-            return self.exchange(connection, token).await.map(drop);
+            return exchange(connection, token, &user).await.map(drop);
         };
         let nonce = scram::nonce();
         let name = self.username.replace('=', "=3D").replace(',', "=2C");
         let client_first = format!("n={name},r={nonce}");
-        let challenge = self
-            .exchange(connection, format!("n,,{client_first}"))
-            .await?;
+        let challenge = exchange(connection, format!("n,,{client_first}"), &user).await?;
         let (client_final, expected) =
             prove(scram, &self.password, (&client_first, &nonce), &challenge)?;
-        let outcome = self.exchange(connection, client_final).await?;
+        let outcome = exchange(connection, client_final, &user).await?;
         ensure!(
             attribute(&outcome, "v=")? == expected,
             "the server's SCRAM signature is wrong, so it does not know the password"
         );
         Ok(())
-    }
-
-    async fn exchange(&self, connection: &mut Connection, token: String) -> Result<String> {
-        let version = connection.version::<SaslAuthenticateRequest>(i16::MAX)?;
-        let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
-        let response = connection.call(&request, version).await?;
-        let user = || format!("user {}", self.username);
-        check_with_message(response.error_code, response.error_message.as_ref(), user)?;
-        connection.limit_session(response.session_lifetime_ms);
-        Ok(String::from_utf8_lossy(&response.auth_bytes).into_owned())
     }
 }
 

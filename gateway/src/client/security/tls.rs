@@ -59,7 +59,11 @@ const IGNORED_KEYS: [&str; 9] = [
 ];
 
 #[derive(Debug, Clone)]
-pub(in crate::client) struct Tls(Arc<ClientConfig>);
+pub(in crate::client) struct Tls {
+    config: Arc<ClientConfig>,
+    /// The advice for a certificate of an unknown CA.
+    trust_advice: &'static str,
+}
 
 impl Tls {
     pub(super) fn new(properties: &Properties) -> Result<Self, String> {
@@ -67,7 +71,22 @@ impl Tls {
         let known = known.concat();
         properties.reject_unsupported("ssl.", |key| known.contains(&key))?;
         let config = config(properties).map_err(|error| format!("{error:#}"))?;
-        Ok(Self(Arc::new(config)))
+        Ok(Self {
+            config: Arc::new(config),
+            trust_advice: "; add its CA to ssl.truststore.location or ssl.ca.location \
+                           (--admin: SSL_CERT_FILE)",
+        })
+    }
+
+    /// For an identity provider, which has its own `ssl.` settings.
+    pub(in crate::client) fn for_https(
+        settings: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            trust_advice: "; add its CA to SSL_CERT_FILE or, for a token endpoint, to \
+                           https.ca.location or ssl.truststore.location in sasl.jaas.config",
+            ..Self::new(&Properties(settings.into_iter().collect()))?
+        })
     }
 
     /// Trusts the system's certificates, or those of `SSL_CERT_FILE`. A loopback connection is not
@@ -83,7 +102,7 @@ impl Tls {
         stream: TcpStream,
     ) -> Result<TlsStream<TcpStream>, ClientError> {
         let failed = |reason: String| {
-            let advice = advice(&reason);
+            let advice = advice(&reason, self.trust_advice);
             ClientError::Unreachable(format!(
                 "TLS handshake with {address} failed: {reason}{advice}"
             ))
@@ -91,17 +110,14 @@ impl Tls {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
         let name = name.map_err(|error| failed(error.to_string()))?;
-        let connected = TlsConnector::from(Arc::clone(&self.0)).connect(name, stream);
+        let connected = TlsConnector::from(Arc::clone(&self.config)).connect(name, stream);
         connected.await.map_err(|error| failed(error.to_string()))
     }
 }
 
-fn advice(error: &str) -> &'static str {
+fn advice(error: &str, trust_advice: &'static str) -> &'static str {
     let known = [
-        (
-            "UnknownIssuer",
-            "; add its CA to ssl.truststore.location or ssl.ca.location (--admin: SSL_CERT_FILE)",
-        ),
+        ("UnknownIssuer", trust_advice),
         (
             "not valid for",
             "; reissue it with the host as a subject alternative name",

@@ -1,6 +1,7 @@
 //! TLS, and real clients and Kafka's tools over each mechanism.
 
 mod certificates;
+mod managed;
 mod settings;
 mod trust;
 
