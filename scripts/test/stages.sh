@@ -120,9 +120,9 @@ stage_exactly-once() {
     run_marked exactly-once 1
 }
 
-# Chromium, axe-core, schemathesis and Prometheus against the admin port.
+# Chromium, axe-core, schemathesis and Prometheus against the admin port, and `fencepost console`.
 stage_console() {
-    scripts/setup-clients.sh packages toolchains browser prometheus schemathesis
+    scripts/setup-clients.sh packages toolchains java browser prometheus schemathesis
     run_marked console 2
 }
 
@@ -263,6 +263,12 @@ stage_suites() {
 stage_tables() {
     scripts/setup-clients.sh packages java servers
     run_marked tables 2
+}
+
+# `fencepost console` on secured clusters of two Apache Kafka releases, whose jars the tests fetch.
+stage_inspect() {
+    scripts/setup-clients.sh packages toolchains browser
+    run_marked inspect 1
 }
 
 # Installs in each documented way, then commits and reads a transaction with each binary.

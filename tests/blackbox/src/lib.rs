@@ -6,6 +6,7 @@ use std::io::Write as _;
 use anyhow::Context as _;
 
 pub mod cluster;
+pub mod console;
 pub mod differential;
 pub mod flights;
 pub mod gatewayproc;

@@ -2,6 +2,8 @@
 //
 //   console.js abort URL TOKEN       signs in, and aborts the transaction that blocks "readers"
 //   console.js tour URL [DIRECTORY]  checks every page of `fencepost demo`, and saves screenshots
+//   console.js inspect URL TOKEN [DIRECTORY]
+//                                    the same on Apache Kafka, then aborts both stuck transactions
 //
 // CHROMIUM names the browser if it is not `chromium` on the PATH.
 "use strict";
@@ -33,7 +35,7 @@ async function check(page, name) {
   assert.ok(overflow <= 0, `${name} is ${overflow} px too wide`);
 }
 
-async function abort(browser, url, token) {
+async function signIn(browser, url, token) {
   const page = await open(browser, url);
   await page.goto("/");
   await page.getByLabel("Admin token").fill("not the token");
@@ -44,7 +46,11 @@ async function abort(browser, url, token) {
   await page.keyboard.press("Enter");
   await page.getByRole("heading", { name: "Overview" }).waitFor();
   assert.equal(await page.evaluate(() => document.cookie), "");
+  return page;
+}
 
+async function abort(browser, url, token) {
+  const page = await signIn(browser, url, token);
   // The finding appears without a reload once the transaction is old enough.
   await page.getByText("blocks group readers").waitFor();
   await page.getByRole("link", { name: "Investigate" }).click();
@@ -75,13 +81,14 @@ const PAGES = {
   topics: "/ui/topics",
   topic: "/ui/topics/payments",
   partition: "/ui/topics/payments/partitions/0",
+  records: "/ui/topics/payments/records",
+  search: "/ui/topics/orders/records?value=1&start=oldest",
   groups: "/ui/groups",
   group: "/ui/groups/billing",
   members: "/ui/groups/ledger",
   cluster: "/ui/cluster",
   config: "/ui/config?key=admin",
   unknown: "/ui/transactions/nobody",
-  abort: "/ui/stuck",
   audit: "/ui/audit",
 };
 const VIEWS = [
@@ -89,25 +96,92 @@ const VIEWS = [
   ["dark", { width: 390, height: 800 }],
 ];
 
+async function checkViews(page, name, directory) {
+  const swapped = VIEWS.map(([theme], index) => [theme, VIEWS[1 - index][1]]);
+  for (const [colorScheme, viewport] of directory ? [...VIEWS, ...swapped] : VIEWS) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize(viewport);
+    const view = `${name}-${colorScheme}-${viewport.width}`;
+    if (directory) await page.screenshot({ path: `${directory}/${view}.png`, fullPage: true });
+    await check(page, view);
+  }
+}
+
+async function checkPages(page, pages, directory) {
+  for (const [name, path] of Object.entries(pages)) {
+    const response = await page.goto(path);
+    assert.equal(response.status(), name === "unknown" ? 404 : 200, path);
+    await checkViews(page, name, directory);
+  }
+}
+
+async function dryRun(page, action, within = page) {
+  await within.getByRole("button", { name: `${action}…` }).click();
+  await page.getByText("This was a dry run").waitFor();
+}
+
+async function submit(page, action, reason) {
+  await page.getByLabel("Reason").fill(reason);
+  const response = page.waitForResponse((it) => it.request().method() === "POST");
+  await page.getByRole("button", { name: action, exact: true }).click();
+  assert.equal((await response).status(), 303, reason);
+  await page.waitForLoadState();
+}
+
+async function reset(page, group, directory) {
+  await page.goto(`/ui/groups/${group}`);
+  await dryRun(page, "Reset offsets");
+  await checkViews(page, "reset", directory);
+  await submit(page, "Reset offsets", "replay in the browser");
+}
+
+// The cluster is that of tests/blackbox/tests/clients/inspect/secured.rs.
+async function inspect(browser, url, token, directory) {
+  const page = await signIn(browser, url, token);
+  const { audit, ...pages } = {
+    ...PAGES,
+    transaction: "/ui/transactions/checkout-1",
+    committed: "/ui/transactions/payer-1",
+    config: "/ui/config?key=transaction",
+  };
+  await checkPages(page, pages, directory);
+  await page.goto(PAGES.search);
+  await page.getByText('"note": "<b>open</b>"').first().waitFor();
+  await reset(page, "archive", directory);
+
+  for (const [group, cause, discards] of [
+    ["shipping", "ongoing", "2 records"],
+    ["ledger", "hanging", "1 record"],
+  ]) {
+    await page.goto(`/ui/groups/${group}`);
+    await page.getByText("blocked", { exact: true }).first().waitFor();
+    await page.goto("/ui/stuck");
+    const finding = page.locator("article", { hasText: group });
+    await finding.getByText(cause, { exact: true }).waitFor();
+    await dryRun(page, "Abort transaction", finding);
+    await checkViews(page, `abort-${cause}`, directory);
+    const plan = await page.locator("main").innerText();
+    assert.ok(plan.includes(discards), plan);
+    assert.equal(/conditional abort/.test(plan), cause === "ongoing", plan);
+    await submit(page, "Abort transaction", `unblock ${group}`);
+    await checkViews(page, `aborted-${cause}`, directory);
+  }
+  await page.goto("/ui/stuck");
+  await page.getByText("No stuck consumers.").waitFor();
+  await checkPages(page, { audit }, directory);
+  for (const name of ["unblock shipping", "unblock ledger", "replay in the browser"]) {
+    await page.getByRole("cell", { name }).waitFor();
+  }
+}
+
 async function tour(browser, url, directory) {
   const page = await open(browser, url);
   await page.goto("/ui/stuck");
   await page.getByText("blocks group ledger").waitFor();
-  const swapped = VIEWS.map(([theme], index) => [theme, VIEWS[1 - index][1]]);
-  for (const [name, path] of Object.entries(PAGES)) {
-    await page.goto(path);
-    if (name === "abort") {
-      await page.getByRole("button", { name: "Abort transaction…" }).click();
-      await page.getByText("This was a dry run").waitFor();
-    }
-    for (const [colorScheme, viewport] of directory ? [...VIEWS, ...swapped] : VIEWS) {
-      await page.emulateMedia({ colorScheme });
-      await page.setViewportSize(viewport);
-      const view = `${name}-${colorScheme}-${viewport.width}`;
-      if (directory) await page.screenshot({ path: `${directory}/${view}.png`, fullPage: true });
-      await check(page, view);
-    }
-  }
+  await dryRun(page, "Abort transaction");
+  await checkViews(page, "abort", directory);
+  await checkPages(page, PAGES, directory);
+  await reset(page, "archive", directory);
 
   // The table updates itself without disturbing a filter that is being typed.
   await page.goto("/ui/transactions");
@@ -130,11 +204,11 @@ async function tour(browser, url, directory) {
   await plain.getByText("An administrator aborted the transaction").first().waitFor();
 }
 
-async function main([mode, url, argument]) {
+async function main([mode, url, ...rest]) {
   const found = () => execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" });
   const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? found().trim() });
   try {
-    await { abort, tour }[mode](browser, url, argument);
+    await { abort, inspect, tour }[mode](browser, url, ...rest);
   } finally {
     await browser.close();
   }

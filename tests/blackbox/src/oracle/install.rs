@@ -13,12 +13,20 @@ pub const KAFKA_VERSION: &str = "4.3.1";
 /// The class path of a node and its tools. The first call for a cache runs `mvn`, and a file lock
 /// serializes concurrent processes.
 pub fn class_path() -> Result<String> {
+    release_class_path(KAFKA_VERSION)
+}
+
+/// The same for any release. Only [`KAFKA_VERSION`] includes Kafka Connect's connectors.
+pub(super) fn release_class_path(version: &str) -> Result<String> {
     let cache = cache_dir();
     create_dir_all(&cache).with_context(|| cache.display().to_string())?;
     let lock = File::create(cache.join("kafka.lock"))?;
     lock.lock().context("lock of the cache")?;
-    let jars = cache.join(format!("kafka-{KAFKA_VERSION}"));
-    let pom = repository().join("tests/oracle/pom.xml");
+    let jars = cache.join(format!("kafka-{version}"));
+    let pom = repository().join(match version {
+        KAFKA_VERSION => "tests/oracle/pom.xml",
+        _ => "tests/oracle/broker.xml",
+    });
     let wanted = std::fs::read(&pom).with_context(|| pom.display().to_string())?;
     let complete = jars.join("complete");
     if std::fs::read(&complete).is_ok_and(|has| has == wanted) {
@@ -31,6 +39,7 @@ pub fn class_path() -> Result<String> {
         .arg("-q")
         .arg("-f")
         .arg(pom)
+        .arg(format!("-Dkafka.version={version}"))
         .args(["dependency:copy-dependencies", "-DincludeScope=runtime"])
         .arg(format!("-DoutputDirectory={}", jars.display()))
         .output()

@@ -5,6 +5,7 @@
 //! directory and free ports on 127.0.0.1, and is killed when its handle is dropped.
 
 pub mod apis;
+mod cluster;
 mod install;
 
 use std::fs::File;
@@ -22,6 +23,7 @@ use tempfile::TempDir;
 use crate::process::{Port, Process, free_port};
 use crate::wallclock::poll_until;
 
+pub use cluster::start_cluster;
 pub use install::{KAFKA_VERSION, class_path};
 
 /// How long a node may take to open its port.
@@ -61,7 +63,8 @@ pub struct KafkaNode {
     process: Process,
     dir: TempDir,
     class_path: String,
-    heap_mib: u32,
+    /// The options of the JVM.
+    jvm: [String; 3],
     /// The client port and the controller port.
     ports: [Port; 2],
 }
@@ -82,13 +85,17 @@ impl KafkaNode {
         create(&dir.path().join("server.properties"), &properties)?;
         create(&dir.path().join("log4j2.yaml"), LOG4J2)?;
         format_storage(&class_path, dir.path(), options.transaction_version)?;
-        let heap_mib = options.heap_mib;
-        let process = launch(&class_path, dir.path(), heap_mib, port)?;
+        let jvm = [
+            format!("-Xms{}m", options.heap_mib / 2),
+            format!("-Xmx{}m", options.heap_mib),
+            "-XX:+UseG1GC".to_owned(),
+        ];
+        let process = launch(&class_path, dir.path(), &jvm, port)?;
         Ok(Self {
             process,
             dir,
             class_path,
-            heap_mib,
+            jvm,
             ports,
         })
     }
@@ -106,7 +113,7 @@ impl KafkaNode {
     /// Starts the node again on the same data and port, after it was killed or stopped.
     pub fn restart(&mut self) -> Result<()> {
         let port = self.ports[0].number();
-        self.process = launch(&self.class_path, self.dir.path(), self.heap_mib, port)?;
+        self.process = launch(&self.class_path, self.dir.path(), &self.jvm, port)?;
         Ok(())
     }
 
@@ -230,18 +237,14 @@ fn cluster_id(bits: u128) -> String {
     id
 }
 
-fn launch(class_path: &str, dir: &Path, heap_mib: u32, port: u16) -> Result<Process> {
+fn launch(class_path: &str, dir: &Path, jvm: &[String], port: u16) -> Result<Process> {
     let log = File::options()
         .create(true)
         .append(true)
         .open(dir.join("kafka.log"))?;
     let mut command = Command::new("java");
     command
-        .args([
-            &format!("-Xms{}m", heap_mib / 2),
-            &format!("-Xmx{heap_mib}m"),
-            "-XX:+UseG1GC",
-        ])
+        .args(jvm)
         .arg(format!(
             "-Dlog4j2.configurationFile={}",
             dir.join("log4j2.yaml").display()

@@ -12,7 +12,7 @@ use blackbox::http;
 use blackbox::process::{Process, cache_dir, free_port, repository};
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::route::{self, Role};
-use blackbox::raw::{ops, txn};
+use blackbox::raw::{RawClient, group, ops, txn};
 use blackbox::wallclock::poll_until;
 use serde_json::Value;
 
@@ -28,7 +28,7 @@ fn succeed(command: &mut Command) {
 }
 
 #[track_caller]
-fn eventually(what: &str, condition: impl FnMut() -> bool) {
+pub(crate) fn eventually(what: &str, condition: impl FnMut() -> bool) {
     let held = poll_until(
         Duration::from_mins(2),
         Duration::from_millis(200),
@@ -38,7 +38,7 @@ fn eventually(what: &str, condition: impl FnMut() -> bool) {
 }
 
 #[track_caller]
-fn browse(mode: &str, admin: &str, argument: Option<&str>) {
+pub(crate) fn browse<'a>(mode: &str, admin: &str, arguments: impl IntoIterator<Item = &'a str>) {
     let mut node = Command::new("node");
     node.env(
         "NODE_PATH",
@@ -47,7 +47,7 @@ fn browse(mode: &str, admin: &str, argument: Option<&str>) {
     node.arg(repository().join("tests/clients/browser/console.js"));
     succeed(
         node.args([mode, &format!("http://{admin}/")])
-            .args(argument),
+            .args(arguments),
     );
 }
 
@@ -159,10 +159,17 @@ fn demo() -> Demo {
 }
 
 /// `SCREENSHOTS=DIR` also saves every page in both themes and at two widths.
-#[test]
+#[tokio::test]
 #[ignore = "stage console: needs Chromium"]
-fn every_page_of_the_demo_is_accessible() {
+async fn every_page_of_the_demo_is_accessible() {
     let mut demo = demo();
+    // The tour resets the offsets of this group, which has no members.
+    let line = demo.output.next().unwrap().unwrap();
+    let kafka = line.strip_prefix("Kafka:").unwrap().trim();
+    let client = &mut RawClient::connect(kafka).await.unwrap();
+    group::await_coordinator(client, "archive").await.unwrap();
+    let commit = group::commit(client, "archive", ("", -1), "orders", &[(0, 1)]);
+    commit.await.unwrap();
     browse(
         "tour",
         &demo.admin,

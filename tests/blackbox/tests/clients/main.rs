@@ -8,6 +8,7 @@ mod flights;
 mod frameworks;
 mod group_clients;
 mod groups;
+mod inspect;
 mod migration;
 mod nfs;
 mod pipes;

@@ -1,0 +1,161 @@
+//! A transactional producer that can leave a transaction hanging.
+
+use std::time::UNIX_EPOCH;
+
+use blackbox::loadgen::{Router, TxnProducer};
+use blackbox::migration::spec;
+use blackbox::raw::batch::BatchSpec;
+use blackbox::raw::ops;
+use blackbox::raw::route::Role;
+use blackbox::raw::txn::{self, Dialect};
+use kafka_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{
+    AddOffsetsToTxnRequest, GroupId, TransactionalId, TxnOffsetCommitRequest,
+};
+
+use super::block_on;
+
+/// Since Kafka 3.6, a broker otherwise rejects the write of [`Producer::hanging`].
+pub(super) const VERIFICATION: &str = "transaction.partition.verification.enable";
+
+pub(super) fn now_ms() -> i64 {
+    UNIX_EPOCH
+        .elapsed()
+        .unwrap()
+        .as_millis()
+        .try_into()
+        .unwrap()
+}
+
+/// Writes to partition 0 of one topic.
+pub(super) struct Producer {
+    pub(super) inner: TxnProducer,
+    /// The timestamp of its records, if it is not the current time.
+    pub(super) timestamp_ms: Option<i64>,
+    topic: &'static str,
+    dialect: Dialect,
+    sequence: i32,
+}
+
+impl Producer {
+    pub(super) fn new(address: &str, id: &str, topic: &'static str, dialect: Dialect) -> Self {
+        Self {
+            inner: block_on(TxnProducer::init(Router::new(address), id)).unwrap(),
+            timestamp_ms: None,
+            topic,
+            dialect,
+            sequence: 0,
+        }
+    }
+
+    /// Commits `before` at offset 0. A delayed write then arrives at offset 2, after the marker.
+    pub(super) fn hanging(address: &str, id: &str, topic: &'static str) -> Self {
+        let mut producer = Self::new(address, id, topic, Dialect::V1);
+        producer.send("k=before");
+        producer.commit().unwrap();
+        // A retried commit succeeds only after the markers are written.
+        producer.commit().unwrap();
+        producer.write("k=late");
+        producer
+    }
+
+    /// Commits `before` at offset 0, and leaves two records open from offset 2.
+    pub(super) fn slow(address: &str, id: &str, topic: &'static str, dialect: Dialect) -> Self {
+        let mut producer = Self::new(address, id, topic, dialect);
+        producer.send("k=before");
+        producer.commit().unwrap();
+        producer.send(r#"a={"total":12,"note":"<b>open</b>"} b={"total":30}"#);
+        producer
+    }
+
+    /// Adds records such as `key=value` to the transaction.
+    pub(super) fn send(&mut self, records: &str) {
+        if self.dialect == Dialect::V1 {
+            let TxnProducer {
+                router,
+                id,
+                session,
+            } = &mut self.inner;
+            let request = txn::add_request(id, *session, self.topic, 0);
+            let call = router.call(Role::Txn(id), (&request, txn::ADD_VERSION), |it| {
+                it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+            });
+            assert_eq!(block_on(call).unwrap().0, 0);
+        }
+        self.write(records);
+    }
+
+    /// Sends only the Produce request.
+    pub(super) fn write(&mut self, records: &str) {
+        let TxnProducer {
+            router,
+            id,
+            session,
+        } = &mut self.inner;
+        let batch = BatchSpec {
+            producer_id: session.0,
+            producer_epoch: session.1,
+            base_sequence: self.sequence,
+            attributes: txn::TRANSACTIONAL,
+            timestamp_ms: self.timestamp_ms.unwrap_or_else(now_ms),
+            ..spec(records)
+        };
+        self.sequence += i32::try_from(batch.records.len()).unwrap();
+        let request = txn::produce_request(id, self.topic, 0, batch.build());
+        let version = if self.dialect == Dialect::V1 { 9 } else { 12 };
+        let call = router.call(Role::Partition(self.topic, 0), (&request, version), |it| {
+            it.responses[0].partition_responses[0].error_code
+        });
+        assert_eq!(block_on(call).unwrap().0, 0);
+    }
+
+    /// Adds an offset of partition 0 to the transaction.
+    pub(super) fn stage(&mut self, group: &'static str, topic: &str, offset: i64) {
+        let TxnProducer {
+            router,
+            id,
+            session,
+        } = &mut self.inner;
+        if self.dialect == Dialect::V1 {
+            let request = AddOffsetsToTxnRequest::default()
+                .with_transactional_id(TransactionalId(id.clone().into()))
+                .with_group_id(GroupId(group.into()))
+                .with_producer_id(session.0.into())
+                .with_producer_epoch(session.1);
+            let call = router.call(Role::Txn(id), (&request, 3), |it| it.error_code);
+            assert_eq!(block_on(call).unwrap().0, 0);
+        }
+        let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
+        let topic = TxnOffsetCommitRequestTopic::default()
+            .with_name(ops::topic_name(topic))
+            .with_partitions(vec![partition]);
+        let request = TxnOffsetCommitRequest::default()
+            .with_transactional_id(TransactionalId(id.clone().into()))
+            .with_group_id(GroupId(group.into()))
+            .with_producer_id(session.0.into())
+            .with_producer_epoch(session.1)
+            .with_topics(vec![topic]);
+        let version = if self.dialect == Dialect::V1 { 3 } else { 5 };
+        let call = router.call(Role::Group(group), (&request, version), |it| {
+            it.topics[0].partitions[0].error_code
+        });
+        assert_eq!(block_on(call).unwrap().0, 0);
+    }
+
+    pub(super) fn commit(&mut self) -> anyhow::Result<()> {
+        if self.dialect == Dialect::V2 {
+            self.sequence = 0;
+            return block_on(self.inner.end(true));
+        }
+        let TxnProducer {
+            router,
+            id,
+            session,
+        } = &mut self.inner;
+        let request = txn::end_request(id, *session, true);
+        let call = router.call(Role::Txn(id), (&request, 3), |it| it.error_code);
+        ops::check(block_on(call)?.0, "EndTxn")
+    }
+}
