@@ -41,7 +41,8 @@ pub(crate) enum Failure {
     /// The broker rejected a request, or a check found a problem.
     #[error("{0}")]
     Rejected(String),
-    /// Findings in a store, on several lines.
+    /// Findings in a store or a record. They may span lines, and are never transient, even if they
+    /// quote a retriable error.
     #[error("{0}")]
     Report(String),
     /// An argument or the configuration is invalid.

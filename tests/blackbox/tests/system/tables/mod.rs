@@ -81,6 +81,12 @@ impl Running {
     }
 
     #[track_caller]
+    fn logs(self, part: &str) -> Self {
+        eventually(part, || self.log().contains(part));
+        self
+    }
+
+    #[track_caller]
     fn exits(mut self, code: i32, parts: &[&str]) {
         eventually("the command exits", || !self.process.is_running().unwrap());
         assert_eq!(self.process.child().wait().unwrap().code(), Some(code));

@@ -5,6 +5,7 @@ use std::process::Command;
 use blackbox::process::{output, repository};
 use blackbox::servers::USER;
 use blackbox::servers::pgbouncer::PgBouncer;
+use rustix::process::Signal;
 
 use super::{PUBLISH, UPSERT, start};
 
@@ -83,6 +84,47 @@ fn restored_database_and_lost_broker_need_a_reset() {
     it.rejects("publish", &["--reset"]);
     it.once("publish --reset");
     it.assert_published("orders", "orders");
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn waiting_instance_does_not_accept_a_later_loss() {
+    let (it, broker) = start();
+    it.sql("INSERT INTO orders VALUES (1, 'a')");
+    it.once(PUBLISH);
+    let relay = it.spawn("publish").logs("relaying");
+    let apply = it.spawn(UPSERT).logs("applying");
+    let waiting =
+        ["publish", UPSERT].map(|command| it.spawn(&format!("{command} --reset")).logs("waiting"));
+    it.once("publish");
+    for holder in [&relay, &apply] {
+        holder.process.signal(Signal::STOP).unwrap();
+    }
+    for topic in ["orders", &it.sql("SELECT position_topic FROM settings")] {
+        for verb in ["delete", "create"] {
+            broker
+                .command(&format!("topic {verb} {topic}"), "")
+                .unwrap();
+        }
+    }
+    drop((relay, apply));
+    for instance in waiting {
+        instance.exits(1, &["without --reset", "pass --reset"]);
+    }
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn waiting_once_ignores_the_offsets_of_a_deleted_topic() {
+    let (it, broker) = start();
+    it.send("orders", "1={} 2={}");
+    let holder = it.spawn(UPSERT).logs("applying");
+    it.once(UPSERT);
+    holder.process.signal(Signal::STOP).unwrap();
+    broker.command("topic delete orders", "").unwrap();
+    it.send("orders", "3={}");
+    // It takes over when the paused holder's session times out.
+    it.rejects(UPSERT, &["created again"]);
 }
 
 #[test]

@@ -1,13 +1,16 @@
 //! The session with the user's database: its settings, its errors, and the names of its tables.
 
+use std::time::Duration;
+
 use clap::Args;
 use store_adapter::postgres::{Session, error_text, open_session};
+use store_adapter::runtime::Env;
 use store_adapter::server::Server;
 use store_adapter::store::StoreError;
 use tokio_postgres::Error;
 
 use crate::commands::store::location::Location;
-use crate::output::Failure;
+use crate::output::{Failure, print_diagnostic};
 
 /// The timeouts end the session of a paused or unreachable instance, which releases its locks.
 /// Without `row_security`, a policy raises an error instead of hiding rows.
@@ -15,9 +18,10 @@ const SETTINGS: &str = "RESET search_path; SET statement_timeout = 0; SET lock_t
     SET idle_session_timeout = '10s'; SET idle_in_transaction_session_timeout = '10s'; \
     SET tcp_user_timeout = '30s'; SET row_security = off; SET lc_monetary = 'C'";
 /// Begins a transaction that excludes other instances that create or drop objects.
-pub(super) const BEGIN_INSTALLATION: &str = "BEGIN; SET LOCAL lock_timeout = 0; \
+const BEGIN_INSTALLATION: &str = "BEGIN; SET LOCAL lock_timeout = 0; \
     SELECT pg_advisory_xact_lock(hashtextextended('fencepost install', 0)); \
     SET LOCAL lock_timeout = '1s'";
+const LOCK_ATTEMPTS: u32 = 10;
 /// SQLSTATE prefixes: lost connections, conflicts, exhausted resources, shutdowns, I/O errors, lock
 /// and idle timeouts, and a server that has become read-only.
 const TRANSIENT: [&str; 8] = ["08", "40", "53", "57", "58", "55P03", "25P03", "25006"];
@@ -74,6 +78,28 @@ impl DatabaseArgs {
     }
 }
 
+/// Runs `work` in a transaction. After a lock timeout, it lets writers proceed and tries again.
+pub(super) async fn transact<T>(
+    db: &Session,
+    work: impl AsyncFn() -> Result<T, Error>,
+) -> Result<T, Failure> {
+    let reason = "another transaction holds a lock on the table";
+    for _ in 0..LOCK_ATTEMPTS {
+        db.batch_execute(BEGIN_INSTALLATION).await?;
+        match work().await {
+            Ok(outcome) => return Ok(db.batch_execute("COMMIT").await.map(|()| outcome)?),
+            Err(error) if has_state(&error, &["55P03", "40P01"]) => {}
+            Err(error) => return Err(error.into()),
+        }
+        db.batch_execute("ROLLBACK").await?;
+        print_diagnostic(&format!("warning: {reason}"));
+        Env::real().clock.sleep(Duration::from_secs(1)).await;
+    }
+    Err(Failure::TimedOut(format!(
+        "{reason}; try again when it has ended"
+    )))
+}
+
 pub(super) fn quote(identifier: &str) -> String {
     format!("\"{}\"", identifier.replace('"', "\"\""))
 }
@@ -121,8 +147,7 @@ impl Table {
         let mut table = Self::find(db, &names).await?;
         if let (None, Some(columns), Some(name)) = (&table, columns, names.last()) {
             let create = format!("CREATE TABLE IF NOT EXISTS {name} ({columns})");
-            db.batch_execute(&format!("{BEGIN_INSTALLATION}; {create}; COMMIT"))
-                .await?;
+            transact(db, async || db.batch_execute(&create).await).await?;
             table = Self::find(db, &names).await?;
         }
         table.ok_or_else(|| Failure::Rejected(format!("table {name} does not exist")))

@@ -3,6 +3,7 @@
 //! The working instance holds an advisory lock in the session that makes all its changes. One that
 //! has lost the lock has therefore lost its session, and changes nothing more in the database.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use clap::Args;
@@ -124,9 +125,11 @@ pub(super) fn keep_alive<T>(
 }
 
 /// Waits for the lock `name`. Returns `false` if its holder finishes this instance's work first.
+/// Waiting clears `resets`, because `--reset` must not accept a loss that happens later.
 pub(super) async fn take_over(
     db: &Session,
     name: &str,
+    resets: &Cell<bool>,
     is_done: impl AsyncFn() -> Result<bool, Failure>,
 ) -> Result<bool, Failure> {
     let lock = "SELECT pg_try_advisory_lock(hashtextextended($1, 0))";
@@ -139,11 +142,15 @@ pub(super) async fn take_over(
             AND wait_event = 'ClientRead' AND state_change < now() - interval '30 s'";
     let (clock, mut has_waited) = (Env::real().clock, false);
     while !db.query_one_scalar::<bool, _>(lock, &[&name]).await? {
+        let had_reset = resets.take();
         if is_done().await? {
             return Ok(false);
         }
         if !std::mem::replace(&mut has_waited, true) {
-            print_diagnostic(&"another instance is running; waiting to take over");
+            let note = if had_reset { " without --reset" } else { "" };
+            print_diagnostic(&format!(
+                "another instance is running; waiting to take over{note}"
+            ));
         }
         db.execute(end_paused_holder, &[&name]).await?;
         clock.sleep(RETRY_PAUSE).await;

@@ -90,7 +90,7 @@ impl Apply {
             dead_letters: self.job.dead_letters(db).await?,
             group: self.group.clone().unwrap_or(group),
             ends: (self.job.once).then(|| bounds.iter().map(|it| (it.0, it.1.end)).collect()),
-            resets: self.reset,
+            resets: Cell::new(self.reset),
             applied: RefCell::default(),
             records: Cell::new(0),
         })
@@ -117,7 +117,7 @@ struct Applier<'a> {
     /// Where `--once` stops.
     ends: Option<Offsets>,
     /// Whether `--reset` has yet to be applied.
-    resets: bool,
+    resets: Cell<bool>,
     /// The offsets that are committed in the database.
     applied: RefCell<Offsets>,
     records: Cell<u64>,
@@ -160,8 +160,9 @@ impl Job for Applier<'_> {
             .await?;
         let (table, topic, ends) = (&self.table, self.args.topic.as_str(), self.ends.as_ref());
         let positions = Positions { db, table, topic };
-        let is_done = async || Ok(chunk::has_reached(&positions.offsets().await?, ends));
-        if !take_over(db, &table.apply_lock(topic), is_done).await? {
+        let id_at_startup = self.remote.cluster.topic_id(topic);
+        let is_done = async || positions.have_reached(id_at_startup, ends).await;
+        if !take_over(db, &table.apply_lock(topic), &self.resets, is_done).await? {
             return Ok(());
         }
         let is_published = "SELECT FROM pg_trigger WHERE tgrelid = $1 \
@@ -173,9 +174,9 @@ impl Job for Applier<'_> {
         let mut remote = self.remote.fork();
         let bounds = self.args.bounds(&mut remote).await?;
         let offsets = positions
-            .resume(remote.cluster.topic_id(topic), &bounds, self.resets)
+            .resume(remote.cluster.topic_id(topic), &bounds, self.resets.get())
             .await?;
-        self.resets = false;
+        self.resets.set(false);
         self.applied.replace(offsets.clone());
         let writer = Writer {
             applier: self,

@@ -4,11 +4,11 @@ use gateway::client::remote::Bounds;
 use store_adapter::postgres::Session;
 use uuid::Uuid;
 
-use super::chunk::Offsets;
-use crate::commands::table::database::{BEGIN_INSTALLATION, Table};
+use super::chunk::{Offsets, has_reached};
+use crate::commands::table::database::{Table, transact};
 use crate::output::{Failure, print_diagnostic};
 
-/// A `regclass` follows its table through renames and dumps. A new table of that name starts anew.
+/// A `regclass` follows its table through renames and dumps. A recreated table has no offsets.
 const INSTALL: &str = "DO $$ BEGIN
         IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'fencepost_apply') THEN
             CREATE SCHEMA fencepost_apply;
@@ -23,9 +23,7 @@ const INSTALL: &str = "DO $$ BEGIN
     WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = relation)";
 
 pub(super) async fn install(db: &Session) -> Result<(), Failure> {
-    Ok(db
-        .batch_execute(&format!("{BEGIN_INSTALLATION}; {INSTALL}; COMMIT"))
-        .await?)
+    transact(db, async || db.batch_execute(INSTALL).await).await
 }
 
 /// Why reading cannot continue from a saved offset.
@@ -60,8 +58,14 @@ impl Positions<'_> {
         Ok((offsets, rows.first().map(|it| it.get(2))))
     }
 
-    pub(super) async fn offsets(self) -> Result<Offsets, Failure> {
-        Ok(self.load().await?.0)
+    /// Whether the saved offsets belong to this topic, and have reached its `ends`.
+    pub(super) async fn have_reached(
+        self,
+        topic_id: Uuid,
+        ends: Option<&Offsets>,
+    ) -> Result<bool, Failure> {
+        let (saved, saved_id) = self.load().await?;
+        Ok(saved_id == Some(topic_id) && has_reached(&saved, ends))
     }
 
     /// Checks the saved offsets against the topic, and saves those to continue from.

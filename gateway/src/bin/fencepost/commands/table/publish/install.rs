@@ -1,16 +1,13 @@
 //! Installs and removes the schema `fencepost_tables`, and the triggers and topics of tables.
 
-use std::time::Duration;
-
 use gateway::client::Client;
 use gateway::client::topics::Cluster;
 use store_adapter::postgres::Session;
-use store_adapter::runtime::Env;
 use tokio_postgres::Error;
 use uuid::Uuid;
 
 use crate::commands::produce::sender::await_topic;
-use crate::commands::table::database::{BEGIN_INSTALLATION, Table, has_state, quote};
+use crate::commands::table::database::{Table, quote, transact};
 use crate::commands::topic::create::create_compacted;
 use crate::output::{Failure, print_diagnostic};
 
@@ -32,26 +29,6 @@ const IS_INSTALLED: &str =
 /// It runs at every start, because a dump may be restored without its privileges.
 const RESTRICT: &str =
     "REVOKE ALL ON FUNCTION fencepost_tables.produce(text, bytea, bytea, jsonb) FROM PUBLIC";
-const LOCK_ATTEMPTS: u32 = 10;
-
-/// Runs `work` in a transaction. After a lock timeout, it lets writers proceed and tries again.
-async fn transact<T>(db: &Session, work: impl AsyncFn() -> Result<T, Error>) -> Result<T, Failure> {
-    let reason = "another transaction holds a lock on the table";
-    for _ in 0..LOCK_ATTEMPTS {
-        db.batch_execute(BEGIN_INSTALLATION).await?;
-        match work().await {
-            Ok(outcome) => return Ok(db.batch_execute("COMMIT").await.map(|()| outcome)?),
-            Err(error) if has_state(&error, &["55P03", "40P01"]) => {}
-            Err(error) => return Err(error.into()),
-        }
-        db.batch_execute("ROLLBACK").await?;
-        print_diagnostic(&format!("warning: {reason}"));
-        Env::real().clock.sleep(Duration::from_secs(1)).await;
-    }
-    Err(Failure::TimedOut(format!(
-        "{reason}; try again when it has ended"
-    )))
-}
 
 /// `None` if the schema is not installed.
 pub(super) async fn position_topic(db: &Session) -> Result<Option<String>, Failure> {
@@ -69,7 +46,11 @@ pub(super) async fn position_topic(db: &Session) -> Result<Option<String>, Failu
 }
 
 /// Creates the schema if it is missing, and lets `roles` produce. Returns the position topic.
-pub(super) async fn install_schema(db: &Session, roles: &[String]) -> Result<String, Failure> {
+pub(super) async fn install_schema(
+    db: &Session,
+    roles: &[String],
+    shown_problems: &mut Vec<String>,
+) -> Result<String, Failure> {
     db.batch_execute(SETTINGS).await?;
     // Its owner could replace the functions that this role runs.
     let is_foreign = "SELECT FROM pg_namespace WHERE nspname = 'fencepost_tables' \
@@ -79,7 +60,8 @@ pub(super) async fn install_schema(db: &Session, roles: &[String]) -> Result<Str
         return Err(Failure::Rejected(reason.to_owned()));
     }
     if position_topic(db).await?.is_some() {
-        show_problems(db, &mut Vec::new()).await?;
+        // Startup repairs some problems, so they are shown first.
+        show_problems(db, shown_problems).await?;
     }
     transact(db, async || {
         // An administrator may have created the schema for a role that may not.
@@ -103,13 +85,15 @@ pub(super) async fn install_schema(db: &Session, roles: &[String]) -> Result<Str
     .await
 }
 
-pub(super) async fn is_missing(client: &mut Client, topic: &str) -> Result<bool, Failure> {
+/// Returns the ID of a topic, or `None` if it does not exist.
+pub(super) async fn find_topic(client: &mut Client, topic: &str) -> Result<Option<Uuid>, Failure> {
     const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
     let cluster = Cluster::load(client, Some(&[topic.to_owned()]), false).await?;
-    Ok(cluster
-        .topics
-        .values()
-        .any(|it| it.code == UNKNOWN_TOPIC_OR_PARTITION))
+    Ok(match cluster.topics.get(topic).map(|it| it.code) {
+        Some(0) => Some(cluster.topic_id(topic)),
+        Some(UNKNOWN_TOPIC_OR_PARTITION) => None,
+        _ => Some(await_topic(client, topic, false).await?.topic_id(topic)),
+    })
 }
 
 /// Creates a compacted topic if it is missing, and returns its ID.
@@ -118,9 +102,10 @@ pub(super) async fn ensure_topic(
     topic: &str,
     partitions: Option<i32>,
 ) -> Result<Uuid, Failure> {
-    if is_missing(client, topic).await? {
-        create_compacted(client, topic, partitions).await?;
+    if let Some(id) = find_topic(client, topic).await? {
+        return Ok(id);
     }
+    create_compacted(client, topic, partitions).await?;
     Ok(await_topic(client, topic, false).await?.topic_id(topic))
 }
 

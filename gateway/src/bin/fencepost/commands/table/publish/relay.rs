@@ -1,5 +1,6 @@
 //! The relay's loop, which sends the batches of the outbox one after the other.
 
+use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -44,7 +45,8 @@ pub(super) struct Relay<'a> {
     /// The highest outbox ID at startup.
     last_id: i64,
     /// Whether `--reset` has yet to be applied to the position.
-    resets: bool,
+    resets: Cell<bool>,
+    shown_problems: Vec<String>,
     txn_timeout_ms: i32,
     producer: Option<Producer>,
     records: u64,
@@ -65,14 +67,18 @@ impl<'a> Relay<'a> {
         let mut remote = ClusterClient::open(&connect.options()).await?;
         let client = &mut remote.client;
         let dead_letters = args.job.dead_letters(db).await?;
-        let position_topic = install::install_schema(db, &args.grant).await?;
+        let mut shown_problems = Vec::new();
+        let position_topic = install::install_schema(db, &args.grant, &mut shown_problems).await?;
         let sql = "SELECT published, greatest((SELECT max(id) FROM fencepost_tables.outbox), 0) \
                    FROM fencepost_tables.relay";
         let row = db.query_one(sql, &[]).await?;
         if args.reset {
             let sql = "SELECT fencepost_tables.begin_copy(id) FROM fencepost_tables.publications";
             db.batch_execute(sql).await?;
-        } else if install::is_missing(client, &position_topic).await? {
+        } else if install::find_topic(client, &position_topic)
+            .await?
+            .is_none()
+        {
             // Creates no topics in the wrong cluster.
             position::check(None, row.get(0), None)?;
         }
@@ -87,7 +93,8 @@ impl<'a> Relay<'a> {
             position_topic,
             dead_letters,
             last_id: row.get(1),
-            resets: args.reset,
+            resets: Cell::new(args.reset),
+            shown_problems,
             txn_timeout_ms: args.txn_timeout,
             producer: None,
             records: 0,
@@ -106,16 +113,18 @@ impl<'a> Relay<'a> {
     /// Starts a producer, and returns the broker's position.
     async fn begin(&mut self, db: &Session) -> Result<Option<String>, Failure> {
         let topic = &self.position_topic;
-        install::ensure_topic(&mut self.remote.client, topic, Some(1)).await?;
-        self.remote.refresh().await?;
+        let id = install::ensure_topic(&mut self.remote.client, topic, Some(1)).await?;
+        if self.remote.cluster.topics.get(topic).map(|it| it.id) != Some(id) {
+            self.remote.refresh().await?;
+        }
         let client = self.remote.client.fork();
         self.producer = Some(Producer::begin(client, topic, self.txn_timeout_ms).await?);
         let committed = position::read(&mut self.remote, topic).await?;
-        if self.resets {
+        if self.resets.get() {
             let sql = "UPDATE fencepost_tables.relay SET published = $1, sealed = NULL \
                        WHERE $1::text IS NULL OR sealed IS DISTINCT FROM $1";
             db.execute(sql, &[&committed]).await?;
-            self.resets = false;
+            self.resets.set(false);
         }
         let row = db
             .query_one("SELECT published, sealed FROM fencepost_tables.relay", &[])
@@ -130,12 +139,11 @@ impl<'a> Relay<'a> {
             .prepare_cached("SELECT fencepost_tables.advance($1)")
             .await?;
         let (mut interval, mut next_refresh, mut is_copying) = (POLL_MIN, Duration::ZERO, false);
-        let mut problems = Vec::new();
         loop {
             let began = self.remote.client.monotonic();
             if began >= next_refresh {
                 install::check_topics(db, &mut self.remote.client).await?;
-                install::show_problems(db, &mut problems).await?;
+                install::show_problems(db, &mut self.shown_problems).await?;
                 self.producer.iter_mut().for_each(Producer::forget_topics);
                 is_copying = show_progress(db, is_copying).await?;
                 next_refresh = self.remote.client.monotonic() + REFRESH_INTERVAL;
@@ -275,13 +283,15 @@ async fn show_progress(db: &Session, was_copying: bool) -> Result<bool, Failure>
 impl Job for Relay<'_> {
     async fn attempt(&mut self, db: &Session) -> Result<(), Failure> {
         db.batch_execute(install::SETTINGS).await?;
-        if !take_over(db, "fencepost publish", async || self.is_done(db).await).await? {
+        let is_done = async || self.is_done(db).await;
+        if !take_over(db, "fencepost publish", &self.resets, is_done).await? {
             return Ok(());
         }
         let sql = "SELECT format('relaying; records in the outbox: %s, age: %s s', records,
                        extract(epoch FROM age)::bigint) FROM fencepost_tables.status";
         // A cancelled attempt may have left a request in flight.
         self.remote = self.remote.fork();
+        // Fails if the cluster was replaced, before any topic is created there.
         self.remote.refresh().await?;
         print_diagnostic(&db.query_one_scalar::<String, _>(sql, &[]).await?);
         loop {
