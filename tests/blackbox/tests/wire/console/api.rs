@@ -6,11 +6,10 @@ use blackbox::raw::batch::{BatchSpec, Codec, Record};
 use blackbox::raw::ops;
 use serde_json::json;
 
-use super::{Console, pluck};
+use super::{Console, UNVERIFIED, pluck};
 use crate::txn_apis;
 
 const RECORDS: &str = "topics/t/partitions/0/records";
-const UNVERIFIED: &str = "transaction.partition.verification.enable=false";
 
 #[tokio::test]
 async fn records_are_labelled_also_beyond_the_last_stable_offset() {

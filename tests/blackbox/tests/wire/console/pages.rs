@@ -9,7 +9,7 @@ use blackbox::raw::ops;
 
 use super::Console;
 
-fn attributes<'a>(html: &'a str, name: &str) -> impl Iterator<Item = String> + use<'a> {
+pub(super) fn attributes<'a>(html: &'a str, name: &str) -> impl Iterator<Item = String> + use<'a> {
     let rests: Vec<_> = html.split(&format!(" {name}=\"")).skip(1).collect();
     let values = rests
         .into_iter()

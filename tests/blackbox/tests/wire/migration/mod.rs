@@ -3,7 +3,7 @@
 
 mod faults;
 mod mirror;
-mod proxy;
+pub(crate) mod proxy;
 mod sources;
 mod verify;
 

@@ -20,15 +20,15 @@ use parking_lot::Mutex;
 type Rule = Box<dyn FnMut(i16, Bytes, Bytes) -> Result<Bytes> + Send>;
 
 #[derive(Default)]
-pub(super) struct Proxy {
-    pub(super) address: String,
+pub(crate) struct Proxy {
+    pub(crate) address: String,
     rules: Mutex<BTreeMap<i16, Rule>>,
     is_down: AtomicBool,
 }
 
 impl Proxy {
     /// Forwards to `broker` until the test program ends, and advertises itself in its place.
-    pub(super) fn start(broker: &str) -> Arc<Self> {
+    pub(crate) fn start(broker: &str) -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let proxy = Arc::new(Self {
@@ -54,7 +54,7 @@ impl Proxy {
     }
 
     /// Replaces the rule for one API.
-    pub(super) fn rewrite<R: Request + 'static>(
+    pub(crate) fn rewrite<R: Request + 'static>(
         &self,
         mut change: impl FnMut(&R, &mut R::Response) + Send + 'static,
     ) {
@@ -72,7 +72,7 @@ impl Proxy {
     }
 
     /// While it is down, every request closes its connection.
-    pub(super) fn set_down(&self, is_down: bool) {
+    pub(crate) fn set_down(&self, is_down: bool) {
         self.is_down.store(is_down, Ordering::Relaxed);
     }
 
