@@ -19,7 +19,7 @@ use crate::model::{
     LsoView, Next, OpenTxn, Remedy, SlotGapView, Source, age, client_of, next_step, reported_state,
 };
 use crate::problem::{NoPartition, Problem};
-use crate::views::{PartitionView, TxnViews};
+use crate::views::{OFFSETS_TOPIC, PartitionView, TxnViews};
 
 /// Maximum open transactions examined per partition. The rest are only counted.
 const OPEN_TXNS_MAX: usize = 1000;
@@ -134,6 +134,13 @@ impl CoordinatorState {
     async fn fetch(app: &App, snapshots: &[PartitionSnapshot]) -> Result<Self, Problem> {
         let open = snapshots.iter().flat_map(|snapshot| &snapshot.open_txns);
         Self::of_producers(app, open.map(|txn| txn.pid).collect()).await
+    }
+
+    /// Whether a transaction's records on a partition are offset commits of known groups.
+    pub(crate) fn is_staging(&self, snapshot: &PartitionSnapshot, open: &OpenTxnState) -> bool {
+        snapshot.topic == OFFSETS_TOPIC
+            && self.status(snapshot, open) != "hanging"
+            && (self.owners.get(&open.pid)).is_some_and(|it| !it.entry.0.groups.is_empty())
     }
 
     pub(crate) fn transactional_id(&self, pid: i64) -> Option<String> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coordinator::machine::txn::TopicPartitions;
 use futures_util::future::join_all;
 
 use super::records::{BYTES_MAX, RecordQuery, name_producers};
@@ -30,6 +31,13 @@ pub(crate) fn open_records(pid: i64, states: &[PartitionState]) -> Vec<Target> {
         Some((it.topic.clone(), it.partition, query))
     };
     states.filter_map(target).collect()
+}
+
+/// Whether `states` has every partition that can hold records of a transaction.
+pub(crate) fn covers(states: &[PartitionState], partitions: &TopicPartitions) -> bool {
+    let wanted = partitions.iter().filter(|it| &**it.0 != OFFSETS_TOPIC);
+    let known = states.iter().filter(|it| it.topic != OFFSETS_TOPIC);
+    known.count() == wanted.flat_map(|it| it.1).count()
 }
 
 /// The responses of the partitions that were read.

@@ -153,6 +153,8 @@ impl RecordQuery {
             (.., last) => last.map_or(0, |last| end - last),
         };
         let finder = |text: &Option<String>| Some(Finder::new(text.as_ref()?).into_owned());
+        // With one more committed record, the next offset skips markers and aborted records.
+        let extra = usize::from(self.isolation.is_some() && self.last.is_none());
         let scan = Scan {
             remaining: start.max(view.log_start)..end,
             max_bytes: self.max_bytes,
@@ -161,11 +163,14 @@ impl RecordQuery {
             key: finder(&self.key),
             value: finder(&self.value),
             header: finder(&self.header),
-            limit: if self.count { 0 } else { self.limit },
+            limit: if self.count { 0 } else { self.limit + extra },
             keeps_last: self.count || self.last.is_some(),
             ..Scan::default()
         };
-        let scan = data.scan(partition, scan).await?;
+        let mut scan = data.scan(partition, scan).await?;
+        if let Some(next) = scan.records.remove(self.limit) {
+            (scan.remaining.start, scan.matched) = (next.offset, self.limit);
+        }
         Ok(RecordList {
             source: Source::owner(&*app.gateway),
             log_start_offset: view.log_start,

@@ -101,6 +101,10 @@ fn partition_findings(
     let mut findings = BTreeMap::new();
     for (index, snapshot) in snapshots.iter().enumerate() {
         for open in &snapshot.open_txns {
+            // Its groups stand for this partition.
+            if coordinators.is_staging(snapshot, open) {
+                continue;
+            }
             // A hanging transaction is aborted per partition, so each gets its own finding.
             let hanging_partition =
                 (coordinators.status(snapshot, open) == "hanging").then_some(index);

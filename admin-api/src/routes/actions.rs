@@ -22,7 +22,7 @@ use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::detail::{find, partitions_of};
 use crate::queries::passes::{PassKind, PassRequest, run_local};
-use crate::queries::record_search::{count, open_records};
+use crate::queries::record_search::{count, covers, open_records};
 use crate::queries::remote::Query;
 
 const UNCONDITIONAL: &str = "Kafka has no conditional abort. The transaction is checked again just \
@@ -290,7 +290,7 @@ async fn plan(app: &App, entry: &TxnEntry, dry_run: bool) -> AbortPlan {
     let mut discards = None;
     if dry_run {
         let counted = discards.insert(count(app, open_records(entry.pid.0, &states)).await);
-        counted.complete &= states.len() == partition_count;
+        counted.complete &= covers(&states, &entry.partitions);
     }
     let partitions = states.into_iter().map(|state| MarkedPartition {
         topic: state.topic,

@@ -18,7 +18,7 @@ use crate::problem::{ApiResult, NoPartition, Problem};
 use crate::queries::detail::{find, partitions_of};
 use crate::queries::forwarded::HidesContents;
 use crate::queries::offsets::TopicOffsets;
-use crate::queries::record_search::{Responses, limit_per_partition, open_records};
+use crate::queries::record_search::{Responses, covers, limit_per_partition, open_records};
 use crate::queries::records::{FILTERS, RecordQuery, name_producers};
 use crate::views::OFFSETS_TOPIC;
 
@@ -228,9 +228,10 @@ pub(crate) async fn transaction_records(
     let has_all = if is_active(txn.state) && txn_seq.is_none_or(|it| it == entry.txn_seq) {
         let states;
         (states, missing) = partitions_of(&app, &txn).await?;
+        missing.retain(|it| it.topic != OFFSETS_TOPIC);
         targets = open_records(txn.pid.0, &states);
         // Once it is decided, it is no longer open where its marker has arrived.
-        txn.state.prepared().is_none() && states.len() == txn.partitions.values().flatten().count()
+        txn.state.prepared().is_none() && covers(&states, &txn.partitions)
     } else {
         let (timeline, pid) = timeline::read(&app, &id, txn_seq).await?;
         for lane in timeline.lanes.iter().filter(|it| it.name != OFFSETS_TOPIC) {

@@ -167,12 +167,19 @@ impl ResetRequest {
                 "the group has members; stop its consumers first",
             ));
         }
-        if group.staged_offsets().next().is_some() {
+        let selected = self.select(app, &group);
+        let mut is_staged = group.staged_offsets().next().is_some();
+        if let (Some(cluster), Ok(selected)) = (app.gateway.external(), &selected) {
+            is_staged |= cluster
+                .is_staged(id, selected.keys().cloned().collect())
+                .await?;
+        }
+        if is_staged {
             return Err(Problem::conflict(
                 "a transaction has staged offsets for the group; wait for it, or abort it",
             ));
         }
-        let selected = self.select(app, &group)?;
+        let selected = selected?;
         let topics = selected.keys().map(|it| it.0.clone()).collect();
         let logs = &TopicOffsets::fetch(app, topics).await?;
         let changes = stream::iter(selected).map(|((topic, partition), before)| async move {

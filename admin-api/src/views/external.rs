@@ -42,6 +42,13 @@ pub trait ExternalViews: Send + Sync {
     fn describe<'a>(&'a self, topics: &'a mut [Topic]) -> BoxFuture<'a, Option<String>>;
     /// The configs of one of the brokers.
     fn broker_config(&self) -> BoxFuture<'_, Result<Vec<ConfigEntry>, Problem>>;
+    /// Whether a transaction has staged an offset of a group for any of these partitions, which
+    /// must be sorted. Polls do not find every staged offset.
+    fn is_staged<'a>(
+        &'a self,
+        group: &'a str,
+        partitions: Vec<(String, i32)>,
+    ) -> BoxFuture<'a, Result<bool, Problem>>;
     /// Fences an ID if the transaction of `entry` is still open. Returns the abort's `outcome`.
     fn fence<'a>(
         &'a self,

@@ -1,5 +1,7 @@
 //! A long-lived Kafka client, against a broker that the test plays.
 
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
 use gateway::client::error::ClientError;
 use gateway::client::{Client, ConnectOptions};
 use kafka_protocol::messages::ApiVersionsRequest;

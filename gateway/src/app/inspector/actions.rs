@@ -7,10 +7,11 @@ use admin_api::Problem;
 use admin_api::views::ExternalViews as _;
 use coordinator::machine::producer::ProducerEntry;
 use coordinator::machine::txn::{TxnEntry, TxnState};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
-use kafka_protocol::messages::{InitProducerIdRequest, WriteTxnMarkersRequest};
+use kafka_protocol::messages::{InitProducerIdRequest, OffsetFetchRequest, WriteTxnMarkersRequest};
 
 use super::Inspector;
 use super::poll::transactions::{describe_request, txn_entry};
@@ -22,6 +23,7 @@ use crate::client::groups::{COMMIT_VERSION_MAX, commit_request};
 use crate::client::topics::{PartitionId, omitted_error, str_bytes};
 
 const CONCURRENT_TRANSACTIONS: i16 = 51;
+const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 const FENCE_ATTEMPTS: usize = 20;
 /// The transaction timeout in a fencing request. The coordinator also uses it as the timeout of its
 /// own write. It is low because `transaction.max.timeout.ms` may have been lowered.
@@ -149,6 +151,39 @@ impl Inspector {
             .ok_or_else(|| unconfirmed(&omitted_error(&tp)))?
             .error_code;
         check(code, || "failed to write the marker".to_owned()).map_err(problem)
+    }
+
+    pub(super) async fn has_unstable_offset(
+        &self,
+        group: &str,
+        tps: &[PartitionId],
+    ) -> Result<bool, Problem> {
+        let coordinator = self.address_of(self.groups().get(group).map(|it| it.coordinator))?;
+        let topics = tps.chunk_by(|a, b| a.0 == b.0).map(|tps| {
+            OffsetFetchRequestTopic::default()
+                .with_name(str_bytes(&tps[0].0).into())
+                .with_partition_indexes(tps.iter().map(|tp| tp.1).collect())
+        });
+        let request = OffsetFetchRequest::default()
+            .with_group_id(str_bytes(group).into())
+            .with_topics(Some(topics.collect()))
+            .with_require_stable(true);
+        let response = self
+            .brokers
+            .call(&coordinator, 7, request)
+            .await
+            .map_err(problem)?;
+        let partitions = response.topics.iter().flat_map(|it| &it.partitions);
+        for code in partitions
+            .map(|it| it.error_code)
+            .chain([response.error_code])
+        {
+            if code == UNSTABLE_OFFSET_COMMIT {
+                return Ok(true);
+            }
+            check(code, || format!("offsets of group {group:?}")).map_err(problem)?;
+        }
+        Ok(false)
     }
 
     pub(super) async fn commit(

@@ -116,7 +116,7 @@ impl LogReader {
                     result = Err(ClientError::Rejected(format!(
                         "{TXN_TOPIC}-{} is unavailable",
                         tp.1
-                    )))
+                    )));
                 }
             }
         }

@@ -323,6 +323,10 @@ impl ExternalViews for Inspector {
         Box::pin(self.read_broker_config())
     }
 
+    fn is_staged<'a>(&'a self, group: &'a str, tps: Vec<PartitionId>) -> Pending<'a, bool> {
+        Box::pin(async move { self.has_unstable_offset(group, &tps).await })
+    }
+
     fn fence<'a>(&'a self, id: &'a str, entry: &'a TxnEntry) -> Pending<'a, &'static str> {
         Box::pin(self.act(self.fence_id(id, entry)))
     }

@@ -73,6 +73,7 @@ pub(super) enum Login {
     Iam(Box<Iam>),
 }
 
+#[allow(clippy::struct_field_names, reason = "they are named as in the config")]
 pub(super) struct Password {
     /// `None` for PLAIN.
     scram: Option<Scram>,

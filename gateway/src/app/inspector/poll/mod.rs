@@ -140,7 +140,7 @@ impl Poll<'_> {
         match result {
             Ok(response) => return Some(response),
             Err(it) if it.is_connection_error() => {
-                drop(self.unreachable.lock().insert(broker, it.to_string()))
+                self.unreachable.lock().insert(broker, it.to_string());
             }
             Err(it) => self.report(it.to_string(), format_args!("broker {broker}")),
         }

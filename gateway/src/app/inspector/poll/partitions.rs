@@ -213,7 +213,7 @@ impl Poll<'_> {
             };
             match (&mut log.open, current.get(tp)) {
                 (Ok(open), Some(current)) => {
-                    open.retain(|pid, it| same_txn(current, *pid, it).is_some())
+                    open.retain(|pid, it| same_txn(current, *pid, it).is_some());
                 }
                 _ => log.open = Err(undescribed(tp)),
             }

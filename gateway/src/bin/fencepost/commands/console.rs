@@ -79,7 +79,7 @@ impl Console {
                 "pass --admin-token-file, or --override admin.anonymous.access.enable=true";
             if self.allow_actions {
                 return Err(Failure::Usage(format!(
-                    "--allow-actions would let every local user act with these credentials; {advice}"
+                    "--allow-actions would let every local user use these credentials; {advice}"
                 )));
             }
             tracing::warn!(
@@ -131,7 +131,7 @@ impl Console {
         };
         tokio::select! {
             () = serving => Ok(()),
-            () = interrupted => Err(Failure::Rejected("stopped with requests in progress".to_owned())),
+            () = interrupted => Err(Failure::Rejected("stopped during a request".to_owned())),
         }
     }
 }
