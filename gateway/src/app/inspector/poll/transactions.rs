@@ -53,7 +53,9 @@ pub(crate) fn txn_entry(state: &TransactionState) -> Option<TxnEntry> {
 fn unused_ids(slot_count: u32) -> BTreeMap<u32, String> {
     let mut ids = BTreeMap::new();
     for n in 0..slot_count.saturating_mul(1_000) {
-        let id = format!("{UNUSED_NAME}.{n:x}.{}", char::from(b'0' + (n % 75) as u8));
+        // The hash multiplies by 31, so digits of that base give consecutive hashes.
+        let [high, low] = [n / 31, n].map(|digit| char::from(b'A' + (digit % 31) as u8));
+        let id = format!("{UNUSED_NAME}.{}{high}{low}", n / (31 * 31));
         ids.entry(slot_of(&id, slot_count)).or_insert(id);
         if ids.len() == slot_count as usize {
             break;
