@@ -23,6 +23,8 @@ pub mod remote;
 pub mod security;
 mod topic_ids;
 pub mod topics;
+pub mod transactions;
+pub mod visibility;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -8,19 +8,17 @@ use admin_api::views::ExternalViews as _;
 use coordinator::machine::producer::ProducerEntry;
 use coordinator::machine::txn::{TxnEntry, TxnState};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use kafka_protocol::messages::write_txn_markers_request::{
-    WritableTxnMarker, WritableTxnMarkerTopic,
-};
-use kafka_protocol::messages::{InitProducerIdRequest, OffsetFetchRequest, WriteTxnMarkersRequest};
+use kafka_protocol::messages::{InitProducerIdRequest, OffsetFetchRequest};
 
 use super::Inspector;
-use super::poll::transactions::{describe_request, txn_entry};
+use super::poll::transactions::txn_entry;
 use super::reads::problem;
 use crate::app::admin::data::check_commit;
 use crate::client::RETRY_BACKOFF;
 use crate::client::error::{ClientError, check};
 use crate::client::groups::{COMMIT_VERSION_MAX, commit_request};
-use crate::client::topics::{PartitionId, omitted_error, str_bytes};
+use crate::client::topics::{PartitionId, str_bytes};
+use crate::client::transactions::{describe_request, write_abort_marker};
 
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 const UNSTABLE_OFFSET_COMMIT: i16 = 88;
@@ -130,26 +128,9 @@ impl Inspector {
                 "the producer has written in the meantime; nothing was aborted",
             ));
         }
-        let topic = WritableTxnMarkerTopic::default()
-            .with_name(str_bytes(&tp.0).into())
-            .with_partition_indexes(vec![tp.1]);
-        let marker = WritableTxnMarker::default()
-            .with_producer_id(pid.into())
-            .with_producer_epoch(shown.epoch.0)
-            .with_transaction_result(false)
-            .with_coordinator_epoch(shown.coordinator_epoch.max(0))
-            .with_topics(vec![topic]);
-        let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-        let response = self
-            .brokers
-            .call(leader, 1, request)
-            .await
-            .map_err(|it| unconfirmed(&it))?;
-        let topics = response.markers.iter().flat_map(|it| &it.topics);
-        let result = topics.flat_map(|it| &it.partitions).next();
-        let code = result
-            .ok_or_else(|| unconfirmed(&omitted_error(&tp)))?
-            .error_code;
+        let (mut client, producer) = (self.brokers.client(leader).await, (pid, shown.epoch.0));
+        let write = write_abort_marker(&mut client, leader, &tp, producer, shown.coordinator_epoch);
+        let code = Box::pin(write).await.map_err(|it| unconfirmed(&it))?;
         check(code, || "failed to write the marker".to_owned()).map_err(problem)
     }
 

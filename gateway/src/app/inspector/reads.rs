@@ -16,7 +16,7 @@ use store_adapter::store::StoredBatch;
 use tokio::sync::oneshot;
 
 use super::Inspector;
-use super::poll::partitions::{producer_entry, producers_request};
+use super::poll::partitions::producer_entry;
 use super::snapshot::{Producers, Snapshot};
 use crate::app::admin::data::RETENTION_KEYS;
 use crate::app::admin::records::{READ_BYTES, add_batch};
@@ -25,6 +25,7 @@ use crate::client::configs::{self, Source};
 use crate::client::error::{ClientError, check};
 use crate::client::list_offsets::{Isolation, offsets_at};
 use crate::client::topics::{PartitionId, omitted_error, str_bytes};
+use crate::client::transactions::producers;
 use crate::partition::BatchStatus;
 
 const CACHE_BYTES: u64 = 32 << 20;
@@ -205,16 +206,9 @@ impl Inspector {
         leader: &str,
         tp: &PartitionId,
     ) -> Result<Producers, ClientError> {
-        let response = self
-            .brokers
-            .call(leader, 0, producers_request(std::slice::from_ref(tp)))
-            .await?;
-        let result = response.topics.first().and_then(|it| it.partitions.first());
-        let result = result.ok_or_else(|| omitted_error(tp))?;
-        check(result.error_code, || {
-            format!("failed to describe the producers of {}-{}", tp.0, tp.1)
-        })?;
-        Ok(result.active_producers.iter().map(producer_entry).collect())
+        let mut client = self.brokers.client(leader).await;
+        let states = Box::pin(producers(&mut client, leader, tp)).await?;
+        Ok(states.iter().map(producer_entry).collect())
     }
 
     pub(super) async fn read_producers(&self, tp: PartitionId) -> Result<Producers, Problem> {

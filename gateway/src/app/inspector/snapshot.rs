@@ -46,6 +46,7 @@ pub(super) struct Txn {
 pub(super) struct Snapshot {
     pub(super) status: Arc<PollStatus>,
     pub(super) cluster: Arc<Cluster>,
+    pub(super) may_hide_topics: bool,
     /// The partitions whose offsets could be read.
     pub(super) logs: BTreeMap<PartitionId, Log>,
     pub(super) txns: BTreeMap<Arc<str>, Txn>,
@@ -75,7 +76,17 @@ impl Snapshot {
                 format!("the offsets of {}-{} are unavailable", tp.0, tp.1),
             )),
             None if self.cluster.topics.contains_key(&tp.0) => Err(NoPartition::UnknownPartition),
-            None => Err(NoPartition::UnknownTopic),
+            None => Err(self.unlisted_topic()),
+        }
+    }
+
+    pub(super) fn unlisted_topic(&self) -> NoPartition {
+        if self.may_hide_topics {
+            NoPartition::Unavailable(
+                "the topic does not exist, or Describe on it is denied".to_owned(),
+            )
+        } else {
+            NoPartition::UnknownTopic
         }
     }
 

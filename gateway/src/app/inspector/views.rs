@@ -197,11 +197,12 @@ impl DataViews for Inspector {
     }
 
     fn topic(&self, name: &str) -> Result<Topic, NoPartition> {
-        let (cluster, mut topic) = (&self.snapshot().cluster, Topic::default());
+        let snapshot = self.snapshot();
+        let (cluster, mut topic) = (&snapshot.cluster, Topic::default());
         topic.id = cluster
             .topics
             .get(name)
-            .ok_or(NoPartition::UnknownTopic)?
+            .ok_or_else(|| snapshot.unlisted_topic())?
             .id
             .to_string();
         topic.partition_count = cluster

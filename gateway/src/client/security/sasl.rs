@@ -68,13 +68,12 @@ pub(in crate::client) struct Sasl {
 }
 
 pub(super) enum Login {
-    Password(Password),
+    Password(Account),
     OAuth(Box<OAuth>),
     Iam(Box<Iam>),
 }
 
-#[allow(clippy::struct_field_names, reason = "they are named as in the config")]
-pub(super) struct Password {
+pub(super) struct Account {
     /// `None` for PLAIN.
     scram: Option<Scram>,
     pub(super) username: String,
@@ -125,7 +124,7 @@ impl Sasl {
         } else if is_bearer {
             Login::OAuth(Box::new(OAuth::new(properties, &jaas)?))
         } else {
-            Login::Password(Password::new(mechanism, properties, &jaas)?)
+            Login::Password(Account::new(mechanism, properties, &jaas)?)
         });
         Ok(Self { mechanism, login })
     }
@@ -147,7 +146,7 @@ impl Sasl {
             )
         })?;
         match &*self.login {
-            Login::Password(password) => password.authenticate(connection).await,
+            Login::Password(account) => account.authenticate(connection).await,
             Login::OAuth(oauth) => {
                 let token = oauth.token(client).await?;
                 let sent = send_bearer(connection, &token, &oauth.extensions).await;
@@ -192,7 +191,7 @@ async fn exchange(connection: &mut Connection, message: String, subject: &str) -
     Ok(String::from_utf8_lossy(&response.auth_bytes).into_owned())
 }
 
-impl Password {
+impl Account {
     fn new(mechanism: &str, properties: &Properties, jaas: &Properties) -> Result<Self> {
         if jaas.flag("tokenauth").unwrap_or_default() {
             bail!("sasl.jaas.config has tokenauth, but delegation tokens are not supported");

@@ -1,11 +1,12 @@
 //! Lists the groups, and reads their members and committed offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use admin_api::views::{ExternalGroup, ExternalMember};
+use admin_api::views::{ExternalGroup, ExternalMember, OFFSETS_TOPIC};
 use coordinator::machine::group::assigned_partitions;
 use coordinator::machine::group::offsets::{CommittedOffset, TableParts};
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest,
@@ -16,6 +17,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::Poll;
 use super::staged::Staged;
 use crate::app::inspector::snapshot::Snapshot;
+use crate::client::RETRY_BACKOFF;
 use crate::client::topics::str_bytes;
 
 /// Groups in one request.
@@ -30,6 +32,15 @@ fn batches(groups: &Groups, is_wanted: impl Fn(&ExternalGroup) -> bool) -> Vec<V
     let wanted = groups.iter().filter(|it| is_wanted(&it.1.0));
     let ids: Vec<_> = wanted.map(|it| GroupId(str_bytes(it.0))).collect();
     ids.chunks(GROUPS_MAX).map(<[_]>::to_vec).collect()
+}
+
+fn offsets_request(ids: Vec<GroupId>) -> OffsetFetchRequest {
+    let all_topics = |id| {
+        OffsetFetchRequestGroup::default()
+            .with_group_id(id)
+            .with_topics(None)
+    };
+    OffsetFetchRequest::default().with_groups(ids.into_iter().map(all_topics).collect())
 }
 
 fn member([id, client_id, host]: [&StrBytes; 3], instance_id: Option<&str>) -> ExternalMember {
@@ -72,6 +83,11 @@ impl Poll<'_> {
             groups.insert(it.group_id.to_string(), (group, TableParts::default()));
         }
         self.read_offsets(broker, &mut groups).await?;
+        if !self.cluster.topics.contains_key(OFFSETS_TOPIC) {
+            for ids in batches(&groups, |it| it.group_type != "share") {
+                self.report_unstable(broker, ids).await?;
+            }
+        }
         self.describe_classic(broker, &mut groups).await?;
         self.describe_consumers(broker, &mut groups).await?;
         Some(groups)
@@ -92,14 +108,7 @@ impl Poll<'_> {
 
     async fn read_offsets(&self, broker: i32, groups: &mut Groups) -> Option<()> {
         for ids in batches(groups, |it| it.group_type != "share") {
-            let all_topics = |id| {
-                OffsetFetchRequestGroup::default()
-                    .with_group_id(id)
-                    .with_topics(None)
-            };
-            let request = OffsetFetchRequest::default()
-                .with_groups(ids.into_iter().map(all_topics).collect());
-            for result in self.call(broker, 8, request).await?.groups {
+            for result in self.call(broker, 8, offsets_request(ids)).await?.groups {
                 let id = result.group_id.as_str();
                 let Some((_, table)) = self.group_for(groups, id, result.error_code) else {
                     continue;
@@ -124,6 +133,49 @@ impl Poll<'_> {
                         .insert(topic.name.as_str().into(), offsets.collect());
                 }
             }
+        }
+        Some(())
+    }
+
+    /// Reports the groups with an offset that stays staged for about a second. Nothing else shows
+    /// them on a cluster that hides its offsets topic.
+    async fn report_unstable(&self, broker: i32, mut ids: Vec<GroupId>) -> Option<()> {
+        let mut unstable = BTreeSet::new();
+        for attempt in 0..10 {
+            let (request, before) = (
+                offsets_request(ids).with_require_stable(true),
+                std::mem::take(&mut unstable),
+            );
+            for group in self.call(broker, 8, request).await?.groups {
+                for topic in &group.topics {
+                    let staged = topic
+                        .partitions
+                        .iter()
+                        .filter(|it| it.error_code == ResponseError::UnstableOffsetCommit.code());
+                    let keys = staged.map(|it| {
+                        (
+                            group.group_id.clone(),
+                            topic.name.clone(),
+                            it.partition_index,
+                        )
+                    });
+                    unstable.extend(keys.filter(|it| attempt == 0 || before.contains(it)));
+                }
+            }
+            ids = unstable.iter().map(|it| it.0.clone()).collect();
+            ids.dedup();
+            if ids.is_empty() {
+                break;
+            }
+            self.brokers
+                .client(self.address(broker)?)
+                .await
+                .sleep(RETRY_BACKOFF)
+                .await;
+        }
+        for id in ids {
+            let failure = "a transaction has staged offsets, but the cluster does not show which";
+            self.report(failure, format!("group {}", id.as_str()));
         }
         Some(())
     }

@@ -10,7 +10,6 @@ mod groups;
 pub(super) mod partitions;
 mod staged;
 pub(super) mod transactions;
-mod visibility;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -22,11 +21,11 @@ use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Request;
 use parking_lot::Mutex;
 
-use self::visibility::Visibility;
 use super::brokers::Brokers;
 use super::snapshot::Snapshot;
 use crate::client::error::ClientError;
 use crate::client::topics::Cluster;
+use crate::client::visibility::Visibility;
 use crate::client::{Client, ConnectOptions};
 use crate::metrics::error_name;
 
@@ -107,6 +106,7 @@ impl Poller {
         let visibility = &self.visibility.insert(tested).0;
         let mut snapshot = Snapshot {
             cluster: Arc::clone(&cluster),
+            may_hide_topics: visibility.may_hide_topics,
             ..Snapshot::default()
         };
         poll.read_partitions(&mut snapshot).await;

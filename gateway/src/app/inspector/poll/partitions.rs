@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use coordinator::machine::producer::{BatchMetadata, ProducerEntry, Window};
 use coordinator::machine::txn::TxnEntry;
-use kafka_protocol::messages::DescribeProducersRequest;
-use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
 use store_adapter::ids::{ProducerEpoch, Sequence};
 
@@ -13,21 +11,12 @@ use super::Poll;
 use crate::app::inspector::snapshot::{Log, Producers, Snapshot};
 use crate::client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
 use crate::client::remote::Bounds;
-use crate::client::topics::{PartitionId, str_bytes};
+use crate::client::topics::PartitionId;
+use crate::client::transactions::producers_request;
 
 /// Partitions in one DescribeProducers request. Its response also lists every idle producer.
 const DESCRIBED_MAX: usize = 200;
 const OFFSET_NOT_AVAILABLE: i16 = 78;
-
-/// `tps` must be sorted.
-pub(crate) fn producers_request(tps: &[PartitionId]) -> DescribeProducersRequest {
-    let topics = tps.chunk_by(|a, b| a.0 == b.0).map(|tps| {
-        TopicRequest::default()
-            .with_name(str_bytes(&tps[0].0).into())
-            .with_partition_indexes(tps.iter().map(|tp| tp.1).collect())
-    });
-    DescribeProducersRequest::default().with_topics(topics.collect())
-}
 
 /// A producer's ID and state. Its window holds only the last sequence number.
 pub(crate) fn producer_entry(state: &ProducerState) -> (i64, ProducerEntry) {

@@ -4,26 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinator::machine::txn::{TxnEntry, TxnState};
+use kafka_protocol::messages::ListTransactionsRequest;
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
-use kafka_protocol::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use super::Poll;
-use super::visibility::{UNUSED_NAME, Visibility};
 use crate::app::inspector::internal_topics::{TXN_TOPIC, set_start, slot_of};
-use crate::app::inspector::snapshot::{Snapshot, Txn};
-use crate::client::topics::str_bytes;
+use crate::app::inspector::snapshot::{Log, Snapshot, Txn};
+use crate::client::transactions::describe_request;
+use crate::client::visibility::{UNUSED_NAME, Visibility};
 
 /// Kafka's default, for a cluster that does not list its transaction log.
 const DEFAULT_SLOTS: u32 = 50;
 /// IDs in one DescribeTransactions request.
 const DESCRIBED_MAX: usize = 2_000;
 const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
-
-pub(crate) fn describe_request(ids: &[impl AsRef<str>]) -> DescribeTransactionsRequest {
-    let ids = ids.iter().map(|id| str_bytes(id.as_ref()).into());
-    DescribeTransactionsRequest::default().with_transactional_ids(ids.collect())
-}
 
 /// Converts a description; `None` if its state is unknown. The time of its last update is -1.
 pub(crate) fn txn_entry(state: &TransactionState) -> Option<TxnEntry> {
@@ -67,72 +62,84 @@ fn unused_ids(slot_count: u32) -> BTreeMap<u32, String> {
 /// The IDs of one coordinator.
 struct Listing {
     txns: Vec<(Arc<str>, Txn)>,
-    /// Whether it owned its slots throughout, and described every ID.
-    is_complete: bool,
-    broker: i32,
+    /// The slots that it owned throughout; `None` unless it described every ID.
+    slots: Option<BTreeSet<u32>>,
 }
 
 impl Poll<'_> {
     pub(super) async fn read_transactions(&self, snapshot: &mut Snapshot, visibility: &Visibility) {
-        let owners = self.cluster.partitions_of(TXN_TOPIC);
-        let owners: BTreeMap<_, _> = owners
-            .map(|(tp, it)| (tp.1.unsigned_abs(), it.leader))
-            .collect();
-        snapshot.slot_count = owners.keys().last().map_or(DEFAULT_SLOTS, |last| last + 1);
-        let unused = unused_ids(if visibility.may_hide_ids {
-            0
-        } else {
-            snapshot.slot_count
-        });
-        let read = |broker| {
-            let owned = unused.iter().filter(|it| owners.get(it.0) == Some(&broker));
-            self.read_coordinator(broker, owned.map(|it| it.1.clone()).collect())
-        };
-        let mut complete = BTreeSet::new();
-        for listing in self.on_each_broker(read).await {
-            complete.extend(listing.is_complete.then_some(listing.broker));
+        let last = self.cluster.partitions_of(TXN_TOPIC).last();
+        let count = last.map_or(DEFAULT_SLOTS, |(tp, _)| tp.1.unsigned_abs() + 1);
+        let unused = unused_ids(if visibility.may_hide_ids { 0 } else { count });
+        let unused: Vec<_> = unused.into_values().collect();
+        let (mut owned, mut complete_count) = (BTreeSet::new(), 0);
+        for listing in self
+            .on_each_broker(|id| self.read_coordinator(id, &unused, count))
+            .await
+        {
+            complete_count += usize::from(listing.slots.is_some());
+            owned.extend(listing.slots.into_iter().flatten());
             snapshot.txns.extend(listing.txns);
         }
-        let is_complete = |slot: &u32| match owners.get(slot) {
-            _ if !unused.contains_key(slot) => false,
-            Some(owner) => complete.contains(owner),
-            None => !visibility.may_hide_topics && complete.len() == self.cluster.brokers.len(),
-        };
-        snapshot.missing_slots = (0..snapshot.slot_count)
-            .filter(|it| !is_complete(it))
-            .collect();
-    }
-
-    /// Whether a broker has loaded the slots of these unused IDs. ListTransactions does not tell:
-    /// it succeeds without the IDs of a slot that is moving.
-    async fn owns(&self, broker: i32, unused: &[String]) -> Option<bool> {
-        if unused.is_empty() {
-            return Some(true);
+        snapshot.slot_count = count;
+        if last.is_none() && owned.len() < unused.len() {
+            // Kafka creates the log for its first transactional producer.
+            let is_unused = owned.is_empty()
+                && snapshot.txns.is_empty()
+                && !snapshot.logs.values().any(Log::is_held_back);
+            if is_unused && complete_count == self.cluster.brokers.len() {
+                return;
+            }
+            // The number of slots is a guess, so any ID may be in a missing one.
+            owned.clear();
         }
-        let states = self
-            .call(broker, 0, describe_request(unused))
-            .await?
-            .transaction_states;
-        let mut errors = states
+        snapshot.missing_slots = (0..count).filter(|it| !owned.contains(it)).collect();
+        for slot in snapshot
+            .missing_slots
             .iter()
-            .filter(|it| it.error_code != TRANSACTIONAL_ID_NOT_FOUND);
-        let subject = format!("broker {broker}");
-        let is_accepted =
-            errors.all(|it| self.accepts(it.error_code, "read a coordinator", &subject));
-        Some(is_accepted && states.len() == unused.len())
+            .filter(|_| !visibility.may_hide_ids)
+        {
+            self.report(
+                "no coordinator has listed its transactions",
+                format_args!("{TXN_TOPIC}-{slot}"),
+            );
+        }
     }
 
-    async fn read_coordinator(&self, broker: i32, unused: Vec<String>) -> Option<Listing> {
-        let mut is_complete = self.owns(broker, &unused).await?;
+    /// The slots that a broker has loaded, given an unused ID for each. ListTransactions does not
+    /// tell: it succeeds without the IDs of a slot that is moving.
+    async fn loaded_slots(
+        &self,
+        broker: i32,
+        unused: &[String],
+        count: u32,
+    ) -> Option<BTreeSet<u32>> {
+        let response = self.call(broker, 0, describe_request(unused)).await?;
+        let states = response.transaction_states.iter();
+        let loaded = states.filter(|it| it.error_code == TRANSACTIONAL_ID_NOT_FOUND);
+        Some(
+            loaded
+                .map(|it| slot_of(&it.transactional_id, count))
+                .collect(),
+        )
+    }
+
+    async fn read_coordinator(
+        &self,
+        broker: i32,
+        unused: &[String],
+        count: u32,
+    ) -> Option<Listing> {
+        let before = self.loaded_slots(broker, unused, count).await?;
         let listed = self
             .call(broker, 0, ListTransactionsRequest::default())
             .await?;
-        is_complete &= self.accepts(
+        let mut is_complete = self.accepts(
             listed.error_code,
             "list transactions",
             format!("broker {broker}"),
         );
-        is_complete = is_complete && self.owns(broker, &unused).await?;
+        let slots = &before & &self.loaded_slots(broker, unused, count).await?;
         let ids = listed
             .transaction_states
             .iter()
@@ -170,8 +177,7 @@ impl Poll<'_> {
         }
         Some(Listing {
             txns,
-            is_complete,
-            broker,
+            slots: is_complete.then_some(slots),
         })
     }
 }

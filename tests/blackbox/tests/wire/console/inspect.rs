@@ -7,7 +7,10 @@ use std::time::Duration;
 use blackbox::http::call;
 use blackbox::migration::{command, expect_text};
 use blackbox::process::{Port, Process, free_port, read_line};
-use kafka_protocol::messages::{ApiVersionsRequest, DescribeProducersRequest, ListGroupsRequest};
+use kafka_protocol::messages::{
+    ApiVersionsRequest, DescribeAclsRequest, DescribeProducersRequest, DescribeTransactionsRequest,
+    ListGroupsRequest, ListTransactionsRequest, OffsetFetchRequest,
+};
 use serde_json::json;
 
 use super::pages::action;
@@ -213,4 +216,51 @@ async fn txn_commands_need_no_admin_port() {
     );
     assert!(line.unwrap().contains("slow"));
     assert!(watch.child().wait().unwrap().success());
+}
+
+#[tokio::test]
+async fn txn_abort_spares_a_transaction_that_commits_or_whose_id_is_hidden() {
+    let mut site = Console::start(&[]).await;
+    site.open_txn("x", "a=b").await;
+    let abort = "abort --topic t --partition 0 --start-offset 0";
+    let [committing, hiding] = [(); 2].map(|()| Proxy::start(&site.gateway.address()));
+    committing.rewrite(|_: &DescribeTransactionsRequest, response| {
+        response.transaction_states[0].transaction_state = "PrepareCommit".into();
+    });
+    expect_txn(1, &committing.address, abort, "CONCURRENT_TRANSACTIONS");
+    hiding.rewrite(|_: &ListTransactionsRequest, response| response.transaction_states.clear());
+    hiding.rewrite(|_: &DescribeTransactionsRequest, response| {
+        response.transaction_states[0].error_code = 53;
+    });
+    expect_txn(1, &hiding.address, abort, "may be live");
+    assert_eq!(
+        site.json("topics/t/records")["records"][0]["status"],
+        "open"
+    );
+}
+
+/// Like some managed clusters, a broker lists neither of Kafka's internal topics.
+#[tokio::test]
+async fn a_cluster_without_internal_topics_or_acls_is_still_checked() {
+    let mut site = Console::start(&[]).await;
+    site.commit("g", 0).await;
+    let proxy = Proxy::start(&site.gateway.address());
+    proxy.rewrite(|_: &DescribeAclsRequest, response| response.error_code = -1);
+    expect_txn(0, &proxy.address, "explain", ALL_CLEAR);
+    site.open_txn("x", "a=b").await;
+    proxy.rewrite(|request: &OffsetFetchRequest, response| {
+        response.groups[0].topics[0].partitions[0].error_code =
+            if request.require_stable { 88 } else { 0 };
+    });
+    // The coordinator is moving.
+    proxy.rewrite(|_: &ListTransactionsRequest, response| response.transaction_states.clear());
+    proxy.rewrite(|_: &DescribeTransactionsRequest, response| {
+        response.transaction_states[0].error_code = 16;
+    });
+    site.inspect(&proxy.address, "");
+    assert_no_all_clear(&site, "does not show which, for group g");
+    assert_eq!(
+        pluck(&site.json("stuck?min_age_ms=0")["findings"], "cause"),
+        json!(["unknown"])
+    );
 }

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::ids;
 use super::partitions::{self, ActiveProducer};
-use crate::output::{Failure, Format, Row, check, render};
+use crate::output::{Failure, Format, Row, check, print_diagnostic, render};
 
 const MINUTE_MS: i64 = 60_000;
 
@@ -132,6 +132,15 @@ impl FindHanging {
             .open_transactions(client, &cluster, topic_partitions)
             .await?;
         hanging.retain(|open| still_open.iter().any(|txn| txn.is_same(open)));
+        if hanging
+            .iter()
+            .any(|it| !coordinated.contains_key(&it.producer_id))
+            && let Some(reason) = ids::why_hidden(client).await?
+        {
+            print_diagnostic(&format!(
+                "warning: these transactions may be live: {reason}"
+            ));
+        }
         Ok(hanging)
     }
 

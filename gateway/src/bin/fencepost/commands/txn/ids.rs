@@ -2,13 +2,14 @@
 //! `force-terminate`.
 
 use clap::Args;
-use gateway::client::topics::str_bytes;
+use gateway::client::topics::{Cluster, PartitionId, str_bytes};
+use gateway::client::transactions::describe_request;
+use gateway::client::visibility::Visibility;
 use gateway::client::{Client, CoordinatorKey};
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::{
-    DescribeTransactionsRequest, DescribeTransactionsResponse, InitProducerIdRequest,
-    InitProducerIdResponse, ListTransactionsRequest, ListTransactionsResponse, ProducerId,
-    TransactionalId,
+    DescribeTransactionsResponse, InitProducerIdRequest, InitProducerIdResponse,
+    ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
 };
 use serde::Serialize;
 
@@ -77,13 +78,37 @@ pub(super) async fn list_by_producers(
     list(client, &all, producers).await
 }
 
-/// Finds this producer's ongoing transaction on a partition, and returns the command to abort it.
-pub(super) async fn find_ongoing(
+/// Why the cluster may omit transactional IDs from its lists, if it may.
+pub(super) async fn why_hidden(client: &mut Client) -> Result<Option<String>, Failure> {
+    let visibility = Visibility::test(client, &Cluster::default()).await?;
+    Ok(visibility
+        .may_hide_ids
+        .then(|| visibility.reasons.join("; ")))
+}
+
+/// What the coordinators know of a transaction that is open on a partition.
+pub(super) enum Standing {
+    /// With the command that aborts it.
+    Ongoing(ForceTerminate),
+    Committing,
+    /// No coordinator will commit it.
+    Abandoned,
+    /// Its transactional ID may be hidden, for this reason.
+    Unknown(String),
+}
+
+pub(super) async fn standing(
     client: &mut Client,
     (pid, epoch): (i64, i16),
-    (topic, partition): (&str, i32),
-) -> Result<Option<ForceTerminate>, Failure> {
-    for listing in list_by_producers(client, &[pid]).await? {
+    (topic, partition): &PartitionId,
+) -> Result<Standing, Failure> {
+    let listings = list_by_producers(client, &[pid]).await?;
+    if listings.is_empty()
+        && let Some(reason) = why_hidden(client).await?
+    {
+        return Ok(Standing::Unknown(reason));
+    }
+    for listing in listings {
         let state = describe(client, &listing.transactional_id).await?;
         if !is_missing(&state) {
             check(state.error_code, || {
@@ -91,16 +116,19 @@ pub(super) async fn find_ongoing(
             })?;
         }
         let mut topics = state.topics.iter();
-        if state.transaction_state.as_str() == "Ongoing"
-            && (state.producer_id.0, state.producer_epoch) == (pid, epoch)
-            && topics
-                .any(|entry| entry.topic.as_str() == topic && entry.partitions.contains(&partition))
-        {
-            let transactional_id = listing.transactional_id;
-            return Ok(Some(ForceTerminate { transactional_id }));
+        if !topics.any(|it| it.topic.as_str() == topic && it.partitions.contains(partition)) {
+            continue;
+        }
+        match state.transaction_state.as_str() {
+            "Ongoing" if (state.producer_id.0, state.producer_epoch) == (pid, epoch) => {
+                let transactional_id = listing.transactional_id;
+                return Ok(Standing::Ongoing(ForceTerminate { transactional_id }));
+            }
+            "PrepareCommit" => return Ok(Standing::Committing),
+            _ => {}
         }
     }
-    Ok(None)
+    Ok(Standing::Abandoned)
 }
 
 /// Queries every broker, because each lists only the IDs that it coordinates.
@@ -246,10 +274,7 @@ pub(super) async fn describe(client: &mut Client, id: &str) -> Result<Transactio
     let response = client
         .call_coordinator(
             CoordinatorKey::Transaction(id),
-            |_| {
-                let ids = vec![TransactionalId(str_bytes(id))];
-                DescribeTransactionsRequest::default().with_transactional_ids(ids)
-            },
+            |_| describe_request(&[id]),
             code,
         )
         .await?;

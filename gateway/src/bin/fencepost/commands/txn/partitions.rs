@@ -1,19 +1,13 @@
 //! The `fencepost txn` subcommands that call partition leaders: `describe-producers` and `abort`.
 
 use clap::Args;
-use gateway::client::topics::{Cluster, PartitionId, omitted_error, str_bytes};
+use gateway::client::topics::{Cluster, PartitionId};
+use gateway::client::transactions::{self, write_abort_marker};
 use gateway::client::{Client, RETRY_BACKOFF};
-use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
-use kafka_protocol::messages::write_txn_markers_request::{
-    WritableTxnMarker, WritableTxnMarkerTopic,
-};
-use kafka_protocol::messages::{
-    DescribeProducersRequest, ProducerId, TopicName, WriteTxnMarkersRequest,
-};
 use serde::Serialize;
 
-use super::ids::find_ongoing;
+use super::ids::{Standing, standing};
 use super::or_none;
 use crate::output::{Failure, Row, check, print_diagnostic};
 
@@ -22,6 +16,7 @@ use crate::output::{Failure, Row, check, print_diagnostic};
 /// `CONCURRENT_TRANSACTIONS (51)` is not retried: the coordinator is ending the transaction,
 /// possibly with a commit.
 const RETRIABLE_ERRORS: [i16; 3] = [6, 14, 15];
+const CONCURRENT_TRANSACTIONS: i16 = 51;
 
 /// Arguments of `fencepost txn describe-producers`.
 #[derive(Debug, Clone, Args)]
@@ -108,22 +103,8 @@ pub(super) async fn producers(
     address: &str,
     topic_partition: &PartitionId,
 ) -> Result<Vec<ActiveProducer>, Failure> {
-    let (topic, partition) = topic_partition;
-    let requested = TopicRequest::default()
-        .with_name(TopicName(str_bytes(topic)))
-        .with_partition_indexes(vec![*partition]);
-    let request = DescribeProducersRequest::default().with_topics(vec![requested]);
-    let response = client.call(Some(address), |_| request).await?;
-    let result = response.topics.first().and_then(|it| it.partitions.first());
-    let result = result.ok_or_else(|| omitted_error(topic_partition))?;
-    check(result.error_code, || {
-        format!("failed to describe the producers of {topic}-{partition}")
-    })?;
-    let mut rows: Vec<_> = result
-        .active_producers
-        .iter()
-        .map(ActiveProducer::from_state)
-        .collect();
+    let states = transactions::producers(client, address, topic_partition).await?;
+    let mut rows: Vec<_> = states.iter().map(ActiveProducer::from_state).collect();
     rows.sort_by_key(|producer| producer.producer_id);
     Ok(rows)
 }
@@ -214,36 +195,34 @@ impl Abort {
     async fn try_abort(&self, client: &mut Client) -> Result<(AbortedTxn, i16), Failure> {
         let topics = [self.topic.clone()];
         let cluster = Cluster::load_checked(client, Some(&topics)).await?;
-        let leader = cluster.leader(&(self.topic.clone(), self.partition))?;
+        let tp = (self.topic.clone(), self.partition);
+        let leader = cluster.leader(&tp)?;
         let txn = self.resolve_transaction(client, leader).await?;
         let producer = (txn.producer_id, txn.producer_epoch);
-        // If its coordinator still has the transaction open, abort it there. With only a marker,
-        // the producer could still commit the rest of the transaction.
-        if self.start_offset.is_some()
-            && let Some(terminate) =
-                find_ongoing(client, producer, (&self.topic, self.partition)).await?
-        {
-            terminate.run(client).await?;
-            print_diagnostic(
-                &"the transaction was ongoing; fenced its producer and aborted all of it",
-            );
-            return Ok((txn, 0));
+        // Kafka accepts a marker for any transaction. One that its coordinator knows would then be
+        // committed without its records on this partition.
+        if self.start_offset.is_some() {
+            match standing(client, producer, &tp).await? {
+                Standing::Ongoing(terminate) => {
+                    terminate.run(client).await?;
+                    print_diagnostic(
+                        &"the transaction was ongoing; fenced its producer and aborted all of it",
+                    );
+                    return Ok((txn, 0));
+                }
+                Standing::Committing => return Ok((txn, CONCURRENT_TRANSACTIONS)),
+                Standing::Unknown(reason) => {
+                    return Err(Failure::Rejected(format!(
+                        "the transaction may be live, so nothing was aborted: {reason}. If you \
+                         know that it hangs, name it with --producer-id"
+                    )));
+                }
+                // It may have ended before the coordinators were asked.
+                Standing::Abandoned => drop(self.resolve_transaction(client, leader).await?),
+            }
         }
-        let topic = WritableTxnMarkerTopic::default()
-            .with_name(TopicName(str_bytes(&txn.topic)))
-            .with_partition_indexes(vec![txn.partition]);
-        let marker = WritableTxnMarker::default()
-            .with_producer_id(ProducerId(txn.producer_id))
-            .with_producer_epoch(txn.producer_epoch)
-            .with_transaction_result(false)
-            .with_coordinator_epoch(txn.coordinator_epoch)
-            .with_topics(vec![topic]);
-        let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
-        let response = client.call(Some(leader), |_| request).await?;
-        let topics = response.markers.iter().flat_map(|marker| &marker.topics);
-        let result = topics.flat_map(|topic| &topic.partitions).next();
-        let result = result.ok_or_else(|| omitted_error(&(self.topic.clone(), self.partition)))?;
-        Ok((txn, result.error_code))
+        let code = write_abort_marker(client, leader, &tp, producer, txn.coordinator_epoch).await?;
+        Ok((txn, code))
     }
 
     /// The transaction that the arguments name.

@@ -4,24 +4,25 @@
 use std::collections::BTreeSet;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::ApiKey;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 
+use super::error::ClientError;
+use super::topics::Cluster;
 use super::transactions::describe_request;
-use crate::client::error::ClientError;
-use crate::client::topics::Cluster;
-use crate::client::{Client, acls};
+use super::{Client, acls};
 
 /// A name that nobody uses. Describing it creates nothing.
-pub(super) const UNUSED_NAME: &str = "unused.fencepost.probe";
+pub(crate) const UNUSED_NAME: &str = "unused.fencepost.probe";
 const TOPIC: i8 = 2;
 const TRANSACTIONAL_ID: i8 = 5;
 const PREFIXED: i8 = 4;
 
 #[derive(Debug, Default)]
-pub(super) struct Visibility {
-    pub(super) may_hide_ids: bool,
-    pub(super) may_hide_topics: bool,
-    pub(super) reasons: Vec<String>,
+pub struct Visibility {
+    pub may_hide_ids: bool,
+    pub(crate) may_hide_topics: bool,
+    pub reasons: Vec<String>,
 }
 
 /// A name for each ACL on one type of resource, and one that only a wildcard matches. An `ALLOW`
@@ -39,10 +40,17 @@ fn sample_names(acls: &[AclCreation], resource_type: i8) -> Vec<String> {
 
 impl Visibility {
     /// Groups need no test: whoever may describe ACLs may also list every group.
-    pub(super) async fn test(client: &mut Client, cluster: &Cluster) -> Result<Self, ClientError> {
+    pub async fn test(client: &mut Client, cluster: &Cluster) -> Result<Self, ClientError> {
+        let address = client.bootstrap().await?;
+        let has_acls = client
+            .versions(&address)
+            .await?
+            .contains_key(&(ApiKey::DescribeAcls as i16));
         let acls = match acls::list(client, acls::match_all()).await {
             Ok(acls) => acls,
-            Err(error) if error.is(ResponseError::SecurityDisabled) => Vec::new(),
+            Err(error) if !has_acls || error.is(ResponseError::SecurityDisabled) => Vec::new(),
+            // From an authorizer that has no ACLs, such as Strimzi's for Keycloak.
+            Err(error) if error.is(ResponseError::UnknownServerError) => Vec::new(),
             Err(error) if error.is_connection_error() => return Err(error),
             Err(error) => {
                 let reason = format!(
