@@ -31,7 +31,13 @@ pub(crate) fn find(app: &App, id: &str) -> Result<TxnEntry, Problem> {
         Err(error) => {
             // The slot is the ID's partition of the coordinator's state.
             let slot = app.gateway.slot_of(id);
-            let detail = format!("coordinator slot {slot}: {error}; see /readyz?verbose");
+            let detail = match app.gateway.external() {
+                Some(it) => format!(
+                    "{id:?} is not listed: {}",
+                    it.status().unavailable.join("; ")
+                ),
+                None => format!("coordinator slot {slot}: {error}; see /readyz?verbose"),
+            };
             Err(Problem::transaction(
                 error,
                 app.gateway.kafka_code(error),

@@ -172,16 +172,18 @@ fn group_finding(app: &App, txn: Transaction) -> Finding {
 /// offsets. It then blocks the groups whose offsets it has staged.
 fn add_groups_of_offsets_topic(app: &App, findings: &mut [Finding]) {
     let is_on_topic = |it: &Finding| it.partitions.iter().any(|it| it.topic == OFFSETS_TOPIC);
+    let groups = std::cell::LazyCell::new(|| Group::all(app, |_| true).unwrap_or_default());
     for finding in findings
         .iter_mut()
         .filter(|it| it.txn_seq.is_none() && is_on_topic(it))
     {
-        let groups = Group::all(app, |_| true).into_iter().flatten();
         let pid = finding.producer_id;
-        let blocked = groups.filter(|it| it.staged_offsets().any(|it| it.0 == pid));
+        let blocked = groups
+            .iter()
+            .filter(|it| it.staged_offsets().any(|it| it.0 == pid));
         finding
             .groups
-            .extend(blocked.map(|it| staging_group(it.id)));
+            .extend(blocked.map(|it| staging_group(it.id.clone())));
     }
 }
 
@@ -228,11 +230,23 @@ pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, P
     let take_snapshots = move |app: &App| {
         // The partitions whose last stable offset an open transaction holds back.
         let (mut partitions, _) = app.gateway.held_back(usize::MAX);
-        partitions.retain(|(topic, n)| scope.matches_partition(topic, *n));
+        // On Kafka, staged offsets can hang on the offsets topic.
+        let stagers = scope.stagers.clone().unwrap_or_default();
+        partitions.retain(|(topic, n)| {
+            scope.matches_partition(topic, *n) || topic == OFFSETS_TOPIC && !stagers.is_empty()
+        });
         // A topic may have been deleted since.
         let read_snapshot =
             |(topic, n): &(String, i32)| PartitionSnapshot::read(&*app.gateway, topic, *n).ok();
         let mut snapshots: Vec<_> = partitions.iter().filter_map(read_snapshot).collect();
+        for it in &mut snapshots {
+            if !scope.matches_partition(&it.topic, it.partition) {
+                it.open_count -= it
+                    .open_txns
+                    .extract_if(.., |it| !stagers.contains(&it.pid))
+                    .count();
+            }
+        }
         (limit_producers(&mut snapshots), snapshots)
     };
     let (truncated, mut snapshots) = app.run_blocking(take_snapshots).await?;
@@ -304,7 +318,8 @@ async fn query_groups<T: DeserializeOwned + Send + 'static>(
     Ok(responses)
 }
 
-fn add_blocked_groups(finding: &mut Finding, consumers: &[ConsumingGroup]) {
+/// The group `first` is listed before the others.
+fn add_blocked_groups(finding: &mut Finding, consumers: &[ConsumingGroup], first: Option<&str>) {
     for consumer in consumers {
         let waits_for = |partition: &&HeldPartition| {
             let offset = consumer
@@ -331,7 +346,13 @@ fn add_blocked_groups(finding: &mut Finding, consumers: &[ConsumingGroup]) {
             None => {}
         }
     }
-    (finding.groups).sort_by_key(|it| (it.member_count == Some(0), -it.held_back));
+    (finding.groups).sort_by_key(|it| {
+        (
+            Some(&*it.group) != first,
+            it.member_count == Some(0),
+            -it.held_back,
+        )
+    });
     finding.groups.truncate(LISTED_MAX);
 }
 
@@ -399,9 +420,8 @@ pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Prob
     missing_brokers.sort_unstable();
     missing_brokers.dedup();
     app.run_blocking(move |app| {
-        consumers.retain(|it: &ConsumingGroup| group.as_ref().is_none_or(|id| *id == it.group));
         for finding in &mut total.findings {
-            add_blocked_groups(finding, &consumers);
+            add_blocked_groups(finding, &consumers, group.as_deref());
             finding.summary = summary(finding);
         }
         if let Some(id) = group {

@@ -89,6 +89,20 @@ pub(crate) async fn reset(
     let task_app = app.clone();
     let task = async move {
         let result = request.run(&task_app, &group, dry_run).await;
+        // The log is then the only record of the earlier offsets.
+        for it in result
+            .iter()
+            .filter(|_| !dry_run)
+            .flat_map(|it| &it.offsets)
+        {
+            let OffsetChange {
+                topic,
+                partition,
+                before,
+                after,
+            } = it;
+            tracing::info!(group, topic, partition, before, after, "reset an offset");
+        }
         let outcome = result.as_ref().map(|it| &*it.outcome);
         (task_app.audit).record_result(task_app.gateway.now_ms(), audit, dry_run, outcome);
         result

@@ -53,7 +53,13 @@ fn coordinator_timeline(
     let decision = last(|it| it.to.prepared().is_some());
     let completion = last(|it| it.from.prepared().is_some() && it.to.completed().is_some());
     let current = entry.map(view_of);
-    let (pid, (lanes, lane_count)) = match (decision.or(completion), &current) {
+    // Polls of an external cluster usually miss the decision, and can miss the end too.
+    let end = decision.or(completion).or(last(|it| {
+        it.cause == "observed" && it.to.completed().is_some()
+    }));
+    let observed =
+        begin.filter(|it| it.cause == "observed" && !entry.is_some_and(|it| is_active(it.state)));
+    let (pid, (lanes, lane_count)) = match (decision.or(observed).or(end), &current) {
         (Some(line), _) => {
             let topics = line.partitions.iter();
             let all = topics.flat_map(|it| it.partitions.iter().map(|n| (&*it.topic, *n)));
@@ -70,11 +76,7 @@ fn coordinator_timeline(
         (None, None) => return None,
     };
     let state = current.as_ref().map(|current| current.state);
-    let mut states = decision
-        .or(completion)
-        .map(|it| it.to)
-        .into_iter()
-        .chain(state);
+    let mut states = end.map(|it| it.to).into_iter().chain(state);
     let start_ms = begin
         .map(|it| it.ts)
         .or(current.and_then(|current| current.start_ms));
@@ -84,7 +86,7 @@ fn coordinator_timeline(
         // A transaction stays active until other brokers have confirmed its markers.
         active: completion.is_none() && state.is_some_and(is_active)
             || entry.is_some_and(TxnEntry::awaits_markers),
-        start_ms: start_ms.or(decision.or(completion).map(|it| it.ts))?,
+        start_ms: start_ms.or(end.map(|it| it.ts))?,
         decision_ms: decision.map(|it| it.ts),
         commit: states.find_map(|it| it.prepared().or(it.completed())),
         reason: decision.map(|line| HistoryEntry::of(line, None).text),

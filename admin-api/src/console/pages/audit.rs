@@ -52,8 +52,8 @@ fn row(entry: &AuditEntry) -> Markup {
                 (_, target) => { span.id { (target.as_deref().unwrap_or("–")) } }
             }
         }
-        td.wide { (entry.reason.as_deref().unwrap_or("–")) }
-        td { @if entry.status >= 400 { (badge("failed")) " " } (entry.outcome) }
+        td.prose { (entry.reason.as_deref().unwrap_or("–")) }
+        td.prose { @if entry.status >= 400 { (badge("failed")) " " } (entry.outcome) }
         td.mono {
             @if let Some(principal) = &entry.principal { div { span.id { (principal) } } }
             (entry.who.as_deref().unwrap_or("–"))

@@ -70,7 +70,11 @@ pub(super) fn brokers(cluster: &Cluster, health: &ClusterHealth) -> Markup {
             td { (badge(health_label(member, health))) }
             td.mono { @for (name, address) in &member.listeners { div { (name) "://" (address) } } }
             td { (or_unavailable(member.version.as_ref())) }
-            td.num { (number(member.partitions)) }
+            td.num {
+                // Topics may be hidden.
+                @if !cluster.source.unavailable.is_empty() { "at least " }
+                (number(member.partitions))
+            }
         }
     });
     // A leading `#` marks a numeric column.

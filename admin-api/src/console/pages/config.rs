@@ -23,19 +23,21 @@ pub(crate) async fn page(request: PageRequest) -> Response {
             ..0 => "Of one of the brokers. Secrets are never shown.".to_owned(),
             id => format!("Of broker {id}. Secrets are never shown."),
         };
-        let headings = ["Key", "Value", "Description"];
+        let has_descriptions = config.configs.iter().any(|it| !it.description.is_empty());
+        let headings = &["Key", "Value", "Description"][..2 + usize::from(has_descriptions)];
+        let row = |config| row(config, has_descriptions);
         let body = html! {
             (heading("Configuration", &subtitle))
             (search(&request, "Key contains", "key"))
-            (table_card("Set explicitly", &headings, overrides.into_iter().map(row), "None."))
-            (table_card("Defaults", &headings, defaults.into_iter().map(row), "None."))
+            (table_card("Set explicitly", headings, overrides.into_iter().map(row), "None."))
+            (table_card("Defaults", headings, defaults.into_iter().map(row), "None."))
         };
         Ok(Page::fixed("Configuration", body))
     };
     render(&request, CONFIG, page).await
 }
 
-fn row(config: &ConfigEntry) -> Markup {
+fn row(config: &ConfigEntry, has_description: bool) -> Markup {
     html! {
         td.key-name { span.id { (config.key) } }
         td.key-value {
@@ -47,10 +49,12 @@ fn row(config: &ConfigEntry) -> Markup {
             }
             @if config.origin != "default" { .muted { (config.origin) } }
         }
-        td.wide.muted {
-            // Descriptions mark code with backticks.
-            @for (index, part) in config.description.split('`').enumerate() {
-                @if index % 2 == 1 { code { (part) } } @else { (part) }
+        @if has_description {
+            td.wide.muted {
+                // Descriptions mark code with backticks.
+                @for (index, part) in config.description.split('`').enumerate() {
+                    @if index % 2 == 1 { code { (part) } } @else { (part) }
+                }
             }
         }
     }

@@ -99,7 +99,7 @@ fn dry_run_page(id: &str, plan: &OffsetReset, form: &Markup) -> Page {
             td.num { (number(it.after)) }
             td {
                 @match it.before.map(|before| it.after.saturating_sub(before)) {
-                    None => { "First offset" }
+                    None => { "No earlier commit" }
                     Some(0) => { span.muted { "No change" } }
                     Some(count @ 1..) => { span.held { "Skips " (pluralize(count, "offset")) } }
                     Some(count) => { "Rereads " (pluralize(count.unsigned_abs(), "offset")) }

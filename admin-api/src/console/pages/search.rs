@@ -104,7 +104,7 @@ fn results(request: &PageRequest, mut found: RecordSearch) -> Markup {
                     }
                     "Read " (size(found.scanned_bytes as u64))
                     @if found.complete { ", up to the end." } @else {
-                        ", and stopped before the end. One search reads up to "
+                        ", and stopped before the end. A search stops at a full page or after "
                         (size(found.max_bytes as u64)) "."
                     }
                 }

@@ -105,10 +105,7 @@ fn cause(finding: &Finding) -> &'static str {
         }
         "deciding" => "The outcome is decided, but some markers are not written yet.",
         "queued" => "The outcome is decided, and its markers are queued for another broker.",
-        "hanging" => {
-            "The coordinator has no record of this transaction on the partition, so neither its \
-             producer nor a timeout can end it."
-        }
+        "hanging" => "Neither its producer nor a timeout can end this transaction.",
         "mirrored" => {
             "The transaction is open on the source cluster, or its marker is not copied yet."
         }

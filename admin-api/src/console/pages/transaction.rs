@@ -140,7 +140,7 @@ fn records(found: &Result<RecordSearch, PageError>, timeline: &Timeline, pid: i6
             Ok(found) => {
                 (found_records(found, "No records could be listed."))
                 .pager {
-                    span.muted { "There may be more. Search by its producer and start time:" }
+                    span.muted { "There may be more. Search this producer's transactions:" }
                     @for topic in topics { a.id href=(search(topic)) { (topic) } }
                 }
             }

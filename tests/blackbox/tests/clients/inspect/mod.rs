@@ -177,4 +177,14 @@ fn console_changes_kafka_only_when_actions_are_allowed() {
     await_all_clear(&reader);
     let groups = block_on(client.call(&ListGroupsRequest::default(), 4));
     assert_eq!(groups.unwrap().groups, []);
+    hanging_offsets_block_their_topic(address, &writer);
+}
+
+fn hanging_offsets_block_their_topic(address: &str, console: &Console) {
+    Producer::new(address, "stager", "slow", Dialect::V1).write_offset("billing", "slow", 1);
+    let expected = json!({ "cause": "hanging", "groups": [{ "group": "billing" }] });
+    let finding = await_finding(console, "slow", &expected);
+    assert_eq!(console.api("stuck?topic=hanging")["findings"], json!([]));
+    expect_status(200, &abort_by_marker(console, &finding, false));
+    await_all_clear(console);
 }

@@ -127,6 +127,16 @@ impl Producer {
             let call = router.call(Role::Txn(id), (&request, 3), |it| it.error_code);
             assert_eq!(block_on(call).unwrap().0, 0);
         }
+        self.write_offset(group, topic, offset);
+    }
+
+    /// Sends only the TxnOffsetCommit request.
+    pub(super) fn write_offset(&mut self, group: &'static str, topic: &str, offset: i64) {
+        let TxnProducer {
+            router,
+            id,
+            session,
+        } = &mut self.inner;
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default()
             .with_name(ops::topic_name(topic))

@@ -169,6 +169,9 @@ fn findings_name_the_blocked_groups(_: &Cluster, console: &Console) {
         &console.api("stuck?group=ledger")["findings"],
         &json!([hanging]),
     );
+    let report = console.api("stuck?group=billing");
+    assert_matches(&report["findings"], &json!([slow]));
+    assert_eq!(report["findings"][0]["groups"][0]["group"], "billing");
     assert_eq!(console.api("stuck?group=archive")["findings"], json!([]));
     // The commits of other groups in `__consumer_offsets` are not held back.
     let held = json!([{ "topic": "orders", "firstOffset": 2, "highWatermark": 5 }]);
@@ -241,6 +244,16 @@ fn hidden_transactional_id_is_not_hanging(kafka: &Cluster, _: &Console) {
         let response = abort_by_marker(console, &report["findings"][0], false);
         assert!([409, 503].contains(&response.status), "{response:?}");
         assert_no_all_clear(kafka, console, user, "transactional id");
+        let problem = console.get("/api/v1/transactions/checkout-1").body;
+        assert!(problem.contains("may be hidden"), "{problem}");
+        for command in [
+            "abort --topic orders --partition 0 --start-offset 2",
+            "find-hanging --topic orders --max-transaction-timeout 0",
+        ] {
+            let output = kafka.txn(user, command).output().unwrap();
+            assert_eq!(output.status.code(), Some(1), "{output:?}");
+            assert!(format!("{output:?}").contains("may be live"), "{output:?}");
+        }
     }
 }
 
@@ -283,6 +296,13 @@ fn history_comes_from_the_log_or_from_polls(kafka: &Cluster, console: &Console) 
     producer.commit().unwrap();
     await_state("CompleteCommit");
     await_match(console, "transactions/polled/history", &logged);
+
+    let seq = &polling.api("transactions/polled")["txnSeq"];
+    producer.send("k=v");
+    producer.commit().unwrap();
+    await_route(polling, "transactions/polled", |it| it["txnSeq"] != *seq);
+    let earlier = polling.api(&format!("transactions/polled/timeline?txn_seq={seq}"));
+    assert_matches(&earlier, &json!({ "commit": true, "laneCount": 1 }));
 }
 
 fn txn_commands_read_the_cluster(kafka: &Cluster, _: &Console) {
