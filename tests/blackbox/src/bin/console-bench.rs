@@ -22,6 +22,8 @@ use clap::Parser;
 const TOPIC_PARTITIONS: i32 = 100;
 /// How often a viewer reloads its pages.
 const REFRESH: Duration = Duration::from_secs(2);
+/// The first read of the history is not part of the steady load.
+const STARTUP: Duration = Duration::from_secs(4);
 /// A viewer of the idle cluster has the first five open.
 const PAGES: [&str; 14] = [
     "/",
@@ -233,6 +235,13 @@ impl Bench {
         Ok(result)
     }
 
+    fn fast_console(&self) -> Result<Console> {
+        Console::start(
+            &self.binary,
+            &format!("-b {} --poll-interval-ms 100", self.proxy),
+        )
+    }
+
     fn pages(&mut self) -> Result<()> {
         let start = now();
         self.with_console(|bench, console| {
@@ -267,6 +276,11 @@ impl Bench {
 
     /// The order within a pair alternates, so that a drift favours neither side.
     fn throughput(&mut self, load: &str) -> Result<()> {
+        // The JVM must also have compiled the code that serves a poll.
+        let console = self.fast_console()?;
+        self.run_load(load)?;
+        self.run_load(load)?;
+        drop(console);
         self.run_load(load)?;
         let (mut without, mut with) = (Vec::new(), Vec::new());
         for run in 0..2 * self.args.rounds {
@@ -274,6 +288,7 @@ impl Bench {
                 without.push(self.run_load(load)?);
             } else {
                 with.push(self.with_console(|bench, console| {
+                    pause(STARTUP);
                     viewed(console, 1, &PAGES[..1], || bench.run_load(load))
                 })?);
             }
@@ -297,13 +312,13 @@ impl Bench {
             self.args.seconds
         ));
         self.with_console(|bench, console| {
-            // The first read of the history is not part of the steady load.
-            pause(Duration::from_secs(bench.args.seconds.into()) / 4);
+            pause(STARTUP);
             [0, 1, 20].into_iter().try_for_each(|count| {
                 let measure = || bench.idle_row(&count.to_string(), Some(console));
                 viewed(console, count, &PAGES[..5], measure)
             })
         })?;
+        self.idle_row("0, polling every 100 ms", Some(&self.fast_console()?))?;
         self.idle_row("No console", None)
     }
 
