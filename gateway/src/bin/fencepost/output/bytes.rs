@@ -26,6 +26,13 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     digits
 }
 
+/// The inverse of [`hex`].
+pub(crate) fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    let digit = |it: &u8| char::from(*it).to_digit(16);
+    let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
+    digits.as_bytes().chunks(2).map(byte).collect()
+}
+
 /// Decodes the escapes `\n`, `\r`, `\t`, `\0`, `\\` and `\xNN`.
 ///
 /// # Errors

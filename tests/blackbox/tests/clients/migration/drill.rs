@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use blackbox::migration::{expect, expect_text};
+use blackbox::migration::{command, expect, expect_text};
 use blackbox::process::{cache_dir, repository};
 use tempfile::NamedTempFile;
 
@@ -197,5 +197,81 @@ fn an_application_that_does_nothing_is_inconclusive() {
         2,
         "drill --input t=/no/such/file -- true",
         &["/no/such/file"],
+    );
+}
+
+#[test]
+#[ignore = "stage exactly-once: needs librdkafka"]
+fn recorded_input_reaches_an_outside_sink_whose_duplicates_are_caught() {
+    let records = file(concat!(
+        r#"{"topic":"input","ts":5,"keyHex":"ff00","payload":null,"#,
+        r#""headers":["h",{"hex":"fe"},"h",null]}"#,
+        "\r\n",
+        r#"{"topic":"input","payload":"x","transaction":"aborted"}"#,
+        "\r\n",
+    ));
+    let script = changed_example(
+        r#"producer.produce("output", key=record.key(), value=record.value().upper())"#,
+        "print(record.key().hex(), record.value(), record.timestamp()[1], \
+         [v and v[0] for _, v in record.headers()], \
+         file=open(os.environ['DRILL_RUN_DIR'] + '/sink', 'a'), flush=True)",
+    );
+    let flags = format!(
+        "--preset kill-at-commit --records {}",
+        records.path().display()
+    );
+    let arguments = drill_script(script.path(), &flags, "");
+    let logs = tempfile::tempdir().unwrap();
+    let duplicate = "1 duplicated, such as the sink: key null, value ff00 None 5 [254, None]";
+    for (check, code, part) in [
+        ("cat $DRILL_RUN_DIR/sink", 1, duplicate),
+        ("sort -u $DRILL_RUN_DIR/sink", 0, "the same 1 record"),
+        ("true", 4, "printed nothing"),
+        ("echo row; echo denied >&2; false", 4, "denied"),
+    ] {
+        let mut drill = command("drill --check");
+        drill.arg(check).args(arguments.split_whitespace().skip(1));
+        let output = drill.env("TMPDIR", logs.path()).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        let text = format!("{output:?}");
+        assert!(text.contains(part) && !text.contains("no input"), "{text}");
+    }
+}
+
+#[test]
+#[ignore = "stage exactly-once: needs librdkafka"]
+fn a_topic_without_input_is_named() {
+    let input = file("a");
+    let flags = format!(
+        "--stuck-after 6s --topic input --input typo={}",
+        input.path().display()
+    );
+    fails(
+        4,
+        &drill(&flags, ""),
+        &["reads the topic input, which has no input"],
+    );
+}
+
+#[test]
+fn invalid_records_and_a_failed_reset_stop_the_drill() {
+    for (line, why) in [
+        ("text", "line 2: invalid JSON"),
+        (r#"{"topic":"t","value":"a"}"#, "the payload is missing"),
+        (r#"{"topic":"t","payloadHex":"abc"}"#, "hexadecimal"),
+        (r#"{"topic":"t","payload":{}}"#, "neither a string nor null"),
+        (r#"{"topic":"t","payload":"","headers":["h"]}"#, "no value"),
+    ] {
+        let records = file(format!("\r\n{line}"));
+        expect_text(
+            2,
+            &format!("drill --records {} -- true", records.path().display()),
+            &[why],
+        );
+    }
+    expect_text(
+        4,
+        "drill --reset false -- true",
+        &["the --reset command failed"],
     );
 }

@@ -140,6 +140,18 @@ async fn groups_must_resume_at_the_same_record() {
         (&json["result"], &json["findings"][0]["subject"]),
         (&"different".into(), &"group <g>".into())
     );
+    assert_ne!(json["leftClusterId"], json["rightClusterId"]);
+    assert!(json["time"].as_str().unwrap() > "2026");
+    assert_eq!(json["version"], env!("CARGO_PKG_VERSION"));
+    for text in ["text", "junit", "html"].map(report) {
+        for name in ["leftClusterId", "rightClusterId", "version"] {
+            assert!(text.contains(json[name].as_str().unwrap()), "{text}");
+        }
+        assert!(
+            text.contains(&format!("fencepost {verify} --format")),
+            "{text}"
+        );
+    }
     assert!(report("junit").contains("classname=\"group &lt;g&gt;\" name=\"offsets\"><failure"));
     assert!(report("html").contains("<td>different</td><td>group &lt;g&gt;</td>"));
 }

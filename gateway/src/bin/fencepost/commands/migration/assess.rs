@@ -92,6 +92,7 @@ impl Assess {
         let title = format!("fencepost assess {}", self.source);
         // The report's labels for `Level::Fail`, `Unknown`, `Note` and `Pass`.
         let mut report = Report::new(title, ["blocks", "unknown", "changes", "works"]);
+        report.add_property("clusterId", &source.cluster.id);
         let topics = self.selection.checked_topics(source).await?;
         if security.is_some_and(Security::is_secured) {
             let reason = "clients use TLS or SASL, so set them up on Fencepost; \

@@ -56,3 +56,23 @@ fn pluralize(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
+
+fn shell_words(words: &[String]) -> String {
+    let quoted = words.iter().map(|word| {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@+".contains(c);
+        if !word.is_empty() && word.chars().all(is_plain) {
+            word.clone()
+        } else {
+            format!("'{}'", word.replace('\'', r"'\''"))
+        }
+    });
+    quoted.collect::<Vec<_>>().join(" ")
+}
+
+/// The words of this command line.
+fn command_line() -> impl Iterator<Item = String> {
+    let args = std::env::args_os()
+        .skip(1)
+        .map(|it| it.to_string_lossy().into_owned());
+    std::iter::once("fencepost".to_owned()).chain(args)
+}

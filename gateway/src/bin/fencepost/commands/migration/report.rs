@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use serde_json::json;
+use store_adapter::runtime::Env;
 
+use super::{command_line, shell_words};
 use crate::output::{Failure, Format, Row, printable, render};
 
 #[derive(Debug, Clone, Args)]
@@ -61,6 +63,8 @@ impl Row for Finding {
 #[derive(Debug)]
 pub(super) struct Report {
     title: String,
+    /// What identifies the run, by its name in JSON.
+    properties: Vec<(&'static str, String)>,
     labels: LevelLabels,
     /// By level.
     findings: [Vec<Finding>; 4],
@@ -68,11 +72,28 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(title: String, labels: LevelLabels) -> Self {
+        let time = jiff::Timestamp::from_second(Env::real().clock.wall_ms() / 1000);
         Self {
             title,
+            properties: vec![
+                ("time", time.unwrap_or_default().to_string()),
+                ("version", env!("CARGO_PKG_VERSION").to_owned()),
+                ("command", shell_words(&command_line().collect::<Vec<_>>())),
+            ],
             labels,
             findings: Default::default(),
         }
+    }
+
+    pub(super) fn add_property(&mut self, name: &'static str, value: &str) {
+        self.properties.push((name, value.to_owned()));
+    }
+
+    fn property_lines(&self, line: impl Fn(&str, &str) -> String) -> String {
+        self.properties
+            .iter()
+            .map(|(name, value)| line(name, value) + "\n")
+            .collect()
     }
 
     pub(super) fn add(
@@ -135,10 +156,11 @@ impl Report {
     fn json(&self) -> String {
         let findings: Vec<_> = self.all().map(|(_, finding)| finding).collect();
         let result = self.labels[self.level() as usize];
-        format!(
-            "{:#}\n",
-            json!({"title": self.title, "result": result, "findings": findings})
-        )
+        let mut json = json!({"title": self.title, "result": result, "findings": findings});
+        for (name, value) in &self.properties {
+            json[name] = json!(value);
+        }
+        format!("{json:#}\n")
     }
 
     fn junit(&self) -> String {
@@ -156,8 +178,8 @@ impl Report {
         };
         format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n<testsuite name=\"{}\" \
-             tests=\"{}\" failures=\"{}\" errors=\"{}\" skipped=\"{}\">\n{}\n</testsuite>\n\
-             </testsuites>\n",
+             tests=\"{}\" failures=\"{}\" errors=\"{}\" skipped=\"{}\">\n<properties>\n{}\
+             </properties>\n{}\n</testsuite>\n</testsuites>\n",
             escape(&self.title),
             self.all().count(),
             self.count(Level::Fail),
@@ -165,6 +187,10 @@ impl Report {
             self.all()
                 .filter(|(_, finding)| is_skipped(finding))
                 .count(),
+            self.property_lines(|name, it| format!(
+                "<property name=\"{name}\" value=\"{}\"/>",
+                escape(it)
+            )),
             self.all().map(case).collect::<Vec<_>>().join("\n"),
         )
     }
@@ -181,6 +207,8 @@ impl Report {
             include_str!("report.html"),
             title = escape(&self.title),
             summary = self.summary(),
+            properties =
+                self.property_lines(|name, it| format!("<dt>{name}</dt><dd>{}</dd>", escape(it))),
             rows = self.all().map(row).collect::<Vec<_>>().join("\n"),
         )
     }
@@ -221,8 +249,9 @@ impl Reporting {
             ReportFormat::Junit => Some(report.junit()),
             ReportFormat::Html => Some(report.html()),
         };
+        let properties = report.property_lines(|name, it| format!("{name}: {}", printable(it)));
         let rows: Vec<Finding> = report.findings.into_iter().flatten().collect();
-        let text = format!("{}\n{summary}\n", render(&rows, Format::Table)?);
+        let text = format!("{}\n{properties}{summary}\n", render(&rows, Format::Table)?);
         let output = match &self.output {
             Some(path) => write_file(path, formatted.as_ref().unwrap_or(&text)).map(|()| text)?,
             None => formatted.unwrap_or(text),
@@ -239,12 +268,13 @@ impl Reporting {
 mod tests {
     use super::*;
 
-    #[test]
-    fn html_and_junit_reports_escape_names() {
+    #[tokio::test]
+    async fn html_and_junit_reports_escape_names() {
         let hostile = "<script>\"&\u{1b}[2J\u{ffff}";
         let mut report = Report::new(hostile.to_owned(), ["bad", "unknown", "note", "good"]);
         report.add(Level::Pass, "a", "records", hostile);
         report.add(Level::Fail, hostile, "records", hostile);
+        report.add_property("clusterId", hostile);
         for page in [report.html(), report.junit()] {
             assert!(page.contains("&lt;script&gt;&quot;&amp;\\u{1b}[2J\u{fffd}"));
             assert!(!page.contains("<script") && !page.contains(['\u{1b}', '\u{ffff}']));

@@ -2,7 +2,7 @@
 //! consecutive slices, so that a fault can be injected between two of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use gateway::client::batch_builder::{BatchBuilder, Producer, partition_of};
 use gateway::client::leaders::Scope;
@@ -15,6 +15,7 @@ use store_adapter::runtime::Env;
 use twox_hash::XxHash64;
 
 use super::Drill;
+use super::records::{self, Record};
 use crate::commands::produce::sender::Sender;
 use crate::commands::produce::session::Session;
 use crate::output::Failure;
@@ -24,9 +25,6 @@ const FILE_MIB_MAX: u64 = 16;
 const DEFAULT_RECORDS: u64 = 1_000;
 /// The transactional ID and timeout of the producer of aborted input.
 const ABORTING_PRODUCER: (&str, i32) = ("fencepost-drill", 60_000);
-
-/// A key and a value.
-type Record = (Option<String>, String);
 
 /// One batch for each partition that the slice has records for.
 pub(super) type Slice = BTreeMap<PartitionId, BatchBuilder>;
@@ -42,12 +40,26 @@ pub(super) fn topic_and_file(text: &str) -> Result<(String, PathBuf), &'static s
     Ok((topic.to_owned(), file.into()))
 }
 
+fn read_file<T>(path: &Path, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, Failure> {
+    let text = read_text(path, FILE_MIB_MAX).map_err(|it| it.to_string());
+    text.and_then(|it| parse(&it))
+        .map_err(|reason| Failure::Usage(format!("{}: {reason}", path.display())))
+}
+
+fn text_record(key: Option<&str>, value: &str) -> Record {
+    Record {
+        key: key.map(Into::into),
+        value: Some(value.into()),
+        ..Record::default()
+    }
+}
+
 fn default_records(seed: u64) -> Vec<Record> {
     let record = |id: u64| {
         let random = XxHash64::oneshot(seed, &id.to_be_bytes());
         let (user, amount) = (format!("user-{}", random % 50), (random >> 32) % 1_000);
         let value = format!(r#"{{"id":{id},"user":"{user}","amount":{amount}}}"#);
-        (Some(user), value)
+        text_record(Some(&user), &value)
     };
     (0..DEFAULT_RECORDS).map(record).collect()
 }
@@ -56,17 +68,11 @@ fn parse(text: &str, delimiter: Option<&str>) -> Result<Vec<Record>, &'static st
     if text.contains('\0') {
         return Err("the file contains NUL bytes; save it as UTF-8 text");
     }
-    // Concatenated files can have a byte order mark at the start of any line.
-    let lines = text.split(['\n', '\r']);
-    let lines = lines.map(|line| line.trim_start_matches('\u{feff}'));
-    let record = |line: &str| match delimiter.and_then(|it| line.split_once(it)) {
-        Some((key, value)) => (Some(key.to_owned()), value.to_owned()),
-        None => (None, line.to_owned()),
+    let record = |(_, line): (_, &str)| match delimiter.and_then(|it| line.split_once(it)) {
+        Some((key, value)) => text_record(Some(key), value),
+        None => text_record(None, line),
     };
-    let records: Vec<_> = lines
-        .filter(|it| !it.trim().is_empty())
-        .map(record)
-        .collect();
+    let records: Vec<_> = records::lines(text).map(record).collect();
     if records.is_empty() {
         return Err("the file has no records");
     }
@@ -81,18 +87,19 @@ impl Input {
             .as_ref()
             .map(|it| it.replace("\\t", "\t"));
         for (topic, path) in &drill.input {
-            let failed = |reason: &dyn std::fmt::Display| {
-                Failure::Usage(format!("{}: {reason}", path.display()))
-            };
-            let text = read_text(path, FILE_MIB_MAX).map_err(|error| failed(&error))?;
-            let records = parse(&text, delimiter.as_deref()).map_err(|reason| failed(&reason))?;
+            let records = read_file(path, |text| Ok(parse(text, delimiter.as_deref())?))?;
             by_topic.entry(topic.clone()).or_default().extend(records);
         }
-        let has_keys = by_topic.values().flatten().any(|(key, _)| key.is_some());
+        let has_keys = by_topic.values().flatten().any(|it| it.key.is_some());
         if let Some(delimiter) = drill.key_delimiter.as_ref().filter(|_| !has_keys) {
             let reason =
                 format!("no line of an --input file contains the key delimiter '{delimiter}'");
             return Err(Failure::Usage(reason));
+        }
+        for path in &drill.records {
+            for (topic, record) in read_file(path, records::parse)? {
+                by_topic.entry(topic).or_default().push(record);
+            }
         }
         if by_topic.is_empty() {
             by_topic.insert("input".to_owned(), default_records(drill.seed));
@@ -109,17 +116,21 @@ fn slices(by_topic: &BTreeMap<String, Vec<Record>>, partitions: u32) -> Vec<Slic
     let now_ms = Env::real().clock.wall_ms();
     let mut slices: [Slice; SLICES] = Default::default();
     for (topic, records) in by_topic {
-        for ((index, (key, value)), round_robin) in
+        for ((index, record), round_robin) in
             records.iter().enumerate().zip((0..partitions).cycle())
         {
-            let key = key.as_ref().map(String::as_bytes);
+            let key = record.key.as_deref();
+            let keyless = record.partition.map_or(round_robin, |it| it % partitions);
             let partition = key
-                .map_or(round_robin, |key| partition_of(key, partitions))
+                .map_or(keyless, |key| partition_of(key, partitions))
                 .cast_signed();
             let batch = slices[index * SLICES / records.len()].entry((topic.clone(), partition));
-            batch
-                .or_default()
-                .push(0, now_ms, (key, Some(value.as_bytes())), &[]);
+            batch.or_default().push(
+                0,
+                record.timestamp.unwrap_or(now_ms),
+                (key, record.value.as_deref()),
+                &record.headers,
+            );
         }
     }
     slices.into_iter().filter(|it| !it.is_empty()).collect()

@@ -8,7 +8,10 @@ mod known_bugs;
 mod output;
 mod preset;
 mod processes;
+mod records;
 mod run;
+mod sink;
+mod subscriptions;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,7 +24,7 @@ use self::output::{Compare, Output};
 use self::preset::Preset;
 use self::run::{Run, RunResult};
 use super::report::{Level, Report, Reporting};
-use super::{as_inconclusive, duration, pluralize};
+use super::{as_inconclusive, command_line, duration, pluralize, shell_words};
 use crate::output::{Failure, print_diagnostic};
 use crate::signals::SignalsWithHangUp;
 
@@ -32,6 +35,10 @@ pub(crate) struct Drill {
     /// input]
     #[arg(long, value_name = "TOPIC=FILE", value_parser = input::topic_and_file)]
     input: Vec<(String, PathBuf)>,
+    /// Feed the records that `fencepost consume --json` wrote to FILE, with their topics, keys,
+    /// headers and timestamps; can be repeated
+    #[arg(long, value_name = "FILE")]
+    records: Vec<PathBuf>,
     /// Text that separates the key from the value in each input line
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     key_delimiter: Option<String>,
@@ -54,6 +61,12 @@ pub(crate) struct Drill {
     /// Ignore this field of JSON output values, such as meta.time; can be repeated
     #[arg(long, value_name = "PATH")]
     ignore_json: Vec<String>,
+    /// Shell command that prints an outside sink after each run; its lines count as output records
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<String>,
+    /// Shell command that empties that sink before each run
+    #[arg(long, value_name = "COMMAND")]
+    reset: Option<String>,
     /// Accept duplicated output records
     #[arg(long)]
     at_least_once: bool,
@@ -157,6 +170,9 @@ impl Drill {
             let result: RunResult = Run::execute(self, input, None).await?;
             let reason = match (&result.output, &first) {
                 (Err(stuck), _) => format!("stuck without any fault: {stuck}"),
+                (Ok(output), _) if self.check.is_some() && !output.has_sink_lines => {
+                    "the --check command printed nothing".to_owned()
+                }
                 (Ok(output), _) if output.len() == 0 => {
                     "the application wrote no output".to_owned()
                 }
@@ -166,6 +182,10 @@ impl Drill {
                 }
                 (Ok(output), Some(first)) => match output.compare(first, false) {
                     None => return Ok(result.output),
+                    Some(reason) if self.check.is_some() && self.reset.is_none() => format!(
+                        "two runs without faults differ ({reason}); empty the sink with --reset \
+                         COMMAND, or try --ignore-json PATH"
+                    ),
                     Some(reason) => format!(
                         "two runs without faults differ ({reason}); try --ignore-json PATH or \
                          --compare last-per-key"
@@ -178,10 +198,7 @@ impl Drill {
 
     /// This command line, for one preset only.
     fn rerun_command(&self, preset: Preset) -> String {
-        let mut args = std::env::args_os()
-            .skip(1)
-            .map(|it| it.to_string_lossy().into_owned());
-        let mut words = vec!["fencepost".to_owned()];
+        let (mut args, mut words) = (command_line(), Vec::new());
         let replaced = ["--preset", "--seed", "--output"];
         while let Some(word) = args.next().filter(|word| word != "--") {
             if replaced.contains(&word.as_str()) {
@@ -200,16 +217,4 @@ impl Drill {
             self.seed
         )
     }
-}
-
-fn shell_words(words: &[String]) -> String {
-    let quoted = words.iter().map(|word| {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@+".contains(c);
-        if !word.is_empty() && word.chars().all(is_plain) {
-            word.clone()
-        } else {
-            format!("'{}'", word.replace('\'', r"'\''"))
-        }
-    });
-    quoted.collect::<Vec<_>>().join(" ")
 }

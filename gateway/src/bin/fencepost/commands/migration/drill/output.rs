@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
-use gateway::client::cursor::{Entry, hash};
+use gateway::client::cursor::hash;
 use serde_json::Value;
 
 use super::Drill;
 
+/// Stands for the topic of the lines that `--check` prints. It is not a valid topic name.
+pub(super) const SINK: &str = "the sink";
 /// Bytes of a key or value that a report shows.
 const PREVIEW_LEN_MAX: usize = 80;
 
@@ -24,20 +26,22 @@ pub(super) struct Output {
     records: BTreeMap<u128, (u64, String)>,
     /// For [`Compare::LastPerKey`], the hash of each key's latest record.
     latest: BTreeMap<u128, u128>,
+    pub(super) has_sink_lines: bool,
 }
 
 impl Output {
-    pub(super) fn add(&mut self, drill: &Drill, topic: &str, entry: &Entry) {
-        let masked_value = entry
-            .value
-            .as_deref()
-            .and_then(|value| without_fields(value, &drill.ignore_json));
-        let (key, value) = (
-            entry.key.as_deref(),
-            masked_value.as_deref().or(entry.value.as_deref()),
-        );
+    pub(super) fn add(
+        &mut self,
+        drill: &Drill,
+        topic: &str,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) {
+        let masked_value = value.and_then(|value| without_fields(value, &drill.ignore_json));
+        let value = masked_value.as_deref().or(value);
+        self.has_sink_lines |= topic == SINK;
         let record = hash([Some(topic.as_bytes()), key, value]);
-        if drill.compare == Compare::LastPerKey {
+        if drill.compare == Compare::LastPerKey && topic != SINK {
             let replaced = self
                 .latest
                 .insert(hash([Some(topic.as_bytes()), key]), record);
@@ -122,16 +126,7 @@ mod tests {
             Output::default(),
         );
         for (key, value) in records {
-            let (key, value) = (Some((*key).into()), Some((*value).into()));
-            let entry = Entry {
-                offset: 0,
-                timestamp: 0,
-                key,
-                value,
-                headers_hash: 0,
-                is_aborted: false,
-            };
-            output.add(&drill, "out", &entry);
+            output.add(&drill, "out", Some(key.as_bytes()), Some(value.as_bytes()));
         }
         output
     }

@@ -43,6 +43,12 @@ fn instance_dir(dir: &Path, instance: usize) -> PathBuf {
     }
 }
 
+/// Creates the directory that both instances and the sink's commands share.
+fn shared_dir(dir: &Path) -> io::Result<PathBuf> {
+    let shared = dir.join("shared");
+    std::fs::create_dir_all(&shared).map(|()| shared)
+}
+
 pub(super) fn instance_log(dir: &Path, instance: usize) -> PathBuf {
     instance_dir(dir, instance).with_extension("log")
 }
@@ -85,6 +91,8 @@ impl Process {
             "group.initial.rebalance.delay.ms=0",
             "group.min.session.timeout.ms=1000",
             "journal.reserved.bytes=0",
+            // Recorded input can be of any age.
+            "log.retention.ms=-1",
             "logging.format=json",
             "message.max.bytes=33554432",
         ] {
@@ -102,6 +110,23 @@ impl Process {
         let addresses = serde_json::from_str(&line);
         let failed = |_| io::Error::other(last_line(&dir.join(BROKER_LOG)));
         Ok((broker, addresses.map_err(failed)?))
+    }
+
+    pub(super) fn shell(
+        script: &str,
+        dir: &Path,
+        stdout: &Path,
+        stderr: &Path,
+    ) -> io::Result<Self> {
+        Command::new("sh")
+            .args(["-c", script])
+            .env("DRILL_RUN_DIR", shared_dir(dir)?)
+            .stdin(Stdio::null())
+            .stdout(File::create(stdout)?)
+            .stderr(File::create(stderr)?)
+            .process_group(0)
+            .spawn()
+            .map(Self)
     }
 
     pub(super) fn application(
@@ -122,6 +147,7 @@ impl Process {
         let log = open_log(&instance_log(dir, instance))?;
         command
             .args(words)
+            .env("DRILL_RUN_DIR", shared_dir(dir)?)
             .env("DRILL_INSTANCE", instance.to_string())
             .env("KAFKA_BOOTSTRAP_SERVERS", bootstrap);
         // Keep stdin open, because some applications exit at end of input.

@@ -1,7 +1,7 @@
 //! One run of `fencepost drill`. It starts a broker and the application under test, feeds the input
 //! slice by slice, injects the faults of one scenario (a preset), and collects the output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
@@ -18,11 +18,12 @@ use super::known_bugs;
 use super::output::Output;
 use super::preset::{Preset, Victim};
 use super::processes::{Addresses, BROKER_DATA, BROKER_LOG, Process, instance_log, last_line};
+use super::subscriptions::read_topics;
 use crate::commands::fault;
 use crate::commands::migration::mirror::create;
 use crate::commands::migration::report::Level;
 use crate::commands::migration::{TIMEOUT_MS, pluralize, select};
-use crate::output::Failure;
+use crate::output::{Failure, print_diagnostic};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum restarts of an application that keeps exiting without making progress.
@@ -44,6 +45,8 @@ pub(super) struct Run<'a> {
     /// The verdict to report if the output is correct.
     pub(super) verdict: (Level, String),
     restarts: u32,
+    /// In a run without faults, the topics that were reported to have no input.
+    unfed_topics: Option<BTreeSet<String>>,
     /// Declared last, so that it is removed after the processes have ended.
     pub(super) dir: TempDir,
 }
@@ -107,6 +110,7 @@ impl<'a> Run<'a> {
             armed_preset: None,
             verdict: (Level::Note, NOT_FIRED.to_owned()),
             restarts: 0,
+            unfed_topics: preset.is_none().then(BTreeSet::new),
             dir,
         };
         let mut output = Box::pin(run.feed(preset)).await?;
@@ -137,6 +141,7 @@ impl<'a> Run<'a> {
             created.map_err(|reason| Failure::Usage(reason.to_string()))?;
         }
         self.remote.refresh().await?;
+        self.reset_sink().await?;
         self.start_instance(0)?;
         let slices = &self.input.slices;
         // Inject after the first slice if possible, so that the application has state to lose. A
@@ -226,6 +231,7 @@ impl<'a> Run<'a> {
             if state != last {
                 (last, changed_at) = (state, now);
             }
+            self.warn_of_unfed_topics(&last).await?;
             let pending = self.pending_work(&last).await;
             if pending.is_none() && now >= changed_at + quiet {
                 return Ok(None);
@@ -248,6 +254,27 @@ impl<'a> Run<'a> {
                 return Ok(Some(format!("{}; {exiting}", reason())));
             }
         }
+    }
+
+    /// Only warns, because the application may fill such a topic itself.
+    async fn warn_of_unfed_topics(&mut self, state: &State) -> Result<(), Failure> {
+        let Some(reported) = &mut self.unfed_topics else {
+            return Ok(());
+        };
+        for topic in read_topics(&mut self.remote).await? {
+            let is_fed = is_repartition(&topic)
+                || state
+                    .bounds
+                    .iter()
+                    .any(|(tp, it)| tp.0 == topic && it.end > 0);
+            if !is_fed && reported.insert(topic.clone()) {
+                print_diagnostic(&format!(
+                    "warning: the application reads the topic {topic}, which has no input; pass \
+                     --input {topic}=FILE or --records FILE"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Restarts the instances that have exited. Returns an error message at the restart limit.
@@ -389,9 +416,15 @@ impl<'a> Run<'a> {
                 false,
             );
             while let Some(entry) = cursor.next_committed().await? {
-                output.add(self.drill, topic, &entry);
+                output.add(
+                    self.drill,
+                    topic,
+                    entry.key.as_deref(),
+                    entry.value.as_deref(),
+                );
             }
         }
+        self.read_sink(&mut output).await?;
         Ok(output)
     }
 }

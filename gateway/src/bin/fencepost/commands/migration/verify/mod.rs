@@ -108,6 +108,8 @@ impl Verify {
         };
         let title = format!("fencepost verify {} {}", self.left, self.right);
         let mut report = Report::new(title, ["different", "inconclusive", "note", "equal"]);
+        report.add_property("leftClusterId", &clusters.left.cluster.id);
+        report.add_property("rightClusterId", &clusters.right.cluster.id);
         let topics = self.selection.required_topics(&mut clusters.left).await?;
         if self.right_topic("").is_empty() {
             compare_identities(clusters, &mut report);
