@@ -17,7 +17,7 @@ async fn each_cause_has_its_explanation_and_remedy() {
         "fencepost txn -b 127.0.0.1:9092 abort --topic orders --partition 0 --start-offset",
         "Fault 1 is holding the markers until it is released.",
         "DELETE /api/v1/faults/1",
-        "The coordinator has no record of this transaction on the partition",
+        "the coordinator has no record of it on this partition",
         "fencepost txn -b 127.0.0.1:9092 abort --topic orders --partition 3 --start-offset 0",
     ] {
         assert!(html.contains(expected), "{expected}\n{html}");
