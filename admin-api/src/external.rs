@@ -1,5 +1,5 @@
-//! The layer in front of the API when it shows an external cluster. It rejects what such a cluster
-//! cannot serve, and bases every action on a new poll.
+//! The layer in front of the API when it shows an external cluster or a proxy. It rejects what
+//! those cannot serve, and bases every action on a new poll.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -13,7 +13,8 @@ const INDEPENDENT: [&str; 3] = ["/api/v1/health", "/api/v1/audit", "/openapi.jso
 
 /// Whether only a Fencepost broker can serve a path under `/api/v1/`.
 fn needs_broker(path: &str) -> bool {
-    const RESOURCES: [&str; 6] = [
+    const RESOURCES: [&str; 7] = [
+        "clients",
         "marker-queue",
         "fences",
         "producer-ids",
@@ -33,10 +34,16 @@ pub(crate) async fn guard(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
+    let (route, is_action) = (request.uri().path(), !request.method().is_safe());
+    let is_about_requests = matches!(route.split('/').nth(3), Some("clients" | "faults"));
+    if app.gateway.is_proxy() && !is_about_requests && !INDEPENDENT.contains(&route) {
+        return Err(Problem::unsupported(
+            "a proxy shows only its clients and faults; run `fencepost console` for the cluster",
+        ));
+    }
     let Some(cluster) = app.gateway.external() else {
         return Ok(next.run(request).await);
     };
-    let (route, is_action) = (request.uri().path(), !request.method().is_safe());
     if is_action && !cluster.allows_actions() {
         return Err(Problem::forbidden(
             "this console is read-only; start it with --allow-actions",

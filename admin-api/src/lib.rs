@@ -16,7 +16,7 @@
 //! | `released` | former names of public methods |
 //! | `peers` | responses to the queries of other brokers |
 //! | `forward` | the layer that sends a request to the broker that owns its subject |
-//! | `external` | the layer that limits the API to what a polled cluster can serve |
+//! | `external` | the layer that limits the API to what a polled cluster or a proxy can serve |
 //! | `health` | `/livez` and `/readyz` |
 //! | `access` | authentication, the concurrency limit and the request timeout |
 //! | `console` | the web console |
@@ -34,6 +34,7 @@
 //! | `tls` | TLS connections |
 //! | `model` | JSON response bodies |
 //! | `views` | the traits that the broker implements, and the data that they return |
+//! | `client` | the client inventory |
 //! | `fault` | fault injection rules |
 //! | `problem` | error responses |
 
@@ -41,6 +42,8 @@ mod access;
 mod app;
 mod audit;
 mod body;
+#[doc(hidden)]
+pub mod client;
 mod console;
 mod external;
 mod fault;

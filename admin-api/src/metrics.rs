@@ -339,6 +339,7 @@ pub(crate) async fn metrics(
     // A broker that is too busy for the gauges still reports its counters.
     let mut text = tokio::select! {
         biased;
+        () = async {}, if app.gateway.is_proxy() => String::new(),
         gauges = gauges(&app) => gauges.unwrap_or_default(),
         () = app.gateway.sleep(GAUGES_TIMEOUT) => String::new(),
     };

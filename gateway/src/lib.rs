@@ -16,12 +16,14 @@
 //! |---|---|
 //! | `released` | former names of public methods |
 //! | `app` | the whole process: startup, shutdown, the admin port |
+//! | `proxy` | relays clients to another cluster |
 //! | `net` | listeners, connections, frames |
 //! | `stack` | the order of the layers |
 //! | `layers` | tower layers: what applies to every request |
 //! | `handlers` | one handler for each Kafka API |
 //! | `broker` | the state and services that handlers use |
 //! | `security` | sessions, and what their principals may do |
+//! | `inventory` | what each client has requested |
 //! | `partition` | one partition: append, read, retention, compaction |
 //! | `metrics` | what the process counts |
 //! | `client` | a Kafka client; internal, with no stability promise |
@@ -42,6 +44,7 @@ pub mod client;
 pub mod config;
 #[doc(hidden)]
 pub mod handlers;
+mod inventory;
 #[doc(hidden)]
 pub mod layers;
 #[doc(hidden)]
@@ -50,6 +53,8 @@ mod net;
 #[doc(hidden)]
 pub mod partition;
 mod protocol;
+#[doc(hidden)]
+pub mod proxy;
 mod released;
 mod security;
 #[doc(hidden)]
@@ -60,7 +65,7 @@ pub use admin_api::{Fault, FaultError, FaultRule, Faults};
 pub use app::gateway::{Addresses, Builder, Gateway, StartError};
 
 #[doc(hidden)]
-pub use app::{boot, gateway, inspector};
+pub use app::{boot, gateway, inspector, proxy::start_proxy};
 #[doc(hidden)]
 pub use broker::{fetch_session, txns};
 #[doc(hidden)]

@@ -20,6 +20,7 @@ use crate::layers::dispatch::Dispatch;
 use crate::layers::faults::FaultLayer;
 use crate::layers::guard_decode::GuardDecodeLayer;
 use crate::layers::observe::ObserveLayer;
+use crate::layers::record_client::record_client;
 pub use crate::layers::request::{DecodedRequest, Ordered, RawRequest};
 use crate::layers::rescue::RescueLayer;
 use crate::layers::version_gate::VersionGateLayer;
@@ -58,6 +59,7 @@ pub(crate) fn compose_with_security(
             .layer(AdmitLayer)
             // Validates the frame before decoding, because the decoder trusts its input (`INV-W1`).
             .layer(GuardDecodeLayer)
+            .map_request(record_client(broker.cloned()))
             // Nothing below sees a name that the ACLs deny.
             .layer(AuthorizeLayer(broker.cloned()))
             .layer(faults)

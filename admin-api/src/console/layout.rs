@@ -27,15 +27,17 @@ pub(super) const STUCK: Section = Section("Stuck consumers", "/ui/stuck");
 pub(super) const TRANSACTIONS: Section = Section("Transactions", "/ui/transactions");
 pub(super) const TOPICS: Section = Section("Topics", "/ui/topics");
 pub(super) const GROUPS: Section = Section("Groups", "/ui/groups");
+pub(super) const CLIENTS: Section = Section("Clients", "/ui/clients");
 pub(super) const CLUSTER: Section = Section("Cluster", "/ui/cluster");
 pub(super) const AUDIT: Section = Section("Audit log", "/ui/audit");
 pub(super) const CONFIG: Section = Section("Configuration", "/ui/config");
-const SECTIONS: [Section; 8] = [
+const SECTIONS: [Section; 9] = [
     OVERVIEW,
     STUCK,
     TRANSACTIONS,
     TOPICS,
     GROUPS,
+    CLIENTS,
     CLUSTER,
     AUDIT,
     CONFIG,
@@ -116,11 +118,16 @@ pub(super) fn brand() -> Markup {
 }
 
 fn sidebar(request: &PageRequest, current: Section, is_live: bool) -> Markup {
+    let is_served = |section: &Section| match *section {
+        AUDIT => true,
+        CLIENTS => !request.is_polled(),
+        _ => !request.is_proxy(),
+    };
     html! {
         header.sidebar {
             (brand())
             nav aria-label="Main" {
-                @for section in SECTIONS {
+                @for section in SECTIONS.into_iter().filter(is_served) {
                     a href=(section.1) aria-current=[(section == current).then_some("page")] {
                         (section.0)
                     }
@@ -137,13 +144,14 @@ fn sidebar(request: &PageRequest, current: Section, is_live: bool) -> Markup {
     }
 }
 
-fn banners(health: &ClusterHealth) -> Markup {
+fn banners(request: &PageRequest, health: &ClusterHealth) -> Markup {
+    let faults_page = if request.is_proxy() { CLIENTS } else { CLUSTER };
     let faults: usize = health.brokers.iter().map(|it| it.faults.len()).sum();
     html! {
         @if faults > 0 {
             (notice("warn", &html! {
                 strong { "Fault injection is active. " }
-                a href="/ui/cluster#faults" { (pluralize(faults, "fault")) }
+                a href={ (faults_page.1) "#faults" } { (pluralize(faults, "fault")) }
                 " can make requests fail on purpose."
             }))
         }
@@ -155,7 +163,7 @@ fn banners(health: &ClusterHealth) -> Markup {
             @for check in &broker.problems {
                 (notice(if check.failed { "bad" } else { "warn" }, &html! {
                     strong {
-                        "Broker " (broker.broker)
+                        @if request.is_proxy() { "The proxy" } @else { "Broker " (broker.broker) }
                         @if check.failed { " is not ready. " } @else { " is degraded. " }
                     }
                     (capitalize(&check.reason)) "."
@@ -212,16 +220,19 @@ pub(super) async fn render(
         a.skip href="#main" { "Skip to content" }
         (sidebar(request, section, page.is_live))
         #stale .notice.bad role="status" hidden {
-            @if request.is_polled() { "The console" } @else { "The broker" }
+            @if request.is_polled() { "The console" }
+            @else if request.is_proxy() { "The proxy" }
+            @else { "The broker" }
             " is not responding. This page is out of date."
         }
         main #main {
-            .banners { @if let Ok(health) = &health { (banners(health)) } }
+            .banners { @if let Ok(health) = &health { (banners(request, health)) } }
             (page.body)
             @if let Ok(health) = &health {
                 footer {
                     @if !request.allows_actions() { "Read-only · " }
                     @if request.is_polled() { "Polled at " }
+                    @else if request.is_proxy() { "Proxy · " }
                     @else { "Broker " (health.source.broker) " · " }
                     (health.source.as_of) " · "
                     a href="/openapi.json" { "OpenAPI" } " · " a href="/metrics" { "Metrics" }

@@ -72,6 +72,7 @@ pub(crate) fn router(app: &App, api: Router) -> Router<App> {
         .route("/ui/reset", home().post(reset::submit))
         .route("/ui/groups", get(groups::list))
         .route("/ui/groups/{id}", get(groups::detail_page))
+        .route("/ui/clients", get(pages::clients::page))
         .route("/ui/cluster", get(cluster::page))
         .route("/ui/audit", get(pages::audit::page))
         .route("/ui/config", get(pages::config::page))

@@ -112,6 +112,10 @@ impl PageRequest {
         self.console.app.gateway.external().is_some()
     }
 
+    pub(super) fn is_proxy(&self) -> bool {
+        self.console.app.gateway.is_proxy()
+    }
+
     pub(super) fn allows_actions(&self) -> bool {
         (self.console.app.gateway.external()).is_none_or(ExternalViews::allows_actions)
     }

@@ -32,7 +32,7 @@ pub(crate) struct FaultRequest {
 
 fn inject(app: &App, rule: FaultRule) -> Result<Fault, FaultError> {
     let invalid = |reason: &str| Err(FaultError::Invalid("kind", reason.to_owned()));
-    if rule.kind != HOLD_MARKERS {
+    if rule.kind != HOLD_MARKERS || app.gateway.is_proxy() {
         let faults = app.gateway.faults();
         return faults.map_or_else(
             || invalid("must be hold-markers"),
@@ -51,7 +51,7 @@ fn require_enabled(app: &App) -> Result<(), Problem> {
         return Ok(());
     }
     Err(Problem::resource_not_found(
-        "fault injection is disabled; start the broker with --enable-faults",
+        "fault injection is disabled; start the broker or proxy with --enable-faults",
     ))
 }
 

@@ -2,6 +2,7 @@
 
 mod actions;
 mod audit;
+mod clients;
 mod cluster;
 mod detail;
 pub(crate) mod events;
@@ -73,6 +74,7 @@ fn router_and_document() -> (Router<App>, OpenApi) {
         .routes(routes!(faults::list, faults::add))
         .routes(routes!(faults::release))
         .routes(routes!(audit::audit))
+        .routes(routes!(clients::clients))
         .routes(routes!(cluster::cluster))
         .split_for_parts();
     document.info = info;

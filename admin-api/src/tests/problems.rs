@@ -271,6 +271,7 @@ const BAD_REQUESTS: &[(&str, &str, &str, u16, &str)] = &[
     ("GET", "/api/v1/faults?all", "", 400, "all"),
     ("DELETE", "/api/v1/faults/7", "", 404, ""),
     ("DELETE", "/api/v1/faults/one", "", 400, ""),
+    ("GET", "/api/v1/clients?local=maybe", "", 400, "local"),
     ("GET", "/api/v1/config?all", "", 400, "all"),
     ("GET", "/api/v1/health?all", "", 400, "all"),
     ("GET", "/api/v1/topics?all", "", 400, "all"),

@@ -21,6 +21,7 @@ use coordinator::service::cluster::{BrokerFile, ClusterNode, QueuedMarkers};
 use coordinator::service::txns::SlotGap;
 use coordinator::volume::format::{FencesFile, HistoryLine, IdBlockFile};
 
+use crate::client::ClientList;
 use crate::fault::Faults;
 
 pub use futures_util::future::BoxFuture;
@@ -300,6 +301,16 @@ pub trait TxnViews: Send + Sync + 'static {
     /// Faults on Kafka requests, if the broker has them.
     fn faults(&self) -> Option<&dyn Faults> {
         None
+    }
+
+    /// The clients of this process.
+    fn clients(&self) -> ClientList {
+        ClientList::default()
+    }
+
+    /// Whether this process only relays requests, and so has nothing but clients and faults.
+    fn is_proxy(&self) -> bool {
+        false
     }
 
     /// The cluster. With `None`, the API responds for this broker alone.

@@ -17,6 +17,7 @@ use crate::config::mirror;
 use crate::config::topic_config::{self, ResolvedRules};
 use crate::partition::validate::TopicRules;
 use crate::partition::{AppendError, CompletionQueue, Partition};
+use crate::protocol::facts::TopicNames;
 
 /// The message for an invalid stored topic config.
 pub(super) const INVALID_TOPIC_CONFIG: &str = "a stored topic config is invalid; retention and \
@@ -158,6 +159,12 @@ impl TopicRegistry {
             topics.by_name.remove(&name);
         }
         Some(topic)
+    }
+}
+
+impl TopicNames for Broker {
+    fn topic_name(&self, id: Uuid) -> Option<StrBytes> {
+        Some(self.topic_by_id(id)?.name.clone())
     }
 }
 

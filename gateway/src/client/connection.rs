@@ -20,16 +20,37 @@ use super::error::{ClientError, check};
 use super::{CLIENT_ID, Client};
 
 /// Longest response, in bytes.
-const RESPONSE_LEN_MAX: usize = 128 << 20;
+pub(crate) const RESPONSE_LEN_MAX: usize = 128 << 20;
 /// Maximum bytes allocated before a response arrives, because its length prefix may be garbage.
 const PREALLOCATE_MAX: usize = 16 << 20;
 /// Load balancers drop connections that are idle for a few minutes, without closing them.
 const IDLE_MAX: Duration = Duration::from_mins(3);
 
+pub(crate) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
+impl Client {
+    /// Connects with TLS, if it is configured, and sends no request.
+    pub(crate) async fn connect(&self, address: &str) -> Result<Stream, ClientError> {
+        let failed =
+            |error| ClientError::Unreachable(format!("cannot connect to {address}: {error}"));
+        let stream = TcpStream::connect(address).await.map_err(failed)?;
+        stream.set_nodelay(true).map_err(failed)?;
+        Ok(match &self.security.tls {
+            None => Either::Left(stream),
+            Some(tls) => Either::Right(Box::new(tls.connect(address, stream).await?)),
+        })
+    }
+
+    /// Like [`Self::connect`], but also authenticates with SASL.
+    pub(crate) async fn connect_and_log_in(&self, address: &str) -> Result<Stream, ClientError> {
+        Ok(Connection::open(address, self).await?.stream)
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) address: String,
-    stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
+    stream: Stream,
     next_correlation_id: i32,
     /// The version range that the broker supports, by API key.
     pub(super) versions: BTreeMap<i16, (i16, i16)>,
@@ -42,18 +63,9 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) async fn open(address: &str, client: &Client) -> Result<Self, ClientError> {
-        let security = &client.security;
-        let failed =
-            |error| ClientError::Unreachable(format!("cannot connect to {address}: {error}"));
-        let stream = TcpStream::connect(address).await.map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
-        let stream = match &security.tls {
-            None => Either::Left(stream),
-            Some(tls) => Either::Right(Box::new(tls.connect(address, stream).await?)),
-        };
         let mut connection = Self {
             address: address.to_owned(),
-            stream,
+            stream: client.connect(address).await?,
             next_correlation_id: 0,
             versions: BTreeMap::new(),
             clock: Arc::clone(&client.clock),
@@ -68,7 +80,7 @@ impl Connection {
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
-        if let Some(sasl) = &security.sasl {
+        if let Some(sasl) = &client.security.sasl {
             let authenticated = Box::pin(sasl.authenticate(&mut connection, client)).await;
             authenticated.map_err(|reason| {
                 ClientError::Unreachable(format!("failed to authenticate to {address}: {reason:#}"))

@@ -10,7 +10,7 @@ pub mod admin;
 pub mod batch_builder;
 pub mod batches;
 pub mod configs;
-mod connection;
+pub(crate) mod connection;
 pub mod cursor;
 pub mod error;
 pub mod fetch;
@@ -125,7 +125,7 @@ impl ConnectOptions {
 /// before a request. Dropping a request's future closes its connection.
 #[derive(Debug)]
 pub struct Client {
-    bootstrap: Vec<String>,
+    pub(crate) bootstrap: Vec<String>,
     security: Security,
     timeout: Duration,
     clock: Arc<dyn Clock>,
@@ -154,6 +154,14 @@ impl Client {
             timeout: self.timeout,
             clock: Arc::clone(&self.clock),
             connections: BTreeMap::new(),
+        }
+    }
+
+    /// Like [`Self::fork`], with this broker as the only one to bootstrap from.
+    pub fn fork_to(&self, address: &str) -> Self {
+        Self {
+            bootstrap: vec![address.to_owned()],
+            ..self.fork()
         }
     }
 
@@ -424,7 +432,7 @@ fn split_addresses(list: &str) -> Vec<String> {
     bare.map(str::to_owned).collect()
 }
 
-async fn with_timeout<T>(
+pub(crate) async fn with_timeout<T>(
     clock: &Arc<dyn Clock>,
     timeout: Duration,
     target: &str,

@@ -11,6 +11,7 @@ pub mod dispatch;
 pub(crate) mod faults;
 pub mod guard_decode;
 pub mod observe;
+pub(crate) mod record_client;
 mod rejection;
 pub(crate) mod request;
 pub mod rescue;

@@ -337,7 +337,7 @@ fn serve(
     });
 }
 
-fn set_socket_options(stream: &TcpStream, send_buffer: Option<usize>) -> io::Result<()> {
+pub(crate) fn set_socket_options(stream: &TcpStream, send_buffer: Option<usize>) -> io::Result<()> {
     // Responses are written whole, so Nagle's algorithm would only add latency.
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()

@@ -31,6 +31,16 @@ use crate::protocol::wire::wide::Wide;
 /// First broker-to-broker version of AddPartitionsToTxn, which batches several transactions.
 pub(crate) const ADD_PARTITIONS_BATCHED_FROM: i16 = 4;
 
+/// Kafka's name for any API, whether it is supported or not.
+pub(crate) fn api_name(key: i16) -> String {
+    match (kp::ApiKey::try_from(key), key) {
+        (Ok(api), _) => format!("{api:?}"),
+        (_, 88) => "StreamsGroupHeartbeat".to_owned(),
+        (_, 89) => "StreamsGroupDescribe".to_owned(),
+        _ => format!("API {key}"),
+    }
+}
+
 /// The outcome of the first stage.
 pub enum Staged<R> {
     /// The response is ready.

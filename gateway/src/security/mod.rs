@@ -17,6 +17,7 @@ pub(crate) use self::access::Access;
 pub(crate) use self::session::{Admission, Session};
 use crate::config::admin::TokenFiles;
 use crate::config::security::SecurityConfig;
+use crate::inventory::Inventory;
 use crate::metrics::{LogLimit, SecurityMetrics};
 use crate::protocol::api::ConnectionContext;
 
@@ -33,6 +34,7 @@ pub(crate) struct Security {
     pub(crate) tokens: Option<TokenFiles>,
     /// The admin API's audit log.
     pub(crate) audit: Arc<AuditLog>,
+    pub(crate) clients: Inventory,
     pub(crate) node: ClusterNode,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: SecurityMetrics,
@@ -68,6 +70,7 @@ impl Security {
             config,
             tokens,
             audit: Arc::default(),
+            clients: Inventory::new(&clock),
             node,
             clock,
             sessions: RwLock::default(),

@@ -53,6 +53,10 @@ impl Session {
         self.principal.as_ref()
     }
 
+    pub(crate) fn mechanism(&self) -> &'static str {
+        self.mechanism.map_or("", |it| it.name)
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         matches!(self.phase, Phase::Failed)
     }

@@ -23,6 +23,8 @@ pub(crate) async fn page(request: PageRequest) -> Response {
         ];
         let subtitle = if request.is_polled() {
             "The actions of this console. Kafka does not report those of other clients."
+        } else if request.is_proxy() {
+            "Changes to the faults of this proxy."
         } else {
             "Actions through the console and the admin API, and aborts through the Kafka protocol."
         };

@@ -111,13 +111,15 @@ fn ownership(cluster: &Cluster) -> Markup {
     card("Ownership", &body)
 }
 
-fn faults(health: &ClusterHealth) -> Markup {
+pub(super) fn faults(health: &ClusterHealth) -> Markup {
     let rows = health.brokers.iter().flat_map(|broker| {
         broker.faults.iter().map(|fault| {
             let rule = serde_json::json!(fault.rule);
             let fields = rule.as_object().into_iter().flatten();
             html! {
-                td.nowrap { "Broker " (broker.broker) ", fault " (fault.id) }
+                td.nowrap {
+                    @if broker.broker >= 0 { "Broker " (broker.broker) ", fault " } (fault.id)
+                }
                 td { (badge(&fault.rule.kind)) }
                 td.id {
                     @for (name, value) in fields.filter(|it| it.0 != "kind") {

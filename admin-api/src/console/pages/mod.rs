@@ -2,6 +2,7 @@
 
 pub(super) mod abort;
 pub(super) mod audit;
+pub(super) mod clients;
 pub(super) mod cluster;
 pub(super) mod config;
 pub(super) mod groups;

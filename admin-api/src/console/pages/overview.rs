@@ -4,7 +4,7 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use super::{cluster, stuck, transactions};
+use super::{clients, cluster, stuck, transactions};
 use crate::console::charts::rate_chart;
 use crate::console::components::{
     badge, card, heading, labeled_values, missing_slots, or_unavailable, txn_path,
@@ -17,6 +17,9 @@ use crate::model::{Cluster, ClusterHealth, Findings, Summary};
 const FINDINGS_SHOWN: usize = 3;
 
 pub(crate) async fn page(request: PageRequest) -> Response {
+    if request.is_proxy() {
+        return Box::pin(clients::page(request)).await;
+    }
     if request.query().next().is_some() {
         // For compatibility, `/` with a query shows the filtered transaction list.
         return Box::pin(transactions::page(request)).await;

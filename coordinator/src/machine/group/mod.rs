@@ -6,7 +6,7 @@ pub mod error;
 pub mod offsets;
 mod subscription;
 
-pub use subscription::partitions as assigned_partitions;
+pub use subscription::{partitions as assigned_partitions, topics as subscribed_topics};
 mod timers;
 
 pub use error::GroupError;

@@ -13,7 +13,7 @@ const TOPICS_MAX: usize = 1 << 16;
 /// Adds the topics of one member's `ConsumerProtocolSubscription` to `into`. Returns `None` if it
 /// is malformed or the total exceeds `TOPICS_MAX`. Parsing is bounded by the input's size, whatever
 /// lengths the client declares.
-pub(super) fn topics(mut metadata: &[u8], into: &mut BTreeSet<String>) -> Option<()> {
+pub fn topics(mut metadata: &[u8], into: &mut BTreeSet<String>) -> Option<()> {
     read_topics(&mut metadata, into).map(drop)
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use admin_api::client::ClientList;
 use admin_api::views::{
     Bounds, BoxFuture, ClusterViews, DataViews, HistoryView, HoldView, IdPattern, Job, KafkaCode,
     NoPartition, PartitionView, PassResult, ProducerVisitor,
@@ -280,6 +281,13 @@ impl TxnViews for Transactions {
 
     fn faults(&self) -> Option<&dyn Faults> {
         Some(self.faults.as_deref()?)
+    }
+
+    fn clients(&self) -> ClientList {
+        let security = self.broker.security();
+        security
+            .map(|it| it.clients.list(self.broker.cluster_id().to_string()))
+            .unwrap_or_default()
     }
 
     fn cluster(&self) -> Option<&dyn ClusterViews> {

@@ -21,6 +21,7 @@ use crate::commands::group::Group;
 use crate::commands::health::Health;
 use crate::commands::migration::{Assess, Drill, Mirror, Verify};
 use crate::commands::produce::Produce;
+use crate::commands::proxy::Proxy;
 use crate::commands::store::Store;
 use crate::commands::topic::Topic;
 use crate::commands::txn::Txn;
@@ -82,6 +83,8 @@ pub(super) enum Command {
     Mirror(Mirror),
     /// Write records to a topic, one per line of input
     Produce(Produce),
+    /// Relay clients to any Kafka cluster, to list what they do and to inject faults
+    Proxy(Proxy),
     /// Inspect a stopped broker's data directory; only `recover --execute` modifies it
     Store(Store),
     /// Move records between PostgreSQL tables and topics, exactly once

@@ -39,6 +39,7 @@ fn main() -> ExitCode {
         Command::Group(group) => run_async(group.run()),
         Command::Health(health) => run_async(health.run()),
         Command::Produce(produce) => run_async(produce.run()),
+        Command::Proxy(proxy) => output::finish(proxy.run()),
         Command::Store(store) => run_async(store.run()),
         #[cfg(feature = "postgres")]
         Command::Table(table) => run_async(table.run()),

@@ -51,6 +51,14 @@ impl Security {
         Self::parse(&text)
     }
 
+    pub(crate) fn has_sasl(&self) -> bool {
+        self.sasl.is_some()
+    }
+
+    pub fn has_certificate(&self) -> bool {
+        self.tls.as_ref().is_some_and(Tls::has_certificate)
+    }
+
     pub fn is_secured(&self) -> bool {
         self.tls.is_some() || self.sasl.is_some()
     }

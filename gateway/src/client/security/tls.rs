@@ -78,6 +78,10 @@ impl Tls {
         })
     }
 
+    pub(super) fn has_certificate(&self) -> bool {
+        self.config.client_auth_cert_resolver.has_certs()
+    }
+
     /// For an identity provider, which has its own `ssl.` settings.
     pub(in crate::client) fn for_https(
         settings: impl IntoIterator<Item = (String, String)>,

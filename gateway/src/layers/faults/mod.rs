@@ -2,31 +2,28 @@
 //! delays and fencing. Without `enable.faults` it passes every request on.
 
 mod rule;
+mod rules;
 mod subject;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use admin_api::{Fault, FaultError, FaultRule, Faults};
-use coordinator::machine::txn::{InitProducerId, Session, TxnError, TxnState};
+use coordinator::machine::txn::{InitProducerId, Session, TxnError};
 use futures_util::future::Either;
 use kafka_protocol::error::ResponseError;
-use parking_lot::Mutex;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 use store_adapter::runtime::BoxFuture;
 use tower::{Layer, Service};
 
-use self::rule::{Effect, Rule};
-use self::subject::{CoordinatorKey, RequestAttributes};
+pub(crate) use self::rule::Effect;
+pub(crate) use self::rules::Rules;
+pub(crate) use self::subject::RequestAttributes;
 use super::rejection::reject;
 use super::request::{DecodedRequest, Ordered};
 use crate::broker::Broker;
 use crate::broker::txns::hold::Holds;
 use crate::protocol::api::{ApiRequest, CloseReason, Staged};
-
-const RULES_MAX: usize = 1000;
 
 /// The request faults of a broker.
 #[derive(Debug)]
@@ -34,33 +31,21 @@ pub(crate) struct Injector {
     broker: Arc<Broker>,
     /// The faults that delay transaction markers. Used here only to allocate unique fault IDs.
     holds: Arc<Holds>,
-    rules: Mutex<Vec<Rule>>,
-    /// When each simulated coordinator move ends, on the monotonic clock.
-    move_deadlines: Mutex<BTreeMap<CoordinatorKey, Duration>>,
+    rules: Rules,
 }
 
 impl Faults for Injector {
     fn add(&self, rule: FaultRule) -> Result<Fault, FaultError> {
-        let mut rule = Rule::new(Fault::new(0, rule, self.broker.env().clock.wall_ms()))?;
-        let mut rules = self.rules.lock();
-        if rules.len() >= RULES_MAX {
-            return Err(FaultError::TooMany);
-        }
-        rule.fault.id = self.holds.next_number();
-        Ok(rules.push_mut(rule).fault.clone())
+        let now_ms = self.broker.env().clock.wall_ms();
+        self.rules.add(rule, now_ms, || self.holds.next_number())
     }
 
     fn remove(&self, id: u64) -> bool {
-        let mut rules = self.rules.lock();
-        rules.extract_if(.., |rule| rule.fault.id == id).count() > 0
+        self.rules.remove(id)
     }
 
     fn list(&self) -> Vec<Fault> {
-        self.rules
-            .lock()
-            .iter()
-            .map(|rule| rule.fault.clone())
-            .collect()
+        self.rules.list()
     }
 }
 
@@ -69,55 +54,16 @@ impl Injector {
         Arc::new(Self {
             broker: Arc::clone(broker),
             holds: Arc::clone(holds),
-            rules: Mutex::default(),
-            move_deadlines: Mutex::default(),
+            rules: Rules::default(),
         })
     }
 
-    /// The effect of the oldest rule that fires. Later rules do not see the request.
     fn fire(&self, subject: &RequestAttributes<'_>) -> Option<Effect> {
-        let now = self.broker.env().clock.monotonic();
-        let mut move_deadlines = self.move_deadlines.lock();
-        move_deadlines.retain(|_, end| *end > now);
-        let coordinator_key = subject.coordinator_key();
-        if coordinator_key
-            .as_ref()
-            .is_some_and(|key| move_deadlines.contains_key(key))
-        {
-            return Some(Effect::Error(ResponseError::CoordinatorLoadInProgress));
-        }
         let txn = subject
             .transactional_id
             .and_then(|id| self.broker.txns().describe(id).ok()?);
-        let applies = |effect| match effect {
-            Effect::Fence => txn.is_some(),
-            Effect::Timeout => txn
-                .as_ref()
-                .is_some_and(|txn| txn.state == TxnState::Ongoing),
-            Effect::CoordinatorMove(_) => coordinator_key.is_some(),
-            _ => true,
-        };
-        let mut rules = self.rules.lock();
-        let mut matching = rules
-            .iter_mut()
-            .filter(|it| applies(it.effect) && it.matches(subject));
-        let rule = matching.find_map(|rule| rule.count_match().then_some(rule))?;
-        tracing::warn!(
-            fault = rule.fault.id,
-            kind = rule.fault.rule.kind,
-            api = subject.api(),
-            client_id = subject.client_id,
-            client_software = subject.software(),
-            transactional_id = subject.transactional_id,
-            group = subject.group,
-            matched = rule.match_count,
-            seed = rule.fault.rule.seed,
-            "injected fault fired"
-        );
-        if let (Effect::CoordinatorMove(time), Some(key)) = (rule.effect, coordinator_key) {
-            move_deadlines.insert(key, now + time);
-        }
-        Some(rule.effect)
+        let now = self.broker.env().clock.monotonic();
+        self.rules.fire(subject, txn.map(|it| it.state), now)
     }
 
     /// Bumps the producer epoch, as a new producer with this transactional ID would.
@@ -221,7 +167,12 @@ where
         // ApiVersions is exempt: without it, no client would reach the fault under test.
         if let Some(injector) = &self.injector
             && !matches!(request.request, ApiRequest::ApiVersions(_))
-            && let subject = RequestAttributes::of(&injector.broker, &request)
+            && let subject = RequestAttributes::new(
+                &request.request,
+                request.context.client_id.as_deref(),
+                request.context.connection.software.get(),
+                &*injector.broker,
+            )
             && let Some(effect) = injector.fire(&subject)
         {
             let fired = (effect, subject.transactional_id.map(str::to_owned));

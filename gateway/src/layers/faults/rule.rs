@@ -16,7 +16,7 @@ use crate::protocol::facts::is_rejectable;
 const MS_MAX: u64 = 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     Error(ResponseError),
     Disconnect,
     /// Applies the request, then closes the connection instead of responding.

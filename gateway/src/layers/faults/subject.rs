@@ -2,11 +2,9 @@
 
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
-use uuid::Uuid;
 
-use crate::broker::Broker;
-use crate::layers::request::DecodedRequest;
 use crate::protocol::api::ApiRequest;
+use crate::protocol::facts::TopicNames;
 
 /// The APIs by which a producer takes part in a transaction.
 pub(super) const TXN_APIS: &[ApiKey] = &[
@@ -36,8 +34,8 @@ pub(super) enum CoordinatorKey {
     Group(String),
 }
 
-pub(super) struct RequestAttributes<'a> {
-    broker: &'a Broker,
+pub(crate) struct RequestAttributes<'a> {
+    topic_names: &'a dyn TopicNames,
     request: &'a ApiRequest,
     pub(super) key: i16,
     pub(super) client_id: Option<&'a str>,
@@ -47,21 +45,21 @@ pub(super) struct RequestAttributes<'a> {
 }
 
 impl<'a> RequestAttributes<'a> {
-    pub(super) fn of(broker: &'a Broker, decoded: &'a DecodedRequest) -> Self {
-        let request = &decoded.request;
+    pub(crate) fn new(
+        request: &'a ApiRequest,
+        client_id: Option<&'a str>,
+        software: Option<&'a (StrBytes, StrBytes)>,
+        topic_names: &'a dyn TopicNames,
+    ) -> Self {
         Self {
-            broker,
+            topic_names,
             request,
             key: request.key(),
-            client_id: decoded.context.client_id.as_deref(),
-            software: decoded.context.connection.software.get(),
+            client_id,
+            software,
             transactional_id: request.transactional_id().map(|id| id.as_str()),
             group: request.group().map(|id| id.as_str()),
         }
-    }
-
-    pub(super) fn api(&self) -> String {
-        ApiKey::try_from(self.key).map_or_else(|()| String::new(), |api| format!("{api:?}"))
     }
 
     /// The name and version of the client's software, if it has sent them.
@@ -84,12 +82,7 @@ impl<'a> RequestAttributes<'a> {
     }
 
     pub(super) fn names_topic(&self, topic: &str) -> bool {
-        let has_id = |id: Uuid| {
-            self.broker
-                .topic_by_id(id)
-                .is_some_and(|it| &*it.name == topic)
-        };
         self.request
-            .any_topic(&|name, id| name.as_str() == topic || id.is_some_and(has_id))
+            .any_topic_name(self.topic_names, &|name| name == topic)
     }
 }

@@ -9,6 +9,7 @@
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{self as kp, GroupId, TopicName, TransactionalId};
+use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use crate::api_list;
@@ -51,6 +52,11 @@ mod transactions;
 /// Tests a topic by its name and, where the API's facts pass one, its ID.
 type TopicFilter<'a> = &'a dyn Fn(&TopicName, Option<Uuid>) -> bool;
 
+/// Finds the names of topics that requests identify by ID.
+pub(crate) trait TopicNames {
+    fn topic_name(&self, id: Uuid) -> Option<StrBytes>;
+}
+
 /// The facts of one API. No field has a default, so that a new API must specify each.
 struct Facts<Request, Response> {
     /// Visits the error codes that the error metric counts.
@@ -87,7 +93,14 @@ macro_rules! define_dispatch {
                 match self { $(Self::$name(it) => (Table::$name.group)(it),)* }
             }
 
-            pub(crate) fn any_topic(&self, filter: TopicFilter<'_>) -> bool {
+            /// Whether a topic of the request passes `test`. An unknown ID has the empty name.
+            pub(crate) fn any_topic_name(&self, names: &dyn TopicNames, test: &dyn Fn(&str) -> bool)
+                -> bool
+            {
+                let filter: TopicFilter<'_> = &|name, id| match id {
+                    Some(id) if name.is_empty() => test(&names.topic_name(id).unwrap_or_default()),
+                    _ => test(name),
+                };
                 match self { $(Self::$name(it) => (Table::$name.any_topic)(it, filter),)* }
             }
 

@@ -111,6 +111,25 @@ impl Reply for FetchReply {
     }
 }
 
+/// Validates and decodes a response frame of API `key`, which starts with its length (`INV-W1`).
+/// Also returns where the body starts.
+pub(crate) fn decode_response<T: Decodable + HeaderVersion>(
+    key: i16,
+    version: i16,
+    frame: &Bytes,
+) -> anyhow::Result<(T, usize)> {
+    let schema = schema::responses::message(key).ok_or(CloseReason::UnsupportedKey(key))?;
+    // The length and the correlation ID.
+    let mut start = 8;
+    let rest = frame.get(start..).ok_or(guard::GuardError::Truncated)?;
+    if T::header_version(version) >= 1 {
+        start += guard::check_unknown_tags(rest)?;
+    }
+    let body = frame.slice(start..);
+    let mut body = guard::check_body(&schema, version, &body)?.normalize(body);
+    Ok((T::decode(&mut body, version)?, start))
+}
+
 macro_rules! define_codec {
     ($($name:ident, $key:literal, $versions:expr, $min:literal, $request:ty, $response:ty,
        $notes:literal;)*) => {

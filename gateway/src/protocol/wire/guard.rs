@@ -12,7 +12,7 @@
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::schema::{Field, Kind, Message, Struct};
+use super::schema::{Field, Kind, Message, RESPONSE_ELEMENT_LIMIT, Struct};
 
 /// Maximum number of unknown tagged fields in a frame; each becomes a map entry.
 const UNKNOWN_TAGS_MAX: u32 = 64;
@@ -303,7 +303,9 @@ impl<'a> Validator<'a> {
             let Some((_, field)) = known.iter().find(|(number, _)| *number == tag) else {
                 self.take(size)?;
                 self.unknown_tags += 1;
-                if self.unknown_tags > UNKNOWN_TAGS_MAX {
+                if self.unknown_tags > UNKNOWN_TAGS_MAX
+                    && self.element_limit != RESPONSE_ELEMENT_LIMIT
+                {
                     return Err(GuardError::UnknownTags);
                 }
                 continue;

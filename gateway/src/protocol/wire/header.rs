@@ -85,7 +85,7 @@ pub fn decode(frame: &Bytes) -> Result<(Header, Bytes), CloseReason> {
 }
 
 /// The client id is never compact; any negative length is null.
-fn client_id(rest: &mut Bytes) -> Result<Option<StrBytes>, GuardError> {
+pub(crate) fn client_id(rest: &mut Bytes) -> Result<Option<StrBytes>, GuardError> {
     let length = rest.try_get_i16().map_err(|_| GuardError::Truncated)?;
     let Ok(length) = usize::try_from(length) else {
         return Ok(None);

@@ -8,6 +8,7 @@
 mod admin;
 mod groups;
 mod offsets;
+pub(super) mod responses;
 mod txns;
 
 /// The wire shape of a field.
@@ -129,6 +130,8 @@ pub(super) struct Message {
 const ELEMENT_LIMIT: usize = 65_536;
 /// The limit for requests that may name every partition of a large cluster, such as Fetch.
 const LARGE_ELEMENT_LIMIT: usize = 262_144;
+/// The limit for responses. They may have any number of unknown tags, as vendors add their own.
+pub(super) const RESPONSE_ELEMENT_LIMIT: usize = 4 << 20;
 
 const BOOLEAN: Kind = Kind::Fixed(1);
 const INT8: Kind = Kind::Fixed(1);

@@ -56,14 +56,14 @@ impl ConnectArgs {
 /// Which admin port, and its token.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AdminArgs {
-    /// Admin address of a broker, with https:// if it uses TLS [default: admin.listen from the
-    /// environment, or 127.0.0.1:9644]
+    /// Admin address of a broker or proxy, with https:// if it uses TLS [default: admin.listen from
+    /// the environment, or 127.0.0.1:9644]
     #[arg(long, global = true, value_name = "HOST:PORT")]
-    admin: Option<String>,
+    pub(super) admin: Option<String>,
     /// File containing the admin API token
     // clap hands a global flag to the top-level flag of the same name, so their types must match.
     #[arg(long, global = true, value_name = "FILE")]
-    admin_token_file: Option<String>,
+    pub(super) admin_token_file: Option<String>,
 }
 
 impl AdminArgs {

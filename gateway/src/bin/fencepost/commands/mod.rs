@@ -14,6 +14,8 @@ pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod migration;
 pub(crate) mod produce;
+pub(crate) mod proxy;
+mod service;
 pub(crate) mod store;
 #[cfg(feature = "postgres")]
 pub(crate) mod table;

@@ -74,7 +74,7 @@ fn serve(config: Config, print_addresses: bool) -> ExitCode {
 
 /// Raises the soft open-file limit (often 1024) to the hard limit, as a JVM does. Each connection
 /// needs a file descriptor.
-fn raise_open_file_limit() {
+pub(crate) fn raise_open_file_limit() {
     /// `OPEN_MAX` of macOS, which may reject its own hard limit of infinity.
     const FALLBACK: u64 = 10_240;
     let limit = getrlimit(Resource::Nofile);

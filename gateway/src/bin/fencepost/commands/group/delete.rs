@@ -71,7 +71,7 @@ impl Delete {
     }
 }
 
-async fn delete(client: &mut Client, group: &str) -> Result<(), Failure> {
+pub(crate) async fn delete(client: &mut Client, group: &str) -> Result<(), Failure> {
     let code = |response: &DeleteGroupsResponse| {
         let result = response.results.first();
         result.map_or(0, |result| result.error_code)

@@ -1,7 +1,7 @@
 //! `fencepost group`: manages consumer groups, with the options of `kafka-consumer-groups`.
 
 mod csv;
-mod delete;
+pub(crate) mod delete;
 mod describe;
 pub(crate) mod plan;
 mod reset;

@@ -19,6 +19,7 @@ use gateway::config::Settings;
 use gateway::topic_config::keys::{self, Use};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsRequest};
 
+use super::assess_clients;
 use super::mirror::BATCH_LEN_MAX;
 use super::portable::portable;
 use super::report::{Level, Report, Reporting};
@@ -51,7 +52,14 @@ const BATCH_LIMITS: &str =
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Assess {
     /// Bootstrap address of the cluster
-    source: String,
+    #[arg(required_unless_present = "clients")]
+    source: Option<String>,
+    /// Assess the clients in a saved /api/v1/clients, or at the URL of a proxy or broker
+    #[arg(long, value_name = "FILE_OR_URL")]
+    clients: Option<String>,
+    /// File containing the admin API token for that URL
+    #[arg(long, value_name = "FILE", requires = "clients")]
+    admin_token_file: Option<String>,
     #[command(flatten)]
     selection: Selection,
     /// Java or librdkafka properties file with TLS and SASL settings
@@ -80,18 +88,26 @@ impl Assess {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         self.reporting.clear_output()?;
-        let report = Box::pin(self.assess()).await.map_err(as_inconclusive)?;
-        self.reporting.finish(report)
-    }
-
-    async fn assess(&self) -> Result<Report, Failure> {
-        let security = self.command_config.as_ref();
-        let source =
-            &mut ClusterClient::open(&ConnectOptions::to(&self.source, security, self.timeout))
-                .await?;
-        let title = format!("fencepost assess {}", self.source);
+        let subject = self.source.as_ref().or(self.clients.as_ref());
+        let title = format!("fencepost assess {}", subject.map_or("", String::as_str));
         // The report's labels for `Level::Fail`, `Unknown`, `Note` and `Pass`.
         let mut report = Report::new(title, ["blocks", "unknown", "changes", "works"]);
+        if let Some(place) = &self.clients {
+            let inventory = assess_clients::load(place, self.admin_token_file.clone()).await;
+            assess_clients::assess(&inventory.map_err(as_inconclusive)?, &mut report);
+        }
+        if let Some(source) = &self.source {
+            Box::pin(self.assess(source, &mut report))
+                .await
+                .map_err(as_inconclusive)?;
+        }
+        self.reporting.finish(&report)
+    }
+
+    async fn assess(&self, address: &str, report: &mut Report) -> Result<(), Failure> {
+        let security = self.command_config.as_ref();
+        let source =
+            &mut ClusterClient::open(&ConnectOptions::to(address, security, self.timeout)).await?;
         report.add_property("clusterId", &source.cluster.id);
         let topics = self.selection.checked_topics(source).await?;
         if security.is_some_and(Security::is_secured) {
@@ -121,7 +137,7 @@ impl Assess {
             ),
             ("size", total),
         ] {
-            add(&mut report, "cluster", check, findings);
+            add(report, "cluster", check, findings);
         }
         let sizes = sizes.unwrap_or_default();
         for (topic, configs) in all_configs {
@@ -131,19 +147,14 @@ impl Assess {
                 .iter()
                 .find_map(|it| configs::value(it, "max.message.bytes")?.parse().ok());
             let configs = configs.map(|it| topic_configs(&it));
-            add(
-                &mut report,
-                &subject,
-                "configs",
-                configs.map_err(Failure::from),
-            );
+            add(report, &subject, "configs", configs.map_err(Failure::from));
             let records = check_records(source, &topic, size, max_message_bytes).await;
-            add(&mut report, &subject, "records", records);
+            add(report, &subject, "records", records);
         }
-        if let Err(reason) = self.groups(source, &topics, &mut report).await {
-            add(&mut report, "cluster", "groups", Err(reason));
+        if let Err(reason) = self.groups(source, &topics, report).await {
+            add(report, "cluster", "groups", Err(reason));
         }
-        Ok(report)
+        Ok(())
     }
 
     async fn groups(

@@ -1,6 +1,7 @@
 //! The commands that test and perform a migration from another Kafka cluster, and their helpers.
 
 mod assess;
+mod assess_clients;
 mod drill;
 mod mirror;
 mod portable;

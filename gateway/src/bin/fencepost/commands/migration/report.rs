@@ -42,12 +42,51 @@ pub(super) enum Level {
 /// A command's label for each [`Level`].
 pub(super) type LevelLabels = [&'static str; 4];
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 struct Finding {
     verdict: &'static str,
     subject: String,
     check: &'static str,
     detail: String,
+    #[serde(flatten)]
+    sides: Option<Sides>,
+}
+
+/// The verdict on each cluster of `drill --against`, and how their outputs compare.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+struct Sides {
+    fencepost: &'static str,
+    against: &'static str,
+    output: &'static str,
+}
+
+/// A row of a report that has sides.
+#[derive(Default, Serialize)]
+struct Comparison(Finding);
+
+impl Row for Comparison {
+    const HEADINGS: &'static [&'static str] = &[
+        "VERDICT",
+        "SUBJECT",
+        "FENCEPOST",
+        "AGAINST",
+        "OUTPUT",
+        "DETAIL",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let (it, sides) = (&self.0, self.0.sides.unwrap_or_default());
+        [
+            it.verdict,
+            &it.subject,
+            sides.fencepost,
+            sides.against,
+            sides.output,
+            &it.detail,
+        ]
+        .map(str::to_owned)
+        .into()
+    }
 }
 
 impl Row for Finding {
@@ -108,7 +147,21 @@ impl Report {
             subject: subject.into(),
             check,
             detail: detail.into(),
+            sides: None,
         });
+    }
+
+    /// Adds the levels on Fencepost and on the other cluster to the last finding of `level`.
+    pub(super) fn set_sides(&mut self, level: Level, sides: [Level; 2], is_same: Option<bool>) {
+        let [fencepost, against] = sides.map(|it| self.labels[it as usize]);
+        let output = is_same.map_or("not compared", |it| if it { "same" } else { "different" });
+        if let Some(finding) = self.findings[level as usize].last_mut() {
+            finding.sides = Some(Sides {
+                fencepost,
+                against,
+                output,
+            });
+        }
     }
 
     /// Whether a finding on `subject` is a failure or inconclusive.
@@ -166,7 +219,8 @@ impl Report {
     fn junit(&self) -> String {
         let is_skipped = |finding: &Finding| finding.verdict == "skipped";
         let case = |(level, finding): (Level, &Finding)| {
-            let detail = escape(&finding.detail);
+            let output = finding.sides.map(|it| format!("[output: {}] ", it.output));
+            let detail = output.unwrap_or_default() + &escape(&finding.detail);
             let body = match level {
                 Level::Fail => format!("<failure message=\"{detail}\"/>"),
                 Level::Unknown => format!("<error message=\"{detail}\"/>"),
@@ -195,8 +249,9 @@ impl Report {
         )
     }
 
-    fn html(&self) -> String {
-        let row = |(level, finding): (Level, &Finding)| {
+    /// `rows` are in the order of [`Self::all`].
+    fn html<R: Row>(&self, rows: &[R]) -> String {
+        let row = |((level, _), finding): ((Level, _), &R)| {
             let cells: Vec<_> = finding.cells().iter().map(|cell| escape(cell)).collect();
             format!(
                 "<tr class=\"{level:?}\"><td>{}</td></tr>",
@@ -209,7 +264,8 @@ impl Report {
             summary = self.summary(),
             properties =
                 self.property_lines(|name, it| format!("<dt>{name}</dt><dd>{}</dd>", escape(it))),
-            rows = self.all().map(row).collect::<Vec<_>>().join("\n"),
+            headings = R::HEADINGS.join("</th><th>").to_lowercase(),
+            rows = self.all().zip(rows).map(row).collect::<Vec<_>>().join("\n"),
         )
     }
 }
@@ -239,7 +295,16 @@ impl Reporting {
     }
 
     /// The output and exit code for `report`.
-    pub(super) fn finish(&self, report: Report) -> Result<String, Failure> {
+    pub(super) fn finish(&self, report: &Report) -> Result<String, Failure> {
+        let rows = report.all().map(|it| it.1.clone());
+        if report.all().any(|it| it.1.sides.is_some()) {
+            self.print(report, &rows.map(Comparison).collect::<Vec<_>>())
+        } else {
+            self.print(report, &rows.collect::<Vec<_>>())
+        }
+    }
+
+    fn print(&self, report: &Report, rows: &[impl Row]) -> Result<String, Failure> {
         let first = report.all().next();
         let first = first.map(|(_, it)| format!("{}: {}: {}", it.verdict, it.subject, it.detail));
         let (level, summary) = (report.level(), report.summary());
@@ -247,11 +312,11 @@ impl Reporting {
             ReportFormat::Text => None,
             ReportFormat::Json => Some(report.json()),
             ReportFormat::Junit => Some(report.junit()),
-            ReportFormat::Html => Some(report.html()),
+            ReportFormat::Html => Some(report.html(rows)),
         };
         let properties = report.property_lines(|name, it| format!("{name}: {}", printable(it)));
-        let rows: Vec<Finding> = report.findings.into_iter().flatten().collect();
-        let text = format!("{}\n{properties}{summary}\n", render(&rows, Format::Table)?);
+
+        let text = format!("{}\n{properties}{summary}\n", render(rows, Format::Table)?);
         let output = match &self.output {
             Some(path) => write_file(path, formatted.as_ref().unwrap_or(&text)).map(|()| text)?,
             None => formatted.unwrap_or(text),
@@ -275,7 +340,7 @@ mod tests {
         report.add(Level::Pass, "a", "records", hostile);
         report.add(Level::Fail, hostile, "records", hostile);
         report.add_property("clusterId", hostile);
-        for page in [report.html(), report.junit()] {
+        for page in [report.html(&report.findings.concat()), report.junit()] {
             assert!(page.contains("&lt;script&gt;&quot;&amp;\\u{1b}[2J\u{fffd}"));
             assert!(!page.contains("<script") && !page.contains(['\u{1b}', '\u{ffff}']));
         }

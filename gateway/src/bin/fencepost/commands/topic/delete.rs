@@ -70,7 +70,6 @@ impl Delete {
     }
 }
 
-#[cfg(feature = "postgres")]
 pub(crate) async fn delete_if_exists(client: &mut Client, topic: &str) -> Result<(), Failure> {
     let delete = Delete {
         topics: vec![topic.to_owned()],

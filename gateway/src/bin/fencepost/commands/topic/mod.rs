@@ -111,7 +111,6 @@ impl<R: Row> Outcome<R> {
     }
 
     /// Succeeds if the only topic of a request did.
-    #[cfg(feature = "postgres")]
     fn check_one(mut self, topic: &str) -> Result<(), Failure> {
         let failure = || self.failures.pop().unwrap_or_else(|| missing_result(topic));
         self.succeeded.pop().map(drop).ok_or_else(failure)

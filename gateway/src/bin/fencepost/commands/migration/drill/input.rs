@@ -23,8 +23,7 @@ use crate::output::Failure;
 pub(super) const SLICES: usize = 5;
 const FILE_MIB_MAX: u64 = 16;
 const DEFAULT_RECORDS: u64 = 1_000;
-/// The transactional ID and timeout of the producer of aborted input.
-const ABORTING_PRODUCER: (&str, i32) = ("fencepost-drill", 60_000);
+const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 
 /// One batch for each partition that the slice has records for.
 pub(super) type Slice = BTreeMap<PartitionId, BatchBuilder>;
@@ -158,7 +157,9 @@ pub(super) async fn write_aborted(
     slice: &Slice,
 ) -> Result<(), Failure> {
     let client = &mut remote.client;
-    let session = Session::begin(client, Some(ABORTING_PRODUCER)).await?;
+    // Other drills may use the same cluster.
+    let id = format!("fencepost-drill-{}", uuid::Uuid::new_v4());
+    let session = Session::begin(client, Some((&id, TRANSACTION_TIMEOUT_MS))).await?;
     let mut sender = Sender::new(session, (*remote.cluster).clone(), Scope::Cluster);
     sender
         .send(client, slice.clone())

@@ -5,10 +5,8 @@
 use std::collections::BTreeSet;
 
 use gateway::client::groups;
-use gateway::client::topics::str_bytes;
-use kafka_protocol::messages::leave_group_request::MemberIdentity;
-use kafka_protocol::messages::{GroupId, LeaveGroupRequest};
 
+use super::against::remove_members;
 use super::preset::Preset;
 use super::processes::{Process, instance_log, last_line};
 use super::run::{POLL_INTERVAL, Run};
@@ -39,7 +37,7 @@ impl Run<'_> {
         self.remove_faults().await?;
         let deadline = self.remote.client.monotonic() + self.drill.stuck_after;
         while self.remote.client.monotonic() < deadline {
-            let listed = groups::list(&mut self.remote.client, &[], &[]).await?;
+            let listed = self.groups().await?;
             if (listed.iter()).all(|it| matches!(&*it.state, "Stable" | "Empty")) {
                 return Ok(());
             }
@@ -55,8 +53,8 @@ impl Run<'_> {
     pub(super) async fn make_zombie(&mut self) -> Result<(), Failure> {
         self.instances[0].iter().for_each(Process::pause);
         self.remove_faults_after_last_request().await?;
-        for member in self.members().await? {
-            self.remove_member(member).await?;
+        for listed in self.groups().await? {
+            remove_members(&mut self.remote.client, &listed.group).await?;
         }
         let has_taken_over = async |run: &mut Self| {
             let state = run.state().await?;
@@ -111,29 +109,19 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn txn_id_count(&self) -> Result<u64, Failure> {
-        let admin = self.admin();
-        Ok(admin.parse(admin.get("transactions").await?["matched"].take())?)
+    async fn txn_id_count(&self) -> Result<usize, Failure> {
+        let ids = self.clients().await?.flat_map(|it| it.transactional_ids);
+        Ok(ids.collect::<BTreeSet<_>>().len())
     }
 
     async fn members(&mut self) -> Result<BTreeSet<Member>, Failure> {
-        let (client, mut all) = (&mut self.remote.client, BTreeSet::new());
-        for listed in groups::list(client, &[], &[]).await? {
-            let members = groups::describe(client, &listed.group).await?.members;
+        let mut all = BTreeSet::new();
+        for listed in self.groups().await? {
+            let members = groups::describe(&mut self.remote.client, &listed.group)
+                .await?
+                .members;
             all.extend((members.iter()).map(|it| (listed.group.clone(), it.member_id.to_string())));
         }
         Ok(all)
-    }
-
-    /// Removes a member from its group, as its session timeout would. If the broker rejects that,
-    /// the timeout still does it.
-    async fn remove_member(&mut self, (group, member): Member) -> Result<(), Failure> {
-        let request = LeaveGroupRequest::default()
-            .with_group_id(GroupId(str_bytes(&group)))
-            .with_members(vec![
-                MemberIdentity::default().with_member_id(str_bytes(&member)),
-            ]);
-        self.remote.client.call(None, |_| request).await?;
-        Ok(())
     }
 }

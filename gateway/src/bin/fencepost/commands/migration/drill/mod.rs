@@ -2,35 +2,45 @@
 //! a temporary broker once per preset (a predefined fault scenario), and compares its output with
 //! that of runs without faults.
 
+mod against;
 mod input;
 mod instances;
 mod known_bugs;
 mod output;
 mod preset;
 mod processes;
+mod progress;
 mod records;
 mod run;
+mod side;
 mod sink;
-mod subscriptions;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
+use gateway::client::security::Security;
 
+use self::against::Against;
 use self::input::Input;
-use self::output::{Compare, Output};
+use self::output::Compare;
 use self::preset::Preset;
-use self::run::{Run, RunResult};
+use self::side::{Outcome, Side};
 use super::report::{Level, Report, Reporting};
-use super::{as_inconclusive, command_line, duration, pluralize, shell_words};
+use super::{as_inconclusive, command_line, duration, shell_words};
 use crate::output::{Failure, print_diagnostic};
 use crate::signals::SignalsWithHangUp;
 
 /// Arguments of `fencepost drill`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Drill {
+    /// Also run on this test cluster, through a proxy, and compare the two
+    #[arg(long, value_name = "HOST:PORT")]
+    against: Option<String>,
+    /// Java or librdkafka properties file with TLS and SASL settings for that cluster
+    #[arg(long, value_name = "FILE", value_parser = Security::read, requires = "against")]
+    command_config: Option<Security>,
     /// Feed the lines of FILE to TOPIC; can be repeated [default: 1,000 JSON records in the topic
     /// input]
     #[arg(long, value_name = "TOPIC=FILE", value_parser = input::topic_and_file)]
@@ -88,43 +98,61 @@ impl Drill {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         self.reporting.clear_output()?;
+        let input = Input::read(&self)?;
         let mut signals =
             SignalsWithHangUp::new().map_err(|it| Failure::Inconclusive(it.to_string()))?;
+        let against = Against::open(&self).await.map_err(as_inconclusive)?;
         // Dropping a run kills its processes.
-        let report = tokio::select! {
-            report = Box::pin(self.run_all()) => report.map_err(as_inconclusive)?,
-            signal = signals.next() => {
-                return Err(Failure::Inconclusive(format!("ended by {signal}")));
-            }
+        let mut report = tokio::select! {
+            report = Box::pin(self.run_all(&input, against.as_ref())) => report.map_err(as_inconclusive),
+            signal = signals.next() => Err(Failure::Inconclusive(format!("ended by {signal}"))),
         };
-        self.reporting.finish(report)
+        if let Some(against) = &against {
+            let cleaned = tokio::select! {
+                cleaned = against.clean() => cleaned.map_err(|it| it.to_string()),
+                signal = signals.next() => Err(format!("{signal} interrupted the clean-up")),
+            };
+            match (cleaned, &mut report) {
+                (Ok(()), _) => {}
+                (Err(reason), Ok(report)) => {
+                    report.add(Level::Unknown, "cluster", "clean-up", reason)
+                }
+                (Err(reason), Err(_)) => print_diagnostic(&reason),
+            }
+        }
+        self.reporting.finish(&report?)
     }
 
-    async fn run_all(&self) -> Result<Report, Failure> {
-        let input = Input::read(self)?;
+    async fn run_all(&self, input: &Input, against: Option<&Against>) -> Result<Report, Failure> {
         let title = format!("fencepost drill -- {}", shell_words(&self.command));
         // The labels of the levels `Fail`, `Unknown`, `Note` and `Pass`.
         let mut report = Report::new(title, ["failed", "inconclusive", "skipped", "passed"]);
-        let expected = match self.baseline(&input).await? {
-            Ok(expected) => expected,
-            Err(reason) => {
-                report.add(Level::Unknown, "baseline", "output", reason);
-                return Ok(report);
-            }
+        // The other cluster goes first, so that a name that is taken there is reported early.
+        let targets = against.map(Some).into_iter().chain([None]);
+        let mut sides: Vec<_> = targets.map(|it| Side::new(self, input, it)).collect();
+        let mut outcomes = Vec::new();
+        for side in &mut sides {
+            outcomes.push(side.baseline().await?);
+        }
+        let names = if against.is_some() {
+            &["leftClusterId", "rightClusterId"][..]
+        } else {
+            &["clusterId"]
         };
-        let records = pluralize(expected.len(), "record");
-        report.add(
-            Level::Pass,
-            "baseline",
-            "output",
-            format!("two runs gave the same {records}"),
-        );
+        for (name, side) in names.iter().zip(sides.iter().rev()) {
+            report.add_property(name, &side.cluster_id);
+        }
+        if self.add_row(&mut report, None, &outcomes) == Level::Unknown {
+            return Ok(report);
+        }
         let all = Preset::value_variants().iter().copied();
         let mut is_all_skipped = true;
         for preset in all.filter(|it| self.preset.is_empty() || self.preset.contains(it)) {
-            let (level, detail) = self.run_preset(&input, preset, &expected).await?;
-            is_all_skipped &= level == Level::Note;
-            report.add(level, preset.name(), "output", detail);
+            outcomes.clear();
+            for side in &sides {
+                outcomes.push(side.run_preset(preset).await?);
+            }
+            is_all_skipped &= self.add_row(&mut report, Some(preset), &outcomes) == Level::Note;
         }
         if is_all_skipped {
             let reason = "every preset was skipped, so no fault was tested";
@@ -133,67 +161,44 @@ impl Drill {
         Ok(report)
     }
 
-    async fn run_preset(
-        &self,
-        input: &Input,
-        preset: Preset,
-        expected: &Output,
-    ) -> Result<(Level, String), Failure> {
-        print_diagnostic(&format!("running {}", preset.name()));
-        let result = Run::execute(self, input, Some(preset)).await?;
-        // `compare` describes any difference. Its flag allows duplicates.
-        let problem = match &result.output {
-            // Nothing fails in this run, so a duplicate is an aborted record, not a retry.
-            Ok(output) if preset == Preset::AbortedInput => {
-                let advice = "Check that the consumer has isolation.level=read_committed";
-                let difference = output.compare(expected, false);
-                difference.map(|it| format!("{it}. {advice}"))
-            }
-            Ok(output) => output.compare(expected, self.at_least_once),
-            Err(stuck) => Some(format!("stuck: {stuck}")),
+    /// Reports a preset or, for `None`, the baseline. Returns the level of the worse side.
+    fn add_row(&self, report: &mut Report, preset: Option<Preset>, outcomes: &[Outcome]) -> Level {
+        let subject = preset.map_or("baseline".to_owned(), Preset::name);
+        let repeat = |level| {
+            let failed = preset.filter(|_| level <= Level::Unknown);
+            failed
+                .map(|it| format!(" Repeat with: {}", self.rerun_command(it)))
+                .unwrap_or_default()
         };
-        // Correct output is not always a pass: the fault may never have fired.
-        let (level, reason) =
-            problem.map_or_else(|| result.verdict.clone(), |reason| (Level::Fail, reason));
-        if matches!(level, Level::Pass | Level::Note) {
-            return Ok((level, reason));
-        }
-        let (logs, repeat) = (result.keep_logs(), self.rerun_command(preset));
-        Ok((level, format!("{reason}. {logs} Repeat with: {repeat}")))
-    }
-
-    /// The output that two runs without faults agree on, or why there is none.
-    async fn baseline(&self, input: &Input) -> Result<Result<Output, String>, Failure> {
-        let mut first: Option<Output> = None;
-        loop {
-            print_diagnostic(&"running without faults");
-            let result: RunResult = Run::execute(self, input, None).await?;
-            let reason = match (&result.output, &first) {
-                (Err(stuck), _) => format!("stuck without any fault: {stuck}"),
-                (Ok(output), _) if self.check.is_some() && !output.has_sink_lines => {
-                    "the --check command printed nothing".to_owned()
-                }
-                (Ok(output), _) if output.len() == 0 => {
-                    "the application wrote no output".to_owned()
-                }
-                (Ok(output), None) => {
-                    first = Some(output.clone());
-                    continue;
-                }
-                (Ok(output), Some(first)) => match output.compare(first, false) {
-                    None => return Ok(result.output),
-                    Some(reason) if self.check.is_some() && self.reset.is_none() => format!(
-                        "two runs without faults differ ({reason}); empty the sink with --reset \
-                         COMMAND, or try --ignore-json PATH"
-                    ),
-                    Some(reason) => format!(
-                        "two runs without faults differ ({reason}); try --ignore-json PATH or \
-                         --compare last-per-key"
-                    ),
-                },
-            };
-            return Ok(Err(format!("{reason}. {}", result.keep_logs())));
-        }
+        let ([other, own], Some(address)) = (outcomes, &self.against) else {
+            report.add(
+                outcomes[0].level,
+                subject,
+                "output",
+                outcomes[0].detail.clone() + &repeat(outcomes[0].level),
+            );
+            return outcomes[0].level;
+        };
+        let outputs = other.output.as_ref().zip(own.output.as_ref());
+        let difference = outputs.map(|(other, own)| other.compare(own, false));
+        let (level, detail) = match &difference {
+            Some(Some(difference)) if preset.is_none() => (
+                Level::Fail,
+                format!("the output on {address} differs from that on Fencepost: {difference}"),
+            ),
+            _ if own.detail == other.detail => (own.level, own.detail.clone()),
+            _ => (own.level.min(other.level), {
+                let [own, other] = [own, other].map(|it| it.detail.trim_end_matches('.'));
+                format!("On Fencepost: {own}. On {address}: {other}.")
+            }),
+        };
+        report.add(level, subject, "output", detail + &repeat(level));
+        report.set_sides(
+            level,
+            [own.level, other.level],
+            difference.map(|it| it.is_none()),
+        );
+        level
     }
 
     /// This command line, for one preset only.

@@ -55,6 +55,11 @@ impl Preset {
         (Level::Pass, format!("the output is right after {effect}"))
     }
 
+    /// Whether a proxy cannot cause it.
+    pub(super) fn needs_broker(self) -> bool {
+        matches!(self, Self::Timeout | Self::BrokerKill)
+    }
+
     /// Whether the application loses a connection.
     pub(super) fn disconnects(self) -> bool {
         matches!(

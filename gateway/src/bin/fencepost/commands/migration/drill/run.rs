@@ -1,29 +1,28 @@
-//! One run of `fencepost drill`. It starts a broker and the application under test, feeds the input
-//! slice by slice, injects the faults of one scenario (a preset), and collects the output.
+//! One run of `fencepost drill`. It starts a broker or a proxy and the application under test,
+//! feeds the input slice by slice, and injects the faults of one scenario (a preset).
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use gateway::client::ConnectOptions;
 use gateway::client::admin::Admin;
-use gateway::client::cursor::Cursor;
-use gateway::client::remote::{Bounds, ClusterClient, all};
-use gateway::client::topics::PartitionId;
-use gateway::client::{ConnectOptions, groups};
+use gateway::client::remote::ClusterClient;
+use gateway::proxy::Kind;
 use tempfile::TempDir;
 
 use super::Drill;
+use super::against::Against;
 use super::input::{self, Input, SLICES};
 use super::known_bugs;
 use super::output::Output;
 use super::preset::{Preset, Victim};
 use super::processes::{Addresses, BROKER_DATA, BROKER_LOG, Process, instance_log, last_line};
-use super::subscriptions::read_topics;
+use super::progress::State;
 use crate::commands::fault;
+use crate::commands::migration::TIMEOUT_MS;
 use crate::commands::migration::mirror::create;
 use crate::commands::migration::report::Level;
-use crate::commands::migration::{TIMEOUT_MS, pluralize, select};
-use crate::output::{Failure, print_diagnostic};
+use crate::output::Failure;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum restarts of an application that keeps exiting without making progress.
@@ -32,11 +31,14 @@ const NOT_FIRED: &str = "the application sent no request that it applies to";
 
 pub(super) struct Run<'a> {
     pub(super) drill: &'a Drill,
-    input: &'a Input,
+    pub(super) input: &'a Input,
+    /// The cluster to use in place of a temporary broker.
+    pub(super) against: Option<&'a Against>,
+    is_baseline: bool,
     /// Instances of the application. Only some presets start the second.
     pub(super) instances: [Option<Process>; 2],
     /// How many transactional IDs there were when the second instance started.
-    pub(super) first_instance_txn_ids: u64,
+    pub(super) first_instance_txn_ids: usize,
     broker: Option<Process>,
     addresses: Addresses,
     pub(super) remote: ClusterClient,
@@ -45,8 +47,8 @@ pub(super) struct Run<'a> {
     /// The verdict to report if the output is correct.
     pub(super) verdict: (Level, String),
     restarts: u32,
-    /// In a run without faults, the topics that were reported to have no input.
-    unfed_topics: Option<BTreeSet<String>>,
+    /// When to warn of each topic that has no input.
+    pub(super) unfed_topics: BTreeMap<String, Duration>,
     /// Declared last, so that it is removed after the processes have ended.
     pub(super) dir: TempDir,
 }
@@ -56,6 +58,7 @@ pub(super) struct RunResult {
     pub(super) output: Result<Output, String>,
     /// The verdict to report if the output is correct.
     pub(super) verdict: (Level, String),
+    pub(super) cluster_id: String,
     dir: TempDir,
 }
 
@@ -68,22 +71,8 @@ impl RunResult {
     }
 }
 
-/// The state that is polled to detect progress: partition bounds and committed offsets.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct State {
-    bounds: BTreeMap<PartitionId, Bounds>,
-    /// The lowest offset that any group has committed.
-    committed: BTreeMap<PartitionId, i64>,
-}
-
-/// Whether this is an internal topic that Kafka Streams both writes and reads.
-fn is_repartition(topic: &str) -> bool {
-    topic.ends_with("-repartition")
-}
-
-#[allow(clippy::needless_pass_by_value, reason = "maps errors")]
-fn broker_start_failed(error: io::Error) -> Failure {
-    Failure::Inconclusive(format!("failed to start a broker: {error}"))
+fn broker_start_failed(error: impl std::fmt::Display) -> Failure {
+    Failure::Inconclusive(format!("failed to start a broker or proxy: {error}"))
 }
 
 impl<'a> Run<'a> {
@@ -91,13 +80,21 @@ impl<'a> Run<'a> {
         drill: &'a Drill,
         input: &'a Input,
         preset: Option<Preset>,
+        against: Option<&'a Against>,
     ) -> Result<RunResult, Failure> {
         let dir = tempfile::Builder::new()
             .prefix("fencepost-drill-")
             .tempdir()
             .map_err(broker_start_failed)?;
-        let (broker, addresses) =
-            Process::broker(drill, dir.path(), "127.0.0.1:0").map_err(broker_start_failed)?;
+        let (broker, _proxy, addresses) = if let Some(against) = against {
+            against.clean().await?;
+            let (proxy, addresses) = against.start_proxy().map_err(broker_start_failed)?;
+            (None, Some(proxy), addresses)
+        } else {
+            let (broker, addresses) =
+                Process::broker(drill, dir.path(), "127.0.0.1:0").map_err(broker_start_failed)?;
+            (Some(broker), None, addresses)
+        };
         let mut run = Self {
             remote: ClusterClient::open(&ConnectOptions::to(&addresses.kafka, None, TIMEOUT_MS))
                 .await?,
@@ -105,15 +102,19 @@ impl<'a> Run<'a> {
             input,
             instances: [None, None],
             first_instance_txn_ids: 0,
-            broker: Some(broker),
+            broker,
             addresses,
             armed_preset: None,
             verdict: (Level::Note, NOT_FIRED.to_owned()),
             restarts: 0,
-            unfed_topics: preset.is_none().then(BTreeSet::new),
+            unfed_topics: BTreeMap::new(),
+            is_baseline: preset.is_none(),
+            against,
             dir,
         };
-        let mut output = Box::pin(run.feed(preset)).await?;
+        let output = Box::pin(run.feed(preset)).await;
+        run.check_sandbox()?;
+        let mut output = output?;
         if let Err(stuck) = &mut output
             && preset.is_some_and(Preset::disconnects)
             && let Some(advice) =
@@ -124,23 +125,14 @@ impl<'a> Run<'a> {
         Ok(RunResult {
             output,
             verdict: run.verdict,
+            cluster_id: run.remote.cluster.id.clone(),
             dir: run.dir,
         })
     }
 
     /// Feeds all input. Returns the output, or the reason why the application is stuck.
     async fn feed(&mut self, preset: Option<Preset>) -> Result<Result<Output, String>, Failure> {
-        for topic in self.input.topics.iter().chain(&self.drill.topic) {
-            let created = create(
-                &mut self.remote,
-                topic,
-                self.drill.partitions.into(),
-                &BTreeMap::new(),
-            )
-            .await;
-            created.map_err(|reason| Failure::Usage(reason.to_string()))?;
-        }
-        self.remote.refresh().await?;
+        self.create_topics().await?;
         self.reset_sink().await?;
         self.start_instance(0)?;
         let slices = &self.input.slices;
@@ -177,6 +169,40 @@ impl<'a> Run<'a> {
             Some(stuck) => Ok(Err(stuck)),
             None => self.output().await.map(Ok),
         }
+    }
+
+    async fn create_topics(&mut self) -> Result<(), Failure> {
+        // Recorded input can be of any age, and a slice is written as one batch.
+        let configs = [("retention.ms", "-1"), ("max.message.bytes", "8388608")];
+        let configs = self
+            .against
+            .iter()
+            .flat_map(|_| configs)
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let (configs, deadline) = (configs.collect(), self.remote.deadline());
+        for topic in self.input.topics.iter().chain(&self.drill.topic) {
+            let created = create(
+                &mut self.remote,
+                topic,
+                self.drill.partitions.into(),
+                &configs,
+            )
+            .await;
+            created.map_err(|reason| Failure::Usage(reason.to_string()))?;
+            self.against
+                .map_or(Ok(()), |it| it.sandbox.require(Kind::Topic, topic))?;
+            while !self.remote.cluster.topics.contains_key(topic)
+                && self.remote.client.monotonic() < deadline
+            {
+                self.remote.client.sleep(POLL_INTERVAL).await;
+                self.remote.refresh().await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_sandbox(&self) -> Result<(), Failure> {
+        Ok(self.against.map_or(Ok(()), |it| it.sandbox.check())?)
     }
 
     pub(super) fn admin(&self) -> Admin {
@@ -220,6 +246,7 @@ impl<'a> Run<'a> {
             (State::default(), clock.monotonic(), clock.monotonic());
         loop {
             clock.sleep(POLL_INTERVAL).await;
+            self.check_sandbox()?;
             if self.poll_fault().await? {
                 progress_at = clock.monotonic();
             }
@@ -231,7 +258,9 @@ impl<'a> Run<'a> {
             if state != last {
                 (last, changed_at) = (state, now);
             }
-            self.warn_of_unfed_topics(&last).await?;
+            if self.is_baseline {
+                self.warn_of_unfed_topics(&last).await?;
+            }
             let pending = self.pending_work(&last).await;
             if pending.is_none() && now >= changed_at + quiet {
                 return Ok(None);
@@ -254,27 +283,6 @@ impl<'a> Run<'a> {
                 return Ok(Some(format!("{}; {exiting}", reason())));
             }
         }
-    }
-
-    /// Only warns, because the application may fill such a topic itself.
-    async fn warn_of_unfed_topics(&mut self, state: &State) -> Result<(), Failure> {
-        let Some(reported) = &mut self.unfed_topics else {
-            return Ok(());
-        };
-        for topic in read_topics(&mut self.remote).await? {
-            let is_fed = is_repartition(&topic)
-                || state
-                    .bounds
-                    .iter()
-                    .any(|(tp, it)| tp.0 == topic && it.end > 0);
-            if !is_fed && reported.insert(topic.clone()) {
-                print_diagnostic(&format!(
-                    "warning: the application reads the topic {topic}, which has no input; pass \
-                     --input {topic}=FILE or --records FILE"
-                ));
-            }
-        }
-        Ok(())
     }
 
     /// Restarts the instances that have exited. Returns an error message at the restart limit.
@@ -329,102 +337,5 @@ impl<'a> Run<'a> {
             Some(Victim::Zombie) => self.make_zombie().await?,
         }
         Ok(true)
-    }
-
-    pub(super) async fn state(&mut self) -> Result<State, Failure> {
-        let mut committed: BTreeMap<PartitionId, i64> = BTreeMap::new();
-        for listing in select::list(&mut self.remote).await? {
-            let offsets = self.remote.with_retries(async |it| {
-                groups::committed_offsets(it, &listing.group, false).await
-            });
-            for (topic_partition, commit) in offsets.await? {
-                let lowest = committed.entry(topic_partition).or_insert(commit.offset);
-                *lowest = commit.offset.min(*lowest);
-            }
-        }
-        // Read the bounds after the offsets, so that they include all output for those offsets.
-        self.remote.refresh().await?;
-        let topic_partitions = self
-            .remote
-            .cluster
-            .partition_ids(self.remote.cluster.topics.keys());
-        Ok(State {
-            bounds: all(self.remote.bounds(&topic_partitions).await)?,
-            committed,
-        })
-    }
-
-    /// Describes an open transaction or unprocessed input, if there is any.
-    async fn pending_work(&mut self, state: &State) -> Option<String> {
-        match state.bounds.iter().find(|(_, it)| it.stable < it.end) {
-            Some(((topic, partition), _)) => {
-                Some(format!("a transaction is open on {topic}-{partition}"))
-            }
-            None => self.uncommitted_input(state).await,
-        }
-    }
-
-    /// Describes records that the application can read but has not committed an offset for, if any.
-    pub(super) async fn uncommitted_input(&mut self, state: &State) -> Option<String> {
-        for (topic_partition, bounds) in &state.bounds {
-            let (topic, partition) = topic_partition;
-            let is_consumed = self.input.topics.contains(topic)
-                || is_repartition(topic)
-                || state.committed.keys().any(|(read, _)| read == topic);
-            let from = state
-                .committed
-                .get(topic_partition)
-                .map_or(bounds.start, |it| bounds.start.max(*it));
-            let unread = Cursor::new(
-                &mut self.remote,
-                topic_partition,
-                from..if is_consumed { bounds.stable } else { 0 },
-                // `is_compacted`
-                false,
-            );
-            // Kafka Streams may purge repartition records during the read; the next poll retries.
-            match unread.count().await {
-                Ok(0) => {}
-                Ok(count) => {
-                    let records = pluralize(count, "record");
-                    return Some(format!(
-                        "no group has committed the last {records} of {topic}-{partition}"
-                    ));
-                }
-                Err(reason) => return Some(reason.to_string()),
-            }
-        }
-        None
-    }
-
-    /// The committed records of all topics except the input and Kafka Streams' internal topics.
-    async fn output(&mut self) -> Result<Output, Failure> {
-        let mut output = Output::default();
-        for (topic_partition, bounds) in self.state().await?.bounds {
-            let topic = &topic_partition.0;
-            if self.input.topics.contains(topic)
-                || is_repartition(topic)
-                || topic.ends_with("-changelog")
-            {
-                continue;
-            }
-            let mut cursor = Cursor::new(
-                &mut self.remote,
-                &topic_partition,
-                bounds.start..bounds.stable,
-                // `is_compacted`
-                false,
-            );
-            while let Some(entry) = cursor.next_committed().await? {
-                output.add(
-                    self.drill,
-                    topic,
-                    entry.key.as_deref(),
-                    entry.value.as_deref(),
-                );
-            }
-        }
-        self.read_sink(&mut output).await?;
-        Ok(output)
     }
 }

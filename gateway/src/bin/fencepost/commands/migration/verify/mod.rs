@@ -89,7 +89,7 @@ impl Verify {
             write_file(path, "")?;
         }
         let report = Box::pin(self.compare()).await.map_err(as_inconclusive)?;
-        self.reporting.finish(report)
+        self.reporting.finish(&report)
     }
 
     fn right_topic(&self, topic: &str) -> String {
