@@ -50,9 +50,7 @@ pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
             Some('0') => 0,
             Some('\\') => b'\\',
             Some('x') => {
-                let digits = chars.as_str().get(..2);
-                let digits = digits.filter(|d| d.bytes().all(|b| b.is_ascii_hexdigit()));
-                let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+                let byte = chars.as_str().get(..2).and_then(|it| from_hex(it)?.pop());
                 chars.next();
                 chars.next();
                 byte.ok_or_else(|| "\\x must be followed by two hexadecimal digits".to_owned())?
