@@ -9,16 +9,6 @@ use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use crate::client::batches::{self, FetchedRecord, ReadOptions};
 
-pub(super) const TXN_TOPIC: &str = "__transaction_state";
-
-/// The partition of [`TXN_TOPIC`] that holds an ID, by Java's `String.hashCode`.
-pub(super) fn slot_of(id: &str, slot_count: u32) -> u32 {
-    let hash = id.encode_utf16().fold(0_i32, |hash, unit| {
-        hash.wrapping_mul(31).wrapping_add(unit.into())
-    });
-    hash.checked_abs().unwrap_or(0).unsigned_abs() % slot_count.max(1)
-}
-
 /// Sets the start of a transaction, -1 for none. It also stands in for the transaction's number.
 pub(super) fn set_start(entry: &mut TxnEntry, start_ms: i64) {
     entry.start_ms = (start_ms >= 0).then_some(start_ms);
@@ -140,13 +130,6 @@ pub(super) fn offset_commit<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn slots_follow_javas_hash() {
-        // Java hashes these to 99162322, -2147483648 and 1772899.
-        let slots = ["hello", "polygenelubricants", "\u{1f600}"].map(|id| slot_of(id, 50));
-        assert_eq!(slots, [22, 0, 49]);
-    }
 
     #[test]
     fn both_versions_of_a_value_decode_and_cut_ones_do_not() {

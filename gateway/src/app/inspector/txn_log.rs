@@ -8,12 +8,13 @@ use parking_lot::Mutex;
 
 use super::HistoryScope;
 use super::history::History;
-use super::internal_topics::{TXN_TOPIC, slot_of, txn_key, txn_value, visit};
+use super::internal_topics::{txn_key, txn_value, visit};
 use super::snapshot::Snapshot;
 use crate::client::error::{ClientError, check};
 use crate::client::fetch::{Fetch, OFFSET_OUT_OF_RANGE};
 use crate::client::list_offsets::Isolation;
 use crate::client::topics::PartitionId;
+use crate::client::transactions::{TXN_TOPIC, slot_of};
 use crate::client::{Client, ConnectOptions};
 
 const FETCH: Fetch = Fetch {

@@ -20,10 +20,10 @@ use store_adapter::ids::ProducerId;
 use tokio::sync::oneshot;
 
 use super::Inspector;
-use super::internal_topics::slot_of;
 use super::snapshot::{Producers, Snapshot};
 use crate::app::admin::transactions::{id_pattern, kafka_code};
 use crate::client::topics::PartitionId;
+use crate::client::transactions::slot_of;
 
 type Pending<'a, T> = BoxFuture<'a, Result<T, Problem>>;
 

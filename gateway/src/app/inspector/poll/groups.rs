@@ -8,9 +8,10 @@ use coordinator::machine::group::assigned_partitions;
 use coordinator::machine::group::offsets::{CommittedOffset, TableParts};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest,
-    OffsetFetchRequest,
+    OffsetFetchRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -137,31 +138,36 @@ impl Poll<'_> {
         Some(())
     }
 
+    /// The partitions for which a transaction has staged an offset. Reports any other error.
+    fn unstable_offsets(&self, group: &OffsetFetchResponseGroup) -> Vec<(GroupId, TopicName, i32)> {
+        let (id, task) = (&group.group_id, "check for staged offsets");
+        if group.error_code != GROUP_ID_NOT_FOUND {
+            self.accepts(group.error_code, task, id.as_str());
+        }
+        let mut unstable = Vec::new();
+        for topic in &group.topics {
+            for it in &topic.partitions {
+                if it.error_code == ResponseError::UnstableOffsetCommit.code() {
+                    unstable.push((id.clone(), topic.name.clone(), it.partition_index));
+                } else {
+                    self.accepts(it.error_code, task, id.as_str());
+                }
+            }
+        }
+        unstable
+    }
+
     /// Reports the groups with an offset that stays staged for about a second. Nothing else shows
     /// them on a cluster that hides its offsets topic.
     async fn report_unstable(&self, broker: i32, mut ids: Vec<GroupId>) -> Option<()> {
         let mut unstable = BTreeSet::new();
         for attempt in 0..10 {
-            let (request, before) = (
-                offsets_request(ids).with_require_stable(true),
-                std::mem::take(&mut unstable),
-            );
-            for group in self.call(broker, 8, request).await?.groups {
-                for topic in &group.topics {
-                    let staged = topic
-                        .partitions
-                        .iter()
-                        .filter(|it| it.error_code == ResponseError::UnstableOffsetCommit.code());
-                    let keys = staged.map(|it| {
-                        (
-                            group.group_id.clone(),
-                            topic.name.clone(),
-                            it.partition_index,
-                        )
-                    });
-                    unstable.extend(keys.filter(|it| attempt == 0 || before.contains(it)));
-                }
-            }
+            let request = offsets_request(ids).with_require_stable(true);
+            let groups = self.call(broker, 8, request).await?.groups;
+            let staged = groups.iter().flat_map(|it| self.unstable_offsets(it));
+            unstable = staged
+                .filter(|it| attempt == 0 || unstable.contains(it))
+                .collect();
             ids = unstable.iter().map(|it| it.0.clone()).collect();
             ids.dedup();
             if ids.is_empty() {

@@ -1,6 +1,6 @@
 //! Lists and describes every transactional ID, and works out in which slots IDs may be missing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator::machine::txn::{TxnEntry, TxnState};
@@ -9,10 +9,10 @@ use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use super::Poll;
-use crate::app::inspector::internal_topics::{TXN_TOPIC, set_start, slot_of};
+use crate::app::inspector::internal_topics::set_start;
 use crate::app::inspector::snapshot::{Log, Snapshot, Txn};
-use crate::client::transactions::describe_request;
-use crate::client::visibility::{UNUSED_NAME, Visibility};
+use crate::client::transactions::{SlotProbe, TXN_TOPIC, describe_request, slot_count};
+use crate::client::visibility::Visibility;
 
 /// Kafka's default, for a cluster that does not list its transaction log.
 const DEFAULT_SLOTS: u32 = 50;
@@ -44,21 +44,6 @@ pub(crate) fn txn_entry(state: &TransactionState) -> Option<TxnEntry> {
     Some(entry)
 }
 
-/// An unused ID for each slot.
-fn unused_ids(slot_count: u32) -> BTreeMap<u32, String> {
-    let mut ids = BTreeMap::new();
-    for n in 0..slot_count.saturating_mul(1_000) {
-        // The hash multiplies by 31, so digits of that base give consecutive hashes.
-        let [high, low] = [n / 31, n].map(|digit| char::from(b'A' + (digit % 31) as u8));
-        let id = format!("{UNUSED_NAME}.{}{high}{low}", n / (31 * 31));
-        ids.entry(slot_of(&id, slot_count)).or_insert(id);
-        if ids.len() == slot_count as usize {
-            break;
-        }
-    }
-    ids
-}
-
 /// The IDs of one coordinator.
 struct Listing {
     txns: Vec<(Arc<str>, Txn)>,
@@ -68,13 +53,12 @@ struct Listing {
 
 impl Poll<'_> {
     pub(super) async fn read_transactions(&self, snapshot: &mut Snapshot, visibility: &Visibility) {
-        let last = self.cluster.partitions_of(TXN_TOPIC).last();
-        let count = last.map_or(DEFAULT_SLOTS, |(tp, _)| tp.1.unsigned_abs() + 1);
-        let unused = unused_ids(if visibility.may_hide_ids { 0 } else { count });
-        let unused: Vec<_> = unused.into_values().collect();
+        let listed_count = slot_count(self.cluster);
+        let count = listed_count.unwrap_or(DEFAULT_SLOTS);
+        let probe = SlotProbe::new(if visibility.may_hide_ids { 0 } else { count });
         let (mut owned, mut complete_count) = (BTreeSet::new(), 0);
         for listing in self
-            .on_each_broker(|id| self.read_coordinator(id, &unused, count))
+            .on_each_broker(|id| self.read_coordinator(id, &probe))
             .await
         {
             complete_count += usize::from(listing.slots.is_some());
@@ -82,7 +66,7 @@ impl Poll<'_> {
             snapshot.txns.extend(listing.txns);
         }
         snapshot.slot_count = count;
-        if last.is_none() && owned.len() < unused.len() {
+        if listed_count.is_none() && !probe.is_complete(&owned) {
             // Kafka creates the log for its first transactional producer.
             let is_unused = owned.is_empty()
                 && snapshot.txns.is_empty()
@@ -106,31 +90,8 @@ impl Poll<'_> {
         }
     }
 
-    /// The slots that a broker has loaded, given an unused ID for each. ListTransactions does not
-    /// tell: it succeeds without the IDs of a slot that is moving.
-    async fn loaded_slots(
-        &self,
-        broker: i32,
-        unused: &[String],
-        count: u32,
-    ) -> Option<BTreeSet<u32>> {
-        let response = self.call(broker, 0, describe_request(unused)).await?;
-        let states = response.transaction_states.iter();
-        let loaded = states.filter(|it| it.error_code == TRANSACTIONAL_ID_NOT_FOUND);
-        Some(
-            loaded
-                .map(|it| slot_of(&it.transactional_id, count))
-                .collect(),
-        )
-    }
-
-    async fn read_coordinator(
-        &self,
-        broker: i32,
-        unused: &[String],
-        count: u32,
-    ) -> Option<Listing> {
-        let before = self.loaded_slots(broker, unused, count).await?;
+    async fn read_coordinator(&self, broker: i32, probe: &SlotProbe) -> Option<Listing> {
+        let before = self.call(broker, 0, probe.request()).await?;
         let listed = self
             .call(broker, 0, ListTransactionsRequest::default())
             .await?;
@@ -139,7 +100,8 @@ impl Poll<'_> {
             "list transactions",
             format!("broker {broker}"),
         );
-        let slots = &before & &self.loaded_slots(broker, unused, count).await?;
+        let after = self.call(broker, 0, probe.request()).await?;
+        let slots = probe.loaded_slots(&before, &after);
         let ids = listed
             .transaction_states
             .iter()
@@ -179,15 +141,5 @@ impl Poll<'_> {
             txns,
             slots: is_complete.then_some(slots),
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn every_slot_gets_an_unused_id() {
-        for count in (1..=130).chain([961, 1_000]) {
-            assert_eq!(super::unused_ids(count).len(), count as usize);
-        }
     }
 }

@@ -18,6 +18,7 @@ use super::{Console, pluck};
 use crate::migration::proxy::Proxy;
 
 const ALL_CLEAR: &str = "No stuck consumers.";
+const ABORT: &str = "abort --topic t --partition 0 --start-offset 0";
 
 /// A `txn` command whose default admin port is `closed`.
 fn txn(bootstrap: &str, closed: &Port, verb: &str) -> Command {
@@ -222,21 +223,85 @@ async fn txn_commands_need_no_admin_port() {
 async fn txn_abort_spares_a_transaction_that_commits_or_whose_id_is_hidden() {
     let mut site = Console::start(&[]).await;
     site.open_txn("x", "a=b").await;
-    let abort = "abort --topic t --partition 0 --start-offset 0";
     let [committing, hiding] = [(); 2].map(|()| Proxy::start(&site.gateway.address()));
     committing.rewrite(|_: &DescribeTransactionsRequest, response| {
         response.transaction_states[0].transaction_state = "PrepareCommit".into();
     });
-    expect_txn(1, &committing.address, abort, "CONCURRENT_TRANSACTIONS");
+    expect_txn(1, &committing.address, ABORT, "CONCURRENT_TRANSACTIONS");
     hiding.rewrite(|_: &ListTransactionsRequest, response| response.transaction_states.clear());
     hiding.rewrite(|_: &DescribeTransactionsRequest, response| {
         response.transaction_states[0].error_code = 53;
     });
-    expect_txn(1, &hiding.address, abort, "may be live");
+    expect_txn(1, &hiding.address, ABORT, "may be live");
     assert_eq!(
         site.json("topics/t/records")["records"][0]["status"],
         "open"
     );
+}
+
+#[tokio::test]
+async fn txn_abort_waits_for_a_moving_coordinator() {
+    let mut site = Console::start(&[]).await;
+    site.open_txn("x", "a=b").await;
+    let proxy = Proxy::start(&site.gateway.address());
+    proxy.rewrite(|_: &ListTransactionsRequest, response| response.transaction_states.clear());
+    // One slot is loaded either before or after each listing, but never both times.
+    let mut is_loaded = [true, false, false, true].into_iter().cycle();
+    proxy.rewrite(move |_: &DescribeTransactionsRequest, response| {
+        if let [_, .., last] = &mut response.transaction_states[..] {
+            last.error_code = if is_loaded.next().unwrap() { 105 } else { 16 };
+        }
+    });
+    for verb in [ABORT, "find-hanging --topic t --max-transaction-timeout 0"] {
+        let verb = format!("--timeout 2000 {verb}");
+        expect_txn(1, &proxy.address, &verb, "coordinator is moving");
+    }
+    let mut omissions = 0..3;
+    proxy.rewrite(move |_: &ListTransactionsRequest, response| {
+        if omissions.next().is_some() {
+            response.transaction_states.clear();
+        }
+    });
+    expect_txn(0, &proxy.address, ABORT, "fenced its producer");
+}
+
+#[tokio::test]
+async fn no_transaction_is_hanging_while_describe_acls_fails() {
+    let mut site = Console::start(&[]).await;
+    site.open_txn("x", "a=b").await;
+    let proxy = Proxy::start(&site.gateway.address());
+    proxy.rewrite(|_: &ListTransactionsRequest, response| response.transaction_states.clear());
+    proxy.rewrite(|_: &DescribeAclsRequest, response| {
+        (response.error_code, response.error_message) = (-1, None);
+    });
+    expect_txn(1, &proxy.address, ABORT, "UNKNOWN_SERVER_ERROR");
+    site.inspect(&proxy.address, "");
+    assert_no_all_clear(&site, "UNKNOWN_SERVER_ERROR");
+    assert_eq!(
+        pluck(&site.json("stuck?min_age_ms=0")["findings"], "cause"),
+        json!(["unknown"])
+    );
+}
+
+#[tokio::test]
+async fn a_failed_check_for_staged_offsets_is_named() {
+    let mut site = Console::start(&[]).await;
+    site.commit("g", 0).await;
+    let proxy = Proxy::start(&site.gateway.address());
+    for (group_code, partition_code, exit_code, text) in [
+        (16, 0, 4, "staged offsets: NOT_COORDINATOR"),
+        (0, 29, 4, "staged offsets: TOPIC_AUTHORIZATION_FAILED"),
+        // The group has been deleted.
+        (69, 0, 0, ALL_CLEAR),
+    ] {
+        proxy.rewrite(move |request: &OffsetFetchRequest, response| {
+            if request.require_stable {
+                response.groups[0].error_code = group_code;
+                response.groups[0].topics[0].partitions[0].error_code = partition_code;
+            }
+        });
+        expect_txn(exit_code, &proxy.address, "explain", text);
+    }
 }
 
 /// Like some managed clusters, a broker lists neither of Kafka's internal topics.
@@ -245,7 +310,6 @@ async fn a_cluster_without_internal_topics_or_acls_is_still_checked() {
     let mut site = Console::start(&[]).await;
     site.commit("g", 0).await;
     let proxy = Proxy::start(&site.gateway.address());
-    proxy.rewrite(|_: &DescribeAclsRequest, response| response.error_code = -1);
     expect_txn(0, &proxy.address, "explain", ALL_CLEAR);
     site.open_txn("x", "a=b").await;
     proxy.rewrite(|request: &OffsetFetchRequest, response| {

@@ -104,7 +104,8 @@ impl FindHanging {
         }
         let producers: Vec<i64> = producers.into_iter().collect();
         let mut coordinated: BTreeMap<i64, BTreeSet<PartitionId>> = BTreeMap::new();
-        for listing in ids::list_by_producers(client, &producers).await? {
+        let (listings, why_missing) = ids::list_by_producers(client, &producers).await?;
+        for listing in listings {
             let state = ids::describe(client, &listing.transactional_id).await?;
             if ids::is_missing(&state) {
                 continue;
@@ -135,7 +136,7 @@ impl FindHanging {
         if hanging
             .iter()
             .any(|it| !coordinated.contains_key(&it.producer_id))
-            && let Some(reason) = ids::why_hidden(client).await?
+            && let Some(reason) = why_missing
         {
             print_diagnostic(&format!(
                 "warning: these transactions may be live: {reason}"

@@ -1,11 +1,13 @@
 //! The `fencepost txn` subcommands that call coordinators: `list`, `describe` and
 //! `force-terminate`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use clap::Args;
 use gateway::client::topics::{Cluster, PartitionId, str_bytes};
-use gateway::client::transactions::describe_request;
+use gateway::client::transactions::{SlotProbe, TXN_TOPIC, describe_request, slot_count};
 use gateway::client::visibility::Visibility;
-use gateway::client::{Client, CoordinatorKey};
+use gateway::client::{Client, CoordinatorKey, RETRY_BACKOFF};
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::{
     DescribeTransactionsResponse, InitProducerIdRequest, InitProducerIdResponse,
@@ -20,9 +22,12 @@ const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
 const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
 /// A timeout, in milliseconds, that every broker allows.
 const FALLBACK_TIMEOUT_MS: i32 = 1_000;
+/// The slots to probe if the cluster does not list its transaction log. That many IDs also reach
+/// every slot of a smaller log, and those of Fencepost, which has another hash.
+const UNLISTED_SLOTS: u32 = 961;
 
 /// Arguments of `fencepost txn list`.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(super) struct List {
     /// List only transactions that have been running longer than this, in milliseconds
     #[arg(long, value_name = "MS")]
@@ -62,28 +67,60 @@ impl Row for TxnListing {
 
 impl List {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<TxnListing>, Failure> {
-        list(client, &self, &[]).await
+        let brokers = client.brokers().await?;
+        list(client, &brokers, &self, &[]).await
     }
 }
 
-/// Lists the transactional IDs of these producers, or all IDs if `producers` is empty.
+/// Lists the transactional IDs of these producers. Also returns why an ID may be missing, if one
+/// may. Retries while a coordinator is moving.
 pub(super) async fn list_by_producers(
     client: &mut Client,
     producers: &[i64],
-) -> Result<Vec<TxnListing>, Failure> {
-    let all = List {
-        duration_filter: None,
-        transactional_id_pattern: None,
+) -> Result<(Vec<TxnListing>, Option<String>), Failure> {
+    let has_all = |rows: &[TxnListing]| {
+        let is_listed = |pid: &i64| rows.iter().any(|it| it.producer_id == *pid);
+        producers.iter().all(is_listed)
     };
-    list(client, &all, producers).await
+    let brokers = client.brokers().await?;
+    let rows = list(client, &brokers, &List::default(), producers).await?;
+    if has_all(&rows) {
+        return Ok((rows, None));
+    }
+    if let Some(reason) = Visibility::test_ids(client).await? {
+        return Ok((rows, Some(reason)));
+    }
+    let deadline = client.monotonic() + client.timeout();
+    loop {
+        let (rows, is_complete) = list_with_probe(client, producers).await?;
+        if is_complete || has_all(&rows) {
+            return Ok((rows, None));
+        }
+        if client.monotonic() >= deadline {
+            let reason = "a transaction coordinator is moving or unavailable; retry later";
+            return Ok((rows, Some(reason.to_owned())));
+        }
+        client.sleep(RETRY_BACKOFF).await;
+    }
 }
 
-/// Why the cluster may omit transactional IDs from its lists, if it may.
-pub(super) async fn why_hidden(client: &mut Client) -> Result<Option<String>, Failure> {
-    let visibility = Visibility::test(client, &Cluster::default()).await?;
-    Ok(visibility
-        .may_hide_ids
-        .then(|| visibility.reasons.join("; ")))
+/// Also returns whether every slot had a coordinator while the IDs were listed.
+async fn list_with_probe(
+    client: &mut Client,
+    producers: &[i64],
+) -> Result<(Vec<TxnListing>, bool), Failure> {
+    let cluster = Cluster::load(client, Some(&[TXN_TOPIC.to_owned()]), false).await?;
+    let probe = SlotProbe::new(slot_count(&cluster).unwrap_or(UNLISTED_SLOTS));
+    let (mut responses, mut loaded) = (Vec::new(), BTreeSet::new());
+    for address in cluster.brokers.values() {
+        responses.push(client.call(Some(address), |_| probe.request()).await?);
+    }
+    let rows = list(client, &cluster.brokers, &List::default(), producers).await?;
+    for (address, before) in cluster.brokers.values().zip(responses) {
+        let after = client.call(Some(address), |_| probe.request()).await?;
+        loaded.extend(probe.loaded_slots(&before, &after));
+    }
+    Ok((rows, probe.is_complete(&loaded)))
 }
 
 /// What the coordinators know of a transaction that is open on a partition.
@@ -93,7 +130,7 @@ pub(super) enum Standing {
     Committing,
     /// No coordinator will commit it.
     Abandoned,
-    /// Its transactional ID may be hidden, for this reason.
+    /// Its transactional ID may be missing from the lists, for this reason.
     Unknown(String),
 }
 
@@ -102,10 +139,8 @@ pub(super) async fn standing(
     (pid, epoch): (i64, i16),
     (topic, partition): &PartitionId,
 ) -> Result<Standing, Failure> {
-    let listings = list_by_producers(client, &[pid]).await?;
-    if listings.is_empty()
-        && let Some(reason) = why_hidden(client).await?
-    {
+    let (listings, why_missing) = list_by_producers(client, &[pid]).await?;
+    if let Some(reason) = why_missing {
         return Ok(Standing::Unknown(reason));
     }
     for listing in listings {
@@ -134,11 +169,12 @@ pub(super) async fn standing(
 /// Queries every broker, because each lists only the IDs that it coordinates.
 async fn list(
     client: &mut Client,
+    brokers: &BTreeMap<i32, String>,
     filter: &List,
     producers: &[i64],
 ) -> Result<Vec<TxnListing>, Failure> {
     let mut rows = Vec::new();
-    for (coordinator, address) in client.brokers().await? {
+    for (&coordinator, address) in brokers {
         let mut unsupported = None;
         let build = |version| {
             let producers = producers.iter().map(|id| ProducerId(*id));
@@ -159,7 +195,7 @@ async fn list(
             request
         };
         let code = |response: &ListTransactionsResponse| response.error_code;
-        let response = client.call_when_loaded(&address, build, code).await?;
+        let response = client.call_when_loaded(address, build, code).await?;
         if let Some(flag) = unsupported {
             return Err(Failure::Rejected(format!(
                 "{address} does not support {flag}"
