@@ -176,7 +176,7 @@ impl Proxy {
     /// The proxy's port for the broker that is now at `address`.
     fn port_of(self: &Arc<Self>, broker: i32, address: &str) -> anyhow::Result<u16> {
         self.topology.port_of(broker, address, |listener| {
-            self.listen(listener, Some(broker))
+            self.listen(listener, Some(broker));
         })
     }
 

@@ -76,7 +76,7 @@ impl Request {
                 match &body {
                     ApiRequest::Produce(it) => request.has_response = it.acks != 0,
                     ApiRequest::Fetch(it) if it.max_bytes > FETCH_BYTES_MAX => {
-                        request.limit_fetch(len)
+                        request.limit_fetch(len);
                     }
                     _ => {}
                 }
@@ -85,7 +85,7 @@ impl Request {
             Err(malformed @ CloseReason::Malformed(_)) => return Err(malformed.into()),
             // Before version 3, Produce starts with `acks`.
             Err(_) if key == ApiKey::Produce as i16 => {
-                request.has_response = rest.try_get_i16()? != 0
+                request.has_response = rest.try_get_i16()? != 0;
             }
             Err(_) => {}
         }

@@ -180,7 +180,7 @@ async function tour(browser, url, directory) {
   await page.getByText("blocks group ledger").waitFor();
   await dryRun(page, "Abort transaction");
   await checkViews(page, "abort", directory);
-  await checkPages(page, PAGES, directory);
+  await checkPages(page, { ...PAGES, clients: "/ui/clients" }, directory);
   await reset(page, "archive", directory);
 
   // The table updates itself without disturbing a filter that is being typed.

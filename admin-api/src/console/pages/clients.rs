@@ -46,7 +46,8 @@ pub(crate) async fn page(request: PageRequest) -> Response {
             (missing_brokers(&list.missing_brokers))
             @if list.evicted > 0 {
                 (notice("warn", &html! {
-                    "The inventory is full, and has evicted " (pluralize(list.evicted, "client")) "."
+                    "The inventory is full, and has evicted "
+                    (pluralize(list.evicted, "client")) "."
                 }))
             }
             (search(&request, "Id contains", "id_contains"))
@@ -79,11 +80,16 @@ fn row(client: &KafkaClient, now_ms: i64) -> Markup {
             .muted.id { (it.software) " " (it.software_version) }
             @if client.truncated { (badge("truncated")) }
         }
-        td { span.id { (it.principal) } .muted { (it.sasl_mechanism) (names("", &client.addresses)) } }
+        td {
+            span.id { (it.principal) }
+            .muted { (it.sasl_mechanism) (names("", &client.addresses)) }
+        }
         td {
             (names("", &client.produced_topics))
             (names("transactional id ", &client.transactional_ids))
-            @for acks in &client.acks { .muted { "acks=" @if *acks < 0 { "all" } @else { (acks) } } }
+            @for acks in &client.acks {
+                .muted { "acks=" @if *acks < 0 { "all" } @else { (acks) } }
+            }
         }
         td {
             (names("", &client.consumed_topics))

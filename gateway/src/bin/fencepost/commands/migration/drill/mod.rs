@@ -102,9 +102,10 @@ impl Drill {
         let mut signals =
             SignalsWithHangUp::new().map_err(|it| Failure::Inconclusive(it.to_string()))?;
         let against = Against::open(&self).await.map_err(as_inconclusive)?;
+        let runs = Box::pin(self.run_all(&input, against.as_ref()));
         // Dropping a run kills its processes.
         let mut report = tokio::select! {
-            report = Box::pin(self.run_all(&input, against.as_ref())) => report.map_err(as_inconclusive),
+            report = runs => report.map_err(as_inconclusive),
             signal = signals.next() => Err(Failure::Inconclusive(format!("ended by {signal}"))),
         };
         if let Some(against) = &against {
@@ -115,7 +116,7 @@ impl Drill {
             match (cleaned, &mut report) {
                 (Ok(()), _) => {}
                 (Err(reason), Ok(report)) => {
-                    report.add(Level::Unknown, "cluster", "clean-up", reason)
+                    report.add(Level::Unknown, "cluster", "clean-up", reason);
                 }
                 (Err(reason), Err(_)) => print_diagnostic(&reason),
             }

@@ -112,8 +112,8 @@ impl<'a> Side<'a> {
                     }
                     Some(reason) if self.drill.check.is_some() && self.drill.reset.is_none() => {
                         format!(
-                            "two runs without faults differ ({reason}); empty the sink with --reset \
-                         COMMAND, or try --ignore-json PATH"
+                            "two runs without faults differ ({reason}); empty the sink with \
+                             --reset COMMAND, or try --ignore-json PATH"
                         )
                     }
                     Some(reason) => format!(
