@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 use store_adapter::batch::{Batch, BatchHeader};
+use store_adapter::compression::Compression;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 use store_adapter::records::Records;
 
@@ -18,6 +19,8 @@ pub struct BatchBuilder {
     scratch: BytesMut,
     /// How many records there are.
     pub count: i32,
+    /// The compression codec; 0 for none.
+    pub codec: u8,
     /// Each record's position in the caller's input, from 1, for error messages. They have gaps
     /// if the input is spread over partitions.
     numbers: Vec<u64>,
@@ -70,7 +73,7 @@ impl BatchBuilder {
         body.clear();
         // Record attributes, which Kafka does not use.
         body.put_i8(0);
-        put_varint(body, timestamp - self.base_timestamp);
+        put_varint(body, timestamp.wrapping_sub(self.base_timestamp));
         put_varint(body, i64::from(self.count));
         put_nullable(body, key);
         put_nullable(body, value);
@@ -107,7 +110,10 @@ impl BatchBuilder {
             base_sequence: sequence,
             records_count: self.count,
         };
-        Batch::assemble(header, &self.records)
+        let compress =
+            || Compression::new(self.codec).batch(header, &self.records.clone().freeze());
+        let compressed = (self.codec != 0).then(compress).and_then(Result::ok);
+        compressed.unwrap_or_else(|| Batch::assemble(header, &self.records))
     }
 
     /// Splits the records into two halves; `None` if there are fewer than two.
@@ -116,8 +122,9 @@ impl BatchBuilder {
             return None;
         }
         let batch = self.build(producer, Sequence(0));
-        let records = Records::new(batch.header(), &self.records).ok()?;
+        let records = Records::decompressed(batch.header(), &self.records).ok()?;
         let (mut first_half, mut second_half) = (Self::default(), Self::default());
+        (first_half.codec, second_half.codec) = (self.codec, self.codec);
         for (number, record) in self.numbers.iter().copied().zip(records) {
             let record = record.ok()?;
             let headers = record.headers();

@@ -11,6 +11,7 @@ use store_adapter::records::Records;
 use twox_hash::XxHash3_128;
 
 use super::RETRY_BACKOFF;
+use super::batch_builder::Header;
 use super::batches::{self, TxnStatus, TxnTracker};
 use super::error::{ClientError, check};
 use super::list_offsets::Isolation;
@@ -30,6 +31,10 @@ pub struct Entry {
     pub value: Option<Bytes>,
     /// A hash of the headers, in their order.
     pub headers_hash: u128,
+    /// Empty, except [`Cursor::with_headers`].
+    pub headers: Vec<Header>,
+    /// The compression codec of its batch.
+    pub codec: u8,
     pub is_aborted: bool,
 }
 
@@ -50,6 +55,8 @@ pub struct Cursor<'a> {
     /// Where the next fetch starts.
     fetch_offset: i64,
     is_compacted: bool,
+    keeps_headers: bool,
+    has_passed_commit: bool,
     /// Data batches that are not checked and decoded yet, and whether each was aborted.
     batches: VecDeque<(BatchHeader, Bytes, bool)>,
     entries: VecDeque<Entry>,
@@ -68,9 +75,22 @@ impl<'a> Cursor<'a> {
             fetch_offset: range.start,
             range,
             is_compacted,
+            keeps_headers: false,
+            has_passed_commit: false,
             batches: VecDeque::new(),
             entries: VecDeque::new(),
         }
+    }
+
+    /// Also returns the headers of each record.
+    pub fn with_headers(mut self) -> Self {
+        self.keeps_headers = true;
+        self
+    }
+
+    /// Whether a commit marker in the range has been fetched.
+    pub fn has_passed_commit(&self) -> bool {
+        self.has_passed_commit
     }
 
     /// The next record, even if it was aborted.
@@ -201,11 +221,13 @@ impl<'a> Cursor<'a> {
                     batches::check_crc((header, bytes.clone()))
                         .map_err(|reason| self.read_error(&reason))?;
                 }
-                let (txn_status, _) = tracker.next_status(&header, &bytes);
+                let (txn_status, marker) = tracker.next_status(&header, &bytes);
                 if header.last_offset() < self.fetch_offset {
                     continue;
                 }
                 (self.fetch_offset, stalled_since) = (header.last_offset().saturating_add(1), None);
+                self.has_passed_commit |=
+                    marker == Some(true) && header.base_offset < self.range.end;
                 let has_data = !header.is_control() && header.records_count != 0;
                 if has_data && header.base_offset < self.range.end {
                     self.batches
@@ -234,6 +256,10 @@ impl<'a> Cursor<'a> {
                     headers_hash: hash(
                         record.headers().flat_map(|(key, value)| [Some(key), value]),
                     ),
+                    headers: (record.headers().take_while(|_| self.keeps_headers))
+                        .map(|(name, value)| (name.to_vec(), value.map(<[u8]>::to_vec)))
+                        .collect(),
+                    codec: header.compression(),
                     is_aborted,
                 });
             }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use blackbox::oracle::{KafkaNode, OracleOptions};
 use blackbox::wallclock::poll_until;
 
-fn kafka(properties: &[(&str, &str)]) -> KafkaNode {
+pub(crate) fn kafka(properties: &[(&str, &str)]) -> KafkaNode {
     let properties = properties
         .iter()
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
@@ -54,7 +54,7 @@ pub(crate) fn kcat(broker: &str, arguments: &str, input: &str) -> String {
     )
 }
 
-fn eventually(what: &str, condition: impl FnMut() -> bool) {
+pub(crate) fn eventually(what: &str, condition: impl FnMut() -> bool) {
     assert!(
         poll_until(
             Duration::from_mins(3),

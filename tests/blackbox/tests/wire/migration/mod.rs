@@ -4,6 +4,7 @@
 mod faults;
 mod mirror;
 pub(crate) mod proxy;
+mod rollback;
 mod sources;
 mod verify;
 

@@ -2,6 +2,7 @@
 
 mod assess;
 mod assess_clients;
+mod cut_over;
 mod drill;
 mod mirror;
 mod portable;

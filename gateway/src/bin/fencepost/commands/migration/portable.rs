@@ -15,7 +15,7 @@ const UNLIMITED: &str = "9223372036854775807";
 /// Every source must report these.
 const REQUIRED: [&str; 2] = ["cleanup.policy", "retention.ms"];
 /// If one of these fell back to its default, the target could delete records that the source keeps.
-const RETENTION: [&str; 5] = [
+pub(super) const RETENTION: [&str; 5] = [
     "cleanup.policy",
     "retention.ms",
     "retention.bytes",

@@ -10,7 +10,7 @@ use regex_automata::meta::Regex;
 
 use crate::output::Failure;
 
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(super) struct Selection {
     /// Comma-separated regular expressions, each matching a whole topic name [default: every topic
     /// that does not start with two underscores]

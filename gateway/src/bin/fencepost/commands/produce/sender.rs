@@ -86,6 +86,11 @@ impl Sender {
         &self.acked
     }
 
+    /// The highest known offset of the records that a partition has acknowledged.
+    pub(crate) fn last_offset(&self, tp: &PartitionId) -> Option<i64> {
+        self.acked.get(tp)?.last_offset
+    }
+
     /// How many records were acknowledged so far.
     pub(super) fn total(&self) -> u64 {
         self.total

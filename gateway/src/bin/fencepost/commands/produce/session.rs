@@ -7,9 +7,14 @@ use gateway::client::batch_builder::Producer;
 use gateway::client::topics::{PartitionId, str_bytes};
 use gateway::client::{Client, CoordinatorKey, RETRY_BACKOFF, is_retriable};
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse,
-    InitProducerIdRequest, InitProducerIdResponse, TopicName, TransactionalId,
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, InitProducerIdRequest,
+    InitProducerIdResponse, TopicName, TransactionalId, TxnOffsetCommitRequest,
+    TxnOffsetCommitResponse,
 };
 use kafka_protocol::protocol::Request;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
@@ -20,6 +25,8 @@ use crate::output::{Failure, check};
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 /// The last EndTxn version that keeps the producer epoch.
 const END_TXN_VERSION_MAX: i16 = 4;
+/// The last TxnOffsetCommit version before transaction protocol 2.
+const TXN_OFFSET_COMMIT_VERSION_MAX: i16 = 4;
 const OPERATION_NOT_ATTEMPTED: i16 = 55;
 
 /// A producer with an assigned ID and epoch.
@@ -32,6 +39,8 @@ pub(crate) struct Session {
     pub(crate) retries_end: bool,
     /// Partitions added to the transaction.
     txn_partitions: BTreeSet<PartitionId>,
+    /// Whether a group was added to the transaction.
+    has_offsets: bool,
 }
 
 impl Session {
@@ -67,6 +76,7 @@ impl Session {
             transactional_id: transaction.map(|(id, _)| id.to_owned()),
             retries_end: true,
             txn_partitions: BTreeSet::new(),
+            has_offsets: false,
         })
     }
 
@@ -108,12 +118,60 @@ impl Session {
         Ok(())
     }
 
-    /// Ends the transaction, if there is one with records.
+    /// Adds sorted (partition, offset, metadata) entries of a group to the transaction. The
+    /// coordinator does not check whether the group has members.
+    pub(crate) async fn send_offsets(
+        &mut self,
+        client: &mut Client,
+        group: &str,
+        offsets: &[(&PartitionId, i64, &str)],
+    ) -> Result<(), Failure> {
+        let id = self.transactional_id.as_deref().unwrap_or_default();
+        let context = || format!("failed to commit the offsets of group {group}");
+        let request = AddOffsetsToTxnRequest::default()
+            .with_transactional_id(TransactionalId(str_bytes(id)))
+            .with_producer_id(self.producer.id.0.into())
+            .with_producer_epoch(self.producer.epoch.0)
+            .with_group_id(str_bytes(group).into());
+        let code = |response: &AddOffsetsToTxnResponse| response.error_code;
+        let response = call_with_retries(client, id, i16::MAX, |_| request.clone(), code).await?;
+        check(response.error_code, context)?;
+        self.has_offsets = true;
+        let topics = offsets.chunk_by(|a, b| a.0.0 == b.0.0).map(|offsets| {
+            let partitions = offsets.iter().map(|(tp, offset, metadata)| {
+                TxnOffsetCommitRequestPartition::default()
+                    .with_partition_index(tp.1)
+                    .with_committed_offset(*offset)
+                    .with_committed_metadata(Some(str_bytes(metadata)))
+            });
+            TxnOffsetCommitRequestTopic::default()
+                .with_name(TopicName(str_bytes(&offsets[0].0.0)))
+                .with_partitions(partitions.collect())
+        });
+        let request = TxnOffsetCommitRequest::default()
+            .with_transactional_id(request.transactional_id)
+            .with_producer_id(request.producer_id)
+            .with_producer_epoch(request.producer_epoch)
+            .with_group_id(request.group_id)
+            .with_topics(topics.collect());
+        let code = |response: &TxnOffsetCommitResponse| {
+            let partitions = response.topics.iter().flat_map(|it| &it.partitions);
+            let mut codes = partitions.map(|it| it.error_code);
+            codes.find(|code| *code != 0).unwrap_or(0)
+        };
+        let (key, build) = (CoordinatorKey::Group(group), |_| request.clone());
+        let response = client
+            .call_coordinator_with_max_version(key, TXN_OFFSET_COMMIT_VERSION_MAX, build, code)
+            .await?;
+        check(code(&response), context)
+    }
+
+    /// Ends the transaction, if there is one with records or offsets.
     pub(crate) async fn end(&mut self, client: &mut Client, commit: bool) -> Result<(), Failure> {
         let Some(id) = &self.transactional_id else {
             return Ok(());
         };
-        if self.txn_partitions.is_empty() {
+        if self.txn_partitions.is_empty() && !self.has_offsets {
             return Ok(());
         }
         let build = |_| {
@@ -133,6 +191,7 @@ impl Session {
                 .await?
         };
         self.txn_partitions.clear();
+        self.has_offsets = false;
         check(response.error_code, || {
             format!("failed to end transaction {id}")
         })

@@ -1,7 +1,8 @@
 //! `fencepost mirror`: copies topics into Fencepost at the same offsets. A copy is a read-only
 //! *mirror* until it is *promoted* to an ordinary topic. The target holds all state, so any run
-//! resumes an earlier one. The source is only read.
+//! resumes an earlier one. The source is only read. [`back`] copies in the other direction.
 
+mod back;
 mod copy;
 mod offsets;
 mod plan;
@@ -44,7 +45,7 @@ pub(crate) struct Mirror {
     /// Bootstrap address of the source cluster
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "force")]
     from: Option<String>,
-    /// Bootstrap address of the Fencepost cluster
+    /// Bootstrap address of the Fencepost cluster; with --back, of the original cluster
     #[arg(long, value_name = "HOST:PORT")]
     to: String,
     #[command(flatten)]
@@ -58,6 +59,10 @@ pub(crate) struct Mirror {
     /// Cut over: check that the source is idle and fully copied, then make the topics writable
     #[arg(long, group = "mode")]
     promote: bool,
+    /// Roll back: copy the records committed since the cut-over from Fencepost (--from) into the
+    /// original topics (--to), and move the groups there
+    #[arg(long, group = "mode", conflicts_with_all = ["force", "acls"])]
+    back: bool,
     /// Promote without contacting the source, and abort the copied transactions that are open
     #[arg(long, requires = "promote", conflicts_with_all = ["follow", "detach"])]
     force: bool,
@@ -139,14 +144,14 @@ impl Mirror {
             |to, config: &Option<_>| ConnectOptions::to(to, config.as_ref(), self.timeout);
         let mut target = ClusterClient::open(&connect(&self.to, &self.to_config)).await?;
         // Only a Fencepost broker that supports mirrors reports this config.
-        if !target
-            .with_retries(configs::for_any_broker)
-            .await?
-            .contains_key(HOSTS_CONFIG)
+        if !self.back
+            && !target
+                .with_retries(configs::for_any_broker)
+                .await?
+                .contains_key(HOSTS_CONFIG)
         {
             return Err(Failure::Usage(format!(
-                "{} is not a Fencepost broker that can be a mirror; to copy into Kafka, use \
-                 MirrorMaker 2",
+                "{} is not a Fencepost broker that can be a mirror; to undo a cut-over, use --back",
                 self.to
             )));
         }
@@ -165,6 +170,9 @@ impl Mirror {
                 source.cluster.id
             );
             return Err(Failure::Usage(reason));
+        }
+        if self.back {
+            return Box::pin(back::run(self, source, target)).await;
         }
         self.selection.required_topics(&mut source).await?;
         if self.acls {

@@ -12,8 +12,9 @@ use gateway::client::topics::PartitionId;
 use gateway::import::{ABORT_TAG, ACKS, COPIED_CONFIG, PROMOTED_CONFIG, SOURCE_CONFIG};
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 
-use super::topics::{set_configs, sum_of_ends};
+use super::topics::set_configs;
 use super::{MirrorRow, Run};
+use crate::commands::migration::cut_over::CutOver;
 use crate::commands::migration::select::Selection;
 use crate::output::{Failure, MESSAGE_SEPARATOR, print_diagnostic};
 
@@ -116,7 +117,7 @@ fn open_transaction((topic, partition): &PartitionId, bounds: &Bounds) -> Option
         .then(|| format!("{topic}-{partition} has an open transaction from offset {offset}"))
 }
 
-fn fail_if_any(mut reasons: Vec<String>, advice: &str) -> Result<(), Failure> {
+pub(super) fn fail_if_any(mut reasons: Vec<String>, advice: &str) -> Result<(), Failure> {
     if reasons.is_empty() {
         return Ok(());
     }
@@ -164,9 +165,10 @@ async fn promote(target: &mut ClusterClient, topics: &[String]) -> Result<(), Fa
             continue;
         }
         let bounds = all(target.bounds(&target.cluster.partition_ids([&name])).await)?;
+        let cut_over = CutOver::new(bounds.values().map(|it| it.end));
         let promoted = BTreeMap::from([
             (PROMOTED_CONFIG.to_owned(), "true".to_owned()),
-            (COPIED_CONFIG.to_owned(), sum_of_ends(&bounds)),
+            (COPIED_CONFIG.to_owned(), cut_over.value()),
         ]);
         set_configs(target, &name, &promoted).await?;
         for open in bounds

@@ -1,12 +1,10 @@
 //! Creates the target topics of `fencepost mirror`, and keeps their partition counts and configs in
 //! sync with the source. Each is a read-only *mirror* until it is *promoted* to an ordinary topic.
 
-use std::collections::BTreeMap;
-
 use gateway::client::configs::{self, ConfigMap, Source, TOPIC_RESOURCE};
-use gateway::client::remote::{Bounds, ClusterClient, all};
-use gateway::client::topics::{PartitionId, str_bytes};
-use gateway::import::{COPIED_CONFIG, SOURCE_CONFIG};
+use gateway::client::remote::{ClusterClient, all};
+use gateway::client::topics::str_bytes;
+use gateway::import::SOURCE_CONFIG;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -18,6 +16,7 @@ use kafka_protocol::messages::{
 
 use super::plan::PartitionCopy;
 use super::{POLL_INTERVAL, Run};
+use crate::commands::migration::cut_over::{CutOver, identity};
 use crate::commands::migration::portable::{self, Configs, PortableConfigs, portable};
 use crate::output::{Failure, check, check_with_message};
 
@@ -118,19 +117,10 @@ impl Run<'_> {
         Ok(is_in_sync)
     }
 
-    /// The value of [`SOURCE_CONFIG`], which ties a mirror to its source cluster and topic ID.
-    fn identity(&self, topic: &str) -> String {
-        format!(
-            "{}/{}",
-            self.source.cluster.id,
-            self.source.cluster.topic_id(topic)
-        )
-    }
-
     fn check_identity(&self, name: &str, on_target: &ConfigMap) -> Result<(), Failure> {
         let found = configs::value(on_target, SOURCE_CONFIG);
         let reason = match found.map(|found| (found, found.rsplit_once('/'))) {
-            Some((found, _)) if found == self.identity(name) => return Ok(()),
+            Some((found, _)) if found == identity(&self.source.cluster, name) => return Ok(()),
             Some((_, Some((cluster, _)))) if cluster == self.source.cluster.id => {
                 "was deleted and recreated on the source since it was mirrored".to_owned()
             }
@@ -148,11 +138,12 @@ impl Run<'_> {
         name: &String,
         on_target: &ConfigMap,
     ) -> Result<(), Failure> {
-        let Some(copied) = configs::value(on_target, COPIED_CONFIG) else {
+        let Some(copied) = CutOver::read(on_target, &self.source.cluster, name) else {
             return Ok(());
         };
         let topic_partitions = self.source.cluster.partition_ids([name]);
-        if sum_of_ends(&all(self.source.bounds(&topic_partitions).await)?) == copied {
+        let bounds = all(self.source.bounds(&topic_partitions).await)?;
+        if CutOver::new(bounds.values().map(|it| it.end)).sum == copied.sum {
             return Ok(());
         }
         Err(Failure::Rejected(format!(
@@ -183,7 +174,10 @@ impl Run<'_> {
         let Some(on_target) = on_target else {
             self.copies
                 .retain(|topic_partition, _| topic_partition.0 != name);
-            to_set.insert(SOURCE_CONFIG.to_owned(), self.identity(name));
+            to_set.insert(
+                SOURCE_CONFIG.to_owned(),
+                identity(&self.source.cluster, name),
+            );
             return create(&mut self.target, name, partitions, &to_set)
                 .await
                 .map(|()| false);
@@ -218,12 +212,6 @@ impl Run<'_> {
         }
         Ok(true)
     }
-}
-
-/// The value of [`COPIED_CONFIG`]. It is stored at promotion, to detect later writes to the source.
-pub(super) fn sum_of_ends(bounds: &BTreeMap<PartitionId, Bounds>) -> String {
-    let ends = bounds.values().map(|bounds| i128::from(bounds.end));
-    ends.sum::<i128>().to_string()
 }
 
 fn check_change(
@@ -265,7 +253,7 @@ pub(in crate::commands::migration) async fn create(
     results.try_for_each(|it| check_change(it.error_code, it.error_message.as_ref(), name))
 }
 
-async fn add_partitions(
+pub(super) async fn add_partitions(
     target: &mut ClusterClient,
     name: &str,
     partitions: i32,
@@ -274,7 +262,9 @@ async fn add_partitions(
         .with_name(TopicName(str_bytes(name)))
         .with_count(partitions)
         .with_assignments(None);
-    let request = CreatePartitionsRequest::default().with_topics(vec![topic]);
+    let request = CreatePartitionsRequest::default()
+        .with_timeout_ms(target.client.timeout_ms())
+        .with_topics(vec![topic]);
     let response = target
         .with_retries(async |it| it.call(None, |_| request.clone()).await)
         .await?;

@@ -19,6 +19,7 @@ use gateway::client::security::Security;
 
 use self::groups::GroupComparison;
 use self::partition::{Outcome, PartitionPair};
+pub(super) use self::table::Table;
 use super::report::{Level, Report, Reporting, write_file};
 use super::select::Selection;
 use super::{TIMEOUT_MS, WORKERS, as_inconclusive, duration, pluralize};

@@ -29,6 +29,8 @@ pub(super) struct PartitionPair {
     pub(super) right: PartitionId,
     pub(super) is_compacted: bool,
     pub(super) ignores_timestamps: bool,
+    /// If LEFT was promoted from RIGHT, the offset below which both have the same offsets; else 0.
+    pub(super) cut_over: i64,
     /// The latest bounds of LEFT and RIGHT. RIGHT's are read first, so it cannot be ahead.
     pub(super) bounds: Result<[Bounds; 2], Failure>,
     /// The first bounds read. Records appended to LEFT later need not be on RIGHT.
@@ -67,6 +69,7 @@ impl PartitionPair {
             right,
             is_compacted: false,
             ignores_timestamps: false,
+            cut_over: 0,
             bounds: Err(Failure::Rejected(unread.clone())),
             initial_bounds: None,
             translated_offsets: BTreeMap::new(),
@@ -200,10 +203,11 @@ impl PartitionPair {
         }
         if is_compacted {
             // Compare only the last committed record of each key; 0 records are paired so far.
-            return Ok(comparison
-                .by_key(0)
-                .await?
-                .map_or_else(Outcome::Lagging, Outcome::Equal));
+            let compared = comparison.by_key(0).await?;
+            if compared.is_ok() {
+                comparison.locate_offsets().await?;
+            }
+            return Ok(compared.map_or_else(Outcome::Lagging, Outcome::Equal));
         }
         let reason = format!("{first}; {}", comparison.count_differences().await?);
         Ok(match stop_reason {

@@ -259,18 +259,55 @@ impl Comparison<'_> {
         Ok(outcome)
     }
 
+    /// Translates the remaining group offsets of a partition whose sides were compacted
+    /// differently. An offset stays unknown unless RIGHT has its record exactly once.
+    pub(super) async fn locate_offsets(&mut self) -> Result<(), Failure> {
+        let (rules, [left, right]) = (self.rules(), self.ranges.clone());
+        let (pair, clusters) = (&mut *self.pair, &mut *self.clusters);
+        let mut searches = Vec::new();
+        for (&offset, translated) in pair
+            .translated_offsets
+            .iter_mut()
+            .filter(|it| it.1.is_none())
+        {
+            let rest = offset.max(left.start)..left.end;
+            let mut cursor = Cursor::new(&mut clusters.left, &pair.left, rest, true);
+            match cursor.next_committed().await? {
+                _ if (left.start..=pair.cut_over).contains(&offset) => {
+                    *translated = Some(offset.max(right.start))
+                }
+                None => *translated = Some(right.end),
+                Some(entry) => searches.push((rules.hash(&entry), 0_u64, translated)),
+            }
+        }
+        let mut cursor = Cursor::new(&mut clusters.right, &pair.right, right, true);
+        while !searches.is_empty()
+            && let Some(entry) = cursor.next_committed().await?
+        {
+            let record = rules.hash(&entry);
+            for (_, matches, translated) in searches.iter_mut().filter(|it| it.0 == record) {
+                *matches += 1;
+                **translated = (*matches == 1).then_some(entry.offset);
+            }
+        }
+        Ok(())
+    }
+
     /// If LEFT has deleted its oldest records, skips those that RIGHT still has.
     async fn align(&mut self) -> Result<(), Failure> {
         if self.ranges[0].start == 0 {
             return Ok(());
         }
-        let rules = self.rules();
+        // After a rollback, an equal record below this offset is an older one.
+        let (rules, lowest) = (self.rules(), self.ranges[0].start.min(self.pair.cut_over));
         let [mut left, mut right] = self.cursors();
         let first = left.next_committed().await?;
         let mut skipped = 0;
         let start = loop {
             match (&first, right.next_committed().await?) {
-                (Some(lhs), Some(rhs)) if rules.difference(lhs, &rhs).is_none() => {
+                (Some(lhs), Some(rhs))
+                    if rhs.offset >= lowest && rules.difference(lhs, &rhs).is_none() =>
+                {
                     break rhs.offset;
                 }
                 (_, Some(_)) => skipped += 1,

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
-pub(super) struct Table<V> {
+pub(crate) struct Table<V> {
     entries: BTreeMap<u128, V>,
     /// The current range of hashes, both ends inclusive.
     low: u128,
@@ -14,7 +14,7 @@ pub(super) struct Table<V> {
 }
 
 impl<V: Default> Table<V> {
-    pub(super) fn new(bytes: usize) -> Self {
+    pub(crate) fn new(bytes: usize) -> Self {
         Self {
             entries: BTreeMap::new(),
             low: 0,
@@ -25,7 +25,7 @@ impl<V: Default> Table<V> {
     }
 
     /// `None` if the hash is outside the current range.
-    pub(super) fn entry(&mut self, hash: u128) -> Option<&mut V> {
+    pub(crate) fn entry(&mut self, hash: u128) -> Option<&mut V> {
         if self.entries.len() >= self.entries_max {
             // Drop the highest quarter. A later range covers those hashes.
             let cut = *self.entries.keys().nth(self.entries_max * 3 / 4)?;
@@ -37,12 +37,12 @@ impl<V: Default> Table<V> {
     }
 
     /// Removes and returns the values of the current range.
-    pub(super) fn take(&mut self) -> impl Iterator<Item = V> + use<V> {
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = V> + use<V> {
         std::mem::take(&mut self.entries).into_values()
     }
 
     /// Moves on to the remaining hashes. Returns `false` if there are none.
-    pub(super) fn advance(&mut self) -> bool {
+    pub(crate) fn advance(&mut self) -> bool {
         let Some(low) = self.high.checked_add(1) else {
             return false;
         };

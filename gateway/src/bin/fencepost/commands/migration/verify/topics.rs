@@ -9,6 +9,7 @@ use kafka_protocol::error::ResponseError;
 
 use super::partition::PartitionPair;
 use super::{Clusters, Match, Verify};
+use crate::commands::migration::cut_over::CutOver;
 use crate::commands::migration::portable;
 use crate::commands::migration::report::{Level, Report};
 use crate::output::{Failure, check};
@@ -86,12 +87,16 @@ pub(super) async fn compare(
         let either = |test: fn(&ConfigMap) -> bool| both.into_iter().flatten().any(test);
         let has_append_time =
             either(|it| configs::value(it, TIMESTAMP_TYPE) == Some("LogAppendTime"));
+        let cut_over = (left[topic].as_ref().ok())
+            .and_then(|it| CutOver::read(it, &clusters.right.cluster, copy));
         for (topic_partition, _) in clusters.left.cluster.partitions_of(topic).take(counts.1) {
             let mut pair =
                 PartitionPair::new(topic_partition.clone(), (copy.clone(), topic_partition.1));
             pair.is_compacted = either(configs::is_compacted);
             // With LogAppendTime, records that were produced again have new timestamps.
             pair.ignores_timestamps = has_append_time && verify.pairing == Match::Content;
+            pair.cut_over =
+                (cut_over.as_ref().and_then(|it| it.end(topic_partition.1))).unwrap_or(0);
             pairs.push(pair);
         }
     }
