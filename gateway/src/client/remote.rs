@@ -8,7 +8,9 @@ use std::time::Duration;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::protocol::StrBytes;
+use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 
+use super::batch_builder::{BatchBuilder, Producer};
 use super::error::{ClientError, check, check_with_message};
 use super::fetch::{Fetch, FetchedPartition, OFFSET_OUT_OF_RANGE};
 use super::leaders::{Leaders, RetryTimer, Scope};
@@ -106,6 +108,25 @@ impl ClusterClient {
                 outcome => return outcome,
             }
         }
+    }
+
+    /// Writes batches with `acks=all`, as a producer without idempotence.
+    pub async fn write(
+        &mut self,
+        batches: &BTreeMap<PartitionId, BatchBuilder>,
+    ) -> Result<(), ClientError> {
+        let producer = Producer {
+            id: ProducerId(-1),
+            epoch: ProducerEpoch(-1),
+            is_transactional: false,
+        };
+        let data = batches.iter().map(|(topic_partition, records)| {
+            let batch = records.build(producer, Sequence(-1)).bytes().clone();
+            let data = PartitionProduceData::default().with_records(Some(batch));
+            (topic_partition.clone(), data)
+        });
+        all(self.produce(-1, &data.collect()).await)?;
+        Ok(())
     }
 
     /// Sends requests to the leaders of `tps`, and retries the partitions with retriable errors.

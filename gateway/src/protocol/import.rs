@@ -19,7 +19,7 @@ pub const ABORT_TAG: i32 = 32_001;
 pub const SOURCE_CONFIG: &str = "fencepost.mirror.source";
 /// The topic config that makes a mirror writable.
 pub const PROMOTED_CONFIG: &str = "fencepost.mirror.promoted";
-/// The topic config with a mirror's end offsets when it was promoted: `SUM` or `SUM:END,END,...`.
+/// The topic config with the sum of a mirror's end offsets when it was promoted.
 pub const COPIED_CONFIG: &str = "fencepost.mirror.copied.offsets";
 /// The topic configs that describe a mirror. They are permanent.
 pub const CONFIGS: [&str; 3] = [SOURCE_CONFIG, PROMOTED_CONFIG, COPIED_CONFIG];

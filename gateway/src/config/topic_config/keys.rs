@@ -205,7 +205,7 @@ pub(crate) const INTERNAL_KEYS: &[TopicKey] = &[
     TopicKey {
         name: COPIED_CONFIG,
         config_type: ConfigType::String,
-        doc: "This mirror's end offsets when it was promoted: their sum, then each partition's.",
+        doc: "The sum of this mirror's end offsets when it was promoted.",
         usage: Use::Rules(|_, _| Ok(())),
         ..INTERNAL_SEGMENT_BYTES
     },

@@ -63,8 +63,8 @@ impl Node {
         )
     }
 
-    /// Creates the mirror of a topic of `old` from `log`, and promotes it with these end offsets.
-    async fn promoted(&self, old: &Self, topic: &str, log: Log, ends: &str) {
+    /// Creates the mirror of a topic of `old` from `log`, and promotes it with this end offset.
+    async fn promoted(&self, old: &Self, topic: &str, log: Log, end: i64) {
         let (from, to) = (&old.address, &self.address);
         expect(
             0,
@@ -72,7 +72,11 @@ impl Node {
         );
         assert_eq!(log.import(to, topic, 0).await.unwrap().error_code, 0);
         let configs = "-s fencepost.mirror.promoted=true -s fencepost.mirror.copied.offsets";
-        self.run(&format!("topic alter {topic} {configs}={ends}"), "");
+        self.run(&format!("topic alter {topic} {configs}={end}"), "");
+        self.run(
+            "produce __fencepost_cut_over -K :",
+            &format!("{topic}:[{end}]"),
+        );
     }
 }
 
@@ -92,8 +96,10 @@ async fn records_topics_and_groups_return_once() {
     new.run("topic delete-records same -p 0 --before 1", "");
     // Only the sum is stored, as by earlier releases. Offsets 3 and 6 are markers.
     let log = Log::default().gap(2).rest().txn(7, "k=X").marker(7, false);
-    new.promoted(old, "t", log.txn(7, "k=c k=d").marker(7, true), "2")
+    new.promoted(old, "t", log.txn(7, "k=c k=d").marker(7, true), 2)
         .await;
+    // Commit 48de67d recorded only the sum of the ends.
+    new.run("topic delete __fencepost_cut_over", "");
     new.run("produce t -H h=1 -H null -k key", "e\n");
     new.run("topic alter t -p 2", "");
     new.run("produce t -p 1 --txn a", "f\n");
@@ -242,7 +248,7 @@ async fn an_unsafe_rollback_writes_nothing() {
         assert!(text.contains(reason), "no {reason:?} in:\n{text}");
     }
     assert!(!text.contains("aborted-0"), "{text}");
-    new.run("topic alter ahead -s fencepost.mirror.copied.offsets=0", "");
+    new.run("topic delete __fencepost_cut_over", "");
     expect_text(1, back, &["ahead has other end offsets"]);
     old.run("topic create mirror", "");
     expect(0, &detach.replace("--detach", "--topics mirror"));
@@ -286,7 +292,7 @@ async fn only_deleted_records_that_are_needed_stop_a_rollback() {
             &format!("topic create {topic} -p 1 -c cleanup.policy=compact"),
             "",
         );
-        new.promoted(old, topic, Log::default().gap(5).records(records), "2:2")
+        new.promoted(old, topic, Log::default().gap(5).records(records), 2)
             .await;
         old.run(&format!("produce {topic} -K:"), "a:1\nb:1\n");
     }

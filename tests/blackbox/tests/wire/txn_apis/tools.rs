@@ -474,7 +474,7 @@ async fn find_hanging_fails_while_a_slot_is_corrupt() {
     };
     assert_eq!(list(vec![ProducerId(session.0)]).await, (15, 0));
     assert_eq!(list(Vec::new()).await, (0, 0));
-    let (code, stderr) = run_failing(&target, find).await;
+    let (code, stderr) = run_failing(&target, &format!("{find} --timeout 3000")).await;
     assert_eq!(code, 1, "{stderr}");
     assert!(stderr.contains("(15)"), "{stderr}");
 }

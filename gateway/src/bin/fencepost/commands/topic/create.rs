@@ -107,7 +107,6 @@ impl Create {
 }
 
 /// Creates a compacted topic, unless it exists.
-#[cfg(feature = "postgres")]
 pub(crate) async fn create_compacted(
     client: &mut Client,
     topic: &str,

@@ -4,13 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use gateway::client::batch_builder::{BatchBuilder, Producer, partition_of};
+use gateway::client::batch_builder::{BatchBuilder, partition_of};
 use gateway::client::leaders::Scope;
-use gateway::client::remote::{ClusterClient, all};
+use gateway::client::remote::ClusterClient;
 use gateway::client::topics::PartitionId;
 use gateway::config::read_text;
-use kafka_protocol::messages::produce_request::PartitionProduceData;
-use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 use store_adapter::runtime::Env;
 use twox_hash::XxHash64;
 
@@ -133,22 +131,6 @@ fn slices(by_topic: &BTreeMap<String, Vec<Record>>, partitions: u32) -> Vec<Slic
         }
     }
     slices.into_iter().filter(|it| !it.is_empty()).collect()
-}
-
-/// Writes a slice with `acks=all`, as a producer without idempotence.
-pub(super) async fn write(remote: &mut ClusterClient, slice: &Slice) -> Result<(), Failure> {
-    let producer = Producer {
-        id: ProducerId(-1),
-        epoch: ProducerEpoch(-1),
-        is_transactional: false,
-    };
-    let data = slice.iter().map(|(topic_partition, records)| {
-        let batch = records.build(producer, Sequence(-1)).bytes().clone();
-        let data = PartitionProduceData::default().with_records(Some(batch));
-        (topic_partition.clone(), data)
-    });
-    all(remote.produce(-1, &data.collect()).await)?;
-    Ok(())
 }
 
 /// Writes the records in transactions that are aborted, one for each topic.

@@ -154,7 +154,7 @@ impl<'a> Run<'a> {
                 }
                 _ => {}
             }
-            input::write(&mut self.remote, slice).await?;
+            self.remote.write(slice).await?;
             if let Some(stuck) = self.wait(Duration::ZERO).await? {
                 return Ok(Err(stuck));
             }

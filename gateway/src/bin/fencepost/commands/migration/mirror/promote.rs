@@ -166,9 +166,15 @@ async fn promote(target: &mut ClusterClient, topics: &[String]) -> Result<(), Fa
         }
         let bounds = all(target.bounds(&target.cluster.partition_ids([&name])).await)?;
         let cut_over = CutOver::new(bounds.values().map(|it| it.end));
+        if let Err(reason) = Box::pin(cut_over.write_ends(target, &name)).await {
+            print_diagnostic(&format!(
+                "warning: failed to record the end offsets of {name}, so `mirror --back` will \
+                 need them unchanged on the source: {reason}"
+            ));
+        }
         let promoted = BTreeMap::from([
             (PROMOTED_CONFIG.to_owned(), "true".to_owned()),
-            (COPIED_CONFIG.to_owned(), cut_over.value()),
+            (COPIED_CONFIG.to_owned(), cut_over.sum.to_string()),
         ]);
         set_configs(target, &name, &promoted).await?;
         for open in bounds

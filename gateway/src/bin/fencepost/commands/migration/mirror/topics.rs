@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 
 use super::plan::PartitionCopy;
 use super::{POLL_INTERVAL, Run};
-use crate::commands::migration::cut_over::{CutOver, identity};
+use crate::commands::migration::cut_over::{CutOver, Ends, identity};
 use crate::commands::migration::portable::{self, Configs, PortableConfigs, portable};
 use crate::output::{Failure, check, check_with_message};
 
@@ -138,7 +138,8 @@ impl Run<'_> {
         name: &String,
         on_target: &ConfigMap,
     ) -> Result<(), Failure> {
-        let Some(copied) = CutOver::read(on_target, &self.source.cluster, name) else {
+        let Some(copied) = CutOver::read(on_target, &self.source.cluster, name, &Ends::new())
+        else {
             return Ok(());
         };
         let topic_partitions = self.source.cluster.partition_ids([name]);

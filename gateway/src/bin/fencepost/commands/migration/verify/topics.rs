@@ -9,7 +9,7 @@ use kafka_protocol::error::ResponseError;
 
 use super::partition::PartitionPair;
 use super::{Clusters, Match, Verify};
-use crate::commands::migration::cut_over::CutOver;
+use crate::commands::migration::cut_over::{CutOver, read_ends};
 use crate::commands::migration::portable;
 use crate::commands::migration::report::{Level, Report};
 use crate::output::{Failure, check};
@@ -42,6 +42,7 @@ pub(super) async fn compare(
         .right
         .with_retries(async |it| configs::by_topic(it, &renamed).await)
         .await?;
+    let ends = read_ends(&mut clusters.left).await;
     let mut pairs = Vec::new();
     for (topic, copy) in topics.iter().zip(&renamed) {
         let subject = &format!("topic {topic}");
@@ -88,7 +89,7 @@ pub(super) async fn compare(
         let has_append_time =
             either(|it| configs::value(it, TIMESTAMP_TYPE) == Some("LogAppendTime"));
         let cut_over = (left[topic].as_ref().ok())
-            .and_then(|it| CutOver::read(it, &clusters.right.cluster, copy));
+            .and_then(|it| CutOver::read(it, &clusters.right.cluster, copy, &ends));
         for (topic_partition, _) in clusters.left.cluster.partitions_of(topic).take(counts.1) {
             let mut pair =
                 PartitionPair::new(topic_partition.clone(), (copy.clone(), topic_partition.1));

@@ -13,7 +13,7 @@ use gateway::import::SOURCE_CONFIG;
 use super::Rollback;
 use super::partition::{Checkpoint, Partition, RECOPY_ADVICE};
 use super::writer::{CHECKPOINT_TOPIC, read_checkpoints};
-use crate::commands::migration::cut_over::CutOver;
+use crate::commands::migration::cut_over::{CutOver, read_ends};
 use crate::commands::migration::mirror::promote::fail_if_any;
 use crate::commands::migration::mirror::topics::{add_partitions, create};
 use crate::commands::migration::portable::{self, Configs, RETENTION, portable};
@@ -58,6 +58,7 @@ impl Rollback<'_> {
     pub(super) async fn read_partitions(&mut self) -> Result<Vec<Partition>, Failure> {
         self.target.refresh().await?;
         let mut checkpoints = read_checkpoints(&mut self.target).await?;
+        let ends = read_ends(&mut self.source).await;
         let mut partitions = Vec::new();
         for (name, configs) in &self.topics {
             let [sources, targets] = [&mut self.source, &mut self.target].map(async |remote| {
@@ -73,7 +74,7 @@ impl Rollback<'_> {
             if targets.len() > sources.len() && !has_begun {
                 return Err(fail("has more partitions on the original"));
             }
-            let mut cut_over = CutOver::read(configs, &self.target.cluster, name);
+            let mut cut_over = CutOver::read(configs, &self.target.cluster, name, &ends);
             if let Some(sum_only) = cut_over.as_mut().filter(|it| it.end(0).is_none())
                 && !has_begun
             {
