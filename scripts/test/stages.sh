@@ -271,6 +271,12 @@ stage_inspect() {
     run_marked inspect 1
 }
 
+# `fencepost proxy`, `drill --against` and `mirror --back` with Apache Kafka and real clients.
+stage_rehearsal() {
+    scripts/setup-clients.sh packages toolchains python java go flights
+    run_marked rehearsal 2
+}
+
 # Installs in each documented way, then commits and reads a transaction with each binary.
 stage_install() {
     local archive binary

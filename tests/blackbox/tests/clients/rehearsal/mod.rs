@@ -1,0 +1,1 @@
+//! The proxy, `drill --against` and the rollback, with Apache Kafka and real clients.
