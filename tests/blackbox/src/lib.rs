@@ -19,6 +19,7 @@ pub mod migration;
 pub mod oracle;
 pub mod pipes;
 pub mod process;
+pub mod proxy;
 pub mod raw;
 pub mod secured;
 pub mod servers;

@@ -127,7 +127,7 @@ impl KafkaNode {
         tool(&self.class_path, class)
     }
 
-    /// Everything that the node has logged (warnings and worse).
+    /// Everything that the node has logged (failed authentications, warnings and worse).
     pub fn log(&self) -> Result<String> {
         Ok(std::fs::read_to_string(self.dir.path().join("kafka.log"))?)
     }
@@ -203,6 +203,9 @@ const LOG4J2: &str = "Configuration:
       PatternLayout:
         pattern: '%d %p %m (%c)%n'
   Loggers:
+    Logger:
+      name: org.apache.kafka.common.network.Selector
+      level: INFO
     Root:
       level: WARN
       AppenderRef:

@@ -55,7 +55,8 @@ impl Client {
         }
     }
 
-    fn program(self) -> anyhow::Result<Command> {
+    /// Its pipeline program, which takes `BOOTSTRAP INPUT GROUP OUTPUT TRANSACTIONAL_ID`.
+    pub fn program(self) -> anyhow::Result<Command> {
         let clients = cache_dir().join("clients");
         let python = |library: &str| {
             let path = clients.join("venv").join("bin").join("python");

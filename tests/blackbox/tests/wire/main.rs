@@ -8,6 +8,9 @@
 //! store-dependent tests on other stores. With a store on a server,
 //! `FENCEPOST_WIRE_STATE=postgres:` adds `--state`.
 
+#[macro_use]
+mod macros;
+
 mod admin_tools;
 mod apis;
 mod bodies;
@@ -43,6 +46,7 @@ mod order;
 mod parked;
 mod pipeline;
 mod polling;
+mod proxy;
 mod reading;
 mod records;
 mod retention;
