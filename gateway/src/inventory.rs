@@ -116,8 +116,13 @@ impl Inventory {
         if setup.iter().any(|it| *it as i16 == seen.key) {
             // The identity is not complete until these are over.
             cached.0 = None;
-            return;
+        } else {
+            self.record_any(cached, seen);
         }
+    }
+
+    /// Records even a request of the connection's setup, for a client that gets no further.
+    pub(crate) fn record_any(&self, cached: &mut CachedEntry, seen: &Sighting<'_>) {
         let now_ms = self.clock.wall_ms();
         cached.0.take_if(|it| {
             let entry = it.lock();

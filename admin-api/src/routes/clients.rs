@@ -23,11 +23,14 @@ use crate::problem::ApiResult;
 pub(crate) async fn clients(State(app): State<App>, uri: Uri) -> ApiResult<ClientList> {
     let is_local = Params::read(&uri, &["local"])?.flag("local")?;
     let mut list = app.run_blocking(|app| app.gateway.clients()).await?;
-    let peers = if is_local {
-        Vec::new()
-    } else {
-        app.live_peers()
+    let Some(cluster) = app.gateway.cluster().filter(|_| !is_local) else {
+        return Ok(Json(list));
     };
+    // A broker's inventory ends with its process.
+    let (roster, peers) = (cluster.node().roster().borrow().clone(), app.live_peers());
+    let members = roster.members.iter().map(|it| it.id.0);
+    list.missing_brokers
+        .extend(members.filter(|it| *it != app.gateway.broker() && !peers.contains(it)));
     let responses = join_all(
         peers
             .iter()

@@ -42,7 +42,7 @@ pub fn start_proxy(
     // A valid configuration has a listener.
     let (listener, tls) = (&config.listeners[0], security.listeners[0].tls.clone());
     let (socket, host) = (
-        bind_endpoint("--listen", &listener.bind, false)?,
+        bind_endpoint("listeners", &listener.bind, false)?,
         &listener.advertised.host,
     );
     let address = host_and_port(host, socket.address.port());

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, SaslAuthenticateResponse};
+use socket2::SockRef;
 use tokio::io::{
     AsyncBufRead, AsyncBufReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, split,
 };
@@ -62,7 +63,18 @@ pub(super) async fn serve(
         first = from_client.fill_buf() => if first?.is_empty() { return Ok(()) },
         () = clock.sleep(proxy.limits.idle) => return Ok(()),
     }
-    let upstream = Box::pin(proxy.connect(broker)).await?;
+    let upstream = match Box::pin(proxy.connect(broker)).await {
+        Ok(upstream) => upstream,
+        Err(error) => {
+            // Resets the connection. franz-go takes an early end of stream for missing TLS.
+            let linger = |it| SockRef::from(it).set_linger(Some(Duration::ZERO));
+            match &from_client.into_inner().unsplit(to_client) {
+                Either::Left(socket) => linger(socket)?,
+                Either::Right(tls) => linger(tls.get_ref().0)?,
+            }
+            return Err(error.into());
+        }
+    };
     let socket = match &upstream {
         Either::Left(socket) => socket,
         Either::Right(tls) => tls.get_ref().0,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::{BufMut as _, Bytes};
 use store_adapter::runtime::Clock;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
@@ -79,7 +79,9 @@ impl Frames {
             let read = |cx: &mut Context<'_>, done: usize| {
                 pin!(from.read_buf(&mut (&mut frame).limit(missing - done))).poll(cx)
             };
-            self.transfer(missing, share.as_ref(), read).await?;
+            self.transfer(missing, share.as_ref(), read)
+                .await
+                .context("failed to read")?;
         }
         Ok((frame.into(), share))
     }
@@ -95,7 +97,9 @@ impl Frames {
             [] => Pin::new(&mut *to).poll_flush(cx).map_ok(|()| 1),
             rest => Pin::new(&mut *to).poll_write(cx, rest),
         };
-        self.transfer(frame.len() + 1, share, write).await
+        self.transfer(frame.len() + 1, share, write)
+            .await
+            .context("failed to write")
     }
 
     /// Repeats `step`, which takes the bytes moved so far, until it has moved `len` bytes.

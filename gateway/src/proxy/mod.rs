@@ -8,6 +8,7 @@
 mod connection;
 mod faults;
 mod frames;
+mod port;
 mod request;
 mod rewrite;
 mod sandbox;
@@ -41,6 +42,8 @@ use crate::layers::faults::Rules;
 use crate::metrics::{LogLimit, Metrics, Sources};
 use crate::net::server::Listener;
 
+/// Failed connections that are logged per ten seconds.
+const LOG_LINES: u64 = 20;
 const REQUEST_BUDGET: usize = 32 << 20;
 const RESPONSE_BUDGET: usize = 64 << 20;
 /// The minimum time between two Metadata requests of the proxy itself.
@@ -139,35 +142,17 @@ impl Proxy {
         !matches!(self.mode, Mode::PassThrough)
     }
 
-    /// Relays the connections of a port to one broker or, for `None`, to any.
-    fn listen(self: &Arc<Self>, listener: Listener, broker: Option<i32>) {
-        let proxy = Arc::clone(self);
-        self.spawn("accept", async move {
-            loop {
-                let (socket, peer) = listener.accept(&*proxy.env.clock).await;
-                let Ok(permit) = Arc::clone(&proxy.permits).try_acquire_owned() else {
-                    proxy.metrics.connections_rejected.inc();
-                    continue;
-                };
-                let this = Arc::clone(&proxy);
-                proxy.spawn("connection", async move {
-                    this.metrics.connections_opened.inc();
-                    this.metrics.connections.inc();
-                    this.report(peer, connection::serve(&this, socket, peer, broker).await);
-                    this.metrics.connections.dec();
-                    drop(permit);
-                });
-            }
-        });
-    }
-
     /// Logs why a connection ends, unless either side simply closed it.
     fn report(&self, peer: SocketAddr, result: anyhow::Result<()>) {
         if let Err(error) = result
             && !error.downcast_ref().is_some_and(frames::is_closed)
         {
             self.metrics.connections_aborted.inc();
-            if self.log_limit.allows(self.env.clock.monotonic()) {
+            let summary = ("many connections failed", "connections_aborted");
+            if self
+                .log_limit
+                .allows_up_to(self.env.clock.monotonic(), LOG_LINES, summary)
+            {
                 tracing::warn!(%peer, error = format!("{error:#}"), "connection closed");
             }
         }
@@ -227,12 +212,13 @@ impl Proxy {
     /// Finds the brokers for clients that do not bootstrap again after the proxy has restarted or
     /// their broker has moved.
     async fn discover(self: Arc<Self>) {
+        if let Err(error) = self.load_metadata(None).await {
+            tracing::warn!(%error, "failed to list the brokers; clients can still bootstrap");
+        }
         loop {
-            if let Err(error) = self.load_metadata().await {
-                tracing::warn!(%error, "failed to list the brokers; clients can still bootstrap");
-            }
             self.client.sleep(DISCOVERY_PAUSE).await;
             self.rediscover.notified().await;
+            self.load_metadata(Some(&[])).await.unwrap_or_default();
         }
     }
 
@@ -243,8 +229,8 @@ impl Proxy {
         client
     }
 
-    async fn load_metadata(self: &Arc<Self>) -> anyhow::Result<()> {
-        let cluster = Cluster::load(&mut self.own_client(), None, false).await?;
+    async fn load_metadata(self: &Arc<Self>, topics: Option<&[String]>) -> anyhow::Result<()> {
+        let cluster = Cluster::load(&mut self.own_client(), topics, false).await?;
         let topics = cluster
             .topics
             .iter()

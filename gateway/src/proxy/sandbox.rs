@@ -8,6 +8,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use parking_lot::Mutex;
+use tokio_util::task::TaskTracker;
 
 use super::Proxy;
 use super::faults::fence;
@@ -44,6 +45,8 @@ pub struct Sandbox {
     partitions: i32,
     owned: Mutex<BTreeSet<Resource>>,
     error: Mutex<Option<ClientError>>,
+    /// The CreateTopics requests in flight.
+    creations: TaskTracker,
 }
 
 /// What a request changes; `None` if it changes the cluster itself. A new API is rejected until it
@@ -157,10 +160,14 @@ async fn is_unused(client: &mut Client, (kind, name): &Resource) -> Result<bool,
 impl Sandbox {
     /// Topics that are created on first use get this many partitions.
     pub fn new(partitions: i32) -> Self {
+        let creations = TaskTracker::new();
+        // Only then does `wait` return whenever none is in flight.
+        creations.close();
         Self {
             partitions,
             owned: Mutex::default(),
             error: Mutex::default(),
+            creations,
         }
     }
 
@@ -203,11 +210,10 @@ impl Sandbox {
         })
     }
 
-    /// Takes ownership if the resource does not exist. Returns whether this call did so.
-    async fn claim(&self, proxy: &Proxy, resource: Resource) -> Result<bool, ClientError> {
-        let is_free = !self.owns(resource.0, &resource.1)
-            && is_unused(&mut proxy.own_client(), &resource).await?;
-        Ok(is_free && self.owned.lock().insert(resource))
+    /// Whether a resource neither exists nor is owned yet.
+    async fn is_free(&self, proxy: &Proxy, resource: &Resource) -> Result<bool, ClientError> {
+        Ok(!self.owns(resource.0, &resource.1)
+            && is_unused(&mut proxy.own_client(), resource).await?)
     }
 
     pub(super) async fn confine(&self, proxy: &Proxy, request: Request) -> anyhow::Result<Request> {
@@ -235,24 +241,28 @@ impl Sandbox {
                 api_name(key)
             ))
         };
-        for (kind, name) in changed.ok_or_else(forbidden)? {
-            self.claim(proxy, (kind, name.clone())).await?;
-            self.require(kind, &name)?;
+        for resource in changed.ok_or_else(forbidden)? {
+            if !self.is_free(proxy, &resource).await? {
+                // Another connection may just have created it.
+                self.creations.wait().await;
+                self.require(resource.0, &resource.1)?;
+            } else if resource.0 != Kind::Topic {
+                // Groups and transactional IDs begin to exist when they are used.
+                self.owned.lock().insert(resource);
+            }
         }
         // Neither request changes a topic that exists.
         match &request.body {
             Some(Api::CreateTopics(it)) if !it.validate_only => {
                 for topic in &it.topics {
-                    self.claim(proxy, (Kind::Topic, topic.name.to_string()))
-                        .await?;
+                    self.claim_topic(proxy, topic.clone(), true).await?;
                 }
             }
             Some(Api::Metadata(it)) if it.allow_auto_topic_creation => {
                 for topic in it.topics.as_deref().unwrap_or_default() {
-                    let name = topic.name.as_ref().map_or("", |it| it.as_str());
-                    if self.claim(proxy, (Kind::Topic, name.to_owned())).await? {
-                        self.create_topic(&mut proxy.own_client(), name).await?;
-                    }
+                    let name = topic.name.clone().unwrap_or_default();
+                    self.claim_topic(proxy, self.default_topic().with_name(name), false)
+                        .await?;
                 }
             }
             _ => {}
@@ -260,26 +270,40 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Creates a topic as the drill's own broker does on first use, whatever the cluster's defaults.
-    async fn create_topic(&self, client: &mut Client, name: &str) -> Result<(), ClientError> {
+    /// A topic as the drill's own broker creates it, whatever the cluster's defaults.
+    fn default_topic(&self) -> CreatableTopic {
         let retention = CreatableTopicConfig::default()
             .with_name(str_bytes("retention.ms"))
             .with_value(Some(str_bytes("-1")));
-        let topic = CreatableTopic::default()
-            .with_name(str_bytes(name).into())
+        CreatableTopic::default()
             .with_num_partitions(self.partitions)
             .with_replication_factor(-1)
-            .with_configs(vec![retention]);
-        let request = CreateTopicsRequest::default().with_topics(vec![topic]);
-        let results = client.call(None, |_| request).await?.topics;
-        // Another connection of the application may have been faster.
-        let mut results = results
-            .iter()
-            .filter(|it| it.error_code != ResponseError::TopicAlreadyExists.code());
-        results.try_for_each(|it| {
-            check_with_message(it.error_code, it.error_message.as_ref(), || {
-                format!("failed to create the topic {name}")
-            })
-        })
+            .with_configs(vec![retention])
+    }
+
+    /// Owns a topic if the controller creates it, or would. A broker's metadata may be out of date.
+    async fn claim_topic(
+        &self,
+        proxy: &Proxy,
+        topic: CreatableTopic,
+        validate_only: bool,
+    ) -> Result<(), ClientError> {
+        let resource = (Kind::Topic, topic.name.to_string());
+        if !self.is_free(proxy, &resource).await? {
+            return Ok(());
+        }
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![topic])
+            .with_validate_only(validate_only);
+        let _creating = self.creations.token();
+        let response = proxy.own_client().call(None, |_| request).await;
+        for it in response?.topics {
+            if it.error_code != ResponseError::TopicAlreadyExists.code() {
+                let context = || format!("failed to create the topic {}", resource.1);
+                check_with_message(it.error_code, it.error_message.as_ref(), context)?;
+                self.owned.lock().insert(resource.clone());
+            }
+        }
+        Ok(())
     }
 }

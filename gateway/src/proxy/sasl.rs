@@ -44,6 +44,10 @@ impl Login {
         self.exchange.is_some()
     }
 
+    pub(super) fn is_in_progress(&self) -> bool {
+        self.exchange.is_some()
+    }
+
     pub(super) fn expects_bare_token(&self) -> bool {
         self.exchange.as_ref().is_some_and(|it| it.bare_tokens > 0)
     }

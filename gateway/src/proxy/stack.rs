@@ -4,7 +4,7 @@ use std::future::ready;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use anyhow::{Error, Result};
+use anyhow::{Error, Result, ensure};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use kafka_protocol::error::ResponseError;
@@ -72,6 +72,11 @@ impl Session {
                 });
             }
             Some(ApiRequest::SaslHandshake(it)) => {
+                // A response to the first exchange would count for the second.
+                ensure!(
+                    !self.login.lock().is_in_progress(),
+                    "the SASL exchange was interrupted"
+                );
                 let mut response = Box::<SaslHandshakeResponse>::default();
                 if self.proxy.shares_credentials() {
                     // As on a listener without SASL.
@@ -79,6 +84,14 @@ impl Session {
                 } else if self.login.lock().begin(&it.mechanism, version) {
                     return Ok(request);
                 } else {
+                    let known = ["GSSAPI", "AWS_MSK_IAM"]
+                        .into_iter()
+                        .find(|name| *name == &*it.mechanism);
+                    let login = || (Arc::default(), known.unwrap_or("an unknown mechanism"));
+                    self.proxy.clients.record_any(
+                        &mut CachedEntry::default(),
+                        &self.sighting(&request, &login),
+                    );
                     response.error_code = ResponseError::UnsupportedSaslMechanism.code();
                     response.mechanisms = MECHANISMS.map(StrBytes::from_static_str).into();
                 }
@@ -90,18 +103,28 @@ impl Session {
         Ok(request)
     }
 
-    fn record_client(&self, request: Request) -> Request {
-        let seen = Sighting {
+    fn sighting<'a>(
+        &'a self,
+        request: &'a Request,
+        login: &'a dyn Fn() -> (Arc<str>, &'static str),
+    ) -> Sighting<'a> {
+        Sighting {
             key: request.head.key,
             version: request.head.version,
             request: request.body.as_ref(),
             client_id: request.client_id.as_deref(),
             software: self.software.get(),
             peer: Some(self.peer),
-            login: &|| self.login.lock().principal_and_mechanism(),
+            login,
             topic_names: &self.proxy.topology,
-        };
-        self.proxy.clients.record(&mut self.entry.lock(), &seen);
+        }
+    }
+
+    fn record_client(&self, request: Request) -> Request {
+        let login = || self.login.lock().principal_and_mechanism();
+        self.proxy
+            .clients
+            .record(&mut self.entry.lock(), &self.sighting(&request, &login));
         request
     }
 

@@ -87,7 +87,9 @@ impl Topology {
                     "there are more than {BROKERS_MAX} brokers"
                 );
                 // Binding never waits, so the lock is held only briefly.
-                let listener = self.bind().context("failed to open a port for a broker")?;
+                let listener = self
+                    .bind(broker)
+                    .context("failed to open a port for a broker")?;
                 let port = listener.address.port();
                 serve(listener);
                 port
@@ -99,13 +101,27 @@ impl Topology {
         Ok(port)
     }
 
-    fn bind(&self) -> std::io::Result<Listener> {
-        (self.base.port()..=u16::MAX)
+    /// The port depends only on the ID. Clients keep their addresses when the proxy restarts, and
+    /// Java's does not recover from reaching another broker at one.
+    fn bind(&self, broker: i32) -> anyhow::Result<Listener> {
+        let wanted = match self.base.port() {
+            0 => 0,
+            base => u16::try_from(usize::from(base) + 1 + usize::try_from(broker)? % BROKERS_MAX)?,
+        };
+        let listener = (wanted..=u16::MAX)
             .map(|port| Listener::bind(SocketAddr::new(self.base.ip(), port)))
             .find(|it| {
                 !it.as_ref()
                     .is_err_and(|it| it.kind() == ErrorKind::AddrInUse)
             })
-            .unwrap_or_else(|| Err(ErrorKind::AddrInUse.into()))
+            .context("no port is free")??;
+        if wanted != 0 && listener.address.port() != wanted {
+            tracing::warn!(
+                broker,
+                port = wanted,
+                "the broker's port is in use; taking another"
+            );
+        }
+        Ok(listener)
     }
 }

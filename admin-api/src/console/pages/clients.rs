@@ -12,18 +12,11 @@ use crate::console::components::{
 };
 use crate::console::layout::{CLIENTS, Page, render};
 use crate::console::page_request::PageRequest;
-use crate::console::text::{duration, number, pluralize};
+use crate::console::text::{duration, number, pluralize, truncate};
 use crate::model::age;
 
 const SHOWN_MAX: usize = 200;
-const HEADINGS: [&str; 6] = [
-    "Client",
-    "Principal",
-    "Writes",
-    "Reads",
-    "APIs",
-    "Last request",
-];
+const HEADINGS: [&str; 5] = ["Client", "Principal", "Writes", "Reads", "APIs"];
 
 pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {
@@ -55,11 +48,11 @@ pub(crate) async fn page(request: PageRequest) -> Response {
                 (table("Clients", &HEADINGS, rows, "No clients."))
                 (pager(&request, total, None))
             }
+            @if request.is_proxy() { #faults { (cluster::faults(&request.get("health").await?)) } }
             p.muted {
                 a href="/api/v1/clients" download="clients.json" { "Download the inventory" }
                 " for " code { "fencepost assess --clients" } "."
             }
-            @if request.is_proxy() { #faults { (cluster::faults(&request.get("health").await?)) } }
         };
         Ok(Page::live("Clients", body))
     };
@@ -77,7 +70,8 @@ fn row(client: &KafkaClient, now_ms: i64) -> Markup {
         td {
             @if it.client_id.is_empty() { span.muted { "(no id)" } }
             span.id { (it.client_id) }
-            .muted.id { (it.software) " " (it.software_version) }
+            .muted { (truncate(&it.software, 40)) " " (truncate(&it.software_version, 40)) }
+            .muted { "seen " (ago(client.last_seen_ms, now_ms)) }
             @if client.truncated { (badge("truncated")) }
         }
         td {
@@ -107,6 +101,5 @@ fn row(client: &KafkaClient, now_ms: i64) -> Markup {
                 } " "
             }
         }
-        td.nowrap { (ago(client.last_seen_ms, now_ms)) }
     }
 }

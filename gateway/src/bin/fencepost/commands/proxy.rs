@@ -1,6 +1,7 @@
 //! `fencepost proxy`: relays clients to any Kafka cluster, lists them, and injects faults.
 
 use clap::Args;
+use gateway::StartError;
 use gateway::client::ConnectOptions;
 use gateway::client::security::Security;
 use gateway::config::{Config, Origin, Settings};
@@ -171,8 +172,25 @@ impl Proxy {
             Mode::PassThrough
         };
         let (kafka, admin) =
-            gateway::start_proxy((connect, config, mode), CancellationToken::new())
-                .map_err(failed)?;
+            gateway::start_proxy((connect, config, mode), CancellationToken::new()).map_err(
+                |error| match error {
+                    StartError::Bind {
+                        key,
+                        address,
+                        source,
+                    } => {
+                        let flag = if key == "listeners" {
+                            "--listen"
+                        } else {
+                            "--admin-listen"
+                        };
+                        failed(format!(
+                            "failed to listen on {address}: {source}; change {flag}"
+                        ))
+                    }
+                    other => failed(other),
+                },
+            )?;
         self.service
             .announce(config, admin, Some(kafka))
             .map_err(failed)?;

@@ -168,6 +168,14 @@ fn the_example_passes_every_preset_on_kafka() {
     let kafka = start_kafka(&[]);
     let shared = Shared::new(kafka.address());
     assert_passed(&report(0, &mut shared.example("")), 11);
+    // Several connections use a new topic at once.
+    let race = "all = [Producer(COMMON) for _ in range(3)]; [it.produce('new') for it in all]; \
+                [it.flush() for it in all]; \
+                assert len(all[0].list_topics().topics['new'].partitions) == 3; consumer.subscribe";
+    report(
+        0,
+        &mut shared.changed_example("--preset lost-commit-response", "consumer.subscribe", race),
+    );
     shared.assert_unchanged();
     shared.assert_rejects_existing_names();
 }

@@ -94,12 +94,11 @@ async fn records_topics_and_groups_return_once() {
     old.run("produce same", "x\nx\nx\n");
     expect(0, &format!("{detach} --topics same"));
     new.run("topic delete-records same -p 0 --before 1", "");
-    // Only the sum is stored, as by earlier releases. Offsets 3 and 6 are markers.
+    // The list of ends is stale, so only their sum is known. Offsets 3 and 6 are markers.
     let log = Log::default().gap(2).rest().txn(7, "k=X").marker(7, false);
     new.promoted(old, "t", log.txn(7, "k=c k=d").marker(7, true), 2)
         .await;
-    // Commit 48de67d recorded only the sum of the ends.
-    new.run("topic delete __fencepost_cut_over", "");
+    new.run("produce __fencepost_cut_over -K :", "t:[7]");
     new.run("produce t -H h=1 -H null -k key", "e\n");
     new.run("topic alter t -p 2", "");
     new.run("produce t -p 1 --txn a", "f\n");
@@ -115,6 +114,11 @@ async fn records_topics_and_groups_return_once() {
         new.connect().await.call(&commit, 8).await.unwrap();
     }
     expect(1, verify);
+    expect_text(
+        0,
+        &format!("{back} --topics same"),
+        &["--topics omits added, t, with"],
+    );
     expect_text(0, back, &["moved 6 groups", "rolled-back"]);
     expect(0, verify);
     assert_eq!(old.values("t -p 0"), "abcde");

@@ -15,6 +15,7 @@ use kafka_protocol::protocol::Request;
 use super::mock::{Link, Mock, encode, metadata, versions};
 use super::{frame, raw_frame};
 use crate::kit::{self, Target, text};
+use crate::zero_copy::wait_until;
 
 /// Checks that the address in a response changes, and no other byte.
 async fn assert_rewrites<R: Request>(
@@ -22,8 +23,8 @@ async fn assert_rewrites<R: Request>(
     request: R,
     response: impl Fn(&str, i32) -> R::Response,
 ) {
-    let ports = free_ports(2).unwrap();
-    let [bootstrap, first] = [0, 1].map(|n| i32::from(ports[n].number()));
+    let ports = free_ports(3).unwrap();
+    let [bootstrap, first] = [0, 2].map(|n| i32::from(ports[n].number()));
     let flags = format!("--listen 127.0.0.1:{bootstrap} --advertise proxy.localhost");
     let (mut mock, _proxy) = Mock::with_proxy(&flags);
     let mut link = mock.link(&format!("127.0.0.1:{bootstrap}")).await;
@@ -166,9 +167,12 @@ async fn a_broker_that_joins_gets_a_port_and_keeps_it_when_it_moves() {
     let mut client = RawClient::connect(&second).await.unwrap();
     client.send(&MetadataRequest::default(), 12).await.unwrap();
     assert!(super::is_closed(&mut client).await);
+    let is_open = || std::net::TcpStream::connect(&second).is_ok();
+    wait_until("the port closes", || !is_open()).await;
     mock.link(&first).await.assert_usable().await;
 
     assert_eq!(announce(link, 2, moved.port).await, second);
+    wait_until("the port opens", is_open).await;
     moved.link(&second).await.assert_usable().await;
 }
 

@@ -174,6 +174,14 @@ async fn every_broker_lists_the_clients_of_its_cluster() {
         assert_eq!(client["topics"], json!(["a", "b", "c", "t"]));
         assert_eq!(client["requests"], 6);
     }
+    cluster.stop(1).unwrap();
+    assert_eq!(
+        inventory(&admins[1])["missingBrokers"]
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
     cluster.brokers[2].process().kill().unwrap();
     expect_text(
         4,

@@ -180,6 +180,19 @@ async fn scram_and_oauthbearer_give_a_principal_only_once_they_succeed() {
     let kerberos = request!(SaslHandshakeRequest: mechanism = text("GSSAPI"));
     let mut link = mock.link(&proxy.address).await;
     assert_eq!(link.client.call(&kerberos, 1).await.unwrap().error_code, 33);
+    let report = assess(1, &format!("http://{}", proxy.admin));
+    assert_verdict(&report, "", "blocks", "GSSAPI is not supported");
+
+    let mut link = mock.link(&proxy.address).await;
+    authenticate(&mut link, "SCRAM-SHA-256", 1, &[]).await;
+    link.client
+        .send(
+            &request!(SaslHandshakeRequest: mechanism = text("PLAIN")),
+            1,
+        )
+        .await
+        .unwrap();
+    assert!(super::is_closed(&mut link.broker).await);
 }
 
 #[tokio::test]

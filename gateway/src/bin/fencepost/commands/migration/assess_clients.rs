@@ -124,7 +124,9 @@ fn setting_findings(client: &KafkaClient) -> Vec<(Level, String)> {
     let (mut findings, defaults) = (Vec::new(), Settings::default());
     match client.identity.sasl_mechanism.as_str() {
         "" => {}
-        "OAUTHBEARER" => findings.push((Level::Fail, "OAUTHBEARER is not supported".to_owned())),
+        other if other != "PLAIN" && !other.starts_with("SCRAM-") => {
+            findings.push((Level::Fail, format!("{other} is not supported")));
+        }
         mechanism => {
             let principal = &client.identity.principal;
             findings.push((

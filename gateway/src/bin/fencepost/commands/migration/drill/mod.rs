@@ -205,7 +205,7 @@ impl Drill {
     /// This command line, for one preset only.
     fn rerun_command(&self, preset: Preset) -> String {
         let (mut args, mut words) = (command_line(), Vec::new());
-        let replaced = ["--preset", "--seed", "--output"];
+        let replaced = ["--preset", "--seed", "--output", "--format"];
         while let Some(word) = args.next().filter(|word| word != "--") {
             if replaced.contains(&word.as_str()) {
                 args.next();

@@ -13,10 +13,11 @@ use gateway::import::SOURCE_CONFIG;
 use super::Rollback;
 use super::partition::{Checkpoint, Partition, RECOPY_ADVICE};
 use super::writer::{CHECKPOINT_TOPIC, read_checkpoints};
-use crate::commands::migration::cut_over::{CutOver, read_ends};
+use crate::commands::migration::cut_over::{CutOver, Ends, read_ends};
 use crate::commands::migration::mirror::promote::fail_if_any;
 use crate::commands::migration::mirror::topics::{add_partitions, create};
 use crate::commands::migration::portable::{self, Configs, RETENTION, portable};
+use crate::commands::migration::select::Selection;
 use crate::output::{Failure, check, print_diagnostic};
 
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
@@ -59,6 +60,7 @@ impl Rollback<'_> {
         self.target.refresh().await?;
         let mut checkpoints = read_checkpoints(&mut self.target).await?;
         let ends = read_ends(&mut self.source).await;
+        self.warn_of_unselected(&ends, &checkpoints).await;
         let mut partitions = Vec::new();
         for (name, configs) in &self.topics {
             let [sources, targets] = [&mut self.source, &mut self.target].map(async |remote| {
@@ -108,6 +110,40 @@ impl Rollback<'_> {
             }
         }
         Ok(partitions)
+    }
+
+    /// A group that moves back would not produce its output in such a topic again.
+    async fn warn_of_unselected(
+        &mut self,
+        ends: &Ends,
+        checkpoints: &BTreeMap<String, Checkpoint>,
+    ) {
+        let mut names = Selection::default().matching_topics(&self.source.cluster);
+        names.retain(|it| {
+            let is_new = !self.target.cluster.topics.contains_key(it);
+            !self.topics.contains_key(it) && (is_new || ends.contains_key(it))
+        });
+        let (ids, mut changed) = (self.source.cluster.partition_ids(&names), Vec::new());
+        for (id, bounds) in self.source.bounds(&ids).await {
+            let cut_over = || ends.get(&id.0)?.get(usize::try_from(id.1).ok()?).copied();
+            let copied = checkpoints
+                .get(&self.key(&id))
+                .map(|it| it.source_end)
+                .or_else(cut_over);
+            changed.extend(
+                bounds
+                    .is_ok_and(|it| it.end > copied.unwrap_or(0))
+                    .then_some(id.0),
+            );
+        }
+        changed.dedup();
+        if !changed.is_empty() {
+            print_diagnostic(&format!(
+                "warning: --topics omits {}, with records that only Fencepost has; roll back an \
+                 application's output too before you start it",
+                changed.join(", ")
+            ));
+        }
     }
 
     pub(super) async fn create_topics(&mut self) -> Result<(), Failure> {
