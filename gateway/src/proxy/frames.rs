@@ -62,7 +62,7 @@ impl Frames {
         let (declared, max) = (from.read_u32().await?, self.len_max);
         ensure!(
             declared as usize <= max,
-            "a frame of {declared} bytes exceeds the limit of {max}; check that both sides agree on TLS"
+            "a frame of {declared} bytes exceeds the limit of {max}; check the TLS settings"
         );
         let len = LENGTH_LEN + declared as usize;
         let (mut frame, mut share) = (Vec::with_capacity(len.min(BUFFER_LEN)), None);
@@ -132,8 +132,9 @@ impl Frames {
 
     async fn stalled(&self, share: Option<&Share>) {
         self.clock.sleep(PROGRESS_TIME).await;
+        let held = pools(share.map_or(&[], std::slice::from_ref));
         tokio::select! {
-            () = self.budget.wait_for_contention(pools(share.map_or(&[], std::slice::from_ref))) => {}
+            () = self.budget.wait_for_contention(held) => {}
             () = self.clock.sleep(self.stall_timeout.saturating_sub(PROGRESS_TIME)) => {}
         }
     }

@@ -237,7 +237,7 @@ impl Sandbox {
             .and_then(|it| changes(it, version, &proxy.topology));
         let forbidden = || {
             ClientError::Usage(format!(
-                "the application sent {} v{version}, which could change what existed before the drill",
+                "the application sent {} v{version}, which could change what existed before",
                 api_name(key)
             ))
         };

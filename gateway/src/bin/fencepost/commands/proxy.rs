@@ -20,7 +20,8 @@ pub(crate) struct Proxy {
     #[arg(long, value_name = "HOST:PORT", value_parser = addresses)]
     to: String,
     /// Bootstrap address for clients, after SSL:// for TLS. The brokers get the following ports
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9192", value_parser = listener)]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9192")]
+    #[arg(value_parser = listener)]
     listen: Listener,
     /// Host that clients reach the proxy at [default: that of --listen]
     #[arg(long, value_name = "HOST")]

@@ -253,7 +253,7 @@ async fn an_unsafe_rollback_writes_nothing() {
     }
     assert!(!text.contains("aborted-0"), "{text}");
     new.run("topic delete __fencepost_cut_over", "");
-    expect_text(1, back, &["ahead has other end offsets"]);
+    expect_text(1, back, &["aborted has other end offsets"]);
     old.run("topic create mirror", "");
     expect(0, &detach.replace("--detach", "--topics mirror"));
     open.create(&new.address, "other", "").await;
