@@ -147,7 +147,8 @@ impl Inventory {
     }
 
     fn register(&self, seen: &Sighting<'_>, now_ms: i64) -> Arc<Mutex<Entry>> {
-        let (identity, mut entries) = (seen.identity(), self.entries.lock());
+        let identity = seen.identity();
+        let mut entries = self.entries.lock();
         if entries.len() >= CLIENTS_MAX && !entries.contains_key(&identity) {
             let mut oldest: Vec<_> = entries.values().cloned().collect();
             oldest.sort_by_cached_key(|it| it.lock().client.last_seen_ms);

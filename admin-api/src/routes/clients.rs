@@ -27,10 +27,19 @@ pub(crate) async fn clients(State(app): State<App>, uri: Uri) -> ApiResult<Clien
         return Ok(Json(list));
     };
     // A broker's inventory ends with its process.
-    let (roster, peers) = (cluster.node().roster().borrow().clone(), app.live_peers());
-    let members = roster.members.iter().map(|it| it.id.0);
-    list.missing_brokers
-        .extend(members.filter(|it| *it != app.gateway.broker() && !peers.contains(it)));
+    let roster = cluster.node().roster().borrow().clone();
+    let mut peers = Vec::new();
+    for member in roster
+        .members
+        .iter()
+        .filter(|it| it.id.0 != app.gateway.broker())
+    {
+        if member.is_live() {
+            peers.push(member.id.0);
+        } else {
+            list.missing_brokers.push(member.id.0);
+        }
+    }
     let responses = join_all(
         peers
             .iter()

@@ -192,7 +192,7 @@ async fn scram_and_oauthbearer_give_a_principal_only_once_they_succeed() {
         )
         .await
         .unwrap();
-    assert!(super::is_closed(&mut link.broker).await);
+    assert!(is_closed(&mut link.broker).await);
 }
 
 #[tokio::test]
