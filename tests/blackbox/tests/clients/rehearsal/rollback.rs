@@ -126,7 +126,10 @@ fn kafka_streams_moves_to_fencepost_and_back_exactly_once() {
         *last += 1;
         assert_eq!(count, last.to_string(), "{word}");
     }
-    assert_eq!(Vec::from_iter(last.into_values()), [total / WORDS; WORDS]);
+    assert_eq!(
+        last.into_values().collect::<Vec<_>>(),
+        [total / WORDS; WORDS]
+    );
     println!(
         "{} aborted records",
         records(old, "counts", "read_uncommitted") - total

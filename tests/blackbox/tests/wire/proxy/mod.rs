@@ -1,11 +1,11 @@
 //! `fencepost proxy` in front of a broker or a mock, and the client inventory.
 
 mod addresses;
+mod credentials;
 mod faults;
-mod frames;
 mod inventory;
 mod mock;
-mod security;
+mod relaying;
 
 use blackbox::raw::{CLIENT_ID, RawClient, encode_request};
 use kafka_protocol::protocol::Request;

@@ -274,7 +274,7 @@ impl Comparison<'_> {
             let mut cursor = Cursor::new(&mut clusters.left, &pair.left, rest, true);
             match cursor.next_committed().await? {
                 _ if (left.start..=pair.cut_over).contains(&offset) => {
-                    *translated = Some(offset.max(right.start))
+                    *translated = Some(offset.max(right.start));
                 }
                 None => *translated = Some(right.end),
                 Some(entry) => searches.push((rules.hash(&entry), 0_u64, translated)),

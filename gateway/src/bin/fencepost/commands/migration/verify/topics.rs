@@ -30,10 +30,7 @@ pub(super) async fn compare(
     topics: &[String],
     report: &mut Report,
 ) -> Result<Vec<PartitionPair>, Failure> {
-    let renamed: Vec<String> = topics
-        .iter()
-        .map(|topic| verify.right_topic(topic))
-        .collect();
+    let renamed: Vec<_> = topics.iter().map(|it| verify.right_topic(it)).collect();
     let left = clusters
         .left
         .with_retries(async |it| configs::by_topic(it, topics).await)

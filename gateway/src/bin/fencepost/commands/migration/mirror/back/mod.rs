@@ -76,7 +76,8 @@ impl Rollback<'_> {
             let quiet_until = self.source.client.monotonic() + QUIET_PERIOD;
             let reasons = Box::pin(self.obstacles(&partitions)).await?;
             fail_if_any(reasons, "this run has copied nothing")?;
-            (Box::pin(self.roll_back(&mut partitions, quiet_until)).await).map_err(with_advice)?;
+            (Box::pin(self.roll_back(&mut partitions, quiet_until)).await)
+                .map_err(|it| with_advice(&it))?;
         }
         let rows = self.topics.keys().map(|topic| MirrorRow {
             topic: topic.clone(),
@@ -159,10 +160,10 @@ impl Rollback<'_> {
     }
 }
 
-fn with_advice(failure: Failure) -> Failure {
+fn with_advice(failure: &Failure) -> Failure {
     let text = format!(
         "{failure}{}{MESSAGE_SEPARATOR}{RESUME}",
-        writer::advice(&failure)
+        writer::advice(failure)
     );
     if failure.is_connection_error() {
         Failure::Unreachable(text)
