@@ -54,12 +54,20 @@ pub(super) async fn start(
         .listeners
         .iter()
         .filter_map(|it| it.sasl.as_ref());
-    if sasl.any(|it| it.passwords.is_empty()) && node.security().credentials.is_none() {
+    if sasl.any(|it| it.passwords.is_empty() && it.oauth.is_none())
+        && node.security().credentials.is_none()
+    {
         tracing::warn!("there is no SCRAM user; create the first one with --add-scram-file");
     }
     let clock = Arc::clone(&broker.env().clock);
     let tokens = TokenFiles::new(config, &security_config.read_tokens);
     let security = Arc::new(Security::new(security_config, tokens, node.clone(), clock));
+    for issuer in security.issuers.values() {
+        if let Err(error) = issuer.load().await {
+            running.stop().await;
+            return Err(issuer.config.load_error(&error).into());
+        }
+    }
     broker.set_security(Arc::clone(&security));
     Ok(security)
 }
@@ -90,8 +98,21 @@ async fn add_users(broker: &Arc<Broker>, config: &Config) -> Result<(), StartErr
     Ok(())
 }
 
-/// Reloads key stores, trust stores and tokens when their files change, until `stop`.
+/// Reloads key stores, trust stores, admin tokens and the keys of token issuers, until `stop`.
 pub(super) fn start_reloading(broker: &Broker, security: &Arc<Security>, stop: CancellationToken) {
+    for issuer in security.issuers.values() {
+        let (issuer, stop) = (Arc::clone(issuer), stop.clone());
+        let (is_file, runtime) = (issuer.file().is_some(), &broker.env().runtime);
+        let task = async move {
+            stop.run_until_cancelled(issuer.follow()).await;
+        };
+        // Only an I/O task may block, and only an async worker has sockets.
+        drop(if is_file {
+            runtime.spawn_io("jwks", Box::pin(task))
+        } else {
+            runtime.spawn("jwks", Box::pin(task))
+        });
+    }
     if security.config.all_tls().next().is_none() && security.tokens.is_none() {
         return;
     }

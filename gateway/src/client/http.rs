@@ -127,6 +127,19 @@ pub(super) fn parse_url(text: &str) -> anyhow::Result<Uri> {
     url.context("expected https://HOST[:PORT]/PATH or http://..., without quotes or a user")
 }
 
+/// The body at a URL, without a timeout. `ssl` has the `ssl.` settings for HTTPS.
+pub(crate) async fn download(
+    url: &str,
+    ssl: impl IntoIterator<Item = (String, String)>,
+) -> anyhow::Result<String> {
+    let url = parse_url(url)?;
+    let tls = (url.scheme_str() == Some("https")).then(|| Tls::for_https(ssl));
+    let tls = tls.transpose().map_err(anyhow::Error::msg)?;
+    let response = send_to_url(&url, tls.as_ref(), (Request::get("/"), String::new())).await?;
+    anyhow::ensure!(response.status == 200, "HTTP status {}", response.status);
+    Ok(response.body)
+}
+
 /// Sends a request to a URL from [`parse_url`], without a timeout, and follows no redirect. Without
 /// `tls`, HTTPS trusts the system's certificates.
 pub(super) async fn send_to_url(

@@ -14,10 +14,11 @@ use tower::{Layer, Service};
 use super::guard_decode::decode;
 use super::request::{Ordered, RawRequest};
 use crate::config::security::Sasl;
+use crate::config::security::oauth::OAUTHBEARER;
 use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason, RequestContext, Staged};
 use crate::protocol::sasl::Step;
 use crate::protocol::scram;
-use crate::security::{Admission, Security, Session};
+use crate::security::{Admission, INVALID_TOKEN, Security, Session};
 
 /// One message for an unknown user and a wrong password, so that it does not reveal user names.
 const INVALID_CREDENTIALS: &str = "Authentication failed: Invalid username or password";
@@ -144,7 +145,16 @@ fn token(
 ) -> Result<ApiResponse, CloseReason> {
     let credentials = security.node.security().credentials.clone();
     let users = (&sasl.passwords, &*credentials.unwrap_or_default());
-    let step = session.step((token, &scram::nonce()), users, context.received);
+    let peer = context.connection.peer;
+    let bearer = || {
+        let validated = security
+            .issuers
+            .get(&context.connection.listener)?
+            .validate(token);
+        let report = |it| security.report_failure(peer, (OAUTHBEARER, ""), &format!("{it:.200}"));
+        validated.map_err(|it| report(it.to_string())).ok()
+    };
+    let step = session.step((token, &scram::nonce()), users, bearer, context.received);
     let (mechanism, step) = step.ok_or(CloseReason::Internal)?;
     let mut response = kp::SaslAuthenticateResponse::default().with_error_message(None);
     match step {
@@ -156,10 +166,16 @@ fn token(
             response.session_lifetime_ms = lifetime.try_into().unwrap_or(i64::MAX);
         }
         Step::Failed(user) => {
-            let (peer, reason) = (context.connection.peer, "invalid username or password");
-            security.report_failure(peer, (mechanism.name, &user), reason);
+            let (reason, message) = match mechanism.name {
+                OAUTHBEARER => ("the user or mechanism has changed", INVALID_TOKEN),
+                _ => ("invalid username or password", INVALID_CREDENTIALS),
+            };
+            // An invalid bearer token has been reported with its reason.
+            if mechanism.name != OAUTHBEARER || !user.is_empty() {
+                security.report_failure(peer, (mechanism.name, &user), reason);
+            }
             response.error_code = ResponseError::SaslAuthenticationFailed.code();
-            response.error_message = Some(StrBytes::from_static_str(INVALID_CREDENTIALS));
+            response.error_message = Some(StrBytes::from_static_str(message));
         }
     }
     Ok(ApiResponse::SaslAuthenticate(Box::new(response)))

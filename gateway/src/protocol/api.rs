@@ -246,8 +246,8 @@ macro_rules! api_list {
             ListGroups, 16, 0..=5, 0, kp::ListGroupsRequest, Wide<kp::ListGroupsResponse>,
                 "Filters by state from v4 and by type from v5.";
             SaslHandshake, 17, 0..=1, 0, kp::SaslHandshakeRequest, kp::SaslHandshakeResponse,
-                "Offers PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512. After v0, tokens are sent without \
-                 a request header.";
+                "Offers PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER. After v0, tokens are \
+                 sent without a request header.";
             ApiVersions, 18, 0..=4, 0, kp::ApiVersionsRequest, kp::ApiVersionsResponse,
                 "An unknown version gets UNSUPPORTED_VERSION (35) in a v0 response (KIP-511).";
             CreateTopics, 19, 2..=7, 2, kp::CreateTopicsRequest, kp::CreateTopicsResponse,

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+use crate::config::security::oauth::OAUTHBEARER;
 use crate::security::ANONYMOUS;
 
 /// The mechanisms that are bound to neither a host nor a TLS session.
 pub(super) const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTHBEARER];
-const OAUTHBEARER: &str = "OAUTHBEARER";
 
 #[derive(Debug, Default)]
 pub(super) struct Login {

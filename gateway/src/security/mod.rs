@@ -2,6 +2,8 @@
 //! layers enforce them.
 
 mod access;
+mod bearer;
+mod issuer;
 mod session;
 
 use std::collections::BTreeMap;
@@ -14,7 +16,8 @@ use parking_lot::{Mutex, RwLock};
 use store_adapter::runtime::Clock;
 
 pub(crate) use self::access::Access;
-pub(crate) use self::session::{Admission, Session};
+use self::issuer::Issuer;
+pub(crate) use self::session::{Admission, INVALID_TOKEN, Session};
 use crate::config::admin::TokenFiles;
 use crate::config::security::SecurityConfig;
 use crate::inventory::Inventory;
@@ -34,6 +37,8 @@ pub(crate) struct Security {
     pub(crate) tokens: Option<TokenFiles>,
     /// The admin API's audit log.
     pub(crate) audit: Arc<AuditLog>,
+    /// The issuers of OAUTHBEARER tokens, by the index of their listener.
+    pub(crate) issuers: BTreeMap<usize, Arc<Issuer>>,
     pub(crate) clients: Inventory,
     pub(crate) node: ClusterNode,
     pub(crate) clock: Arc<dyn Clock>,
@@ -65,7 +70,18 @@ impl Security {
         let sasl = config.listeners.iter().filter_map(|it| it.sasl.as_ref());
         let sasl = sasl.flat_map(|it| &it.mechanisms).map(|it| it.name);
         let tls = config.listeners.iter().filter(|it| it.tls.is_some());
+        let issuers = config
+            .listeners
+            .iter()
+            .enumerate()
+            .filter_map(|(index, it)| {
+                Some((
+                    index,
+                    Issuer::new(it.sasl.as_ref()?.oauth.as_ref()?, &clock),
+                ))
+            });
         Self {
+            issuers: issuers.collect(),
             metrics: SecurityMetrics::new(sasl.chain(tls.map(|_| "SSL"))),
             config,
             tokens,
@@ -124,6 +140,11 @@ impl Security {
     pub(crate) fn reload_error(&self) -> Option<String> {
         let files = self.node.security().problem.clone();
         let files = files.or_else(|| self.tokens.as_ref()?.problem());
+        let files = files.or_else(|| {
+            self.issuers
+                .values()
+                .find_map(|it| it.problem.lock().clone())
+        });
         files.or_else(|| self.config.all_tls().find_map(|tls| tls.problem()))
     }
 }

@@ -7,8 +7,10 @@ use coordinator::volume::format::Credential;
 use kafka_protocol::messages::ApiKey;
 
 use crate::config::security::Mechanism;
+use crate::config::security::oauth::OAUTHBEARER;
 use crate::protocol::sasl::{Exchange, Step, Users};
 
+pub(crate) const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 /// Minimum interval between two re-authentications.
 const REAUTHENTICATION_PAUSE: Duration = Duration::from_secs(1);
 
@@ -28,6 +30,8 @@ enum Phase {
     #[default]
     Idle,
     Exchanging(Mechanism, Exchange),
+    /// OAUTHBEARER has reported an invalid token, and awaits the acknowledgement (RFC 7628).
+    Rejecting(Mechanism),
     Failed,
 }
 
@@ -66,15 +70,19 @@ impl Session {
         let is = |api: ApiKey| key == api as i16;
         let is_renewable = self.expires.is_some() && version > 0 && now >= self.renewable_from;
         match (&self.phase, &self.principal) {
-            (Phase::Exchanging(..), _) if is(ApiKey::SaslAuthenticate) => Admission::Sasl,
-            (Phase::Exchanging(..), _) => Admission::Close("the SASL exchange was interrupted"),
+            (Phase::Exchanging(..) | Phase::Rejecting(_), _) if is(ApiKey::SaslAuthenticate) => {
+                Admission::Sasl
+            }
+            (Phase::Exchanging(..) | Phase::Rejecting(_), _) => {
+                Admission::Close("the SASL exchange was interrupted")
+            }
             (Phase::Failed, _) => Admission::Close("authentication had already failed"),
             (_, None) if is(ApiKey::SaslHandshake) => Admission::Sasl,
             (_, None) if is(ApiKey::ApiVersions) => Admission::Allow,
             (_, None) => Admission::Close("the client did not use SASL; check security.protocol"),
             _ if is(ApiKey::SaslHandshake) && is_renewable => Admission::Sasl,
             _ if self.expires.is_some_and(|end| now >= end) => {
-                Admission::Close("the session expired (connections.max.reauth.ms)")
+                Admission::Close("the session expired (connections.max.reauth.ms, or its token)")
             }
             _ => Admission::Allow,
         }
@@ -89,21 +97,40 @@ impl Session {
     }
 
     /// Processes a client token; returns `None` outside an exchange. Re-authentication must change
-    /// neither the principal nor the mechanism.
+    /// neither the principal nor the mechanism. `bearer` validates an OAUTHBEARER token, and
+    /// returns its user and lifetime.
     pub(crate) fn step(
         &mut self,
         (token, nonce): (&[u8], &str),
         users: Users<'_>,
+        bearer: impl FnOnce() -> Option<(String, Duration)>,
         now: Duration,
     ) -> Option<(Mechanism, Step)> {
-        let Phase::Exchanging(mechanism, exchange) = &mut self.phase else {
-            return None;
+        let (mechanism, mut step) = match self.phase {
+            Phase::Exchanging(mut mechanism, _) if mechanism.name == OAUTHBEARER => {
+                let Some((user, remaining)) = bearer() else {
+                    self.phase = Phase::Rejecting(mechanism);
+                    return Some((mechanism, Step::Challenge(INVALID_TOKEN.to_owned())));
+                };
+                mechanism.lifetime = Some(remaining.min(mechanism.lifetime.unwrap_or(remaining)));
+                (mechanism, Step::Done(user, String::new()))
+            }
+            Phase::Exchanging(mechanism, ref mut exchange) => {
+                (mechanism, exchange.step(token, users, nonce))
+            }
+            Phase::Rejecting(mechanism) => (mechanism, Step::Failed(String::new())),
+            Phase::Idle | Phase::Failed => return None,
         };
-        let (mechanism, mut step) = (*mechanism, exchange.step(token, users, nonce));
         if let Step::Done(user, _) = &step {
             let principal: Arc<str> = format!("User:{user}").into();
-            match self.principal.as_ref().zip(self.mechanism) {
-                Some(old) if old != (&principal, mechanism) => step = Step::Failed(user.clone()),
+            match self
+                .principal
+                .as_ref()
+                .zip(self.mechanism.map(|it| it.name))
+            {
+                Some(old) if old != (&principal, mechanism.name) => {
+                    step = Step::Failed(user.clone());
+                }
                 old => {
                     self.renewable_from = old.map_or(now, |_| now + REAUTHENTICATION_PAUSE);
                     self.expires = mechanism.lifetime.map(|it| now.saturating_add(it));
@@ -133,7 +160,12 @@ mod tests {
         let passwords = ["a", "b"].map(|it| (it.to_owned(), "pw".to_owned()));
         let (token, users) = (format!("\0{user}\0pw"), (&passwords.into(), &[].into()));
         session.begin(Some(PLAIN), None);
-        session.step((token.as_bytes(), ""), users, Duration::from_secs(second));
+        session.step(
+            (token.as_bytes(), ""),
+            users,
+            || None,
+            Duration::from_secs(second),
+        );
     }
 
     /// The API keys that are passed on, and those that are routed to the SASL exchange.

@@ -54,7 +54,7 @@ APIs and versions, and [limits.md](limits.md) lists the resource limits.
 
 | Feature | Behavior |
 |---|---|
-| Kerberos, OAUTHBEARER listeners, delegation tokens | \
+| Kerberos, delegation tokens | \
 See [Security](security.md#what-is-not-supported). |
 | Quotas | Clients are not throttled, and quotas cannot be set. |
 | Custom broker-side assignors | Consumer groups have `uniform` and `range`. |

@@ -100,14 +100,74 @@ pub(super) const KEYS: &[Key] = &[
         "sasl.enabled.mechanisms",
         Kind::Text,
         "",
-        "A list of PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512. Kafka's default, GSSAPI, is not \
-         supported.",
+        "A list of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER. Kafka's default, GSSAPI, \
+         is not supported.",
     ),
     used(
         "sasl.jaas.config",
         Kind::Text,
         "",
         "The PLAIN users. Usually set as `listener.name.NAME.plain.sasl.jaas.config`.",
+    ),
+    used(
+        "sasl.oauthbearer.jwks.endpoint.url",
+        Kind::Text,
+        "",
+        "The `https:`, `http:` or `file:` URL of the keys that sign tokens.",
+    ),
+    used(
+        "sasl.oauthbearer.jwks.endpoint.refresh.ms",
+        Kind::Text,
+        "3600000",
+        "The interval between loads of those keys.",
+    ),
+    used(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
+        Kind::Text,
+        "100",
+        "The wait after a failed load. It doubles with each failure.",
+    ),
+    used(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
+        Kind::Text,
+        "10000",
+        "The longest such wait, and the least time between loads for unknown key ids.",
+    ),
+    used(
+        "sasl.oauthbearer.expected.issuer",
+        Kind::Text,
+        "",
+        "The required `iss` claim of a token.",
+    ),
+    used(
+        "sasl.oauthbearer.expected.audience",
+        Kind::Text,
+        "",
+        "A list of audiences, one of which a token's `aud` claim must have.",
+    ),
+    used(
+        "sasl.oauthbearer.allow.unverified.issuer",
+        Kind::Text,
+        "false",
+        "Whether the expected issuer may be unset, which accepts any.",
+    ),
+    used(
+        "sasl.oauthbearer.allow.unverified.audience",
+        Kind::Text,
+        "false",
+        "Whether the expected audience may be unset, which accepts any.",
+    ),
+    used(
+        "sasl.oauthbearer.sub.claim.name",
+        Kind::Text,
+        "sub",
+        "The claim with the user name.",
+    ),
+    used(
+        "sasl.oauthbearer.clock.skew.seconds",
+        Kind::Text,
+        "30",
+        "The allowed difference between the clocks of the issuer and the broker.",
     ),
     used(
         "sasl.server.max.receive.size",

@@ -3,6 +3,7 @@
 
 pub mod jaas;
 pub mod keystore;
+pub(crate) mod oauth;
 pub mod principal;
 mod raw_settings;
 mod tls;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use admin_api::Token;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 
+use self::oauth::{OAUTHBEARER, OauthConfig};
 use self::principal::Rules;
 use self::raw_settings::ListenerScope;
 pub(super) use self::raw_settings::{RawSettings, mask_secret};
@@ -31,14 +33,14 @@ const AUTHORIZERS: [&str; 3] = [
     "kafka.security.authorizer.AclAuthorizer",
     "kafka.security.auth.SimpleAclAuthorizer",
 ];
-/// The largest frame before authentication. No supported token comes near it.
+/// The largest frame before authentication. It also limits the size of a JWT.
 const FRAME_MAX: i64 = 16 << 10;
 
 /// A SASL mechanism that a listener offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Mechanism {
     pub(crate) name: &'static str,
-    /// `None` for PLAIN.
+    /// `None` for PLAIN and OAUTHBEARER.
     pub(crate) scram: Option<Scram>,
     /// How long a session lasts without re-authentication.
     pub(crate) lifetime: Option<Duration>,
@@ -48,6 +50,7 @@ pub(crate) struct Sasl {
     pub(crate) mechanisms: Vec<Mechanism>,
     /// The passwords of the PLAIN users, by user name.
     pub(crate) passwords: BTreeMap<String, String>,
+    pub(crate) oauth: Option<OauthConfig>,
     pub(crate) frame_max: usize,
 }
 
@@ -127,12 +130,7 @@ impl SecurityConfig {
         let tls = |scope| Tls::new(scope, ClientAuth::None);
         let is_plain = |protocol: &str| protocol.ends_with("PLAINTEXT");
         let delay = settings.number("connection.failed.authentication.delay.ms")?;
-        if peer_scope.is_some() {
-            let controllers = settings.get("controller.listener.names").value;
-            let known = protocols.keys().map(String::as_str).chain([ADMIN_PORT]);
-            let known: Vec<_> = known.chain(controllers.split(',').map(str::trim)).collect();
-            settings.security.reject_orphan_client_auth(&known)?;
-        }
+        reject_orphans(settings, &ports, &protocols)?;
         scopes.last().map(reject_admin_client_auth).transpose()?;
         let mut warnings = warnings(settings, &ports, &orphan_keys);
         warnings.extend(unused_keys(&scopes, &ports, admin_scope.is_some()));
@@ -157,6 +155,28 @@ impl SecurityConfig {
         let listeners = self.listeners.iter().filter_map(|it| it.tls.as_ref());
         listeners.chain(&self.peer_tls).chain(&self.admin_tls)
     }
+}
+
+/// Rejects the restrictions of TLS and OAUTHBEARER that apply to no listener, if those are in use.
+fn reject_orphans(
+    settings: &Settings,
+    ports: &[ListenerSecurity],
+    protocols: &BTreeMap<String, String>,
+) -> Result<(), ConfigError> {
+    let controllers = settings.get("controller.listener.names").value;
+    let known = protocols.keys().map(String::as_str).chain([ADMIN_PORT]);
+    let known: Vec<_> = known.chain(controllers.split(',').map(str::trim)).collect();
+    if ports.iter().any(|it| it.tls.is_some()) {
+        settings.security.reject_orphan("ssl.client.auth", &known)?;
+    }
+    if ports
+        .iter()
+        .flat_map(|it| &it.sasl)
+        .any(|it| it.oauth.is_some())
+    {
+        settings.security.reject_orphan(oauth::EXPECTED, &known)?;
+    }
+    Ok(())
 }
 
 /// Warnings about keys that appear to restrict access but, as in Kafka, have no effect.
@@ -271,17 +291,21 @@ fn sasl(scope: &ListenerScope, listener: &str) -> Result<Sasl, ConfigError> {
     let invalid = |reason: String| {
         scope.invalid_value(
             key,
-            format!("a list of PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512; {reason}"),
+            format!("a list of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER; {reason}"),
         )
     };
-    let (mut mechanisms, mut passwords) = (Vec::new(), BTreeMap::new());
+    let (mut mechanisms, mut passwords, mut oauth) = (Vec::new(), BTreeMap::new(), None);
     for name in scope.list(key)? {
         let scram = Scram::from_name(name);
-        if scram.is_none() && !name.eq_ignore_ascii_case("PLAIN") {
+        let other = ["PLAIN", OAUTHBEARER]
+            .into_iter()
+            .find(|it| it.eq_ignore_ascii_case(name));
+        let Some(name) = scram.map(Scram::name).or(other) else {
             return Err(invalid(format!("{name} is not supported")));
-        }
+        };
         let key = scope.mechanism_key(name, "sasl.jaas.config");
         match scram {
+            None if name == OAUTHBEARER => oauth = Some(OauthConfig::new(scope)?),
             None => passwords = plain_users(scope, &key, listener)?,
             Some(_) if key == "sasl.jaas.config" => {}
             Some(_) => drop(login_options(scope, &key, "scram.ScramLoginModule")?),
@@ -289,7 +313,7 @@ fn sasl(scope: &ListenerScope, listener: &str) -> Result<Sasl, ConfigError> {
         let lifetime = scope.number(&scope.mechanism_key(name, "connections.max.reauth.ms"))?;
         let lifetime = lifetime.filter(|ms| *ms > 0).map(i64::cast_unsigned);
         mechanisms.push(Mechanism {
-            name: scram.map_or("PLAIN", Scram::name),
+            name,
             scram,
             lifetime: lifetime.map(Duration::from_millis),
         });
@@ -304,6 +328,7 @@ fn sasl(scope: &ListenerScope, listener: &str) -> Result<Sasl, ConfigError> {
     Ok(Sasl {
         mechanisms,
         passwords,
+        oauth,
         frame_max: frame_max.min(FRAME_MAX).try_into().unwrap_or(0),
     })
 }

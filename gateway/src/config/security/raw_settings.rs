@@ -27,7 +27,8 @@ const MECHANISMS: [&str; 5] = [
 ];
 
 /// Keys that only a client uses, that belong to a mechanism that cannot be enabled, or that choose
-/// between equivalent parts of Java. They change nothing about who is admitted.
+/// between equivalent parts of Java. They change nothing about who is admitted. The validator
+/// class of OAUTHBEARER is checked with that mechanism.
 const HARMLESS: &[&str] = &[
     "sasl.client.",
     "sasl.kerberos.",
@@ -161,11 +162,11 @@ impl RawSettings {
         })
     }
 
-    /// Fails for an `ssl.client.auth` whose prefix names no listener: a typo would let clients in
-    /// without a certificate.
-    pub(super) fn reject_orphan_client_auth(&self, listeners: &[&str]) -> Result<(), ConfigError> {
+    /// Fails for a key with this `part` whose prefix names no listener: a typo would admit the
+    /// wrong clients.
+    pub(super) fn reject_orphan(&self, part: &str, listeners: &[&str]) -> Result<(), ConfigError> {
         let mut orphan_keys = self.scopes(listeners).1.into_iter();
-        let orphan_key = orphan_keys.find(|name| name.ends_with("ssl.client.auth"));
+        let orphan_key = orphan_keys.find(|name| name.contains(part));
         let allowed = "for a listener in listener.security.protocol.map";
         let entry = orphan_key.and_then(|name| self.0.get(&normalize(name)));
         entry.map_or(Ok(()), |entry| Err(entry.invalid_value(allowed.to_owned())))
@@ -195,8 +196,9 @@ impl RawSettings {
             let base = supported_key(name).unwrap_or_default();
             // The rest of a longer listener name must not be mistaken for a mechanism prefix.
             let fits = |prefix: &str| {
-                let is_mechanism =
-                    PER_MECHANISM_KEYS.contains(&base) && MECHANISMS.contains(&prefix);
+                let is_mechanism = (PER_MECHANISM_KEYS.contains(&base)
+                    || base.starts_with("sasl.oauthbearer."))
+                    && MECHANISMS.contains(&prefix);
                 base.is_empty() || prefix.is_empty() || is_mechanism
             };
             let keys = keys.filter(|(key, _)| key.strip_suffix(base).is_some_and(fits));
@@ -244,6 +246,11 @@ impl ListenerScope {
             key.starts_with(family) && !["", "none"].contains(&&*entry.setting.value)
         });
         entries.map(|entry| entry.name.as_str())
+    }
+
+    /// The names of all keys, without the listener's prefix.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &String> {
+        self.overrides.0.keys().chain(self.global.0.keys())
     }
 
     fn entry(&self, key: &str) -> Option<&Entry> {

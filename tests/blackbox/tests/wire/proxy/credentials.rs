@@ -163,11 +163,11 @@ async fn scram_and_oauthbearer_give_a_principal_only_once_they_succeed() {
         !kept.contains("User:eve") && !kept.contains("s3cret"),
         "{kept}"
     );
-    let report = assess(1, &format!("http://{}", proxy.admin));
+    let report = assess(0, &format!("http://{}", proxy.admin));
     assert_verdict(
         &report,
         "OAUTHBEARER-1-true (kit 1, User:app)",
-        "blocks",
+        "changes",
         "OAUTHBEARER",
     );
     assert_verdict(

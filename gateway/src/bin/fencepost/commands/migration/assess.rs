@@ -112,8 +112,7 @@ impl Assess {
         let topics = self.selection.checked_topics(source).await?;
         if security.is_some_and(Security::is_secured) {
             let reason = "clients use TLS or SASL, so set them up on Fencepost; \
-                       SCRAM passwords cannot be copied, and Kerberos and OAUTHBEARER \
-                       are not supported";
+                       SCRAM passwords cannot be copied, and Kerberos is not supported";
             report.add(Level::Note, "cluster", "security", reason);
         }
         if topics.is_empty() {

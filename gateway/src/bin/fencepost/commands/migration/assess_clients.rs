@@ -124,6 +124,10 @@ fn setting_findings(client: &KafkaClient) -> Vec<(Level, String)> {
     let (mut findings, defaults) = (Vec::new(), Settings::default());
     match client.identity.sasl_mechanism.as_str() {
         "" => {}
+        "OAUTHBEARER" => {
+            let reason = "set up OAUTHBEARER on Fencepost, which accepts only signed JWTs";
+            findings.push((Level::Note, reason.to_owned()));
+        }
         other if other != "PLAIN" && !other.starts_with("SCRAM-") => {
             findings.push((Level::Fail, format!("{other} is not supported")));
         }

@@ -12,14 +12,14 @@ use blackbox::oracle::{class_path, tool};
 use blackbox::process::{Process, free_ports, output};
 use blackbox::wallclock::poll_until;
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{BEARER, JAAS, Mock, OIDC, URL, User, fails};
 use crate::migration::run;
 use crate::security::eventually;
 
 /// Creates the issuer's key, and returns its JWKS.
-fn create_key(user: &User) -> String {
+pub(super) fn create_key(user: &User) -> String {
     output(&mut user.openssl("genrsa -out key 2048")).unwrap();
     let public = user
         .openssl("rsa -in key -RSAPublicKey_out -outform DER")
@@ -28,18 +28,33 @@ fn create_key(user: &User) -> String {
     json!({"keys": [{"kty": "RSA", "kid": "k", "n": modulus, "e": "AQAB"}]}).to_string()
 }
 
-fn jwt(user: &User, audience: &str, seconds: u64) -> String {
+pub(super) fn claims(audience: &str, seconds: u64) -> Value {
+    let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
+    json!({"sub": "app", "iss": "i", "aud": audience, "iat": now, "exp": now + seconds})
+}
+
+pub(super) fn jwt(user: &User, audience: &str, seconds: u64) -> String {
+    sign(
+        user,
+        [
+            json!({"alg": "RS256", "kid": "k"}),
+            claims(audience, seconds),
+        ],
+        "-sign key",
+    )
+}
+
+/// `how` has the key's flags for `openssl dgst`.
+pub(super) fn sign(user: &User, parts: [Value; 2], how: &str) -> String {
     static SIGNING: Mutex<()> = Mutex::new(());
     let _guard = SIGNING.lock();
-    let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
-    let claims =
-        json!({"sub": "app", "iss": "i", "aud": audience, "iat": now, "exp": now + seconds});
-    let parts = [json!({"alg": "RS256", "kid": "k"}), claims];
     let text = parts
         .map(|it| URL_SAFE_NO_PAD.encode(it.to_string()))
         .join(".");
     user.write("unsigned", &text);
-    let signed = user.openssl("dgst -sha256 -sign key unsigned").output();
+    let signed = user
+        .openssl(&format!("dgst -sha256 -binary {how} unsigned"))
+        .output();
     format!("{text}.{}", URL_SAFE_NO_PAD.encode(signed.unwrap().stdout))
 }
 

@@ -1,7 +1,8 @@
-//! Client commands with OAUTHBEARER and Amazon MSK IAM. Every secret here contains `s3cret`.
+//! OAUTHBEARER, and client commands with Amazon MSK IAM. Every secret here contains `s3cret`.
 
 mod iam;
 mod kafka;
+mod listener;
 mod oauth;
 
 use std::fs;
