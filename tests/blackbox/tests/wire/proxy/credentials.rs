@@ -15,6 +15,7 @@ use kafka_protocol::messages::SaslHandshakeResponse;
 use super::is_closed;
 use super::mock::{Link, Mock};
 use crate::kit::{Target, text};
+use crate::zero_copy::wait_until;
 
 /// Writes client properties, which are separated by blanks, and returns the flag for them.
 fn config(dir: &Path, properties: &str) -> String {
@@ -245,5 +246,8 @@ async fn tls_works_on_either_side_and_the_cluster_is_verified() {
             .await
             .is_err()
     );
-    assert!(proxy.log().contains("UnknownIssuer"));
+    wait_until("the reason is logged", || {
+        proxy.log().contains("UnknownIssuer")
+    })
+    .await;
 }
