@@ -28,6 +28,13 @@ const IDLE_MAX: Duration = Duration::from_mins(3);
 
 pub(crate) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
+pub(crate) fn socket_of(stream: &Stream) -> &TcpStream {
+    match stream {
+        Either::Left(socket) => socket,
+        Either::Right(tls) => tls.get_ref().0,
+    }
+}
+
 impl Client {
     /// Connects with TLS, if it is configured, and sends no request.
     pub(crate) async fn connect(&self, address: &str) -> Result<Stream, ClientError> {
@@ -98,10 +105,7 @@ impl Connection {
 
     /// Whether this idle connection can carry another request.
     pub(super) fn is_usable(&self) -> bool {
-        let socket = match &self.stream {
-            Either::Left(socket) => socket,
-            Either::Right(tls) => tls.get_ref().0,
-        };
+        let socket = socket_of(&self.stream);
         // A broker sends nothing between responses, except to close. This queries the kernel,
         // because tokio may not have seen the event yet.
         let peeked = SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]);

@@ -26,7 +26,6 @@ use super::connection::Stream;
 use crate::config::security::{ListenerSecurity, principal};
 use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
-use crate::protocol::wire::segment::Segment;
 use crate::protocol::wire::{codec, header};
 use crate::security::{ANONYMOUS, Security, SessionGuard};
 use crate::stack::{RawRequest, Stack};
@@ -207,9 +206,7 @@ impl Handshake {
                 }
                 _ => {
                     let reply = codec::encode(&response, ordered.version, ordered.correlation_id);
-                    let segments = reply.map_err(invalid)?.segments;
-                    let chunks = segments.iter().filter_map(Segment::bytes);
-                    chunks.flatten().copied().collect()
+                    reply.map_err(invalid)?.to_vec()
                 }
             };
             stream.write_all(&bytes).await?;

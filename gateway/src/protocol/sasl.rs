@@ -81,6 +81,11 @@ impl Exchange {
     }
 }
 
+/// Decodes a `saslname` (RFC 5802).
+pub(crate) fn unescape_name(name: &str) -> String {
+    name.replace("=2C", ",").replace("=3D", "=")
+}
+
 fn plain(token: &str, passwords: &BTreeMap<String, String>) -> Option<Step> {
     let (authzid, rest) = token.split_once('\0')?;
     let (user, password) = rest.split_once('\0')?;
@@ -131,7 +136,7 @@ fn challenge(
     if !authzid.is_empty() && authzid.strip_prefix("a=") != Some(name) {
         return None;
     }
-    let user = name.replace("=2C", ",").replace("=3D", "=");
+    let user = unescape_name(name);
     let decoy = decoy(scram, &user, template);
     let credential = Credential::find(credentials, &user, scram.name());
     let (salt, iterations) = credential.map_or(decoy, |it| (it.salt.clone(), it.iterations));

@@ -22,6 +22,7 @@ use super::frames::{BUFFER_LEN, LENGTH_LEN};
 use super::request::Action;
 use super::rewrite::starts_with_success;
 use super::stack::Session;
+use crate::client::connection::socket_of;
 use crate::net::server::set_socket_options;
 use crate::protocol::api::api_name;
 use crate::protocol::request_budget::Share;
@@ -75,10 +76,7 @@ pub(super) async fn serve(
             return Err(error.into());
         }
     };
-    let socket = match &upstream {
-        Either::Left(socket) => socket,
-        Either::Right(tls) => tls.get_ref().0,
-    };
+    let socket = socket_of(&upstream);
     ensure!(
         socket.peer_addr()? != own_address,
         "the cluster's address is that of this proxy"

@@ -14,7 +14,6 @@ use crate::handlers::api_versions::unsupported_version_response;
 use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason, api_name};
 use crate::protocol::wire::codec;
 use crate::protocol::wire::header::{self, PEEK_LEN, Peek};
-use crate::protocol::wire::segment::Segment;
 
 /// A response is buffered whole, because its length precedes the addresses that change.
 const FETCH_BYTES_MAX: i32 = 4 << 20;
@@ -106,14 +105,7 @@ impl Request {
 
     pub(super) fn respond(self, response: &ApiResponse) -> Result<Self> {
         let encoded = codec::encode(response, self.head.version, self.head.correlation_id)?;
-        let frame = encoded
-            .segments
-            .iter()
-            .filter_map(Segment::bytes)
-            .flatten()
-            .copied()
-            .collect();
-        Ok(self.with(Action::Respond(frame)))
+        Ok(self.with(Action::Respond(encoded.to_vec().into())))
     }
 
     /// Responds with an error, or closes the connection if the request cannot have such a response.

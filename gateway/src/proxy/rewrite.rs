@@ -132,7 +132,7 @@ impl Proxy {
         let mut nodes: Vec<_> = nodes
             .filter(|(id, _, port)| id.0 >= 0 && **port > 0)
             .collect();
-        // In this order, the brokers get the same ports after a restart.
+        // In this order, brokers whose ports collide get the same ones after a restart.
         nodes.sort_unstable_by_key(|it| it.0);
         for (id, host, port) in &mut nodes {
             **port = self.port_of(id.0, &format!("{host}:{port}"))?.into();

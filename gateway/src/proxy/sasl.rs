@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::config::security::oauth::OAUTHBEARER;
+use crate::protocol::sasl::unescape_name;
 use crate::security::ANONYMOUS;
 
 /// The mechanisms that are bound to neither a host nor a TLS session.
@@ -108,7 +109,7 @@ fn claimed_user(mechanism: &str, token: &[u8]) -> Option<String> {
         }
         _ => {
             let name = token.split(',').nth(2)?.strip_prefix("n=")?;
-            Some(name.replace("=2C", ",").replace("=3D", "="))
+            Some(unescape_name(name))
         }
     }
 }

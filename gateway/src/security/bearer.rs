@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::config::security::oauth::OauthConfig;
+use crate::protocol::sasl::unescape_name;
 
 pub(super) struct Key {
     id: Option<String>,
@@ -50,10 +51,7 @@ fn parse_message(message: &[u8]) -> Option<(String, &str)> {
     let mut fields = str::from_utf8(message).ok()?.split('\x01');
     let authzid = match fields.next()?.strip_prefix("n,")?.strip_suffix(',')? {
         "" => String::new(),
-        named => named
-            .strip_prefix("a=")?
-            .replace("=2C", ",")
-            .replace("=3D", "="),
+        named => unescape_name(named.strip_prefix("a=")?),
     };
     let (scheme, token) = fields
         .find_map(|it| it.strip_prefix("auth="))?

@@ -39,6 +39,12 @@ impl EncodedReply {
         self.segments.iter().map(Segment::len).sum()
     }
 
+    /// Joins the segments of a response that has none in a file.
+    pub(crate) fn to_vec(&self) -> Vec<u8> {
+        let chunks = self.segments.iter().filter_map(Segment::bytes);
+        chunks.flatten().copied().collect()
+    }
+
     /// Whether there is nothing to send; never after [`encode`].
     pub fn is_empty(&self) -> bool {
         self.len() == 0
