@@ -9,7 +9,9 @@
   <packaging>pom</packaging>
 
   <properties>
-    <kafka.version>4.3.1</kafka.version>
+    <kafka.version>4.4.0</kafka.version>
+    <!-- Maven found no 4.4.0 of connect-file and connect-mirror. -->
+    <connectors.version>4.3.1</connectors.version>
     <!-- The broker has log4j2 at compile time only; its binding is the one for slf4j 1.7. -->
     <log4j.version>2.25.3</log4j.version>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
@@ -31,15 +33,21 @@
       <artifactId>kafka-streams</artifactId>
       <version>${kafka.version}</version>
     </dependency>
+    <!-- Before the plugins, so that its versions of their dependencies win. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
-      <artifactId>connect-file</artifactId>
+      <artifactId>connect-runtime</artifactId>
       <version>${kafka.version}</version>
     </dependency>
     <dependency>
       <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-file</artifactId>
+      <version>${connectors.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
       <artifactId>connect-mirror</artifactId>
-      <version>${kafka.version}</version>
+      <version>${connectors.version}</version>
     </dependency>
     <dependency>
       <groupId>org.apache.logging.log4j</groupId>

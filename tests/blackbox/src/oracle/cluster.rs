@@ -60,6 +60,7 @@ impl Cluster {
             default.replication.factor={size}
             offsets.topic.replication.factor={size}
             transaction.state.log.replication.factor={size}
+            share.coordinator.state.topic.replication.factor={size}
             log.cleaner.dedupe.buffer.size=4194304
             log.dirs={}/data\n",
             dir.path().display()

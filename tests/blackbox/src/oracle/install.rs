@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use crate::process::{cache_dir, repository};
 
 /// Version of Apache Kafka in `tests/oracle/pom.xml`.
-pub const KAFKA_VERSION: &str = "4.3.1";
+pub const KAFKA_VERSION: &str = "4.4.0";
 
 /// The class path of a node and its tools. The first call for a cache runs `mvn`, and a file lock
 /// serializes concurrent processes.

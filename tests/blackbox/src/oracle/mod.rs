@@ -188,6 +188,7 @@ transaction.state.log.min.isr=1
 transaction.state.log.num.partitions=5
 share.coordinator.state.topic.replication.factor=1
 share.coordinator.state.topic.min.isr=1
+share.coordinator.state.topic.num.partitions=5
 group.initial.rebalance.delay.ms=0
 num.partitions=4
 auto.create.topics.enable=true
