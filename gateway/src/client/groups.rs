@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::offset_commit_request::{
@@ -17,17 +18,18 @@ use kafka_protocol::protocol::Encodable as _;
 use serde::Serialize;
 
 use super::error::{ClientError, check};
+use super::share_groups::{self, SHARE};
 use super::topics::{PartitionId, str_bytes};
 use super::{Client, CoordinatorKey};
 
 /// Returned by DescribeGroups v6 for an unknown group.
-const GROUP_ID_NOT_FOUND: i16 = 69;
-/// Returned by a broker whose `group.version` is 0.
-const UNSUPPORTED_VERSION: i16 = 35;
+pub(super) const GROUP_ID_NOT_FOUND: i16 = 69;
+/// Returned by a broker whose `group.version` or `share.version` is 0.
+pub(super) const UNSUPPORTED_VERSION: i16 = 35;
 /// The last version that identifies topics by name; later ones use topic IDs.
 pub(crate) const COMMIT_VERSION_MAX: i16 = 9;
 
-/// A group of either type as its coordinator sees it. A missing one is in state Dead.
+/// A classic, consumer or share group as its coordinator sees it. A missing one is in state Dead.
 pub async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup, ClientError> {
     let response = client
         .call_coordinator(
@@ -43,11 +45,58 @@ pub async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup
         check(described.error_code, || format!("group {group}"))?;
     }
     if described.group_state.as_str() == "Dead" {
-        return Ok(describe_consumer_group(client, group)
-            .await?
-            .unwrap_or(described));
+        if let Some(found) = describe_consumer_group(client, group).await? {
+            return Ok(found);
+        }
+        if let Some(found) = Box::pin(describe_share_group(client, group)).await? {
+            return Ok(found);
+        }
     }
     Ok(described)
+}
+
+/// Whether a result of [`describe`] is a share group.
+pub fn is_share(group: &DescribedGroup) -> bool {
+    group.protocol_type.as_str() == SHARE
+}
+
+/// A share group in the form of a classic one.
+async fn describe_share_group(
+    client: &mut Client,
+    group: &str,
+) -> Result<Option<DescribedGroup>, ClientError> {
+    let Some(found) = share_groups::describe(client, group).await? else {
+        return Ok(None);
+    };
+    let members = found.members.into_iter().map(|it| {
+        let topics = it.assignment.topic_partitions.into_iter();
+        DescribedGroupMember::default()
+            .with_member_id(it.member_id)
+            .with_client_id(it.client_id)
+            .with_client_host(it.client_host)
+            .with_member_assignment(assignment(topics.map(|it| (it.topic_name, it.partitions))))
+    });
+    let described = DescribedGroup::default()
+        .with_members(members.collect())
+        .with_group_state(found.group_state)
+        .with_protocol_type(SHARE.into())
+        .with_protocol_data(found.assignor_name);
+    Ok(Some(described))
+}
+
+/// Encodes a member's assignment as the classic protocol does.
+fn assignment(topics: impl Iterator<Item = (TopicName, Vec<i32>)>) -> Bytes {
+    let topics = topics.map(|(name, partitions)| {
+        TopicPartition::default()
+            .with_topic(name)
+            .with_partitions(partitions)
+    });
+    let assignment =
+        ConsumerProtocolAssignment::default().with_assigned_partitions(topics.collect());
+    // The assignment starts with its version, 0. Encoding freshly decoded data cannot fail.
+    let mut bytes = vec![0, 0];
+    assignment.encode(&mut bytes, 0).unwrap_or_default();
+    bytes.into()
 }
 
 /// A consumer group (KIP-848) in the form of a classic one.
@@ -78,24 +127,13 @@ async fn describe_consumer_group(
     };
     check(found.error_code, || format!("group {group}"))?;
     let members = found.members.into_iter().map(|it| {
-        let topics = it.assignment.topic_partitions.into_iter().map(|it| {
-            TopicPartition::default()
-                .with_topic(it.topic_name)
-                .with_partitions(it.partitions)
-        });
-        let assignment = ConsumerProtocolAssignment::default();
-        // The assignment starts with its version, 0. Encoding freshly decoded data cannot fail.
-        let mut bytes = vec![0, 0];
-        (assignment
-            .with_assigned_partitions(topics.collect())
-            .encode(&mut bytes, 0))
-        .unwrap_or_default();
+        let topics = it.assignment.topic_partitions.into_iter();
         DescribedGroupMember::default()
             .with_member_id(it.member_id)
             .with_group_instance_id(it.instance_id)
             .with_client_id(it.client_id)
             .with_client_host(it.client_host)
-            .with_member_assignment(bytes.into())
+            .with_member_assignment(assignment(topics.map(|it| (it.topic_name, it.partitions))))
     });
     let described = DescribedGroup::default().with_members(members.collect());
     Ok(Some(
@@ -245,6 +283,12 @@ pub struct GroupListing {
     #[serde(rename = "type")]
     pub kind: String,
     pub protocol_type: String,
+}
+
+impl GroupListing {
+    pub fn is_share(&self) -> bool {
+        self.kind.eq_ignore_ascii_case(SHARE)
+    }
 }
 
 /// Lists the groups of every broker, because each returns only those that it coordinates.

@@ -21,6 +21,7 @@ pub mod list_offsets;
 pub mod produce;
 pub mod remote;
 pub mod security;
+pub mod share_groups;
 mod topic_ids;
 pub mod topics;
 pub mod transactions;
@@ -261,6 +262,21 @@ impl Client {
         let versions = connection.versions.clone();
         self.connections.insert(address.to_owned(), connection);
         Ok(versions)
+    }
+
+    /// Whether the broker at `address` (or a bootstrap broker, for `None`) supports this API in
+    /// `version` or later.
+    pub async fn supports<R: Request>(
+        &mut self,
+        address: Option<&str>,
+        version: i16,
+    ) -> Result<bool, ClientError> {
+        let address = match address {
+            Some(address) => address.to_owned(),
+            None => self.bootstrap().await?,
+        };
+        let versions = self.versions(&address).await?;
+        Ok(versions.get(&R::KEY).is_some_and(|it| it.1 >= version))
     }
 
     /// The address of every broker, by node ID.
