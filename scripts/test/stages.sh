@@ -153,7 +153,7 @@ stage_stores() {
     local status=0 store
     FENCEPOST_WIRE_TXN_VERSION=1 wire txn_apis:: transactions:: || status=1
     FENCEPOST_WIRE_STORE='sled:?layout=kv' wire compaction:: retention:: trimming:: \
-        idempotence:: kill:: || status=1
+        idempotence:: kill:: share:: || status=1
     # `strict:` keeps nothing across a restart, and its reads lag.
     FENCEPOST_WIRE_STORE=strict: wire compaction:: retention:: trimming:: idempotence:: order:: \
         records:: pipeline:: transactions:: --skip kill --skip restart \
@@ -163,13 +163,13 @@ stage_stores() {
     # The two tests that are skipped replace or restore the embedded store's files.
     for store in postgres: s3:; do
         FENCEPOST_WIRE_STORE=$store wire compaction:: retention:: trimming:: idempotence:: kill:: \
-            order:: records:: pipeline:: transactions:: reading:: topics:: brokers:: \
+            order:: records:: pipeline:: transactions:: reading:: topics:: brokers:: share:: \
             migration::mirror --skip an_incompatible_broker --skip a_source_that_was_truncated ||
             status=1
     done
     # The tests that are skipped also need a data directory.
     FENCEPOST_WIRE_STORE=postgres: FENCEPOST_WIRE_STATE=postgres: wire brokers:: kill:: \
-        transactions:: idempotence:: --skip an_incompatible_broker \
+        transactions:: idempotence:: share:: --skip an_incompatible_broker \
         --skip every_broker_routes_and_forwards --skip second_process_on_the_same_data_dir \
         --skip partition_that_blocks_a_commit_after_restart_is_reported || status=1
     run_marked stores 1 || status=1
@@ -217,7 +217,7 @@ stage_kafka() {
     FENCEPOST_WIRE_TXN_VERSION=1 wire --ignored txn_apis:: || status=1
     export FENCEPOST_WIRE_TARGET=kafka
     wire frames:: bodies:: records:: errors:: groups:: offsets:: broker_configs:: \
-        compression:: admin_tools:: configs:: security:: \
+        compression:: admin_tools:: configs:: security:: share:: \
         stale_leader_epoch_gets_the_current_leader || status=1
     for version in 1 2; do
         FENCEPOST_WIRE_TXN_VERSION=$version wire --include-ignored txn_apis:: transactions:: ||

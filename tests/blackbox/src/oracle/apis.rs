@@ -83,7 +83,7 @@ const QUOTAS: &str = "quotas are not supported";
 const TOKENS: &str = "delegation tokens are not supported";
 const DIRECTORIES: &str = "there is only one data directory";
 const QUORUM: &str = "there is no KRaft quorum";
-const SHARE: &str = "share groups are not supported";
+const SHARE: &str = "only Kafka's brokers send it, to their share coordinator";
 const STREAMS: &str = "streams groups are not supported";
 const SCHEMA: &str = "the decoder has no newer schema";
 
@@ -104,10 +104,6 @@ pub const UNSUPPORTED: &[(i16, &str)] = &[
     (41, TOKENS),
     (49, QUOTAS),
     (64, QUORUM),
-    (76, SHARE),
-    (77, SHARE),
-    (78, SHARE),
-    (79, SHARE),
     (80, QUORUM),
     (81, QUORUM),
     (83, SHARE),
@@ -117,7 +113,4 @@ pub const UNSUPPORTED: &[(i16, &str)] = &[
     (87, SHARE),
     (88, STREAMS),
     (89, STREAMS),
-    (90, SHARE),
-    (91, SHARE),
-    (92, SHARE),
 ];

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 use crate::kit::{Target, on_kafka, text};
 
 /// API key, lowest version and highest version of every supported API.
-pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 52] = [
+pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 59] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 10),
@@ -63,6 +63,13 @@ pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 52] = [
     (69, 0, 1),
     (74, 0, 1),
     (75, 0, 0),
+    (76, 1, 1),
+    (77, 1, 1),
+    (78, 1, 2),
+    (79, 1, 2),
+    (90, 0, 1),
+    (91, 0, 0),
+    (92, 0, 0),
 ];
 
 fn versions_request(name: &str, version: &str) -> ApiVersionsRequest {

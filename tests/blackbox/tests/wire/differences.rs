@@ -168,6 +168,30 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
         "A running group of librdkafka's `cooperative-sticky` consumers can be upgraded. Kafka \
          returns GROUP_ID_NOT_FOUND (69), because their assignments have user data.",
     ),
+    (
+        "share-markers",
+        "ShareFetch never acquires the offset of a transaction marker. Kafka acquires it, and the \
+         client acknowledges it as a gap.",
+    ),
+    (
+        "share-start-offset",
+        "DescribeShareGroupOffsets returns the start offset after the last acknowledgement. Kafka \
+         returns the one before it.",
+    ),
+    (
+        "share-deleted-records",
+        "ShareFetch acquires no offset below the log start offset. After DeleteRecords, Kafka can \
+         deliver the deleted part of a batch.",
+    ),
+    (
+        "share-release-wakes",
+        "A released record completes a waiting ShareFetch. On Kafka, the fetch keeps waiting.",
+    ),
+    (
+        "share-reset",
+        "A reset or deletion of a share group applies to every new share session. Kafka can \
+         deliver from the old state while a former member's connection is open.",
+    ),
     // Topics and configs
     (
         "auto-creation-at-once",
@@ -272,6 +296,9 @@ fn every_difference_is_tested() {
         include_str!("reading.rs"),
         include_str!("records.rs"),
         include_str!("sessions.rs"),
+        include_str!("share/admin.rs"),
+        include_str!("share/log.rs"),
+        include_str!("share/sessions.rs"),
         include_str!("topics.rs"),
         include_str!("transactions/crashes.rs"),
         include_str!("transactions/held_markers.rs"),

@@ -52,6 +52,7 @@ mod records;
 mod retention;
 mod security;
 mod sessions;
+mod share;
 mod tools;
 mod topics;
 mod transactions;

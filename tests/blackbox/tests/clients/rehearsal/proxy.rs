@@ -170,7 +170,7 @@ fn pipelines_stay_exactly_once_and_on_the_proxy_while_a_broker_restarts() {
 
 #[test]
 #[ignore = "stage rehearsal: needs Apache Kafka"]
-fn a_share_consumer_and_oauthbearer_work_through_the_proxy_and_block_a_migration() {
+fn a_share_consumer_and_oauthbearer_work_through_the_proxy() {
     let jaas = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
                 unsecuredLoginStringClaim_sub=\"app\";";
     let secured = Secured::new(&["SASL_PLAINTEXT"], &[""; 0])
@@ -208,8 +208,6 @@ fn a_share_consumer_and_oauthbearer_work_through_the_proxy_and_block_a_migration
         client_with(&proxy.admin, "clientId", "sharer")["principal"],
         "User:app"
     );
-    let report = assess(1, &format!("http://{}", proxy.admin));
-    for reason in ["ShareFetch", "OAUTHBEARER"] {
-        assert_verdict(&report, "sharer", "blocks", reason);
-    }
+    let report = assess(0, &format!("http://{}", proxy.admin));
+    assert_verdict(&report, "sharer", "changes", "OAUTHBEARER");
 }

@@ -25,7 +25,7 @@ struct ThreeBrokers {
     dir: TempDir,
 }
 
-fn options(_: usize) -> GatewayOptions {
+pub(crate) fn options(_: usize) -> GatewayOptions {
     let settings = [
         "broker.heartbeat.interval.ms=400",
         "broker.session.timeout.ms=2000",

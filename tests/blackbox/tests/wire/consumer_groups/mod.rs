@@ -39,7 +39,7 @@ fn shared() -> Arc<Target> {
 }
 
 /// Repeats a check for up to a minute.
-async fn wait_until(what: &str, mut check: impl AsyncFnMut() -> bool) {
+pub(crate) async fn wait_until(what: &str, mut check: impl AsyncFnMut() -> bool) {
     let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..1200 {
         ticker.tick().await;
@@ -170,7 +170,7 @@ impl Group {
     }
 }
 
-async fn create(client: &mut RawClient, topic: &str, partitions: i32) -> Uuid {
+pub(crate) async fn create(client: &mut RawClient, topic: &str, partitions: i32) -> Uuid {
     ops::create_topic(client, topic, partitions, &[])
         .await
         .unwrap();

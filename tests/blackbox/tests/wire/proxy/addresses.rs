@@ -15,6 +15,7 @@ use kafka_protocol::protocol::Request;
 use super::mock::{Link, Mock, encode, metadata, versions};
 use super::{frame, raw_frame};
 use crate::kit::{self, Target, text};
+use crate::share::codec::{self, Flags};
 use crate::zero_copy::wait_until;
 
 /// Checks that the address in a response changes, and no other byte.
@@ -29,12 +30,18 @@ async fn assert_rewrites<R: Request>(
     let (mut mock, _proxy) = Mock::with_proxy(&flags);
     let mut link = mock.link(&format!("127.0.0.1:{bootstrap}")).await;
     for version in versions {
-        let request = frame("c", &request, version);
+        let request = codec::encode(&request, version, Flags::default());
+        let encoded = |host, port| {
+            let mut frame = encode(&response(host, port), codec::known(R::KEY, version));
+            if (R::KEY, version) == (79, 2) {
+                // AcquisitionLockTimeoutMs follows the null error message.
+                frame.splice(12..12, 30_000_i32.to_be_bytes());
+            }
+            frame
+        };
         assert_eq!(link.up(&request).await, request);
-        let received = link
-            .down(&encode(&response("localhost", mock.port), version))
-            .await;
-        let expected = encode(&response("proxy.localhost", first), version);
+        let received = link.down(&encoded("localhost", mock.port)).await;
+        let expected = encoded("proxy.localhost", first);
         assert_eq!(received, expected, "API {} v{version}", R::KEY);
     }
 }
@@ -89,7 +96,7 @@ async fn node_endpoints_are_rewritten_in_every_version() {
     })
     .await;
     assert_rewrites(
-        1..=1,
+        1..=2,
         request!(ShareFetchRequest: max_bytes = 999),
         |host, port| {
             request!(ShareFetchResponse:
@@ -98,7 +105,7 @@ async fn node_endpoints_are_rewritten_in_every_version() {
         },
     )
     .await;
-    assert_rewrites(1..=1, ShareAcknowledgeRequest::default(), |host, port| {
+    assert_rewrites(1..=2, ShareAcknowledgeRequest::default(), |host, port| {
         request!(ShareAcknowledgeResponse: responses[partitions[error_code = 6]],
             node_endpoints[node_id = 1.into(), host = text(host), port = port])
     })
@@ -135,8 +142,8 @@ async fn api_versions_are_capped_and_a_client_can_step_down() {
         (10, 6),
         (18, 4),
         (60, 2),
-        (78, 1),
-        (79, 1),
+        (78, 2),
+        (79, 2),
         (999, 99),
     ];
     for (version, newest) in [(0, 99), (1, 99), (2, 99), (3, 99), (4, 99), (4, 5)] {

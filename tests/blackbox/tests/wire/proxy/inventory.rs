@@ -215,8 +215,8 @@ async fn assess_gives_each_client_a_verdict_with_its_reason() {
         (
             "e",
             frame("e", &request!(ShareFetchRequest: max_bytes = 1), 1),
-            "blocks",
-            "ShareFetch",
+            "works",
+            "",
         ),
         (
             "f",

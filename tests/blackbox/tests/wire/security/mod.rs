@@ -4,6 +4,7 @@ mod acls;
 mod admin_port;
 mod sasl;
 mod secrets;
+mod share;
 mod state;
 mod table;
 
@@ -31,7 +32,7 @@ const ALTER: i8 = 7;
 const DESCRIBE: i8 = 8;
 
 /// Converts a name to any of the protocol's string types.
-fn n<T: From<StrBytes>>(name: &str) -> T {
+pub(crate) fn n<T: From<StrBytes>>(name: &str) -> T {
     text(name).into()
 }
 
@@ -83,7 +84,7 @@ async fn allow(admin: &mut RawClient, grants: &[(&str, Permission)]) {
 }
 
 /// The distinct error codes anywhere in a response, without 0.
-fn codes(response: &impl std::fmt::Debug) -> Vec<i16> {
+pub(crate) fn codes(response: &impl std::fmt::Debug) -> Vec<i16> {
     let text = format!("{response:?}");
     let after = text.split("error_code: ").skip(1);
     let codes = after.map(|it| it.split([',', ' ']).next().unwrap().parse().unwrap());

@@ -4,7 +4,7 @@
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 
-use blackbox::raw::{decode_response, encode_request, ops, txn};
+use blackbox::raw::{ops, txn};
 use bytes::Bytes;
 use kafka_protocol::protocol::Request;
 use uuid::Uuid;
@@ -15,6 +15,7 @@ use super::{
 };
 use crate::apis::SUPPORTED_APIS;
 use crate::kit::{P, plain};
+use crate::share::codec::{self, Flags};
 
 /// A required permission, and the error code returned without it.
 type Requirement = (Permission, i16);
@@ -23,7 +24,7 @@ struct Row {
     key: i16,
     versions: RangeInclusive<i16>,
     needs: Vec<Requirement>,
-    encode: Box<dyn Fn(i16) -> Bytes>,
+    encode: Box<dyn Fn(i16) -> Vec<u8>>,
     decode: fn(Bytes, i16) -> Box<dyn Debug>,
 }
 
@@ -36,8 +37,8 @@ fn row<R: Request<Response: Debug + 'static>>(
         key: R::KEY,
         versions,
         needs: needs.to_vec(),
-        encode: Box::new(move |version| encode_request(&build(version), version, 1).unwrap()),
-        decode: |frame, version| Box::new(decode_response::<R>(frame, version).unwrap().1),
+        encode: Box::new(move |version| codec::encode(&build(version), version, Flags::default())),
+        decode: |frame, version| Box::new(codec::decode::<R>(&frame, version).0),
     }
 }
 
@@ -53,6 +54,7 @@ fn rows(id: Uuid) -> Vec<Row> {
     let topic = |operation| ((TOPIC, "t", operation), 29);
     let missing = |operation| ((TOPIC, "missing", operation), 29);
     let group = |operation| ((GROUP, "g", operation), 30);
+    let share = |operation| ((GROUP, "s", operation), 30);
     let txn = |operation| ((TXN, "x", operation), 53);
     let cluster = |operation| ((4, "kafka-cluster", operation), 31);
     let (cluster_action, describe_configs, alter_configs) = (9, 10, 11);
@@ -182,6 +184,19 @@ fn rows(id: Uuid) -> Vec<Row> {
         1..=1, [cluster(describe_configs)] => ListConfigResourcesRequest {
             resource_types = vec![2] };
         ALL, [topic(DESCRIBE)] => DescribeTopicPartitionsRequest { topics[name = n("t")] };
+        ALL, [share(READ), topic(DESCRIBE)] => ShareGroupHeartbeatRequest { group_id = n("s"),
+            member_id = n("m"), member_epoch = 5, subscribed_topic_names = Some(vec![n("t")]) };
+        ALL, [share(DESCRIBE)] => ShareGroupDescribeRequest { group_ids = vec![n("s")] };
+        ALL, [share(READ), topic(READ)] => ShareFetchRequest { group_id = Some(n("s")),
+            member_id = n("m"), topics[topic_id = id, partitions[partition_index = 0]] };
+        ALL, [share(READ)] => ShareAcknowledgeRequest { group_id = Some(n("s")),
+            member_id = n("m") };
+        ALL, [share(DESCRIBE), topic(DESCRIBE)] => DescribeShareGroupOffsetsRequest {
+            groups[group_id = n("s"), topics?[topic_name = n("t"), partitions = vec![0]]] };
+        ALL, [share(READ), topic(READ)] => AlterShareGroupOffsetsRequest { group_id = n("s"),
+            topics[topic_name = n("t"), partitions[partition_index = 0]] };
+        ALL, [share(DELETE), topic(READ)] => DeleteShareGroupOffsetsRequest { group_id = n("s"),
+            topics[topic_name = n("t")] };
     }
 }
 
@@ -189,6 +204,7 @@ fn rows(id: Uuid) -> Vec<Row> {
 fn zeros(key: i16, version: i16, response: &impl Debug) -> Vec<&'static str> {
     let mut fields = match (key, version) {
         (10, ..4) => vec!["node_id", "port"],
+        (78 | 90, _) => vec!["offset"],
         (22 | 26, _) => vec!["producer_id", "producer_epoch"],
         _ => vec!["offset", "watermark", "leader_epoch", "generation_id"],
     };
@@ -238,7 +254,7 @@ async fn every_api_requires_the_same_acls_as_kafka() {
             .unwrap();
         let mut client = secured.connect(user).await;
         for version in (min..=max).filter(|it| row.versions.contains(it)) {
-            client.send_bytes(&(row.encode)(version)).await.unwrap();
+            client.send_frame(&(row.encode)(version)).await.unwrap();
             let Some(frame) = client.receive_frame().await.unwrap() else {
                 wrong.push(format!("key {key} v{version} lacking {lacks}: closed"));
                 break;
