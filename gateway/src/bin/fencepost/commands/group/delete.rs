@@ -1,11 +1,11 @@
-//! `fencepost group delete` and `delete-offsets`: send DeleteGroups and OffsetDelete, and report
+//! `fencepost group delete` and `delete-offsets`: delete groups or their offsets, and report
 //! the result for each group or partition.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
-use gateway::client::topics::Cluster;
-use gateway::client::{Client, CoordinatorKey};
+use gateway::client::topics::{Cluster, PartitionId};
+use gateway::client::{Client, CoordinatorKey, share_groups};
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -134,8 +134,46 @@ impl DeleteOffsets {
         let existing = Cluster::load_checked(client, Some(&topics))
             .await?
             .partitions;
+        let partitions = scope::expand(&selected, &existing);
+        let codes = if share_groups::describe(client, &self.group).await?.is_some() {
+            if !partitions.iter().eq(existing.keys()) {
+                let reason = "a share group's offsets are deleted by topic; omit the partitions";
+                return Err(Failure::Usage(reason.to_owned()));
+            }
+            let codes = share_groups::delete_offsets(client, &self.group, &topics).await?;
+            // An omitted topic counts as UNKNOWN_SERVER_ERROR (-1).
+            let code = |topic: &String| codes.get(topic).copied().unwrap_or(-1);
+            partitions
+                .iter()
+                .map(|tp| (tp.clone(), code(&tp.0)))
+                .collect()
+        } else {
+            self.delete_committed(client, partitions).await?
+        };
+        let mut first_failure = None;
+        let mut rows = Vec::new();
+        for ((topic, partition), code) in codes {
+            let outcome = check(code, || format!("{topic}-{partition}"));
+            rows.push(DeletedOffset {
+                group: self.group.clone(),
+                deleted: outcome.is_ok(),
+                error: outcome.as_ref().err().map(ToString::to_string),
+                topic,
+                partition,
+            });
+            first_failure = first_failure.or(outcome.err());
+        }
+        partial_result(render(&rows, format)?, first_failure)
+    }
+
+    /// Sends OffsetDelete, and returns each partition's error code.
+    async fn delete_committed(
+        &self,
+        client: &mut Client,
+        selected: Vec<PartitionId>,
+    ) -> Result<BTreeMap<PartitionId, i16>, Failure> {
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        for (topic, partition) in scope::expand(&selected, &existing) {
+        for (topic, partition) in selected {
             partitions.entry(topic).or_default().push(partition);
         }
         let request = request(&self.group, &partitions);
@@ -147,24 +185,11 @@ impl DeleteOffsets {
             )
             .await?;
         check(response.error_code, || format!("group {}", self.group))?;
-        let mut first_failure = None;
-        let mut rows = Vec::new();
-        for topic in &response.topics {
-            for partition in &topic.partitions {
-                let (name, number) = (topic.name.to_string(), partition.partition_index);
-                let outcome = check(partition.error_code, || format!("{name}-{number}"));
-                rows.push(DeletedOffset {
-                    group: self.group.clone(),
-                    deleted: outcome.is_ok(),
-                    error: outcome.as_ref().err().map(ToString::to_string),
-                    topic: name,
-                    partition: number,
-                });
-                first_failure = first_failure.or(outcome.err());
-            }
-        }
-        rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        partial_result(render(&rows, format)?, first_failure)
+        let codes = response.topics.iter().flat_map(|topic| {
+            let partitions = topic.partitions.iter();
+            partitions.map(|it| ((topic.name.to_string(), it.partition_index), it.error_code))
+        });
+        Ok(codes.collect())
     }
 }
 

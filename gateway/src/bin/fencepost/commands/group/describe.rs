@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use gateway::client::groups;
 use gateway::client::list_offsets::{LATEST, offsets_at};
+use gateway::client::remote::all;
 use gateway::client::topics::Cluster;
 use gateway::client::topics::PartitionId;
 use gateway::client::{Client, CoordinatorKey};
+use gateway::client::{groups, share_groups};
 use kafka_protocol::messages::ConsumerProtocolAssignment;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::protocol::Decodable;
@@ -187,14 +188,28 @@ impl Row for VerboseRow {
     }
 }
 
-/// One row for each partition that has a committed offset or is assigned to a member.
+/// One row for each partition that has an offset or is assigned to a member.
 async fn offset_rows(
     client: &mut Client,
     group: &str,
     description: &DescribedGroup,
 ) -> Result<Vec<OffsetRow>, Failure> {
-    // Fetched without `require_stable`, so an open transaction does not fail the command.
-    let committed = groups::committed_offsets(client, group, false).await?;
+    let is_share = groups::is_share(description);
+    // The offset, leader epoch and reported lag of each partition.
+    let committed: BTreeMap<_, _> = if is_share {
+        let offsets = all(share_groups::offsets(client, group).await?)?.into_iter();
+        offsets
+            .map(|(tp, it)| (tp, (it.start, it.leader_epoch, it.lag)))
+            .collect()
+    } else {
+        // Fetched without `require_stable`, so an open transaction does not fail the command.
+        let offsets = groups::committed_offsets(client, group, false)
+            .await?
+            .into_iter();
+        offsets
+            .map(|(tp, it)| (tp, (Some(it.offset), it.leader_epoch, None)))
+            .collect()
+    };
     let mut owners: BTreeMap<PartitionId, &DescribedGroupMember> = BTreeMap::new();
     for member in &description.members {
         owners.extend(
@@ -216,17 +231,17 @@ async fn offset_rows(
         .filter(|tp| leaders.contains_key(*tp));
     let ends = offsets_at(client, &leaders, with_leader, LATEST).await?;
     let rows = topic_partitions.into_iter().map(|tp| {
-        let stored = committed.get(&tp);
-        let current = stored.map(|stored| stored.offset);
+        let (current, leader_epoch, lag) = committed.get(&tp).copied().unwrap_or_default();
         let end = ends.get(&tp).copied().flatten();
-        let owner = owners.get(&tp);
+        // No member of a share group owns a partition.
+        let owner = owners.get(&tp).filter(|_| !is_share);
         OffsetRow {
             group: group.to_owned(),
-            leader_epoch: stored.and_then(|stored| stored.leader_epoch),
+            leader_epoch,
             current_offset: current,
             log_end_offset: end,
             // Negative if the committed offset is past the end offset.
-            lag: current.zip(end).map(|(current, end)| end - current),
+            lag: lag.or(current.zip(end).map(|(current, end)| end - current)),
             consumer_id: owner.map(|member| member.member_id.to_string()),
             host: owner.map(|member| member.client_host.to_string()),
             client_id: owner.map(|member| member.client_id.to_string()),

@@ -1,4 +1,4 @@
-//! `fencepost group`: manages consumer groups, with the options of `kafka-consumer-groups`.
+//! `fencepost group`: manages consumer and share groups, with the options of Kafka's tools.
 
 mod csv;
 pub(crate) mod delete;
@@ -50,7 +50,8 @@ pub(crate) struct Group {
 enum Verb {
     /// List groups and their states
     List(List),
-    /// Show the committed offsets, lag, members or state of groups
+    /// Show the offsets, lag, members or state of groups. A share group's current offset is its
+    /// start offset
     Describe(Describe),
     /// Delete groups that have no members
     Delete(Delete),
@@ -66,7 +67,7 @@ struct List {
     /// List only groups in these states (comma-separated)
     #[arg(long, value_name = "STATE", value_delimiter = ',')]
     state: Vec<String>,
-    /// List only groups of these types, such as classic or consumer (comma-separated)
+    /// List only groups of these types, such as classic, consumer or share (comma-separated)
     #[arg(long = "type", value_name = "TYPE", value_delimiter = ',')]
     types: Vec<String>,
 }
@@ -136,6 +137,9 @@ struct GroupArgs {
     /// Select all consumer groups
     #[arg(long)]
     all_groups: bool,
+    /// Select share groups with --all-groups, and create a missing group as one in a reset
+    #[arg(long)]
+    share: bool,
 }
 
 impl GroupArgs {
@@ -145,14 +149,14 @@ impl GroupArgs {
         let mut names = self.groups.clone();
         if self.all_groups {
             let listed = list(client, &[], &[]).await?;
-            let is_consumer_group =
-                |row: &GroupListing| matches!(&*row.protocol_type, "consumer" | "");
-            names.extend(
-                listed
-                    .into_iter()
-                    .filter(is_consumer_group)
-                    .map(|row| row.group),
-            );
+            let is_selected = |row: &GroupListing| {
+                if self.share {
+                    row.is_share()
+                } else {
+                    matches!(&*row.protocol_type, "consumer" | "")
+                }
+            };
+            names.extend(listed.into_iter().filter(is_selected).map(|row| row.group));
             names.sort();
         }
         let mut seen = BTreeSet::new();

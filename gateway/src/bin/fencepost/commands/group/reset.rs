@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use gateway::client::Client;
-use gateway::client::groups::{self, CommittedOffset};
+use gateway::client::groups;
 use gateway::client::list_offsets::{EARLIEST, LATEST, offsets_at};
+use gateway::client::remote::all;
 use gateway::client::topics::{Cluster, PartitionId, omitted_error};
+use gateway::client::{Client, share_groups};
 use gateway::config::read_text;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
@@ -195,6 +196,10 @@ impl Reset {
         groups: &mut Vec<String>,
     ) -> Result<(), Failure> {
         if self.groups.all_groups {
+            // The file may have rows for both consumer groups and share groups.
+            let listed = groups::list(client, &[], &[]).await?.into_iter();
+            let is_missing = |it: &groups::GroupListing| it.is_share() && !self.groups.share;
+            groups.extend(listed.filter(is_missing).map(|it| it.group));
             if let Some(group) = plan.groups().find(|group| !groups.contains(group)) {
                 return Err(Failure::Rejected(format!(
                     "--from-file: group {group} does not exist, so no offsets were reset; remove \
@@ -216,7 +221,7 @@ impl Reset {
                     "--from-file: no rows for group {group}"
                 )));
             }
-            require_inactive(client, group).await?;
+            require_inactive(client, group, self.groups.share).await?;
             from_file.extend(rows);
         }
         let committed = BTreeMap::new();
@@ -230,9 +235,8 @@ impl Reset {
         group: &str,
         target: &Target,
     ) -> Result<(Vec<ResetRow>, Option<Failure>), Failure> {
-        require_inactive(client, group).await?;
-        // `false` is OffsetFetch's `require_stable`.
-        let committed = groups::committed_offsets(client, group, false).await?;
+        let is_share = require_inactive(client, group, self.groups.share).await?;
+        let committed = current_offsets(client, group, is_share).await?;
         let from_file = match target {
             Target::FromFile(plan) => plan.offsets_for(group),
             _ => BTreeMap::new(),
@@ -265,11 +269,13 @@ impl Reset {
                 _ => format!("group {group} does not exist or has no committed offsets"),
             }));
         }
-        let rejected = if self.execute && !new_offsets.is_empty() {
+        let rejected = if !self.execute || new_offsets.is_empty() {
+            None
+        } else if is_share {
+            Some(share_groups::alter_offsets(client, group, &new_offsets).await?)
+        } else {
             let new_offsets = new_offsets.iter().map(|(tp, offset)| (tp, *offset, ""));
             Some(groups::commit(client, group, new_offsets).await?)
-        } else {
-            None
         };
         Ok(result_rows(
             group,
@@ -284,7 +290,7 @@ impl Reset {
         &self,
         client: &mut Client,
         target: &Target,
-        committed: &BTreeMap<PartitionId, CommittedOffset>,
+        committed: &BTreeMap<PartitionId, Option<i64>>,
         from_file: &BTreeMap<PartitionId, i64>,
     ) -> Result<BTreeMap<PartitionId, PartitionOffsets>, Failure> {
         let selected = if !self.topics.is_empty() {
@@ -313,7 +319,7 @@ impl Reset {
             let offsets = PartitionOffsets {
                 earliest: lookup(&earliest, &tp).ok_or_else(|| omitted_error(&tp))?,
                 latest: lookup(&latest, &tp).ok_or_else(|| omitted_error(&tp))?,
-                committed: committed.get(&tp).map(|committed| committed.offset),
+                committed: committed.get(&tp).copied().flatten(),
                 at_timestamp: lookup(&at_timestamp, &tp),
                 from_file: from_file.get(&tp).copied(),
             };
@@ -323,9 +329,33 @@ impl Reset {
     }
 }
 
-async fn require_inactive(client: &mut Client, group: &str) -> Result<(), Failure> {
-    match groups::describe(client, group).await?.group_state.as_str() {
-        "Empty" | "Dead" => Ok(()),
+/// A share group may use a partition without having a start offset there.
+async fn current_offsets(
+    client: &mut Client,
+    group: &str,
+    is_share: bool,
+) -> Result<BTreeMap<PartitionId, Option<i64>>, Failure> {
+    if is_share {
+        let offsets = all(share_groups::offsets(client, group).await?)?;
+        return Ok(offsets.into_iter().map(|(tp, it)| (tp, it.start)).collect());
+    }
+    // `false` is OffsetFetch's `require_stable`.
+    let offsets = groups::committed_offsets(client, group, false).await?;
+    Ok(offsets
+        .into_iter()
+        .map(|(tp, it)| (tp, Some(it.offset)))
+        .collect())
+}
+
+/// Returns whether the group is a share group, or `share` if it is missing.
+async fn require_inactive(client: &mut Client, group: &str, share: bool) -> Result<bool, Failure> {
+    let described = groups::describe(client, group).await?;
+    match described.group_state.as_str() {
+        "Dead" => Ok(share),
+        "Empty" if share && !groups::is_share(&described) => Err(Failure::Rejected(format!(
+            "group {group} is not a share group; omit --share"
+        ))),
+        "Empty" => Ok(groups::is_share(&described)),
         state => Err(Failure::Rejected(format!(
             "cannot reset offsets of group {group} in state {state}; stop its consumers first"
         ))),
@@ -429,7 +459,7 @@ fn new_offset(
 fn result_rows(
     group: &str,
     new_offsets: BTreeMap<PartitionId, i64>,
-    before: &BTreeMap<PartitionId, CommittedOffset>,
+    before: &BTreeMap<PartitionId, Option<i64>>,
     rejected: Option<&BTreeMap<PartitionId, i16>>,
 ) -> (Vec<ResetRow>, Option<Failure>) {
     let first = rejected.and_then(|rejected| rejected.iter().next());
@@ -439,7 +469,7 @@ fn result_rows(
     });
     let rows = new_offsets.into_iter().map(|(tp, new_offset)| ResetRow {
         group: group.to_owned(),
-        current_offset: before.get(&tp).map(|committed| committed.offset),
+        current_offset: before.get(&tp).copied().flatten(),
         committed: rejected.is_some_and(|rejected| !rejected.contains_key(&tp)),
         topic: tp.0,
         partition: tp.1,
