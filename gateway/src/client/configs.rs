@@ -1,23 +1,28 @@
-//! Reads the configs of topics, brokers and groups with DescribeConfigs.
+//! Reads and sets the configs of topics, brokers and groups.
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{
+    ConsumerGroupDescribeRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
+    ListConfigResourcesRequest,
+};
 use serde::Serialize;
 
 use super::Client;
-use super::error::{ClientError, check_with_message};
+use super::error::{ClientError, check, check_with_message};
 use super::topics::str_bytes;
 use crate::protocol::import::{PROMOTED_CONFIG, SOURCE_CONFIG};
 
 /// The resource types of topics, brokers and groups.
 pub const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
-const GROUP_RESOURCE: i8 = 32;
-/// The source of a config that was set on a group.
-const DYNAMIC_GROUP_CONFIG: i8 = 8;
+pub const GROUP_RESOURCE: i8 = 32;
 /// Maximum number of resources per request.
 const RESOURCES_PER_REQUEST: usize = 500;
 
@@ -37,6 +42,8 @@ pub enum Source {
     File,
     #[serde(rename = "DEFAULT_CONFIG")]
     Default,
+    #[serde(rename = "DYNAMIC_GROUP_CONFIG")]
+    Group,
     #[default]
     #[serde(rename = "UNKNOWN")]
     Unknown,
@@ -50,6 +57,7 @@ impl Source {
             3 => Self::EveryBroker,
             4 => Self::File,
             5 => Self::Default,
+            8 => Self::Group,
             _ => Self::Unknown,
         }
     }
@@ -61,6 +69,7 @@ impl Source {
             Self::EveryBroker => "DYNAMIC_DEFAULT_BROKER_CONFIG",
             Self::File => "STATIC_BROKER_CONFIG",
             Self::Default => "DEFAULT_CONFIG",
+            Self::Group => "DYNAMIC_GROUP_CONFIG",
             Self::Unknown => "UNKNOWN",
         }
     }
@@ -101,7 +110,7 @@ pub async fn list_for_topics(
     with_docs: bool,
 ) -> Result<Vec<Config>, ClientError> {
     let mut rows = Vec::new();
-    for (_, configs) in describe(client, None, topics, with_docs).await? {
+    for (_, configs) in describe(client, None, TOPIC_RESOURCE, topics, with_docs).await? {
         rows.extend(configs?.into_values());
     }
     Ok(rows)
@@ -112,13 +121,20 @@ pub async fn by_topic(
     client: &mut Client,
     topics: &[String],
 ) -> Result<BTreeMap<String, Result<ConfigMap, ClientError>>, ClientError> {
-    let omitted =
-        |topic| ClientError::Rejected(format!("the response omits the configs of {topic}"));
-    let mut all: BTreeMap<_, _> = topics
+    by_name(client, TOPIC_RESOURCE, topics).await
+}
+
+async fn by_name(
+    client: &mut Client,
+    kind: i8,
+    names: &[String],
+) -> Result<BTreeMap<String, Result<ConfigMap, ClientError>>, ClientError> {
+    let omitted = |name| ClientError::Rejected(format!("the response omits the configs of {name}"));
+    let mut all: BTreeMap<_, _> = names
         .iter()
         .map(|it| (it.clone(), Err(omitted(it))))
         .collect();
-    all.extend(describe(client, None, topics, false).await?);
+    all.extend(describe(client, None, kind, names, false).await?);
     Ok(all)
 }
 
@@ -127,7 +143,14 @@ pub async fn for_any_broker(client: &mut Client) -> Result<ConfigMap, ClientErro
     let no_broker = || ClientError::Rejected("the cluster describes no broker".to_owned());
     let mut outcome = Err(no_broker());
     for (id, address) in client.brokers().await? {
-        outcome = describe(client, Some(&address), &[id.to_string()], false).await;
+        outcome = describe(
+            client,
+            Some(&address),
+            BROKER_RESOURCE,
+            &[id.to_string()],
+            false,
+        )
+        .await;
         if outcome.is_ok() {
             break;
         }
@@ -135,37 +158,94 @@ pub async fn for_any_broker(client: &mut Client) -> Result<ConfigMap, ClientErro
     outcome?.pop().ok_or_else(no_broker)?.1
 }
 
-/// The configs that were set on a group, as `KEY=VALUE`.
-pub async fn group_overrides(client: &mut Client, group: &str) -> Result<Vec<String>, ClientError> {
-    let resource = DescribeConfigsResource::default().with_resource_type(GROUP_RESOURCE);
-    let resource = resource
-        .with_resource_name(str_bytes(group))
-        .with_configuration_keys(None);
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let mut overrides = Vec::new();
-    for result in client.call(None, |_| request).await?.results {
-        let context = || format!("configs of group {group}");
-        check_with_message(result.error_code, result.error_message.as_ref(), context)?;
-        let group_configs = result
-            .configs
+/// The configs of each group, or why they cannot be read. Kafka before 4.0 has none.
+pub async fn by_group(
+    client: &mut Client,
+    groups: &[String],
+) -> Result<BTreeMap<String, Result<ConfigMap, ClientError>>, ClientError> {
+    if !client
+        .supports::<ConsumerGroupDescribeRequest>(None, 0)
+        .await?
+    {
+        return Ok(groups
             .iter()
-            .filter(|it| it.config_source == DYNAMIC_GROUP_CONFIG);
-        overrides.extend(
-            group_configs.map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or(""))),
-        );
+            .map(|it| (it.clone(), Ok(ConfigMap::new())))
+            .collect());
     }
-    Ok(overrides)
+    let mut all = by_name(client, GROUP_RESOURCE, groups).await?;
+    for configs in all.values_mut() {
+        // The broker does not know the resource type.
+        if configs
+            .as_ref()
+            .is_err_and(|it| it.is(ResponseError::InvalidRequest))
+        {
+            *configs = Ok(ConfigMap::new());
+        }
+    }
+    Ok(all)
 }
 
-/// Describes topics or, given its address, a broker.
+/// The groups that have configs, even if they do not exist. It is empty for Kafka before 4.1, and
+/// for a client that may not list them.
+pub async fn configured_groups(client: &mut Client) -> Result<Vec<String>, ClientError> {
+    if !client
+        .supports::<ListConfigResourcesRequest>(None, 1)
+        .await?
+    {
+        return Ok(Vec::new());
+    }
+    let request = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP_RESOURCE]);
+    let response = client.call(None, |_| request).await?;
+    let hidden = [
+        ResponseError::ClusterAuthorizationFailed,
+        ResponseError::UnsupportedVersion,
+    ];
+    if hidden.iter().all(|it| it.code() != response.error_code) {
+        check(response.error_code, || "ListConfigResources".to_owned())?;
+    }
+    let groups = response.config_resources.iter();
+    Ok(groups.map(|it| it.resource_name.to_string()).collect())
+}
+
+/// Sets configs of a resource of type `kind`. An error message starts with `context`.
+pub async fn set(
+    client: &mut Client,
+    kind: i8,
+    name: &str,
+    configs: &BTreeMap<String, String>,
+    context: &str,
+) -> Result<(), ClientError> {
+    let configs = configs.iter().map(|(key, value)| {
+        AlterableConfig::default()
+            .with_name(str_bytes(key))
+            .with_value(Some(str_bytes(value)))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(str_bytes(name))
+        .with_configs(configs.collect());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    for it in client.call(None, |_| request).await?.responses {
+        check_with_message(it.error_code, it.error_message.as_ref(), || {
+            context.to_owned()
+        })?;
+    }
+    Ok(())
+}
+
+/// Describes resources of type `kind`. Only a broker's configs need its address.
 async fn describe(
     client: &mut Client,
     broker: Option<&str>,
+    kind: i8,
     names: &[String],
     with_docs: bool,
 ) -> Result<Vec<(String, Result<ConfigMap, ClientError>)>, ClientError> {
-    let (kind, kind_name) =
-        broker.map_or((TOPIC_RESOURCE, "topic"), |_| (BROKER_RESOURCE, "broker"));
+    let kind_name = match kind {
+        TOPIC_RESOURCE => "topic",
+        GROUP_RESOURCE => "group",
+        _ => "broker",
+    };
     let mut all = Vec::new();
     for names in names.chunks(RESOURCES_PER_REQUEST) {
         let resources = names.iter().map(|name| {

@@ -4,14 +4,18 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, produce_response::PartitionProduceResponse};
 
 use crate::gatewayproc::binary;
 use crate::process::Process;
 use crate::raw::batch::{BatchSpec, Record, seal};
-use crate::raw::ops;
 use crate::raw::route::{self, Role};
+use crate::raw::{RawClient, ops};
 
 /// The topic config that makes a topic take imports.
 pub const MIRROR: &str = "fencepost.mirror.source=test/test";
@@ -46,6 +50,22 @@ pub fn expect_text(code: i32, arguments: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{arguments}: no {part:?} in:\n{text}");
     }
+}
+
+/// Sets a group config, given as `KEY=VALUE`.
+pub async fn set_group_config(broker: &str, group: &'static str, config: &'static str) {
+    let (key, value) = config.split_once('=').unwrap();
+    let config = AlterableConfig::default()
+        .with_name(key.into())
+        .with_value(Some(value.into()));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(32)
+        .with_resource_name(group.into())
+        .with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let mut client = RawClient::connect(broker).await.unwrap();
+    let response = client.call(&request, 1).await.unwrap();
+    assert_eq!(response.responses[0].error_code, 0, "{response:?}");
 }
 
 /// Batches with offsets and with leader epoch 50, one after the other.

@@ -3,6 +3,7 @@
 mod drill;
 mod from_kafka;
 mod secured;
+mod share_groups;
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};

@@ -124,7 +124,7 @@ async fn the_command_line_and_the_admin_api_show_the_members() {
     assert_eq!(group.commit(("a", a.epoch), &[0], 9).await, 0);
     let findings = [
         "the consumer protocol is supported",
-        "interval.ms=700 is not copied",
+        "interval.ms=700 is copied by mirror",
         "group.consumer.max.size is 3",
     ];
     blackbox::migration::expect_text(

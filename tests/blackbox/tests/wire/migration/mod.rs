@@ -5,6 +5,7 @@ mod faults;
 mod mirror;
 pub(crate) mod proxy;
 mod rollback;
+mod share_groups;
 mod sources;
 mod verify;
 

@@ -9,7 +9,6 @@ use gateway::client::batches::split;
 use gateway::client::configs::{self, ConfigMap};
 use gateway::client::cursor::SLOW_STORAGE_HINT;
 use gateway::client::error::ClientError;
-use gateway::client::groups;
 use gateway::client::list_offsets::Isolation;
 use gateway::client::remote::{Bounds, ClusterClient, all};
 use gateway::client::security::Security;
@@ -19,16 +18,16 @@ use gateway::config::Settings;
 use gateway::topic_config::keys::{self, Use};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsRequest};
 
-use super::assess_clients;
 use super::mirror::BATCH_LEN_MAX;
 use super::portable::portable;
 use super::report::{Level, Report, Reporting};
-use super::select::{self, GroupOffsets, Selection};
+use super::select::Selection;
 use super::{TIMEOUT_MS, as_inconclusive, pluralize};
+use super::{assess_clients, assess_groups};
 use crate::output::{Failure, check};
 
 /// Broker configs that applications depend on.
-const BROKER_KEYS: [&str; 11] = [
+const BROKER_KEYS: [&str; 18] = [
     "transaction.max.timeout.ms",
     "group.min.session.timeout.ms",
     "group.max.session.timeout.ms",
@@ -36,12 +35,19 @@ const BROKER_KEYS: [&str; 11] = [
     "group.consumer.heartbeat.interval.ms",
     "group.consumer.assignors",
     "group.consumer.max.size",
+    "group.share.session.timeout.ms",
+    "group.share.heartbeat.interval.ms",
+    "group.share.record.lock.duration.ms",
+    "group.share.delivery.count.limit",
+    "group.share.partition.max.record.locks",
+    "group.share.max.size",
+    "group.share.max.share.sessions",
     "offsets.retention.minutes",
     METADATA_LIMIT,
     "auto.create.topics.enable",
     "num.partitions",
 ];
-const METADATA_LIMIT: &str = "offset.metadata.max.bytes";
+pub(super) const METADATA_LIMIT: &str = "offset.metadata.max.bytes";
 const SECURITY_DISABLED: i16 = 54;
 /// The largest batch that every store accepts.
 const PORTABLE_BATCH_LEN_MAX: usize = 16 << 20;
@@ -73,10 +79,10 @@ pub(crate) struct Assess {
 }
 
 /// The severity and explanation of each finding of a check.
-type Findings = Result<Vec<(Level, String)>, Failure>;
+pub(super) type Findings = Result<Vec<(Level, String)>, Failure>;
 
 /// Adds the findings of a check. A check that failed is reported as `Level::Unknown`.
-fn add(report: &mut Report, subject: &str, check: &'static str, findings: Findings) {
+pub(super) fn add(report: &mut Report, subject: &str, check: &'static str, findings: Findings) {
     for (level, reason) in
         findings.unwrap_or_else(|reason| vec![(Level::Unknown, reason.to_string())])
     {
@@ -150,86 +156,11 @@ impl Assess {
             let records = check_records(source, &topic, size, max_message_bytes).await;
             add(report, &subject, "records", records);
         }
-        if let Err(reason) = self.groups(source, &topics, report).await {
+        if let Err(reason) = assess_groups::assess(&self.selection, source, &topics, report).await {
             add(report, "cluster", "groups", Err(reason));
         }
         Ok(())
     }
-
-    async fn groups(
-        &self,
-        source: &mut ClusterClient,
-        topics: &[String],
-        report: &mut Report,
-    ) -> Result<(), Failure> {
-        // Fetched without `require_stable`, so an open transaction does not fail the check.
-        let with_offsets = self.selection.groups(source, topics, false).await?;
-        // Other groups matter too, unless only some topics are to move.
-        let includes_all_groups = !self.selection.has_topic_patterns();
-        for listing in select::list(source).await? {
-            let name = &listing.group;
-            let offsets = with_offsets.get(name);
-            if !self.selection.has_group(name) || (offsets.is_none() && !includes_all_groups) {
-                continue;
-            }
-            let findings = match (listing.kind.to_ascii_lowercase().as_str(), offsets) {
-                ("" | "classic" | "consumer", Some(Err(reason))) => Err(reason.clone()),
-                ("" | "classic", _) => {
-                    Ok((Level::Pass, "the classic protocol is supported".to_owned()))
-                }
-                ("consumer", _) => assignor(source, name).await,
-                (kind, _) => Ok((Level::Fail, format!("{kind} groups are not supported"))),
-            };
-            add(
-                report,
-                &format!("group {name}"),
-                "protocol",
-                findings.map(|it| vec![it]),
-            );
-            if let Some(reason) = offsets.and_then(long_metadata) {
-                report.add(Level::Note, format!("group {name}"), "offsets", reason);
-            }
-            if listing.kind.eq_ignore_ascii_case("consumer") {
-                let overrides = configs::group_overrides(&mut source.client, name).await;
-                let note = |it| {
-                    (
-                        Level::Note,
-                        format!("{it} is not copied; set it on Fencepost"),
-                    )
-                };
-                let notes = overrides
-                    .map_err(Failure::from)
-                    .map(|overrides| overrides.into_iter().map(note).collect());
-                add(report, &format!("group {name}"), "configs", notes);
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Why Fencepost would reject an offset of this group by default.
-fn long_metadata(group: &GroupOffsets) -> Option<String> {
-    let offsets = group.iter().flat_map(BTreeMap::values);
-    let longest = offsets.map(|it| it.metadata.encode_utf16().count()).max()?;
-    let default: usize = Settings::default().get(METADATA_LIMIT).value.parse().ok()?;
-    (longest > default).then(|| {
-        format!(
-            "mirror fails unless {METADATA_LIMIT} is at least {longest} on Fencepost, whose \
-             default is {default}"
-        )
-    })
-}
-
-/// Whether Fencepost has the assignor of a consumer group.
-async fn assignor(source: &mut ClusterClient, group: &str) -> Result<(Level, String), Failure> {
-    let described = source.with_retries(async |it| groups::describe(it, group).await);
-    Ok(match described.await?.protocol_data.as_str() {
-        "" | "uniform" | "range" => (Level::Pass, "the consumer protocol is supported".to_owned()),
-        other => (
-            Level::Fail,
-            format!("the assignor {other} is missing; use uniform or range"),
-        ),
-    })
 }
 
 fn replication(cluster: &Cluster) -> Vec<(Level, String)> {
@@ -268,15 +199,23 @@ async fn quotas(client: &mut Client) -> Findings {
         .call(None, |_| DescribeClientQuotasRequest::default())
         .await?;
     check(response.error_code, || "DescribeClientQuotas".to_owned())?;
-    Ok(vec![
-        match response.entries.map_or(0, |entries| entries.len()) {
-            0 => (Level::Pass, "there are no quotas".to_owned()),
-            count => (
-                Level::Note,
-                format!("{} would not be enforced", pluralize(count, "quota")),
-            ),
-        },
-    ])
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for quota in response.entries.iter().flatten().flat_map(|it| &it.values) {
+        *counts.entry(quota.key.as_str()).or_default() += 1;
+    }
+    let findings = counts.into_iter().map(|(key, count)| {
+        let effect = match key {
+            "producer_byte_rate" | "consumer_byte_rate" => {
+                "supported, but not copied; use kafka-configs on Fencepost"
+            }
+            _ => "no effect on Fencepost",
+        };
+        (
+            Level::Note,
+            format!("{} of {key}: {effect}", pluralize(count, "quota")),
+        )
+    });
+    Ok(or_pass(findings.collect(), "there are no quotas"))
 }
 
 fn broker_configs(source: &ConfigMap) -> Vec<(Level, String)> {
@@ -287,8 +226,10 @@ fn broker_configs(source: &ConfigMap) -> Vec<(Level, String)> {
             Some(value) => {
                 format!("{key} is {value}; set it on Fencepost, whose default is {default}")
             }
-            // Older brokers do not have the consumer protocol.
-            None if key.starts_with("group.consumer.") => return None,
+            // Older brokers do not have these group types.
+            None if key.starts_with("group.consumer.") || key.starts_with("group.share.") => {
+                return None;
+            }
             None => format!("{key} is not reported; Fencepost's default is {default}"),
         };
         Some((Level::Note, reason))

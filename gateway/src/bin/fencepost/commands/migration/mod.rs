@@ -2,8 +2,10 @@
 
 mod assess;
 mod assess_clients;
+mod assess_groups;
 mod cut_over;
 mod drill;
+mod group_configs;
 mod mirror;
 mod portable;
 mod report;

@@ -1,13 +1,15 @@
 //! Selects the topics and groups of a migration command, with `--topics` and `--groups`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use gateway::client::groups::{self, CommittedOffset, GroupListing};
 use gateway::client::remote::ClusterClient;
 use gateway::client::topics::{Cluster, PartitionId};
+use gateway::client::{configs, share_groups};
 use regex_automata::meta::Regex;
 
+use super::pluralize;
 use crate::output::Failure;
 
 #[derive(Debug, Clone, Default, Args)]
@@ -67,6 +69,28 @@ impl Patterns {
 
 /// A group's offsets on the selected topics.
 pub(super) type GroupOffsets = Result<BTreeMap<PartitionId, CommittedOffset>, Failure>;
+/// A share group's start offsets on the selected topics; `None` where it has not stored one yet.
+pub(super) type StartOffsets = BTreeMap<PartitionId, Option<i64>>;
+pub(super) type ShareGroups = BTreeMap<String, Result<StartOffsets, Failure>>;
+
+/// Describes how a share group with these start offsets resumes on another cluster.
+pub(super) fn share_notes(offsets: &StartOffsets) -> Vec<String> {
+    let unset = offsets.values().filter(|it| it.is_none()).count();
+    let mut notes = Vec::new();
+    if unset < offsets.len() {
+        let note = "only start offsets carry over, so records in flight will be delivered again: \
+                    all from the start offset on, even if acknowledged";
+        notes.push(note.to_owned());
+    }
+    if unset > 0 {
+        notes.push(format!(
+            "no start offset in {}, so share.auto.offset.reset applies, and `latest` skips all \
+             records before the first fetch; set one with `fencepost group reset-offsets`",
+            pluralize(unset, "partition")
+        ));
+    }
+    notes
+}
 
 impl Selection {
     /// The topics that match now.
@@ -119,7 +143,7 @@ impl Selection {
 
     /// The selected groups that have offsets on `topics`, which are sorted, or whose offsets cannot
     /// be read. Only listed groups are looked up: FindCoordinator might create a topic on Kafka.
-    /// `require_stable` is the flag of OffsetFetch.
+    /// `require_stable` is the flag of OffsetFetch. Share groups are omitted.
     pub(super) async fn groups(
         &self,
         remote: &mut ClusterClient,
@@ -129,7 +153,7 @@ impl Selection {
         let mut by_group = BTreeMap::new();
         for listing in list(remote).await? {
             let name = listing.group.clone();
-            if !self.has_group(&name) || listing.kind.eq_ignore_ascii_case("share") {
+            if !self.has_group(&name) || listing.is_share() {
                 continue;
             }
             let read = remote.with_retries(async |client| {
@@ -147,6 +171,55 @@ impl Selection {
             }
         }
         Ok(by_group)
+    }
+
+    /// Like [`Self::groups`], for share groups.
+    pub(super) async fn share_groups(
+        &self,
+        remote: &mut ClusterClient,
+        topics: &[String],
+    ) -> Result<ShareGroups, Failure> {
+        let mut by_group = ShareGroups::new();
+        for listing in list(remote).await? {
+            if !listing.is_share() || !self.has_group(&listing.group) {
+                continue;
+            }
+            let read =
+                remote.with_retries(async |it| share_groups::offsets(it, &listing.group).await);
+            let mut offsets: Result<StartOffsets, Failure> = match read.await {
+                Ok(offsets) => offsets
+                    .into_iter()
+                    .filter(|(id, _)| topics.binary_search(&id.0).is_ok())
+                    .map(|(id, offset)| Ok((id, offset?.start)))
+                    .collect(),
+                Err(error) if error.is_connection_error() => return Err(error.into()),
+                Err(error) => Err(error.into()),
+            };
+            if let Ok(offsets) = &mut offsets {
+                // The broker omits partitions that were added while the group had no members.
+                let used: BTreeSet<String> = offsets.keys().map(|it| it.0.clone()).collect();
+                for id in remote.cluster.partition_ids(&used) {
+                    offsets.entry(id).or_default();
+                }
+            }
+            if !offsets.as_ref().is_ok_and(BTreeMap::is_empty) {
+                by_group.insert(listing.group, offsets);
+            }
+        }
+        Ok(by_group)
+    }
+
+    /// The selected groups that have configs, with or without offsets. Configs belong to no topic,
+    /// so `--topics` without `--groups` selects none.
+    pub(super) async fn configured_groups(
+        &self,
+        remote: &mut ClusterClient,
+    ) -> Result<BTreeSet<String>, Failure> {
+        if self.topics.is_some() && self.groups.is_none() {
+            return Ok(BTreeSet::new());
+        }
+        let names = remote.with_retries(configs::configured_groups).await?;
+        Ok(names.into_iter().filter(|it| self.has_group(it)).collect())
     }
 }
 

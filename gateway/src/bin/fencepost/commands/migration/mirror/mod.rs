@@ -4,9 +4,11 @@
 
 mod back;
 mod copy;
+mod group_configs;
 mod offsets;
 mod plan;
 mod promote;
+mod share_groups;
 mod topics;
 
 use std::cell::Cell;
@@ -275,17 +277,20 @@ impl Run<'_> {
         Ok(false)
     }
 
-    /// Copies topics, records and group offsets as they are now.
+    /// Copies topics, records, group configs and group offsets as they are now.
     async fn catch_up(&mut self) -> Result<(), Failure> {
         self.sync_topics().await?;
         // Read the group offsets before the records, so that the copy reaches every offset.
         let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
         // `false` is OffsetFetch's `require_stable`.
         let groups = selection.groups(&mut self.source, &mirrors, false).await?;
+        let share_groups = selection.share_groups(&mut self.source, &mirrors).await?;
         while !self.copy_to_end().await? {
             self.source.client.sleep(POLL_INTERVAL).await;
             self.sync_topics().await?;
         }
+        Box::pin(self.copy_group_configs(&groups, &share_groups)).await?;
+        Box::pin(self.copy_start_offsets(&share_groups)).await?;
         self.commit_offsets(&groups).await.map(drop)
     }
 

@@ -12,6 +12,9 @@ use crate::output::{Failure, check};
 /// ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID and REBALANCE_IN_PROGRESS: the group has members.
 const GROUP_ACTIVE_ERRORS: [i16; 3] = [22, 25, 27];
 const METADATA_TOO_LARGE: i16 = 12;
+pub(super) const HIGHER_ON_TARGET: &str = "the target has a higher one, which is kept; make them \
+    equal with `fencepost group reset-offsets`";
+pub(super) const PAST_THE_END: &str = "it is past the end of the log; reset it on the source";
 
 impl Run<'_> {
     /// Commits offsets on the target. Logs and returns the reasons for any that it skips.
@@ -48,13 +51,8 @@ impl Run<'_> {
                         continue;
                     }
                     // A rewind on the source looks the same as a consumer on the target.
-                    Some(on_target) if on_target.offset > offset => {
-                        "the target has a higher one, which is kept; make them equal with \
-                         `fencepost group reset-offsets`"
-                    }
-                    _ if offset > log.end => {
-                        "it is past the end of the log; reset it on the source"
-                    }
+                    Some(on_target) if on_target.offset > offset => HIGHER_ON_TARGET,
+                    _ if offset > log.end => PAST_THE_END,
                     _ => {
                         to_commit.push((topic_partition, offset, commit.metadata.as_str()));
                         continue;

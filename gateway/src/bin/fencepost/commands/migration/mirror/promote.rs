@@ -45,7 +45,9 @@ impl Run<'_> {
             .selection
             .groups(&mut self.source, &mirrors, true)
             .await?;
-        for (name, group) in &groups {
+        let selection = &self.arguments.selection;
+        let share_groups = selection.share_groups(&mut self.source, &mirrors).await?;
+        for name in groups.keys().chain(share_groups.keys()) {
             let described = self
                 .source
                 .with_retries(async |it| describe(it, name).await)
@@ -53,18 +55,16 @@ impl Run<'_> {
             if !described.members.is_empty() {
                 reasons.push(format!("group {name} still has members on the source"));
             }
-            reasons.extend(
-                group
-                    .as_ref()
-                    .err()
-                    .map(|reason| format!("group {name}: {reason}")),
-            );
+            let failure = groups.get(name).and_then(|it| it.as_ref().err());
+            reasons.extend(failure.map(|reason| format!("group {name}: {reason}")));
         }
         let advice = "nothing was promoted; stop those clients and run the command again";
         fail_if_any(reasons, advice)?;
         let advice = "nothing was promoted, because those groups would resume at other records; \
-                      correct their offsets, or leave them out with --groups";
+                      correct their offsets or configs, or leave them out with --groups";
         let mut reasons = self.commit_offsets(&groups).await?;
+        reasons.extend(Box::pin(self.copy_group_configs(&groups, &share_groups)).await?);
+        reasons.extend(Box::pin(self.copy_start_offsets(&share_groups)).await?);
         // An offset that was copied and then deleted on the source also blocks the cut-over.
         reasons.extend(self.target_only_offsets(&groups).await?);
         fail_if_any(reasons, advice)?;

@@ -7,12 +7,7 @@ use gateway::client::topics::str_bytes;
 use gateway::import::SOURCE_CONFIG;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest, TopicName,
-};
+use kafka_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, TopicName};
 
 use super::plan::PartitionCopy;
 use super::{POLL_INTERVAL, Run};
@@ -278,20 +273,8 @@ pub(super) async fn set_configs(
     name: &str,
     configs: &Configs,
 ) -> Result<(), Failure> {
-    let configs = configs.iter().map(|(key, value)| {
-        AlterableConfig::default()
-            .with_name(str_bytes(key))
-            .with_value(Some(str_bytes(value)))
-    });
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(TOPIC_RESOURCE)
-        .with_resource_name(str_bytes(name))
-        .with_configs(configs.collect());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let response = target
-        .with_retries(async |it| it.call(None, |_| request.clone()).await)
-        .await?;
-    let what = || format!("topic {name} on the target");
-    let mut results = response.responses.iter();
-    results.try_for_each(|it| check_with_message(it.error_code, it.error_message.as_ref(), what))
+    let context = format!("topic {name} on the target");
+    let set = target
+        .with_retries(async |it| configs::set(it, TOPIC_RESOURCE, name, configs, &context).await);
+    Ok(set.await?)
 }

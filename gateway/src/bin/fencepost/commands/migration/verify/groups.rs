@@ -15,15 +15,18 @@ use super::{Clusters, Match, Verify};
 use crate::commands::group::plan;
 use crate::commands::migration::pluralize;
 use crate::commands::migration::report::{Level, Report};
+use crate::commands::migration::select::{ShareGroups, share_notes};
 use crate::output::{Failure, print_diagnostic};
 
-/// Committed offsets by group, keyed by LEFT's topic names.
+/// Committed offsets or start offsets by group, keyed by LEFT's topic names.
 type Offsets = BTreeMap<String, Result<BTreeMap<PartitionId, i64>, Failure>>;
 
 pub(super) struct GroupComparison {
     /// LEFT's offsets at the start. RIGHT must reach them.
     left: Offsets,
     right: Offsets,
+    /// The share groups among those of LEFT and RIGHT.
+    share_groups: [ShareGroups; 2],
     /// Whether RIGHT's offsets changed during the check, which makes a mismatch inconclusive.
     has_right_moved: bool,
 }
@@ -33,7 +36,7 @@ async fn read(
     remote: &mut ClusterClient,
     topics: &[String],
     prefix: &str,
-) -> Result<Offsets, Failure> {
+) -> Result<(Offsets, ShareGroups), Failure> {
     let names: Vec<String> = topics
         .iter()
         .map(|topic| format!("{prefix}{topic}"))
@@ -44,16 +47,26 @@ async fn read(
         .groups(remote, &names, false)
         .await?
         .into_iter();
+    let on_left = |tp: &PartitionId| (tp.0[prefix.len()..].to_owned(), tp.1);
     let groups = groups.map(|(name, group)| {
         let offsets = group.map(|offsets| {
             let offsets = offsets.into_iter();
-            offsets
-                .map(|(tp, it)| ((tp.0[prefix.len()..].to_owned(), tp.1), it.offset))
-                .collect()
+            offsets.map(|(tp, it)| (on_left(&tp), it.offset)).collect()
         });
         (name, offsets)
     });
-    Ok(groups.collect())
+    let mut groups: Offsets = groups.collect();
+    let share_groups = verify.selection.share_groups(remote, &names).await?;
+    for (name, group) in share_groups.clone() {
+        let offsets = group.map(|offsets| {
+            let offsets = offsets.into_iter();
+            offsets
+                .filter_map(|(tp, start)| Some((on_left(&tp), start?)))
+                .collect()
+        });
+        groups.insert(name, offsets);
+    }
+    Ok((groups, share_groups))
 }
 
 fn find(offsets: &Offsets, group: &str, topic_partition: &PartitionId) -> Option<i64> {
@@ -71,11 +84,24 @@ impl GroupComparison {
         clusters: &mut Clusters,
         topics: &[String],
     ) -> Result<Self, Failure> {
+        let (right, right_share) =
+            read(verify, &mut clusters.right, topics, &verify.right_topic("")).await?;
+        let (left, left_share) = read(verify, &mut clusters.left, topics, "").await?;
         Ok(Self {
-            right: read(verify, &mut clusters.right, topics, &verify.right_topic("")).await?,
-            left: read(verify, &mut clusters.left, topics, "").await?,
+            left,
+            right,
+            share_groups: [left_share, right_share],
             has_right_moved: false,
         })
+    }
+
+    /// The groups of LEFT.
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        self.left.keys()
+    }
+
+    pub(super) fn is_share(&self, group: &str) -> bool {
+        self.share_groups[0].contains_key(group)
     }
 
     pub(super) async fn refresh(
@@ -84,9 +110,10 @@ impl GroupComparison {
         clusters: &mut Clusters,
         topics: &[String],
     ) -> Result<(), Failure> {
-        let right = read(verify, &mut clusters.right, topics, &verify.right_topic("")).await?;
+        let (right, share_groups) =
+            read(verify, &mut clusters.right, topics, &verify.right_topic("")).await?;
         self.has_right_moved |= right != self.right;
-        self.right = right;
+        (self.right, self.share_groups[1]) = (right, share_groups);
         Ok(())
     }
 
@@ -123,7 +150,8 @@ impl GroupComparison {
         (topics, pairs): (&[String], &[PartitionPair]),
         report: &mut Report,
     ) -> Result<String, Failure> {
-        let latest = read(verify, &mut clusters.left, topics, "").await?;
+        self.add_share_findings(report);
+        let (latest, _) = read(verify, &mut clusters.left, topics, "").await?;
         let mut csv_rows = Vec::new();
         for (group, offsets) in &self.left {
             let subject = &format!("group {group}");
@@ -163,19 +191,15 @@ impl GroupComparison {
                 let problem =
                     problem.unwrap_or_else(|reason| Some((Level::Unknown, reason.to_string())));
                 if let Some((level, reason)) = problem {
-                    report.add(
-                        level,
-                        subject,
-                        "offsets",
-                        format!("{}-{}: {reason}", topic_partition.0, topic_partition.1),
-                    );
+                    let detail = format!("{}-{}: {reason}", topic_partition.0, topic_partition.1);
+                    report.add(level, subject, "offsets", detail);
                 } else {
                     equal += 1;
                     proven += usize::from(matches!(pair.outcome, Outcome::Equal(_)));
                 }
             }
             let partitions = pluralize(offsets.len(), "partition");
-            if proven == offsets.len() {
+            if proven == offsets.len() && proven > 0 && !report.has_problem(subject) {
                 let detail = format!("resumes at the same record in {partitions}");
                 report.add(Level::Pass, subject, "offsets", detail);
             } else if equal > 0 {
@@ -192,6 +216,25 @@ impl GroupComparison {
             );
         }
         Ok(csv_rows.concat())
+    }
+
+    /// Reports the differences that equal offsets do not rule out.
+    fn add_share_findings(&self, report: &mut Report) {
+        let [left, right] = &self.share_groups;
+        for group in self.names() {
+            let subject = &format!("group {group}");
+            if self.right.contains_key(group) && self.is_share(group) != right.contains_key(group) {
+                report.add(
+                    Level::Fail,
+                    subject,
+                    "type",
+                    "it is a share group on only one side",
+                );
+            }
+            for note in left.get(group).into_iter().flatten().flat_map(share_notes) {
+                report.add(Level::Note, subject, "offsets", note);
+            }
+        }
     }
 
     /// Notes the offsets that only RIGHT has, such as those that were deleted on LEFT.

@@ -1,6 +1,7 @@
 //! `fencepost verify`: checks that a cluster (RIGHT) is a correct copy of a reference cluster
 //! (LEFT), with the same topics, records and group offsets. Neither is written to.
 
+mod group_configs;
 mod groups;
 mod partition;
 mod records;
@@ -149,6 +150,7 @@ impl Verify {
         }
         add_partitions(&pairs, &mut report);
         groups.refresh(self, clusters, &topics).await?;
+        Box::pin(group_configs::compare(self, clusters, &groups, &mut report)).await?;
         let plan = groups
             .compare(self, clusters, (&topics, &pairs), &mut report)
             .await?;

@@ -48,6 +48,23 @@ impl Rollback<'_> {
         Ok(())
     }
 
+    /// A transaction cannot set start offsets, so share groups are moved in a separate step.
+    pub(super) async fn warn_of_share_groups(&mut self) -> Result<(), Failure> {
+        let topics: Vec<String> = self.topics.keys().cloned().collect();
+        let groups = self
+            .arguments
+            .selection
+            .share_groups(&mut self.source, &topics);
+        for name in groups.await?.keys() {
+            print_diagnostic(&format!(
+                "warning: share group {name} is not moved, so it may repeat or skip records; \
+                 before it starts, move it with `fencepost verify --match content --offsets-out \
+                 FILE` and `fencepost group reset-offsets {name} --share --from-file FILE`"
+            ));
+        }
+        Ok(())
+    }
+
     pub(super) async fn active_groups(
         &mut self,
         partitions: &[Partition],

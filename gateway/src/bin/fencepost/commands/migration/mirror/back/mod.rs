@@ -79,6 +79,7 @@ impl Rollback<'_> {
             (Box::pin(self.roll_back(&mut partitions, quiet_until)).await)
                 .map_err(|it| with_advice(&it))?;
         }
+        Box::pin(self.warn_of_share_groups()).await?;
         let rows = self.topics.keys().map(|topic| MirrorRow {
             topic: topic.clone(),
             partitions: self.source.cluster.partitions_of(topic).count(),
