@@ -28,6 +28,15 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("log.segment.delete.", KAFKA_FORMAT_ONLY),
     ("log.dir.failure.", KAFKA_FORMAT_ONLY),
     ("log.local.retention.", "tiered storage is not supported"),
+    ("log.remote.", "tiered storage is not supported"),
+    (
+        "max.decompressed.",
+        "a batch is limited to 64 MiB after decompression",
+    ),
+    (
+        "errors.deadletterqueue.",
+        "dead-letter topics are not supported",
+    ),
     (
         "log.message.downconversion.",
         "only message format v2 is supported",

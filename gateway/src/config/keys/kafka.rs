@@ -1,4 +1,4 @@
-//! The broker configs that Apache Kafka 4.3.1 describes, with their types and defaults.
+//! The broker configs that Apache Kafka 4.4.0 describes, with their types and defaults.
 //! DescribeConfigs returns all of them, including those that have no effect here.
 
 use crate::config::topic_config::keys::ConfigType;
@@ -90,6 +90,8 @@ keys! {
     "delete.records.purgatory.purge.interval.requests" Int "1";
     "delete.topic.enable" Boolean "true";
     "early.start.listeners" List;
+    "errors.deadletterqueue.auto.create.topics.enable" Boolean "false";
+    "errors.deadletterqueue.topic.name.prefix" String "dlq.";
     "fetch.max.bytes" Int "57671680";
     "fetch.purgatory.purge.interval.requests" Int "1000";
     "follower.fetch.last.tiered.offset.enable" Boolean "false";
@@ -136,6 +138,7 @@ keys! {
     "group.share.record.lock.duration.ms" Int "30000";
     "group.share.session.timeout.ms" Int "45000";
     "group.streams.assignment.interval.ms" Int "1000";
+    "group.streams.assignors" List "sticky";
     "group.streams.heartbeat.interval.ms" Int "5000";
     "group.streams.initial.rebalance.delay.ms" Int "3000";
     "group.streams.max.assignment.interval.ms" Int "15000";
@@ -147,7 +150,9 @@ keys! {
     "group.streams.min.heartbeat.interval.ms" Int "5000";
     "group.streams.min.session.timeout.ms" Int "45000";
     "group.streams.num.standby.replicas" Int "0";
+    "group.streams.rack.aware.assignment.tags" List "";
     "group.streams.session.timeout.ms" Int "45000";
+    "group.streams.topology.description.plugin.class" Class;
     "initial.broker.registration.timeout.ms" Int "60000";
     "inter.broker.listener.name" String;
     "kafka.metrics.polling.interval.secs" Int "10";
@@ -184,6 +189,8 @@ keys! {
     "log.message.timestamp.before.max.ms" Long "9223372036854775807";
     "log.message.timestamp.type" String "CreateTime";
     "log.preallocate" Boolean "false";
+    "log.remote.copy.lag.bytes" Long "-1";
+    "log.remote.copy.lag.ms" Long "0";
     "log.retention.bytes" Long "-1";
     "log.retention.check.interval.ms" Long "300000";
     "log.retention.hours" Int "168";
@@ -199,6 +206,7 @@ keys! {
     "max.connections" Int "2147483647";
     "max.connections.per.ip" Int "2147483647";
     "max.connections.per.ip.overrides" String "";
+    "max.decompressed.message.bytes" Int "2147483639";
     "max.incremental.fetch.session.cache.slots" Int "1000";
     "max.request.partition.size.limit" Int "2000";
     "message.max.bytes" Int "1048588";
@@ -300,6 +308,8 @@ keys! {
     "sasl.login.retry.backoff.ms" Long "100";
     "sasl.mechanism.controller.protocol" String "GSSAPI";
     "sasl.mechanism.inter.broker.protocol" String "GSSAPI";
+    "sasl.oauthbearer.allow.unverified.audience" Boolean "false";
+    "sasl.oauthbearer.allow.unverified.issuer" Boolean "false";
     "sasl.oauthbearer.assertion.algorithm" String "RS256";
     "sasl.oauthbearer.assertion.claim.aud" String;
     "sasl.oauthbearer.assertion.claim.exp.seconds" Int "300";

@@ -1,4 +1,4 @@
-//! The config values that Apache Kafka 4.3.1 accepts. They are used to validate ignored keys as
+//! The config values that Apache Kafka 4.4.0 accepts. They are used to validate ignored keys as
 //! Kafka would, and to clamp a value that is valid in Kafka but outside Fencepost's range.
 
 use super::{Key, Kind, kafka};
@@ -10,6 +10,14 @@ const DYNAMIC: &[(&str, ConfigType)] = &[
     ("background.threads", ConfigType::Int),
     ("config.providers", ConfigType::List),
     ("cordoned.log.dirs", ConfigType::List),
+    (
+        "errors.deadletterqueue.auto.create.topics.enable",
+        ConfigType::Boolean,
+    ),
+    (
+        "errors.deadletterqueue.topic.name.prefix",
+        ConfigType::String,
+    ),
     (
         "follower.fetch.last.tiered.offset.enable",
         ConfigType::Boolean,
@@ -89,7 +97,9 @@ fn minimum(name: &str) -> i64 {
             i64::MIN
         }
         "local.retention.bytes" | "local.retention.ms" => -2,
+        "remote.copy.lag.bytes" | "remote.copy.lag.ms" => -1,
         "flush.messages"
+        | "max.decompressed.message.bytes"
         | "min.insync.replicas"
         | "background.threads"
         | "producer.id.expiration.ms" => 1,
@@ -133,7 +143,10 @@ fn check_with_min(
 ) -> Result<(), String> {
     let (valid, allowed) = match config_type {
         ConfigType::Short | ConfigType::Int | ConfigType::Long => {
-            let max = maximum(config_type);
+            let max = match name {
+                "max.decompressed.message.bytes" => 2_147_483_639,
+                _ => maximum(config_type),
+            };
             let valid = value
                 .parse()
                 .is_ok_and(|number| (min..=max).contains(&number));

@@ -1,4 +1,4 @@
-//! The table of topic configs: all that Kafka 4.3 lists, each with its effect here.
+//! The table of topic configs: all that Kafka 4.4 lists, each with its effect here.
 
 use super::setters;
 use crate::config::TopicRules;
@@ -118,6 +118,8 @@ keys! {
     "delete.retention.ms" Long "86400000" Some("log.cleaner.delete.retention.ms"),
         Use::Rules(setters::delete_retention_ms),
         "How long a tombstone is kept after compaction has removed the older records for its key.";
+    "errors.deadletterqueue.group.enable" Boolean "false" None, NO_EFFECT,
+        "Whether share groups may use the topic as a dead-letter topic.";
     "file.delete.delay.ms" Long "60000" Some("log.segment.delete.delay.ms"), NO_EFFECT,
         "Delay before an obsolete file is deleted.";
     "flush.messages" Long "9223372036854775807" Some("log.flush.interval.messages"), NO_EFFECT,
@@ -138,6 +140,9 @@ keys! {
         Use::Rules(setters::max_compaction_lag_ms),
         "The age at which an uncompacted record triggers compaction, regardless of \
          min.cleanable.dirty.ratio.";
+    "max.decompressed.message.bytes" Int "2147483639" Some("max.decompressed.message.bytes"),
+        NO_EFFECT,
+        "The maximum size of a decompressed record. Fencepost limits each batch to 64 MiB instead.";
     "max.message.bytes" Int "1048588" Some("message.max.bytes"),
         Use::Rules(setters::max_message_bytes),
         "The maximum size of a record batch as the producer sends it, including the batch header.";
@@ -162,6 +167,10 @@ keys! {
         "The minimum number of in-sync replicas for a write with acks=all to succeed.";
     "preallocate" Boolean "false" Some("log.preallocate"), NO_EFFECT,
         "Whether segment files are preallocated when they are created.";
+    "remote.copy.lag.bytes" Long "-1" Some("log.remote.copy.lag.bytes"), NO_EFFECT,
+        "The amount of newer data at which a segment is copied to tiered storage.";
+    "remote.copy.lag.ms" Long "0" Some("log.remote.copy.lag.ms"), NO_EFFECT,
+        "The age at which a segment is copied to tiered storage.";
     "remote.log.copy.disable" Boolean "false" None, NO_EFFECT,
         "Whether copying to tiered storage is disabled.";
     "remote.log.delete.on.disable" Boolean "false" None, NO_EFFECT,

@@ -199,8 +199,8 @@ async fn describe(
     result
 }
 
-/// Name, type, default and broker synonym of every topic config of Kafka 4.3.1.
-const TOPIC_CONFIGS: [(&str, i8, &str, &str); 33] = [
+/// Name, type, default and broker synonym of every topic config of Kafka 4.4.0.
+const TOPIC_CONFIGS: [(&str, i8, &str, &str); 37] = [
     ("cleanup.policy", 7, "delete", "log.cleanup.policy"),
     ("compression.gzip.level", 3, "-1", "compression.gzip.level"),
     ("compression.lz4.level", 3, "9", "compression.lz4.level"),
@@ -212,6 +212,7 @@ const TOPIC_CONFIGS: [(&str, i8, &str, &str); 33] = [
         "86400000",
         "log.cleaner.delete.retention.ms",
     ),
+    ("errors.deadletterqueue.group.enable", 1, "false", ""),
     (
         "file.delete.delay.ms",
         5,
@@ -246,6 +247,12 @@ const TOPIC_CONFIGS: [(&str, i8, &str, &str); 33] = [
         "9223372036854775807",
         "log.cleaner.max.compaction.lag.ms",
     ),
+    (
+        "max.decompressed.message.bytes",
+        3,
+        "2147483639",
+        "max.decompressed.message.bytes",
+    ),
     ("max.message.bytes", 3, "1048588", "message.max.bytes"),
     (
         "message.timestamp.after.max.ms",
@@ -279,6 +286,13 @@ const TOPIC_CONFIGS: [(&str, i8, &str, &str); 33] = [
     ),
     ("min.insync.replicas", 3, "1", "min.insync.replicas"),
     ("preallocate", 1, "false", "log.preallocate"),
+    (
+        "remote.copy.lag.bytes",
+        5,
+        "-1",
+        "log.remote.copy.lag.bytes",
+    ),
+    ("remote.copy.lag.ms", 5, "0", "log.remote.copy.lag.ms"),
     ("remote.log.copy.disable", 1, "false", ""),
     ("remote.log.delete.on.disable", 1, "false", ""),
     ("remote.storage.enable", 1, "false", ""),
@@ -321,7 +335,7 @@ async fn describe_configs_lists_every_kafka_topic_config() {
         assert_eq!(names, TOPIC_CONFIGS.map(|(name, ..)| name));
         for (name, config_type, default, broker) in TOPIC_CONFIGS {
             let config = &configs[name];
-            // The suite sets `log.retention.ms`, and a new Kafka 4.3 cluster sets this one.
+            // The suite sets `log.retention.ms`, and a new Kafka cluster sets this one.
             let set_by_kafka = on_kafka() && name == "min.insync.replicas";
             let set = set_by_kafka || name == "retention.ms";
             let broker = match name {
@@ -380,7 +394,7 @@ async fn topic_config_overrides_the_broker_default() {
     assert_eq!(synonyms, expected);
     assert_eq!(configs["cleanup.policy"].config_source, 1);
     let none = describe(&mut client, 4, 2, "sets", Some(&[])).await;
-    assert_eq!(none.configs.len(), 33);
+    assert_eq!(none.configs.len(), 37);
 }
 
 #[tokio::test]

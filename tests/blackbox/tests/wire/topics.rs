@@ -352,7 +352,7 @@ async fn create_topics_returns_the_topic_configs() {
     let one = configured("told", "max.message.bytes", "5000");
     let result = create(&mut client, vec![one], true).await.remove(0);
     let configs = result.configs.unwrap();
-    assert_eq!(configs.len(), 33);
+    assert_eq!(configs.len(), 37);
     let find = |name: &str| {
         let config = configs.iter().find(|config| &*config.name == name);
         let config = config.unwrap();

@@ -93,7 +93,7 @@ pub(super) async fn topics(play: &mut Play) -> Result<()> {
         let mut response = play
             .call_unrecorded(&create_request(vec![topic]), 7)
             .await?;
-        // A fresh Kafka 4.3 cluster sets this config as a cluster-wide default.
+        // A fresh Kafka cluster sets this config as a cluster-wide default.
         let configs = response.topics[0].configs.iter_mut().flatten();
         for config in configs.filter(|config| &*config.name == "min.insync.replicas") {
             config.config_source = 5;
@@ -284,8 +284,6 @@ const OWN_KEYS: &[&str] = &[
     "peer.listen",
     "producer.id.expiration.check.interval.ms",
     "queued.max.response.bytes",
-    "sasl.oauthbearer.allow.unverified.audience",
-    "sasl.oauthbearer.allow.unverified.issuer",
     "shutdown.drain.ms",
     "state",
     "store",
