@@ -240,7 +240,7 @@ services:
 
   # A source to migrate from: see docs/migration.md.
   kafka:
-    image: apache/kafka:4.3.1
+    image: apache/kafka:4.4.0
     profiles: [migration]
     environment:
       KAFKA_NODE_ID: "1"

@@ -153,7 +153,7 @@ fi
 scripts/setup-clients.sh packages toolchains java servers
 image docker.io/library/postgres:15
 image quay.io/minio/minio:RELEASE.2025-01-20T14-49-07Z
-image docker.io/apache/kafka:4.3.1
+image docker.io/apache/kafka:4.4.0
 for language in java python go node; do
     once "$language" "module_$language"
 done

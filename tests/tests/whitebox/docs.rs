@@ -47,7 +47,7 @@ fn protocol() {
 const DIFFERENCES_INTRO: &str = "\
 # Differences from Apache Kafka
 
-This page compares Fencepost with Apache Kafka 4.3.1. [protocol.md](protocol.md) lists the supported
+This page compares Fencepost with Apache Kafka 4.4.0. [protocol.md](protocol.md) lists the supported
 APIs and versions, and [limits.md](limits.md) lists the resource limits.
 
 ## Not supported
@@ -58,7 +58,8 @@ APIs and versions, and [limits.md](limits.md) lists the resource limits.
 See [Security](security.md#what-is-not-supported). |
 | Quotas | Clients are not throttled, and quotas cannot be set. |
 | Custom broker-side assignors | Consumer groups have `uniform` and `range`. |
-| Share groups, streams groups | Their APIs are not advertised. \
+| Dead-letter topics of share groups | `share.version` is at most 1. |
+| Streams groups | Their APIs are not advertised. \
 Kafka Streams works with the classic group protocol. |
 | Replication | Fencepost writes one copy of each record, whatever the replication factor. \
 Redundancy must come from the underlying storage. |

@@ -1,7 +1,7 @@
-//! The APIs of Apache Kafka 4.3.1, and why some are not served here.
+//! The APIs of Apache Kafka 4.4.0, and why some are not served here.
 
 /// Key, name, lowest and highest version that a node without an authorizer advertises.
-pub const KAFKA_APIS: [(i16, &str, i16, i16); 75] = [
+pub const KAFKA_APIS: [(i16, &str, i16, i16); 77] = [
     (0, "Produce", 0, 13),
     (1, "Fetch", 4, 18),
     (2, "ListOffsets", 1, 11),
@@ -16,7 +16,7 @@ pub const KAFKA_APIS: [(i16, &str, i16, i16); 75] = [
     (15, "DescribeGroups", 0, 6),
     (16, "ListGroups", 0, 5),
     (17, "SaslHandshake", 0, 1),
-    (18, "ApiVersions", 0, 4),
+    (18, "ApiVersions", 0, 5),
     (19, "CreateTopics", 2, 7),
     (20, "DeleteTopics", 1, 6),
     (21, "DeleteRecords", 0, 2),
@@ -26,7 +26,7 @@ pub const KAFKA_APIS: [(i16, &str, i16, i16); 75] = [
     (25, "AddOffsetsToTxn", 0, 4),
     (26, "EndTxn", 0, 5),
     (27, "WriteTxnMarkers", 1, 2),
-    (28, "TxnOffsetCommit", 0, 5),
+    (28, "TxnOffsetCommit", 0, 6),
     (29, "DescribeAcls", 1, 3),
     (30, "CreateAcls", 1, 3),
     (31, "DeleteAcls", 1, 3),
@@ -40,7 +40,7 @@ pub const KAFKA_APIS: [(i16, &str, i16, i16); 75] = [
     (39, "RenewDelegationToken", 1, 2),
     (40, "ExpireDelegationToken", 1, 2),
     (41, "DescribeDelegationToken", 1, 3),
-    (42, "DeleteGroups", 0, 2),
+    (42, "DeleteGroups", 0, 3),
     (43, "ElectLeaders", 0, 2),
     (44, "IncrementalAlterConfigs", 0, 1),
     (45, "AlterPartitionReassignments", 0, 1),
@@ -72,11 +72,13 @@ pub const KAFKA_APIS: [(i16, &str, i16, i16); 75] = [
     (85, "WriteShareGroupState", 0, 1),
     (86, "DeleteShareGroupState", 0, 0),
     (87, "ReadShareGroupStateSummary", 0, 1),
-    (88, "StreamsGroupHeartbeat", 0, 0),
-    (89, "StreamsGroupDescribe", 0, 0),
+    (88, "StreamsGroupHeartbeat", 0, 1),
+    (89, "StreamsGroupDescribe", 0, 1),
     (90, "DescribeShareGroupOffsets", 0, 1),
     (91, "AlterShareGroupOffsets", 0, 0),
     (92, "DeleteShareGroupOffsets", 0, 0),
+    (93, "StreamsGroupTopologyDescriptionUpdate", 0, 0),
+    (94, "UnregisterController", 0, 0),
 ];
 
 const QUOTAS: &str = "quotas are not supported";
@@ -92,7 +94,9 @@ pub const UNSUPPORTED: &[(i16, &str)] = &[
     (2, "the decoder has no newer schema; v11 only adds tiering"),
     (8, SCHEMA),
     (9, SCHEMA),
+    (18, SCHEMA),
     (27, SCHEMA),
+    (28, SCHEMA),
     (34, DIRECTORIES),
     (
         35,
@@ -102,7 +106,7 @@ pub const UNSUPPORTED: &[(i16, &str)] = &[
     (39, TOKENS),
     (40, TOKENS),
     (41, TOKENS),
-    (49, QUOTAS),
+    (42, SCHEMA),
     (64, QUORUM),
     (80, QUORUM),
     (81, QUORUM),
@@ -113,4 +117,6 @@ pub const UNSUPPORTED: &[(i16, &str)] = &[
     (87, SHARE),
     (88, STREAMS),
     (89, STREAMS),
+    (93, STREAMS),
+    (94, QUORUM),
 ];

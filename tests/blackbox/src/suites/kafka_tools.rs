@@ -19,7 +19,7 @@ const RECORDS: &str = "200";
 pub const SUITE: Suite = Suite {
     id: "kafka-tools",
     client: "Apache Kafka",
-    version: "4.3.1",
+    version: "4.4.0",
     description: "command-line tools and system test programs",
     settings: &["group.initial.rebalance.delay.ms=0"],
     note: "",

@@ -118,7 +118,7 @@ pub fn page(runs: &Runs) -> String {
     }
     line(format_args!(
         "\n## Unsupported APIs and versions\n\n\
-         Fencepost does not support these APIs of Apache Kafka 4.3.1, or lacks their newest \
+         Fencepost does not support these APIs of Apache Kafka 4.4.0, or lacks their newest \
          version.\n[protocol.md](protocol.md) lists the supported versions.\n\n\
          | Key | API | Versions in Kafka | Reason |\n|---|---|---|---|"
     ));

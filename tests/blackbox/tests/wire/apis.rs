@@ -94,7 +94,7 @@ async fn api_versions_advertises_the_supported_ranges() {
         assert_eq!(got.len(), response.api_keys.len(), "no key twice");
         for row in SUPPORTED_APIS {
             let (key, min, max) = row;
-            if [2, 8, 9, 27, 35].contains(&key) && on_kafka() {
+            if [2, 8, 9, 18, 27, 28, 35, 42].contains(&key) && on_kafka() {
                 // Kafka supports one more version than the protocol library has a schema for.
                 assert!(got.contains(&(key, min, max + 1)));
             } else {

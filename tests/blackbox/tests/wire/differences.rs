@@ -1,4 +1,4 @@
-//! How Fencepost's behavior differs from Apache Kafka 4.3.1. A test refers to a difference by its
+//! How Fencepost's behavior differs from Apache Kafka 4.4.0. A test refers to a difference by its
 //! name; a name that no test uses fails [`every_difference_is_tested`].
 
 /// Name and description, in the order of `docs/differences.md`. The headings of that page are in
@@ -70,7 +70,7 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     (
         "markers-without-a-leader",
         "A transaction completes only when all of its markers are written. If a partition has no \
-         leader yet when the coordinator starts, Kafka 4.3.1 treats it as deleted and skips its \
+         leader yet when the coordinator starts, Kafka 4.4.0 treats it as deleted and skips its \
          marker, so the transaction hangs there (KAFKA-20734).",
     ),
     (
@@ -90,8 +90,8 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     (
         "compressed-records-corrupt",
         "Compressed records that fail to decode, or that exceed 64 MiB after decompression, get \
-         INVALID_RECORD (87). Kafka returns UNKNOWN_SERVER_ERROR (-1) for the former and has no \
-         such limit.",
+         INVALID_RECORD (87). Kafka returns UNKNOWN_SERVER_ERROR (-1) for the former, and limits \
+         only single records, with `max.decompressed.message.bytes`. Fencepost ignores that key.",
     ),
     (
         "unknown-codec",
@@ -241,8 +241,9 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     // Connections and request parsing
     (
         "newer-schemas",
-        "WriteTxnMarkers v2 and ListOffsets v11 are neither advertised nor accepted, because the \
-         protocol library has no schemas for them. Kafka supports both.",
+        "The newest versions of [some APIs](compatibility.md#unsupported-apis-and-versions), such \
+         as ApiVersions v5 and TxnOffsetCommit v6, are neither advertised nor accepted, because \
+         the protocol library has no schemas for them. Clients use the previous version.",
     ),
     (
         "frame-limit-by-api",
