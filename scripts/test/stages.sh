@@ -117,7 +117,8 @@ stage_tests() {
 }
 
 stage_exactly-once() {
-    run_marked exactly-once 1
+    # These mostly wait for paced input, sessions and restarts.
+    run_marked exactly-once 2
 }
 
 # Chromium, axe-core, schemathesis and Prometheus against the admin port, and `fencepost console`.
@@ -172,6 +173,7 @@ stage_stores() {
         transactions:: idempotence:: share:: --skip an_incompatible_broker \
         --skip every_broker_routes_and_forwards --skip second_process_on_the_same_data_dir \
         --skip partition_that_blocks_a_commit_after_restart_is_reported || status=1
+    run_filtered conformance --include-ignored sled_layout_kv || status=1
     run_marked stores 1 || status=1
     return "$status"
 }

@@ -52,6 +52,13 @@ const SLOW: Duration = Duration::from_secs(3);
 const DEFAULT_THREADS: usize = 4;
 /// Tests with time limits. At full size the limits are enforced, so these run last and alone.
 const TIMED: [&str; 3] = ["a_thousand_logs", "opening_time", "speed"];
+/// With `layout=kv`, these take minutes together. They need `--include-ignored` or the full size.
+const SLOW_ON_KV: [&str; 4] = [
+    "every_step_fails_once",
+    "flips",
+    "memory_after_many_batches",
+    "space",
+];
 /// Name of the test that compares the suite with its documentation.
 const DOCS_TEST: &str = "conformance::documentation";
 
@@ -166,6 +173,10 @@ impl Case {
         let Some(work) = self.work else {
             return Ok(Completion::ignored_with("does not apply to this store"));
         };
+        let is_kv = matches!(work, Work::Layout(Layout::Kv, _));
+        if is_kv && SLOW_ON_KV.contains(&self.name) && !shared.runs_slow {
+            return Ok(Completion::ignored_with("slow; stage stores runs it"));
+        }
         let _exclusive = self.is_timed().then(|| shared.machine.write());
         let _concurrent = (!self.is_timed()).then(|| shared.machine.read());
         let began = Instant::now();
@@ -204,6 +215,7 @@ struct Shared {
     /// Timed cases hold this lock exclusively; the others share it.
     machine: RwLock<()>,
     outcomes: Mutex<Outcomes>,
+    runs_slow: bool,
 }
 
 fn main() -> ExitCode {
@@ -216,6 +228,7 @@ fn main() -> ExitCode {
         runtime: Runtime::new().unwrap(),
         machine: RwLock::default(),
         outcomes: Mutex::default(),
+        runs_slow: arguments.include_ignored || is_full_size(),
     });
     let mut cases = cases();
     cases.sort_by_key(Case::is_timed);

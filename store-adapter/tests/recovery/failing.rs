@@ -289,10 +289,22 @@ async fn run(steps: u64, outcome: StepOutcome) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fault_at_any_step_loses_no_acknowledged_data() {
+    fail_each_step(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "stage stores: takes half a minute"]
+async fn every_fault_at_every_step_loses_no_acknowledged_data() {
+    fail_each_step(FAULTS.len()).await;
+}
+
+async fn fail_each_step(faults_per_step: usize) {
+    let mut faults = FAULTS.into_iter().cycle();
     let mut failures = 0_usize;
     for steps in 0.. {
-        let outcomes = FAULTS
-            .into_iter()
+        let outcomes = faults
+            .by_ref()
+            .take(faults_per_step)
             .flat_map(|fault| [StepOutcome::Fail(fault), StepOutcome::FailAfter(fault)]);
         let runs = outcomes.map(|outcome| run(steps, outcome));
         let failed = futures_util::future::join_all(runs).await;
@@ -303,5 +315,5 @@ async fn fault_at_any_step_loses_no_acknowledged_data() {
         }
     }
     report(&format!("{failures} steps of a journal failed"));
-    assert!(failures > 500, "{failures}");
+    assert!(failures > 125 * faults_per_step, "{failures}");
 }

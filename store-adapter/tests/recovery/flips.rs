@@ -189,7 +189,18 @@ fn newest_file(files: &[(VolumePath, Vec<u8>)]) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_seventh_flipped_bit_is_detected_or_harmless() {
+    // This reaches every byte and every bit position.
+    flip_bits(7).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "stage stores: takes half a minute"]
 async fn every_flipped_bit_is_detected_or_harmless() {
+    flip_bits(1).await;
+}
+
+async fn flip_bits(stride: usize) {
     let files = Arc::new(written().await);
     let newest = newest_file(&files);
     let kinds = |end: &str| {
@@ -202,10 +213,10 @@ async fn every_flipped_bit_is_detected_or_harmless() {
     let mut flips = 0;
     let work = files.iter().enumerate().map(|(at, (_, content))| {
         let (files, len) = (Arc::clone(&files), content.len());
-        flips += len * 8;
+        flips += (len * 8).div_ceil(stride);
         io(async move {
             let mut outcomes = Outcomes::default();
-            for bit in 0..len * 8 {
+            for bit in (0..len * 8).step_by(stride) {
                 let mut bytes = files[at].1.clone();
                 bytes[bit / 8] ^= 1 << (bit % 8);
                 let volume = volume_with(&files, at, bytes).await;
@@ -228,7 +239,7 @@ async fn every_flipped_bit_is_detected_or_harmless() {
     report(&format!(
         "{flips} flips in a journal, {truncated} taken for a torn tail"
     ));
-    assert!(flips > 10_000, "{flips}");
+    assert!(flips > 10_000 / stride, "{flips}");
 }
 
 /// The header of a closed file can be rebuilt from the neighboring files.

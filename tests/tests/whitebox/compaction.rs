@@ -46,7 +46,6 @@ use tests::raw::batch::{BatchSpec, Record};
 use tokio::sync::{Notify, Semaphore};
 use uuid::Uuid;
 
-const HISTORIES: u64 = 500;
 /// Histories with `layout=kv`, which take real time.
 const KV_HISTORIES: u64 = 40;
 const SHARD: ShardId = ShardId(0);
@@ -346,16 +345,23 @@ fn run_histories(count: u64, disk: impl Fn() -> Disk) -> Option<Coverage> {
 
 #[test]
 fn compacted_log_matches_the_model() {
+    check_histories(100);
+}
+
+#[test]
+#[ignore = "stage simulation: takes a minute"]
+fn compacted_log_matches_the_model_in_500_histories() {
+    check_histories(500);
+}
+
+fn check_histories(count: u64) {
     let disk = || Disk::Memory(MemoryVolume::new(), Arc::default());
-    let Some(all) = run_histories(HISTORIES, disk) else {
+    let Some(all) = run_histories(count, disk) else {
         return;
     };
     // Check that the histories exercised every case.
-    assert!(
-        all.passes > HISTORIES && all.crashes > HISTORIES / 2,
-        "{all:?}"
-    );
-    assert!(all.records_removed > 10 * HISTORIES, "{all:?}");
+    assert!(all.passes > count && all.crashes > count / 2, "{all:?}");
+    assert!(all.records_removed > 10 * count, "{all:?}");
     let rare = [
         all.tombstones_removed,
         all.aborted_removed,
@@ -363,10 +369,7 @@ fn compacted_log_matches_the_model() {
         all.duplicates,
         all.rebuilt_producers,
     ];
-    assert!(
-        rare.into_iter().all(|count| count > HISTORIES / 10),
-        "{all:?}"
-    );
+    assert!(rare.into_iter().all(|count| count > count / 10), "{all:?}");
 }
 
 #[test]

@@ -67,16 +67,30 @@ fn seeds_hold_part_3() {
 
 /// The slice of the simulation that the default tier runs.
 #[test]
+fn first_seeds_pass_and_two_are_deterministic() {
+    run_first_seeds(|seed| [7, 10].contains(&seed));
+}
+
+#[test]
+#[ignore = "stage simulation: takes minutes"]
 fn first_seeds_pass_and_are_deterministic() {
+    run_first_seeds(|_| true);
+}
+
+fn run_first_seeds(runs_twice: fn(u64) -> bool) {
     // Every kind of plan, see `plan.rs`.
     for seed in (0..12).chain(scenario::TRIO_SEEDS.take(1)) {
-        let (one, two) = (scenario::run(seed), scenario::run(seed));
+        let one = scenario::run(seed);
         assert!(one.violations.is_empty(), "{one}");
         assert!(
             one.log.len() > 1000,
             "seed {seed}: {} events",
             one.log.len()
         );
+        if !runs_twice(seed) {
+            continue;
+        }
+        let two = scenario::run(seed);
         let differs = one.log.iter().zip(&two.log).position(|(a, b)| a != b);
         if let Some(at) = differs {
             panic!("seed {seed}: {:?} and {:?}", one.log[at], two.log[at]);

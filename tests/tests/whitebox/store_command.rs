@@ -609,11 +609,24 @@ async fn broker_reports_corruption(data_dir: &Path, options: &GatewayOptions) ->
 
 #[tokio::test]
 async fn check_and_the_broker_agree_on_corruption() {
+    let (corruptions, found) = corrupt_files(&[false]).await;
+    assert!(corruptions >= 20 && found >= 10);
+}
+
+#[tokio::test]
+#[ignore = "stage stores: takes minutes"]
+async fn check_and_the_broker_agree_on_corruption_in_both_layouts() {
+    let (corruptions, found) = corrupt_files(&[false, true]).await;
+    assert!(corruptions >= 40 && found >= 20);
+}
+
+/// Returns the number of corruptions, and how many of them `store check` found.
+async fn corrupt_files(is_kv: &[bool]) -> (u32, u32) {
     let seed: u64 = std::env::var("MUTATIONS_SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("MUTATIONS_SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);
     let (mut corruptions, mut found) = (0, 0);
-    for kv in [false, true] {
+    for &kv in is_kv {
         let dir = tempfile::tempdir().unwrap();
         let (mut gateway, data_dir) = filled_on(dir.path(), kv).await;
         let mut client = RawClient::connect(gateway.address()).await.unwrap();
@@ -674,7 +687,7 @@ async fn check_and_the_broker_agree_on_corruption() {
         }
     }
     println!("{corruptions} harms, {found} found");
-    assert!(corruptions >= 40 && found >= 20, "{corruptions}, {found}");
+    (corruptions, found)
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! request are in the wire tests (`brokers::races`).
 
 use gateway::partition::CompactionRules;
-use store_adapter::volume::memory::StepOp::{List, Read, Remove, Rename, SyncData};
+use store_adapter::volume::memory::StepOp::{self, List, Read, Remove, Rename, SyncData};
 
 use super::super::disk::Trap::{KillAfter, KillBefore, Pause};
 use super::super::disk::{DiskRates, StepPattern};
@@ -185,31 +185,39 @@ fn offsets_are_decided_once_while_their_slot_moves() {
 
 #[test]
 fn an_old_owners_compaction_during_recovery_loses_nothing() {
-    for op in [Rename, Remove] {
-        let old = [Arm(Any, StepPattern::at(op, "/journal/"), Pause), AwaitTrap];
-        let new_owner = [
-            Arm(Other, StepPattern::at(List, "/journal"), Pause),
-            AwaitTrap,
-            Resume,
-            Work(50),
-        ];
-        let death = [
-            Resume,
-            Arm(Same, StepPattern::at(Rename, "seals.json"), KillBefore),
-            AwaitTrap,
-        ];
-        run_script_with(
-            &[&old[..], &new_owner, &death, &[TAKEOVER, Heal]].concat(),
-            |plan, _| {
-                (plan.segment_bytes, plan.clean_ms, plan.think_ms) = (2_048, 20, 20);
-                (plan.producers, plan.batches) = (2, 300);
-                plan.compaction = Some(CompactionRules {
-                    min_dirty_ratio: 0,
-                    min_lag_ms: 0,
-                    max_lag_ms: 50,
-                    delete_retention_ms: 0,
-                });
-            },
-        );
-    }
+    resume_compaction_during_recovery(Rename);
+}
+
+#[test]
+#[ignore = "stage stores: takes half a minute"]
+fn an_old_owners_file_removal_during_recovery_loses_nothing() {
+    resume_compaction_during_recovery(Remove);
+}
+
+fn resume_compaction_during_recovery(op: StepOp) {
+    let old = [Arm(Any, StepPattern::at(op, "/journal/"), Pause), AwaitTrap];
+    let new_owner = [
+        Arm(Other, StepPattern::at(List, "/journal"), Pause),
+        AwaitTrap,
+        Resume,
+        Work(50),
+    ];
+    let death = [
+        Resume,
+        Arm(Same, StepPattern::at(Rename, "seals.json"), KillBefore),
+        AwaitTrap,
+    ];
+    run_script_with(
+        &[&old[..], &new_owner, &death, &[TAKEOVER, Heal]].concat(),
+        |plan, _| {
+            (plan.segment_bytes, plan.clean_ms, plan.think_ms) = (2_048, 20, 20);
+            (plan.producers, plan.batches) = (2, 300);
+            plan.compaction = Some(CompactionRules {
+                min_dirty_ratio: 0,
+                min_lag_ms: 0,
+                max_lag_ms: 50,
+                delete_retention_ms: 0,
+            });
+        },
+    );
 }

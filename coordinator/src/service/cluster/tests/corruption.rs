@@ -338,6 +338,19 @@ impl SplitMix64 {
 
 #[test]
 fn corruption_anywhere_is_reported_or_harmless() {
+    let (corruptions, detected) = corrupt_each_file(7);
+    assert!(corruptions > 60 && detected > 30);
+}
+
+#[test]
+#[ignore = "stage stores: takes a minute"]
+fn many_corruptions_of_each_file_are_reported_or_harmless() {
+    let (corruptions, detected) = corrupt_each_file(usize::MAX);
+    assert!(corruptions > 250 && detected > 150);
+}
+
+/// Returns the number of corruptions, and how many of them were detected.
+fn corrupt_each_file(max_cases: usize) -> (u32, u32) {
     let site = Site::new(&World::new(1));
     let (contents, topic) = write_every_file(&site);
     let files = all_files(&site);
@@ -363,15 +376,12 @@ fn corruption_anywhere_is_reported_or_harmless() {
             let len = random.below(content.len());
             cases.push((format!("{len} bytes"), Some(content[..len].to_vec())));
         }
-        for (what, bytes) in cases {
+        for (what, bytes) in cases.into_iter().take(max_cases) {
             let site = with_corrupt_file(&site, &files, at, bytes.as_deref());
             corruptions += 1;
             detected += u32::from(check_detection(&site, &contents, topic, path, &what));
         }
     }
     println!("{corruptions} harms, {detected} noticed");
-    assert!(
-        corruptions > 250 && detected > 150,
-        "{corruptions}, {detected}"
-    );
+    (corruptions, detected)
 }
