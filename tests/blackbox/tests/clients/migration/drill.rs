@@ -243,7 +243,7 @@ fn recorded_input_reaches_an_outside_sink_whose_duplicates_are_caught() {
 fn a_topic_without_input_is_named() {
     let input = file("a");
     let flags = format!(
-        "--stuck-after 6s --topic input --input typo={}",
+        "--stuck-after 12s --topic input --input typo={}",
         input.path().display()
     );
     fails(
