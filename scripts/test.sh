@@ -7,7 +7,7 @@
 #   scripts/test.sh only TARGET [ARG...]  one test program; ARG goes to it, such as a name filter
 #
 # STAGE: stores simulation space full-disks power-cuts kafka clients frameworks cluster upgrade
-#        suites tables inspect rehearsal install containers kubernetes nfs hosts fresh
+#        suites share tables inspect rehearsal install containers kubernetes nfs hosts fresh
 # TARGET: wire system clients whitebox integration amplification conformance recovery unit
 #
 # Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
@@ -17,7 +17,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 default=(setup lint scripts build tests exactly-once security servers stateless console wheel
     container)
 full=(stores simulation space full-disks power-cuts kafka clients frameworks cluster upgrade suites
-    tables inspect rehearsal install containers kubernetes nfs hosts fresh)
+    share tables inspect rehearsal install containers kubernetes nfs hosts fresh)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
 
 FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")

@@ -261,6 +261,13 @@ stage_suites() {
     run_marked suites 5
 }
 
+# Share groups: real clients under kills, Kafka's tools, and the suites of the clients' makers.
+stage_share() {
+    scripts/setup-clients.sh packages toolchains python java go librdkafka servers
+    use_release_broker
+    run_marked share 3
+}
+
 # `fencepost table` on PostgreSQL, also against Apache Kafka.
 stage_tables() {
     scripts/setup-clients.sh packages java servers

@@ -55,6 +55,8 @@ func run(args []string) error {
 		return member(args[1], args[2], args[3], args[4], args[5])
 	case len(args) == 6 && args[0] == "pipe":
 		return pipe(args[1], args[2], args[3], args[4], args[5])
+	case len(args) == 4 && args[0] == "share":
+		return share(args[1], args[2], args[3])
 	case len(args) == 2 && args[0] == "steps":
 		return steps(args[1])
 	case len(args) == 5 && args[0] == "secured":
@@ -63,6 +65,7 @@ func run(args []string) error {
 		return errors.New("usage: produce BOOTSTRAP TOPIC | " +
 			"consume BOOTSTRAP TOPIC PARTITIONS COUNT | " +
 			"group BOOTSTRAP TOPIC GROUP STRATEGY [INSTANCE] | " +
+			"share BOOTSTRAP TOPIC GROUP | " +
 			"steps BOOTSTRAP | " +
 			"pipe BOOTSTRAP INPUT GROUP OUTPUT TRANSACTIONAL_ID")
 	}

@@ -165,7 +165,8 @@ impl Broker {
         }
     }
 
-    pub(crate) fn cluster(&mut self) -> anyhow::Result<&mut Cluster> {
+    /// The brokers of [`Kind::Cluster`].
+    pub fn cluster(&mut self) -> anyhow::Result<&mut Cluster> {
         match &mut self.node {
             Node::Cluster(cluster, _) => Ok(cluster),
             _ => bail!("this scenario needs a cluster"),

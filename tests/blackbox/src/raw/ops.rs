@@ -240,14 +240,33 @@ async fn offsets_as(
 
 /// Sets one config of a topic.
 pub async fn set_config(client: &mut RawClient, topic: &str, key: &str, value: &str) -> Result<()> {
+    set_resource_config(client, (2, topic), key, value).await
+}
+
+/// Sets one config of a group.
+pub async fn set_group_config(
+    client: &mut RawClient,
+    group: &str,
+    key: &str,
+    value: &str,
+) -> Result<()> {
+    set_resource_config(client, (32, group), key, value).await
+}
+
+async fn set_resource_config(
+    client: &mut RawClient,
+    (resource_type, name): (i8, &str),
+    key: &str,
+    value: &str,
+) -> Result<()> {
     let text = |text: &str| StrBytes::from_string(text.to_owned());
     let config = AlterableConfig::default()
         .with_name(text(key))
         .with_config_operation(0)
         .with_value(Some(text(value)));
     let resource = AlterConfigsResource::default()
-        .with_resource_type(2)
-        .with_resource_name(text(topic))
+        .with_resource_type(resource_type)
+        .with_resource_name(text(name))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let response = client.call(&request, 1).await?;
@@ -257,7 +276,7 @@ pub async fn set_config(client: &mut RawClient, topic: &str, key: &str, value: &
         .context("the response has no resource")?;
     check(
         result.error_code,
-        &format!("IncrementalAlterConfigs {topic}"),
+        &format!("IncrementalAlterConfigs {name}"),
     )
 }
 

@@ -1,5 +1,5 @@
 //! franz-go's TestGroupETL: a chain of groups that consume, produce and commit while members come
-//! and go, with every balancer that it offers.
+//! and go, with every balancer that it offers. Also its tests of share groups.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -8,8 +8,9 @@ use std::time::Duration;
 use anyhow::ensure;
 use serde_json::Value;
 
-use super::run::{Harness, installed};
+use super::run::{Harness, ProgramOutput, in_parallel, installed};
 use super::{Outcome, Suite};
+use crate::env_number;
 
 const LIMIT: Duration = Duration::from_mins(15);
 
@@ -36,16 +37,60 @@ pub const SUITE: Suite = Suite {
     run,
 };
 
-fn run() -> anyhow::Result<Outcome> {
-    let program = installed("clients/bin/kgo.test", "go")?;
-    let harness = Harness::start(SUITE.id, SUITE.settings)?;
-    let mut command = Command::new(program);
-    command.args(["-test.run", "^TestGroupETL$", "-test.v", "-test.count=1"]);
+/// The tests of share groups.
+pub const SHARE_SUITE: Suite = Suite {
+    id: "franz-go-share",
+    client: "franz-go with share groups",
+    description: "TestShareGroup* in package kgo",
+    note: "`TestShareGroupETL` runs 50 times (`SHARE_ETL_RUNS`), because its load has exposed a\n\
+           rare deadlock in Apache Kafka",
+    tests: || SHARE_TESTS.into(),
+    run: run_share,
+    ..SUITE
+};
+
+const SHARE_ETL: &str = "TestShareGroupETL";
+const SHARE_TESTS: [&str; 4] = [
+    SHARE_ETL,
+    "TestShareGroup",
+    "TestShareGroupAckOnClose",
+    "TestShareGroupOffsetsAdmin",
+];
+/// Concurrent share tests. Each has its own gateway, and mostly waits for heartbeats.
+const SHARE_PARALLELISM: usize = 5;
+
+fn run_share() -> anyhow::Result<Outcome> {
+    let repeats = (1..env_number("SHARE_ETL_RUNS", 50)?).map(|_| SHARE_ETL);
+    let tests: Vec<&str> = SHARE_TESTS.into_iter().chain(repeats).collect();
+    in_parallel(SHARE_PARALLELISM, &tests, |&test| {
+        let harness = Harness::start(test, SHARE_SUITE.settings)?;
+        let ended = execute(&harness, test)?;
+        let mut outcome = read(&ended.out);
+        if !ended.is_success() {
+            outcome.failed.insert(test.to_owned(), ended.tail());
+        }
+        harness.end(outcome)
+    })
+}
+
+fn execute(harness: &Harness, test: &str) -> anyhow::Result<ProgramOutput> {
+    let mut command = Command::new(installed("clients/bin/kgo.test", "go")?);
+    command.args([
+        "-test.run",
+        &format!("^{test}$"),
+        "-test.v",
+        "-test.count=1",
+    ]);
     command.env("KGO_SEEDS", harness.gateway.address());
     command.env("KGO_TEST_RF", "1").env("KGO_LOG_LEVEL", "none");
     command.env("KGO_TEST_RECORDS", "20000");
     command.env("KGO_TEST_MAX_TOPIC_PARTS", "7");
-    let ended = harness.execute("kgo", command, LIMIT)?;
+    harness.execute("kgo", command, LIMIT)
+}
+
+fn run() -> anyhow::Result<Outcome> {
+    let harness = Harness::start(SUITE.id, SUITE.settings)?;
+    let ended = execute(&harness, "TestGroupETL")?;
     let mut outcome = read(&ended.out);
     if ended.is_success() {
         let groups = consumer_groups(&harness.gateway.log()?);

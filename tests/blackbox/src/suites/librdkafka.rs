@@ -59,6 +59,22 @@ pub const CONSUMER_SUITE: Suite = Suite {
     ..SUITE
 };
 
+/// The tests of share consumers.
+pub const SHARE_SUITE: Suite = Suite {
+    id: "librdkafka-share",
+    client: "librdkafka with share groups",
+    description: "test-runner: 0170 to 0186",
+    settings: &[
+        "num.partitions=4",
+        "group.share.min.record.lock.duration.ms=1000",
+    ],
+    note: "",
+    tests: || SHARE_CASES.iter().map(|case| case.name).collect(),
+    skipped: &[("0182, 0183, 0186", "use only librdkafka's mock broker")],
+    run: || in_parallel(SHARE_CASES.len(), SHARE_CASES, |case| run(case, "share")),
+    ..SUITE
+};
+
 /// A test of the runner, or a part of one.
 struct Case {
     /// The test's number, and the sub-test if it is only that.
@@ -216,6 +232,23 @@ const CONSUMER_CASES: &[Case] = &[
     case("0081 do_test_ListConsumerGroups", 8),
 ];
 
+const SHARE_CASES: &[Case] = &[
+    case("0170", 23),
+    case("0171", 24),
+    case("0172", 23),
+    case("0173", 21),
+    case("0174", 20),
+    case("0175", 4),
+    case("0176", 15),
+    case("0177", 20),
+    case("0178", 3),
+    case("0179", 14),
+    case("0180", 9),
+    case("0181", 6),
+    case("0184", 7),
+    case("0185", 7),
+];
+
 const SKIPPED: &[(&str, &str)] = &[
     (
         "0045, 0107 and others in the scenario noautocreate",
@@ -240,7 +273,11 @@ const SKIPPED: &[(&str, &str)] = &[
 
 fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
     let runner = installed(RUNNER, "librdkafka")?;
-    let settings = [SUITE.settings, case.settings].concat();
+    let (settings, kafka_version, protocol) = match protocol {
+        "share" => (SHARE_SUITE.settings, "4.2.0", "classic"),
+        _ => (SUITE.settings, "4.1.0", protocol),
+    };
+    let settings = [settings, case.settings].concat();
     let harness = Harness::start(case.name, &settings)?;
     let conf = harness.dir().join("test.conf");
     let address = harness.gateway.address();
@@ -258,7 +295,7 @@ fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
     let tests = runner.with_file_name("");
     command.current_dir(&tests);
     command.env("TESTS", number).env("RDKAFKA_TEST_CONF", conf);
-    command.env("TEST_KAFKA_VERSION", "4.1.0");
+    command.env("TEST_KAFKA_VERSION", kafka_version);
     command.env("TEST_CONSUMER_GROUP_PROTOCOL", protocol);
     command.env("BROKERS", &address);
     if case.settings == ACLS {

@@ -50,12 +50,14 @@ const AUTHORIZER: &str =
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found=true";
 
 /// All suites, in the order of the page.
-pub const ALL: [Suite; 8] = [
+pub const ALL: [Suite; 10] = [
     kafka_tools::SUITE,
     librdkafka::SUITE,
     librdkafka::CONSUMER_SUITE,
+    librdkafka::SHARE_SUITE,
     rust_rdkafka::SUITE,
     franz_go::SUITE,
+    franz_go::SHARE_SUITE,
     kafka_python::SUITE,
     quixstreams::SUITE,
     platformatic::SUITE,

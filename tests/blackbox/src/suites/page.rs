@@ -12,14 +12,15 @@ This page lists the Kafka clients and tools that Fencepost is tested with, and t
 it does not fully support.
 
 It is generated from the test lists in `tests/blackbox/src/suites` and the results in
-`docs/compatibility.json`. To update it, run `scripts/test.sh full suites` and then
+`docs/compatibility.json`. To update it, run `scripts/test.sh full suites share` and then
 `UPDATE_GOLDEN=1 scripts/test.sh only whitebox docs::`.
 
 ## Client test suites
 
 `scripts/test.sh full suites` runs the clients' own tests and tools, unmodified, against Fencepost.
 The exceptions are quixstreams and @platformatic/kafka, which run programs from this repository.
-The run fails if an expected test fails or does not run, or if a test is skipped unexpectedly.
+`scripts/test.sh full share` runs the suites for share groups.
+A run fails if an expected test fails or does not run, or if a test is skipped unexpectedly.
 
 | Client | Version | Tests | Passed | Failed | Skipped |
 |---|---|---|---|---|---|
@@ -30,7 +31,7 @@ const SCENARIOS: &[(&str, Pin, &str)] = &[
     (
         "Apache Kafka's Java clients and tools",
         Pin::Pom,
-        "flights, groups, pipes; TransactionalMessageCopier; command-line tools",
+        "flights, groups, pipes, share; TransactionalMessageCopier; command-line tools",
     ),
     (
         "Kafka Streams, Kafka Connect",
@@ -40,12 +41,12 @@ const SCENARIOS: &[(&str, Pin, &str)] = &[
     (
         "confluent-kafka (librdkafka)",
         Pin::Python("confluent-kafka"),
-        "flights, pipes",
+        "flights, pipes, share",
     ),
     ("kafka-python", Pin::Python("kafka-python"), "groups, pipes"),
     ("aiokafka", Pin::Python("aiokafka"), "groups, pipes"),
     ("kafkajs", Pin::Node("kafkajs"), "groups, pipes"),
-    ("franz-go", Pin::Go, "flights, groups, pipes"),
+    ("franz-go", Pin::Go, "flights, groups, pipes, share"),
     ("kcat", Pin::Debian, "flights, groups"),
 ];
 
@@ -132,7 +133,8 @@ pub fn page(runs: &Runs) -> String {
          broker with\n`kill -9`. See `tests/clients/README.md` for details.\n\n\
          - flights: producers write records and consumers read them back.\n\
          - groups: several consumers share a consumer group.\n\
-         - pipes: a client copies records between topics in transactions.\n\n\
+         - pipes: a client copies records between topics in transactions.\n\
+         - share: different clients acknowledge records in one share group.\n\n\
          | Client | Version | Scenarios |\n|---|---|---|"
     ));
     for (client, pin, what) in SCENARIOS {

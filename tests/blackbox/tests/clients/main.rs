@@ -15,6 +15,7 @@ mod pipes;
 mod quickstart;
 mod rehearsal;
 mod security;
+mod share;
 mod suites;
 mod timestamps;
 mod txn_clients;

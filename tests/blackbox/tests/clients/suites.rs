@@ -61,3 +61,15 @@ fn kafka_python() -> anyhow::Result<()> {
 fn quixstreams() -> anyhow::Result<()> {
     check(quixstreams::SUITE)
 }
+
+#[test]
+#[ignore = "stage share: needs real clients"]
+fn librdkafka_with_share_groups() -> anyhow::Result<()> {
+    check(librdkafka::SHARE_SUITE)
+}
+
+#[test]
+#[ignore = "stage share: needs real clients"]
+fn franz_go_with_share_groups() -> anyhow::Result<()> {
+    check(franz_go::SHARE_SUITE)
+}
