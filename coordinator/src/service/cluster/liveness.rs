@@ -187,6 +187,7 @@ pub(super) mod tests {
             listeners: Vec::new(),
             peer: None,
             version: String::new(),
+            peer_version: 1,
             shards: 2,
             incompatibility: None,
         }

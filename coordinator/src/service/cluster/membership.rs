@@ -12,6 +12,9 @@ use crate::volume::format::{Health, Listener, MemberInfo, Registration};
 
 /// The version of the protocol between brokers.
 pub const PEER_VERSION: u16 = 1;
+/// The highest version that this broker supports. Later versions only add requests and files, so
+/// the handshake keeps [`PEER_VERSION`], which older brokers require.
+const PEER_VERSION_MAX: u16 = 2;
 
 /// The key with which the brokers of a cluster authenticate each other.
 #[derive(Clone, PartialEq, Eq)]
@@ -84,7 +87,7 @@ impl Membership {
             shards: config.shards,
             heartbeat_ms: ms(self.heartbeat_interval),
             session_ms: ms(self.session_timeout),
-            peer_versions: vec![PEER_VERSION],
+            peer_versions: (PEER_VERSION..=PEER_VERSION_MAX).collect(),
             peer: None,
             draining: false,
         }
@@ -107,6 +110,8 @@ pub struct Member {
     pub peer: Option<String>,
     /// The version of its software.
     pub version: String,
+    /// The highest peer protocol version that it supports.
+    pub(super) peer_version: u16,
     /// Its [`NodeConfig::shards`].
     pub(super) shards: u32,
     /// Why it cannot be in one cluster with this broker.

@@ -342,12 +342,14 @@ impl Watcher {
         let info = own.member();
         let member = |registration: &Registration, health, conflict| {
             let theirs = registration.member();
+            let peer_versions = theirs.iter().flat_map(|it| &it.peer_versions);
             Member {
                 id: registration.id,
                 instance: registration.instance,
                 health,
                 listeners: registration.listeners.clone(),
                 version: registration.version.clone(),
+                peer_version: peer_versions.copied().max().unwrap_or(0),
                 shards: theirs.as_ref().map_or(context.config.shards, |m| m.shards),
                 peer: theirs.and_then(|theirs| theirs.peer),
                 incompatibility: conflict,

@@ -2,7 +2,7 @@
 //! whether it has been replaced as an owner. The watcher task keeps the first two up to date by
 //! polling the shared volume.
 
-use store_adapter::ids::OwnerEpoch;
+use store_adapter::ids::{BrokerId, OwnerEpoch};
 use store_adapter::volume::owned::Area;
 use tokio::sync::{oneshot, watch};
 
@@ -15,6 +15,16 @@ impl ClusterNode {
     /// Subscribes to changes of the registered brokers.
     pub fn roster(&self) -> watch::Receiver<Roster> {
         self.roster.clone()
+    }
+
+    /// A live member of the cluster that lacks this version of the peer protocol. A feature of
+    /// that version may be used only if there is none.
+    pub fn broker_older_than(&self, peer_version: u16) -> Option<BrokerId> {
+        let roster = self.roster.borrow();
+        let mut live = roster.members.iter().filter(|it| it.is_live());
+        // Version 0 is a broker that shares the volume with no other.
+        let older = live.find(|it| (1..peer_version).contains(&it.peer_version));
+        older.map(|it| it.id)
     }
 
     /// Whether the volume has had several brokers at once.
