@@ -23,6 +23,7 @@ use crate::layers::observe::ObserveLayer;
 use crate::layers::record_client::record_client;
 pub use crate::layers::request::{DecodedRequest, Ordered, RawRequest};
 use crate::layers::rescue::RescueLayer;
+use crate::layers::throttle::ThrottleLayer;
 use crate::layers::version_gate::VersionGateLayer;
 use crate::metrics::Metrics;
 use crate::protocol::api::ApiService;
@@ -60,6 +61,8 @@ pub(crate) fn compose_with_security(
             // Validates the frame before decoding, because the decoder trusts its input (`INV-W1`).
             .layer(GuardDecodeLayer)
             .map_request(record_client(broker.cloned()))
+            // Charges byte rate quotas, also for records that are then denied or rejected.
+            .layer(ThrottleLayer::new(broker.and_then(|it| it.security())))
             // Nothing below sees a name that the ACLs deny.
             .layer(AuthorizeLayer(broker.cloned()))
             .layer(faults)

@@ -220,7 +220,7 @@ stage_kafka() {
     export FENCEPOST_WIRE_TARGET=kafka
     wire frames:: bodies:: records:: errors:: groups:: offsets:: broker_configs:: \
         compression:: admin_tools:: configs:: security:: share:: \
-        stale_leader_epoch_gets_the_current_leader || status=1
+        quotas:: stale_leader_epoch_gets_the_current_leader || status=1
     for version in 1 2; do
         FENCEPOST_WIRE_TXN_VERSION=$version wire --include-ignored txn_apis:: transactions:: ||
             status=1

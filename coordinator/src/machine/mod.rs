@@ -5,4 +5,5 @@
 pub mod acl;
 pub mod group;
 pub mod producer;
+pub mod quota;
 pub mod txn;

@@ -1,5 +1,5 @@
-//! Forwards changes to topics, configs, features, ACLs and users to the controller. Any broker
-//! accepts such a request and forwards it whole, so that concurrent changes are serialized.
+//! Forwards changes to topics, configs, features, ACLs, users and quotas to the controller. Any
+//! broker accepts such a request and forwards it whole, so that concurrent changes are serialized.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use kafka_protocol::messages as kp;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
 use super::shared::failed::failed;
-use super::text;
+use super::{quotas, text};
 use crate::broker::link::message::{ForwardedRequest, Request, Response};
 use crate::broker::link::{PEER_TIMEOUT, PeerLink};
 use crate::broker::{Broker, PeerError};
@@ -75,6 +75,7 @@ forwarded!(
     UpdateFeatures,
     CreateAcls,
     DeleteAcls,
+    AlterClientQuotas,
     AlterUserScramCredentials
 );
 
@@ -94,6 +95,9 @@ pub(super) fn handle(
     context: &RequestContext,
     request: ApiRequest,
 ) -> Staged<ApiResponse> {
+    if let Some(rejection) = quotas::reject_during_upgrade(broker, &request) {
+        return Staged::Now(rejection);
+    }
     let (broker, context) = (broker.clone(), context.clone());
     Staged::Later(Box::pin(async move {
         let response = match broker.cluster_link() {

@@ -46,6 +46,7 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod peer;
 mod produce;
+mod quotas;
 mod security;
 pub(crate) mod shared;
 mod sync_group;
@@ -171,7 +172,8 @@ async fn handle(
         ApiRequest::SaslAuthenticate(_) => security::authenticate(),
         ApiRequest::DescribeAcls(request) => acls::describe(broker, *request),
         ApiRequest::CreateAcls(_) | ApiRequest::DeleteAcls(_) => acls::change(broker, request),
-        ApiRequest::DescribeClientQuotas(_) => security::describe_quotas(),
+        ApiRequest::DescribeClientQuotas(request) => quotas::describe(broker, &request),
+        ApiRequest::AlterClientQuotas(request) => quotas::alter(broker, context, request),
         ApiRequest::DescribeUserScramCredentials(request) => users::describe(broker, &request),
         ApiRequest::AlterUserScramCredentials(request) => users::alter(broker, request),
         ApiRequest::DescribeQuorum(request) => describe_quorum::handle(broker, *request),

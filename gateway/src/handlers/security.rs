@@ -1,5 +1,5 @@
 //! Fixed responses. The authentication layer serves SASL exchanges, so a SASL request that reaches
-//! a handler is outside one and is rejected. There are no client quotas.
+//! a handler is outside one and is rejected.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as kp;
@@ -21,10 +21,4 @@ pub(crate) fn authenticate() -> Staged<ApiResponse> {
         .with_error_code(ILLEGAL.code())
         .with_error_message(Some(text("No SASL exchange is in progress.")));
     Staged::Now(ApiResponse::SaslAuthenticate(Box::new(response)))
-}
-
-/// DescribeClientQuotas (key 48).
-pub(crate) fn describe_quotas() -> Staged<ApiResponse> {
-    let response = kp::DescribeClientQuotasResponse::default().with_entries(Some(Vec::new()));
-    Staged::Now(ApiResponse::DescribeClientQuotas(Box::new(response)))
 }

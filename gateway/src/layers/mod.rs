@@ -2,7 +2,7 @@
 //! belongs here; `stack.rs` sets their order.
 //!
 //! Their futures are named and `Unpin`, because the innermost one is boxed: no layer allocates,
-//! except when an injected fault fires or the ACLs change a response.
+//! except when an injected fault fires, a quota applies or the ACLs change a response.
 
 pub mod admit;
 pub(crate) mod authenticate;
@@ -15,6 +15,7 @@ pub(crate) mod record_client;
 mod rejection;
 pub(crate) mod request;
 pub mod rescue;
+pub(crate) mod throttle;
 pub mod version_gate;
 
 #[cfg(test)]

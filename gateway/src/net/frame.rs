@@ -199,7 +199,7 @@ impl FrameReader {
     /// a small buffer, which releases the reservation. With more, the frame counts as making no
     /// progress, so the sweeper may evict the connection.
     pub fn pause(&mut self) {
-        if self.buffer.len() > READ_MIN {
+        if self.has_read_ahead() {
             self.track_progress(0);
         } else if !self.buffer.is_empty() && self.has_reservation() {
             let mut small_buffer = BytesMut::with_capacity(READ_MIN);
@@ -209,6 +209,11 @@ impl FrameReader {
             self.buffer = small_buffer;
             self.limit = READ_MIN;
         }
+    }
+
+    /// Whether too many bytes are buffered for [`FrameReader::pause`] to release the reservation.
+    pub(super) fn has_read_ahead(&self) -> bool {
+        self.buffer.len() > READ_MIN
     }
 
     /// Whether the buffer has a budget reservation.

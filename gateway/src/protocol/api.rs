@@ -331,7 +331,11 @@ macro_rules! api_list {
                 "A topic that a member subscribes to gets GROUP_SUBSCRIBED_TO_TOPIC (86).";
             DescribeClientQuotas, 48, 0..=1, 0,
                 kp::DescribeClientQuotasRequest, kp::DescribeClientQuotasResponse,
-                "Returns an empty list: there are no quotas.";
+                "Filters by user, client id or address.";
+            AlterClientQuotas, 49, 0..=1, 0,
+                kp::AlterClientQuotasRequest, kp::AlterClientQuotasResponse,
+                "Responds once the [quotas](quotas.md) are durable and in effect on every \
+                 reachable broker. Only byte rates are enforced.";
             DescribeUserScramCredentials, 50, 0..=0, 0,
                 kp::DescribeUserScramCredentialsRequest, kp::DescribeUserScramCredentialsResponse,
                 "An unknown user gets RESOURCE_NOT_FOUND (91).";

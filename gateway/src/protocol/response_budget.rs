@@ -200,12 +200,16 @@ impl Drop for WaiterGuard<'_> {
 #[derive(Debug, Clone, Default)]
 pub struct ResponseReservation {
     _reservation: Option<Arc<Reservation>>,
+    /// The throttle time of a Fetch response. A new field in `FetchReply` would break code that
+    /// constructs that released type.
+    pub(crate) throttle_time_ms: i32,
 }
 
 impl From<Reservation> for ResponseReservation {
     fn from(reservation: Reservation) -> Self {
         Self {
             _reservation: Some(Arc::new(reservation)),
+            throttle_time_ms: 0,
         }
     }
 }

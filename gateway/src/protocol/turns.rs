@@ -4,10 +4,14 @@
 //! until its response is ready, and later requests with the same key wait. A transaction's first
 //! batch on a partition is queued only after its coordinator has verified it (KIP-890), so Produce
 //! holds a turn until then. Requests with other keys run concurrently and share coordinator writes.
+//!
+//! A quota can also *mute* the connection, which delays all of its later requests.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use smallvec::SmallVec;
@@ -41,6 +45,8 @@ pub struct Turns {
     locked: watch::Sender<BTreeSet<Key>>,
     /// Cancelled when the connection ends.
     closed: CancellationToken,
+    /// In monotonic milliseconds; 0 if the connection has never been muted.
+    muted_until_ms: AtomicU64,
 }
 
 impl Default for Turns {
@@ -54,7 +60,23 @@ impl Turns {
     /// are dropped: a turn can last as long as a disk write, and no response could be sent.
     pub fn of(closed: CancellationToken) -> Self {
         let locked = watch::channel(BTreeSet::new()).0;
-        Self { locked, closed }
+        Self {
+            locked,
+            closed,
+            muted_until_ms: AtomicU64::new(0),
+        }
+    }
+
+    /// Stops the reading of requests until this monotonic time.
+    pub(crate) fn mute_until(&self, end: Duration) {
+        let end = u64::try_from(end.as_millis()).unwrap_or(u64::MAX);
+        self.muted_until_ms.fetch_max(end, Ordering::Relaxed);
+    }
+
+    /// When the last mute ends or ended; `None` if there has been none.
+    pub(crate) fn muted_until(&self) -> Option<Duration> {
+        let end = self.muted_until_ms.load(Ordering::Relaxed);
+        (end > 0).then(|| Duration::from_millis(end))
     }
 
     /// Waits until no key is locked.

@@ -56,7 +56,7 @@ APIs and versions, and [limits.md](limits.md) lists the resource limits.
 |---|---|
 | Kerberos, delegation tokens | \
 See [Security](security.md#what-is-not-supported). |
-| Quotas | Clients are not throttled, and quotas cannot be set. |
+| Quotas other than byte rates | They are [stored, but have no effect](quotas.md). |
 | Custom broker-side assignors | Consumer groups have `uniform` and `range`. |
 | Dead-letter topics of share groups | `share.version` is at most 1. |
 | Streams groups | Their APIs are not advertised. \

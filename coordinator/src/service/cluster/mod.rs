@@ -29,7 +29,7 @@
 //! | `registration` | broker registration and the duplicate broker ID check |
 //! | `identity` | the cluster ID, and creation of `cluster.json` |
 //! | `node_state` | this process's status |
-//! | `security` | ACLs and SCRAM credentials |
+//! | `security` | ACLs, SCRAM credentials and quotas |
 //! | `sharing` | the controller's work on a shared volume |
 //! | `features` | changes to feature levels and dynamic broker configs |
 //! | `controller` | the controller's state and topic changes |

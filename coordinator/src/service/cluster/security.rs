@@ -1,10 +1,11 @@
-//! The files with ACLs and SCRAM credentials. The controller writes them. Every broker, including
-//! the controller, polls them from its heartbeat task, so the in-memory copy has a single source.
+//! The files with ACLs, SCRAM credentials and quotas. The controller writes them. Every broker,
+//! including the controller, polls them from its heartbeat task, so the in-memory copy has a single
+//! source.
 //!
 //! A file that cannot be read never counts as empty. `cluster.json` lists the files that have been
 //! written, so that a lost one is noticed.
 //!
-//! A third file holds a decoy credential, from which the SCRAM challenges of unknown users are
+//! Another file holds a decoy credential, from which the SCRAM challenges of unknown users are
 //! derived, so that a client cannot discover which users exist. It is written once, and is replaced
 //! if it is lost or corrupt.
 
@@ -13,7 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::join;
+use futures_util::future::join3;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -24,11 +25,13 @@ use super::controller::Controller;
 use super::error::NodeError;
 use super::files::Files;
 use crate::machine::acl::{Acl, Acls};
+use crate::machine::quota::{Quota, Quotas};
 use crate::volume::format::{self, ClusterFile, Credential, Format, SecurityFile};
 use crate::volume::layout::{StateFile, security_path};
 
 const ACLS: &str = "acls";
 const CREDENTIALS: &str = "credentials";
+const QUOTAS: &str = "quotas";
 const DECOY: &str = "decoy";
 /// Length of a file's prefix that contains its revision.
 const PREFIX_LEN: usize = 96;
@@ -39,7 +42,7 @@ fn written_flag(name: &str) -> String {
     format!("{name}Written")
 }
 
-/// The last valid copies of the ACL and credential files.
+/// The last valid copies of the ACL, credential and quota files.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct SecurityView {
@@ -50,16 +53,19 @@ pub struct SecurityView {
     /// The model for unknown SCRAM users: a real salt and iteration count, and a random
     /// `server_key`. `None` until a controller has written it.
     pub decoy: Option<Arc<Credential>>,
+    /// The client quotas.
+    pub quotas: Arc<Quotas>,
     /// Why the copies may be out of date.
     pub problem: Option<String>,
 }
 
 impl SecurityView {
-    /// Whether either file was reloaded between two views.
+    /// Whether any file was reloaded between two views.
     pub fn differs(&self, other: &Self) -> bool {
         let copies = |view: &Self| {
             (
                 Arc::as_ptr(&view.acls),
+                Arc::as_ptr(&view.quotas),
                 view.credentials.as_ref().map(Arc::as_ptr),
             )
         };
@@ -72,6 +78,7 @@ pub(super) type Edit<T> = Box<dyn FnOnce(&mut BTreeSet<T>) + Send>;
 pub(super) enum SecurityChange {
     Acls(Edit<Acl>),
     Credentials(Edit<Credential>),
+    Quotas(Edit<Quota>),
 }
 
 impl fmt::Debug for SecurityChange {
@@ -94,6 +101,7 @@ impl Controller {
     ) -> Result<(), NodeError> {
         match change {
             SecurityChange::Acls(edit) => self.edit(ACLS, edit).await,
+            SecurityChange::Quotas(edit) => self.edit(QUOTAS, edit).await,
             SecurityChange::Credentials(edit) => {
                 self.edit(CREDENTIALS, edit).await?;
                 self.prepare_decoy().await;
@@ -226,6 +234,7 @@ impl ChangeDetector {
 pub(super) struct SecurityFollower {
     acls: ChangeDetector,
     credentials: ChangeDetector,
+    quotas: ChangeDetector,
     decoy: ChangeDetector,
 }
 
@@ -244,6 +253,7 @@ impl SecurityFollower {
         Ok(Self {
             acls: expected(ACLS),
             credentials: expected(CREDENTIALS),
+            quotas: expected(QUOTAS),
             decoy: ChangeDetector::default(),
         })
     }
@@ -251,10 +261,13 @@ impl SecurityFollower {
     /// Brings `view` up to date.
     pub(super) async fn poll(&mut self, files: &Files, view: &mut SecurityView) {
         let acls = self.acls.poll::<Acl>(files, ACLS);
-        let (acls, credentials) = join(acls, self.credentials.poll(files, CREDENTIALS)).await;
-        let problem = acls.as_ref().err().or(credentials.as_ref().err()).cloned();
+        let credentials = self.credentials.poll(files, CREDENTIALS);
+        let quotas = self.quotas.poll(files, QUOTAS);
+        let (acls, credentials, quotas) = join3(acls, credentials, quotas).await;
+        let problem = acls.as_ref().err().or(credentials.as_ref().err());
+        let problem = problem.or(quotas.as_ref().err()).cloned();
         if let Some(error) = problem.as_ref().filter(|_| problem != view.problem) {
-            tracing::error!(error, "failed to load ACLs or credentials");
+            tracing::error!(error, "failed to load ACLs, credentials or quotas");
         }
         view.problem = problem;
         if let Ok(Some(acls)) = acls {
@@ -262,6 +275,12 @@ impl SecurityFollower {
         }
         if let Ok(Some(credentials)) = credentials {
             view.credentials = Some(Arc::new(credentials));
+        }
+        if let Ok(Some(quotas)) = quotas {
+            view.quotas = Arc::new(Quotas::new(quotas));
+            for key in view.quotas.keys_without_effect() {
+                tracing::warn!(key, "quota has no effect; only byte rates are enforced");
+            }
         }
         if view.credentials.is_some()
             && let Ok(Some(mut decoy)) = self.decoy.poll(files, DECOY).await

@@ -1,4 +1,4 @@
-//! `security/acls.json` and `security/credentials.json`: the ACLs and SCRAM credentials that all
+//! The files in `security/`: the ACLs, SCRAM credentials and client quotas that all
 //! brokers of a cluster enforce.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use super::{Format, FormatError};
 
 const VERSION: u32 = 1;
 
-/// The format shared by the ACL file and the credential file.
+/// The format shared by these files.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SecurityFile<T: Ord> {
     version: u32,

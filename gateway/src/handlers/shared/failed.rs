@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use coordinator::service::cluster::NodeError;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as kp;
+use kafka_protocol::messages::alter_client_quotas_request::EntryData;
+use kafka_protocol::messages::alter_client_quotas_response::EntityData;
 
 use crate::handlers::text;
 use crate::protocol::api::{ApiRequest, ApiResponse};
@@ -18,6 +20,17 @@ pub(crate) fn or_storage_error(
     outcome.unwrap_or_else(|error| failed(request, code, &error.to_string()))
 }
 
+/// The entity of an AlterClientQuotas entry, as its response repeats it.
+pub(crate) fn quota_entity(entry: &EntryData) -> Vec<EntityData> {
+    let parts = entry.entity.iter().map(|it| {
+        EntityData::default()
+            .with_entity_type(it.entity_type.clone())
+            .with_entity_name(it.entity_name.clone())
+    });
+    parts.collect()
+}
+
+#[allow(clippy::too_many_lines, reason = "one arm for each API")]
 pub(crate) fn failed(request: &ApiRequest, error: ResponseError, reason: &str) -> ApiResponse {
     let code = error.code();
     /// A response with one failed result for each item; `fill` copies what identifies the item.
@@ -82,6 +95,11 @@ pub(crate) fn failed(request: &ApiRequest, error: ResponseError, reason: &str) -
             let users: BTreeSet<_> = users.cloned().collect();
             failed!(AlterUserScramCredentials.results, users, |result, item| {
                 result.user = item;
+            })
+        }
+        ApiRequest::AlterClientQuotas(it) => {
+            failed!(AlterClientQuotas.entries, &it.entries, |result, item| {
+                result.entity = quota_entity(item);
             })
         }
         // UpdateFeatures is the only other controller API.

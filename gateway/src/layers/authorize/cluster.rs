@@ -2,7 +2,7 @@
 //! the handler's response, or respond without calling the handler.
 
 use coordinator::machine::acl::Operation::{Alter, Describe, DescribeConfigs};
-use coordinator::machine::acl::{CLUSTER, Resource};
+use coordinator::machine::acl::{CLUSTER, Operation, Resource};
 use kafka_protocol::messages as kp;
 
 use super::ruling::{Check, Ruling};
@@ -60,8 +60,8 @@ pub(super) fn elect_leaders(c: &Check<'_>, request: &kp::ElectLeadersRequest) ->
     })
 }
 
-pub(super) fn alter(c: &Check<'_>, request: &ApiRequest) -> Ruling {
-    match c.need_on_cluster(Alter) {
+pub(super) fn alter(c: &Check<'_>, operation: Operation, request: &ApiRequest) -> Ruling {
+    match c.need_on_cluster(operation) {
         Ok(()) => Ruling::Pass,
         Err(error) => Ruling::Respond(failed(request, error, "Cluster authorization failed.")),
     }

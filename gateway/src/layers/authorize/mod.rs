@@ -14,7 +14,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use coordinator::machine::acl::Operation::{Delete, Read, Write};
+use coordinator::machine::acl::Operation::{Alter, AlterConfigs, Delete, Read, Write};
 use coordinator::machine::acl::Resource::{Group, TransactionalId};
 use futures_util::TryFutureExt as _;
 use futures_util::future::Either;
@@ -96,7 +96,8 @@ fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
         Api::UpdateFeatures(_)
         | Api::CreateAcls(_)
         | Api::DeleteAcls(_)
-        | Api::AlterUserScramCredentials(_) => cluster::alter(c, request),
+        | Api::AlterUserScramCredentials(_) => cluster::alter(c, Alter, request),
+        Api::AlterClientQuotas(_) => cluster::alter(c, AlterConfigs, request),
     })
 }
 

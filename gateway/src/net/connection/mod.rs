@@ -353,13 +353,12 @@ impl Writer {
         };
         let encoded = result.and_then(|mut response| {
             self.shared.metrics.count_errors(&response);
-            let reservation = response.take_reservation();
             let reply = codec::encode(&response, request.version, request.correlation_id);
             let reply = reply.map_err(|error| {
                 tracing::error!(%error, "failed to encode response");
                 CloseReason::Internal
             })?;
-            Ok((reply, reservation))
+            Ok((reply, response.take_reservation()))
         });
         match encoded {
             Ok((reply, reservation)) => {

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -77,6 +78,14 @@ impl Reader {
                 return Ok(None);
             }
         }
+        // Requests that were read ahead hold shared memory, so they are served first. They are
+        // charged too, which extends the mute.
+        if let Some(time) = self.remaining_mute()
+            && !self.frames.has_read_ahead()
+            && !self.stay_muted(time).await
+        {
+            return Ok(None);
+        }
         tokio::select! {
             biased;
             () = self.activity.kill.cancelled() => Ok(None),
@@ -86,10 +95,33 @@ impl Reader {
         }
     }
 
+    /// How much longer a quota keeps this connection from being read.
+    fn remaining_mute(&self) -> Option<Duration> {
+        let end = self.context.turns.muted_until()?;
+        end.checked_sub(self.shared.clock.monotonic())
+    }
+
+    /// Waits without holding any of the request budget. Returns false if the reader must stop.
+    async fn stay_muted(&mut self, time: Duration) -> bool {
+        self.frames.pause();
+        let mut end = self.shared.clock.sleep(time);
+        loop {
+            tokio::select! {
+                biased;
+                () = self.activity.kill.cancelled() => return false,
+                () = self.shared.drain.cancelled() => return false,
+                Some(close) = self.unacknowledged.next() => if !self.stays_open(close.as_ref()) {
+                    return false;
+                },
+                () = &mut end => return true,
+            }
+        }
+    }
+
     /// Waits for the first bytes of the next frame. Returns false if the reader must stop.
     async fn wait_for_frame(&mut self) -> Result<bool, FrameError> {
         loop {
-            let can_start = self.pipeline.can_overlap();
+            let can_start = self.pipeline.can_overlap() && self.remaining_mute().is_none();
             tokio::select! {
                 biased;
                 () = self.activity.kill.cancelled() => return Ok(false),

@@ -20,6 +20,7 @@ macro_rules! errors_only {
 }
 
 errors_only! {
+    AlterClientQuotas: entries.error_code;
     AlterConfigs: responses.error_code;
     AlterPartitionReassignments: error_code, responses.partitions.error_code;
     AlterUserScramCredentials: results.error_code;

@@ -163,7 +163,7 @@ impl Encoder {
     }
 
     fn response(&mut self, reply: &FetchReply) -> anyhow::Result<()> {
-        self.buffer.put_i32(0); // throttle_time_ms
+        self.buffer.put_i32(reply.room.throttle_time_ms);
         if self.version >= 7 {
             self.buffer.put_i16(reply.error_code);
             self.buffer.put_i32(reply.session_id);

@@ -81,7 +81,6 @@ pub const KAFKA_APIS: [(i16, &str, i16, i16); 77] = [
     (94, "UnregisterController", 0, 0),
 ];
 
-const QUOTAS: &str = "quotas are not supported";
 const TOKENS: &str = "delegation tokens are not supported";
 const DIRECTORIES: &str = "there is only one data directory";
 const QUORUM: &str = "there is no KRaft quorum";

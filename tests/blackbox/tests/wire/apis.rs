@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 use crate::kit::{Target, on_kafka, text};
 
 /// API key, lowest version and highest version of every supported API.
-pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 59] = [
+pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 60] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 10),
@@ -51,6 +51,7 @@ pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 59] = [
     (46, 0, 0),
     (47, 0, 0),
     (48, 0, 1),
+    (49, 0, 1),
     (50, 0, 0),
     (51, 0, 0),
     (55, 0, 2),

@@ -152,6 +152,11 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
          makes librdkafka ask again. With Kafka's -1, it applies `auto.offset.reset` if its \
          assignment changes meanwhile.",
     ),
+    (
+        "throttled-fetch",
+        "A Fetch that exceeds its [quota](quotas.md) returns its records along with the delay, and \
+         is limited to one second of the quota. Kafka returns no records, and allows ten seconds.",
+    ),
     // Consumer groups
     (
         "repeated-static-join",

@@ -47,6 +47,7 @@ mod parked;
 mod pipeline;
 mod polling;
 mod proxy;
+mod quotas;
 mod reading;
 mod records;
 mod retention;

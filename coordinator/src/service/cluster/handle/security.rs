@@ -1,4 +1,4 @@
-//! Reads and changes ACLs and SCRAM credentials through the node's I/O tasks.
+//! Reads and changes ACLs, SCRAM credentials and quotas through the node's I/O tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 
 use super::ClusterNode;
 use crate::machine::acl::Acl;
+use crate::machine::quota::Alteration;
 use crate::service::cluster::error::NodeError;
 use crate::service::cluster::node::Command;
 use crate::service::cluster::security::{Edit, SecurityChange, SecurityView};
@@ -27,7 +28,7 @@ impl ClusterNode {
         loaded.await.unwrap_or_else(stopped)
     }
 
-    /// The current ACLs and credentials.
+    /// The current ACLs, credentials and quotas.
     pub fn security(&self) -> Arc<SecurityView> {
         self.state.security.read().clone()
     }
@@ -48,6 +49,16 @@ impl ClusterNode {
     ) -> Result<R, NodeError> {
         self.change_security(SecurityChange::Credentials, edit)
             .await
+    }
+
+    /// Like [`ClusterNode::change_acls`], for client quotas.
+    pub async fn change_quotas(&self, alterations: Vec<Alteration>) -> Result<(), NodeError> {
+        let edit = |all: &mut BTreeSet<_>| {
+            for it in alterations {
+                it.apply(all);
+            }
+        };
+        self.change_security(SecurityChange::Quotas, edit).await
     }
 
     async fn change_security<T, R: Send + 'static>(

@@ -30,6 +30,7 @@ pub(super) fn body(key: i16, version: i16, rng: &mut Rng) -> Option<Bytes> {
         45 => encode(&alter_reassignments(version, rng), version),
         46 => encode(&list_reassignments(rng), version),
         48 => encode(&describe_client_quotas(rng), version),
+        49 => encode(&alter_client_quotas(rng), version),
         50 => encode(&describe_users(rng), version),
         51 => encode(&alter_users(rng), version),
         55 => encode(&describe_quorum(rng), version),
@@ -325,6 +326,27 @@ fn describe_client_quotas(rng: &mut Rng) -> kp::DescribeClientQuotasRequest {
     kp::DescribeClientQuotasRequest::default()
         .with_components(components)
         .with_strict(rng.chance())
+}
+
+fn alter_client_quotas(rng: &mut Rng) -> kp::AlterClientQuotasRequest {
+    use kp::alter_client_quotas_request as aq;
+    let entries = rng.list(4, |rng| {
+        let entity = rng.list(3, |rng| {
+            aq::EntityData::default()
+                .with_entity_type(rng.text())
+                .with_entity_name(rng.maybe_text())
+        });
+        let ops = rng.list(3, |rng| {
+            aq::OpData::default()
+                .with_key(rng.text())
+                .with_value(rng.i8().into())
+                .with_remove(rng.chance())
+        });
+        aq::EntryData::default().with_entity(entity).with_ops(ops)
+    });
+    kp::AlterClientQuotasRequest::default()
+        .with_entries(entries)
+        .with_validate_only(rng.chance())
 }
 
 fn describe_users(rng: &mut Rng) -> kp::DescribeUserScramCredentialsRequest {

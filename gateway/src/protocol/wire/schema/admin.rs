@@ -25,6 +25,7 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
         45 => &ALTER_PARTITION_REASSIGNMENTS,
         46 => &LIST_PARTITION_REASSIGNMENTS,
         48 => &DESCRIBE_CLIENT_QUOTAS,
+        49 => &ALTER_CLIENT_QUOTAS,
         50 => &DESCRIBE_USER_SCRAM_CREDENTIALS,
         51 => &ALTER_USER_SCRAM_CREDENTIALS,
         55 => &DESCRIBE_QUORUM,
@@ -101,6 +102,27 @@ const QUOTA_COMPONENT: Struct = untagged(&[
     always(STRING),                  // entity_type
     always(INT8),                    // match_type
     always(STRING).nullable_from(0), // match
+]);
+
+static ALTER_CLIENT_QUOTAS: Message = request(
+    1,
+    &[
+        always(Kind::Array(&Kind::Struct(&QUOTA_ENTRY))),
+        always(BOOLEAN), // validate_only
+    ],
+);
+const QUOTA_ENTRY: Struct = untagged(&[
+    always(Kind::Array(&Kind::Struct(&QUOTA_ENTITY))),
+    always(Kind::Array(&Kind::Struct(&QUOTA_OPERATION))),
+]);
+const QUOTA_ENTITY: Struct = untagged(&[
+    always(STRING),                  // entity_type
+    always(STRING).nullable_from(0), // entity_name
+]);
+const QUOTA_OPERATION: Struct = untagged(&[
+    always(STRING),  // key
+    always(INT64),   // value, a float of the same size
+    always(BOOLEAN), // remove
 ]);
 
 static DESCRIBE_USER_SCRAM_CREDENTIALS: Message = request(
@@ -427,6 +449,21 @@ pub(super) fn elements() -> Vec<(i16, Kind, usize)> {
             48,
             of(&QUOTA_COMPONENT),
             size_of::<kp::describe_client_quotas_request::ComponentData>(),
+        ),
+        (
+            49,
+            of(&QUOTA_ENTRY),
+            size_of::<kp::alter_client_quotas_request::EntryData>(),
+        ),
+        (
+            49,
+            of(&QUOTA_ENTITY),
+            size_of::<kp::alter_client_quotas_request::EntityData>(),
+        ),
+        (
+            49,
+            of(&QUOTA_OPERATION),
+            size_of::<kp::alter_client_quotas_request::OpData>(),
         ),
         (
             50,

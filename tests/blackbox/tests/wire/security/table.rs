@@ -163,6 +163,8 @@ fn rows(id: Uuid) -> Vec<Row> {
         ALL, [group(DELETE), topic(READ)] => OffsetDeleteRequest { group_id = n("g"),
             topics[name = n("t"), partitions[partition_index = 0]] };
         ALL, [cluster(describe_configs)] => DescribeClientQuotasRequest { strict = false };
+        ALL, [cluster(alter_configs)] => AlterClientQuotasRequest { validate_only = true,
+            entries[entity[entity_type = n("user"), entity_name = None]] };
         ALL, [cluster(DESCRIBE)] => DescribeUserScramCredentialsRequest {
             users?[name = n("o")] };
         ALL, [cluster(ALTER)] => AlterUserScramCredentialsRequest {

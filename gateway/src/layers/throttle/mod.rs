@@ -1,0 +1,203 @@
+//! Enforces the byte rate quotas. A request over its quota is served immediately, its response
+//! reports the delay, and its connection is *muted*: not read for that time (KIP-219). This layer
+//! never waits, so a throttled client holds no memory that others need.
+//!
+//! Records that have been read are always sent, so a fetch session never records a response that
+//! its client did not get.
+
+mod usage;
+
+use std::future::ready;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use coordinator::machine::quota::ByteRate;
+use futures_util::TryFutureExt as _;
+use futures_util::future::Either;
+use kafka_protocol::messages::FetchRequest;
+use parking_lot::Mutex;
+use store_adapter::runtime::BoxFuture;
+use tower::{Layer, Service};
+
+use self::usage::{Account, Usage};
+use super::request::{DecodedRequest, Ordered};
+use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason, ConnectionContext, Staged};
+use crate::protocol::wire::fetch::FetchReply;
+use crate::protocol::wire::segment::Segment;
+use crate::security::Security;
+
+/// The state that all connections share.
+#[derive(Debug)]
+struct Shared {
+    security: Arc<Security>,
+    /// Keyed at random, so that a client cannot choose a name that shares another's bucket.
+    hasher: RandomState,
+    usage: Mutex<Usage>,
+}
+
+/// Charges one request to its quota.
+struct Meter {
+    shared: Arc<Shared>,
+    connection: Arc<ConnectionContext>,
+    kind: ByteRate,
+    account: Account,
+    throttle_time_ms: i32,
+}
+
+impl Meter {
+    /// `None` if no quota applies to the request.
+    fn of(shared: &Arc<Shared>, request: &DecodedRequest) -> Option<Self> {
+        let kind = match request.request {
+            ApiRequest::Produce(_) => ByteRate::Producer,
+            ApiRequest::Fetch(_) => ByteRate::Consumer,
+            _ => return None,
+        };
+        let (view, context) = (shared.security.node.security(), &request.context);
+        if !view.quotas.has(kind) {
+            return None;
+        }
+        let principal = shared.security.principal(&context.connection)?;
+        let user = principal.strip_prefix("User:").unwrap_or(&principal);
+        let client_id = context.client_id.as_deref().unwrap_or_default();
+        let limit = view.quotas.limit(kind, user, client_id)?;
+        Some(Self {
+            shared: Arc::clone(shared),
+            connection: Arc::clone(&context.connection),
+            kind,
+            account: Account {
+                key: shared.hasher.hash_one((kind, limit.shared_by)),
+                overflow_key: shared.hasher.hash_one((kind, limit.entity)),
+                bytes_per_second: limit.bytes_per_second,
+            },
+            throttle_time_ms: 0,
+        })
+    }
+
+    /// Charges or limits a request. Returns its response if it must not reach the handler.
+    fn on_request(&mut self, request: &mut ApiRequest) -> Option<ApiResponse> {
+        match request {
+            ApiRequest::Produce(it) => {
+                let partitions = it.topic_data.iter().flat_map(|it| &it.partition_data);
+                self.charge(partitions.flat_map(|it| &it.records).map(Bytes::len).sum());
+            }
+            ApiRequest::Fetch(it) => {
+                // Otherwise a client could skip its delay by reconnecting. Clients read an empty,
+                // throttled response to a full fetch as "no session", and repeat the request.
+                if self.is_full_fetch_without_wait(it) && self.charge(0) > 0 {
+                    let mut reply = FetchReply::default();
+                    reply.room.throttle_time_ms = self.throttle_time_ms;
+                    return Some(ApiResponse::Fetch(Box::new(reply)));
+                }
+                self.limit_fetch(&mut it.min_bytes, &mut it.max_bytes);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// Charges the records of a response, and reports the delay in it.
+    fn on_response(mut self, mut response: ApiResponse) -> ApiResponse {
+        match &mut response {
+            ApiResponse::Produce(it) => it.throttle_time_ms = self.throttle_time_ms,
+            ApiResponse::Fetch(it) => {
+                let partitions = it.topics.iter().flat_map(|it| &it.partitions);
+                let sizes = partitions.flat_map(|it| &it.records).map(Segment::len);
+                it.room.throttle_time_ms = self.charge(sizes.sum());
+            }
+            _ => {}
+        }
+        response
+    }
+
+    /// Whether it is a full fetch on a connection that has never been muted. A fetch without topics
+    /// only closes its session.
+    fn is_full_fetch_without_wait(&self, fetch: &FetchRequest) -> bool {
+        let is_full = matches!(fetch.session_epoch, -1 | 0) && !fetch.topics.is_empty();
+        is_full && self.connection.turns.muted_until().is_none()
+    }
+
+    /// Limits a fetch to one second of the quota, which keeps delays below clients' timeouts.
+    fn limit_fetch(&self, min_bytes: &mut i32, max_bytes: &mut i32) {
+        #[allow(clippy::cast_possible_truncation, reason = "the cast saturates")]
+        let limit = self.account.bytes_per_second as i32;
+        *max_bytes = limit.min(*max_bytes);
+        // Whole batches rarely fill the limit exactly.
+        *min_bytes = (limit / 2 + 1).min(*min_bytes);
+    }
+
+    /// Mutes the connection if these bytes exceed the quota. Returns the delay in milliseconds.
+    fn charge(&mut self, bytes: usize) -> i32 {
+        let security = &self.shared.security;
+        let now = security.clock.monotonic();
+        let delay = self.shared.usage.lock().charge(self.account, bytes, now);
+        self.throttle_time_ms = i32::try_from(delay.as_millis()).unwrap_or(i32::MAX);
+        if self.throttle_time_ms > 0 {
+            self.connection.turns.mute_until(now + delay);
+            security.metrics.count_throttle(self.kind, delay);
+        }
+        self.throttle_time_ms
+    }
+}
+
+/// Enforces the quotas of a broker.
+#[derive(Debug, Clone)]
+pub(crate) struct ThrottleLayer(Option<Arc<Shared>>);
+
+impl ThrottleLayer {
+    /// `None` disables the layer.
+    pub(crate) fn new(security: Option<&Arc<Security>>) -> Self {
+        Self(security.map(|it| {
+            Arc::new(Shared {
+                security: Arc::clone(it),
+                hasher: RandomState::new(),
+                usage: Mutex::default(),
+            })
+        }))
+    }
+}
+
+impl<S> Layer<S> for ThrottleLayer {
+    type Service = Throttle<S>;
+
+    fn layer(&self, inner: S) -> Throttle<S> {
+        let shared = self.0.clone();
+        Throttle { inner, shared }
+    }
+}
+
+/// The service of [`ThrottleLayer`].
+#[derive(Debug, Clone)]
+pub(crate) struct Throttle<S> {
+    inner: S,
+    shared: Option<Arc<Shared>>,
+}
+
+impl<S> Service<DecodedRequest> for Throttle<S>
+where
+    S: Service<DecodedRequest, Response = Ordered, Error = CloseReason, Future: Send + 'static>,
+{
+    type Response = Ordered;
+    type Error = CloseReason;
+    type Future = Either<BoxFuture<'static, Result<Ordered, CloseReason>>, S::Future>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut request: DecodedRequest) -> Self::Future {
+        let Some(mut meter) = self.shared.as_ref().and_then(|it| Meter::of(it, &request)) else {
+            return Either::Right(self.inner.call(request));
+        };
+        if let Some(response) = meter.on_request(&mut request.request) {
+            let (staged, version) = (Staged::Now(response), request.context.version);
+            let ordered = Ordered::new(staged, version, request.correlation_id);
+            return Either::Left(Box::pin(ready(Ok(ordered))));
+        }
+        Either::Left(Box::pin(self.inner.call(request).map_ok(|mut ordered| {
+            ordered.answer = ordered.answer.map(|it| meter.on_response(it));
+            ordered
+        })))
+    }
+}
