@@ -299,6 +299,7 @@ fn every_difference_is_tested() {
         include_str!("log_dirs.rs"),
         include_str!("offsets.rs"),
         include_str!("pipeline.rs"),
+        include_str!("quotas/throttling.rs"),
         include_str!("reading.rs"),
         include_str!("records.rs"),
         include_str!("sessions.rs"),
