@@ -13,7 +13,9 @@ use crate::config::topic_config::keys::{find, find_dynamic};
 use crate::config::topic_config::{self, ResolvedRules};
 use crate::config::{groups, mirror};
 use crate::partition::validate::TopicRules;
-use crate::protocol::features::{Features, group_version, transaction_version};
+use crate::protocol::features::{
+    Features, GROUP_VERSION, SHARE_VERSION, level, transaction_version,
+};
 
 /// The defaults for configs that a topic does not override.
 #[derive(Debug, Default)]
@@ -177,14 +179,35 @@ impl Broker {
     /// The features that the cluster offers, and their levels.
     pub fn features(&self) -> Features {
         let group_max = groups::version_max(&self.config.settings);
-        Features::with_group_max(&self.catalogue.features(), group_max)
+        Features::limited(
+            &self.catalogue.features(),
+            group_max,
+            self.share_version_max(),
+        )
     }
 
     /// Whether the consumer group protocol is on.
     pub(crate) fn has_consumer_groups(&self) -> bool {
-        group_version(
+        level(
             &self.catalogue.features(),
+            GROUP_VERSION,
             groups::version_max(&self.config.settings),
+        ) > 0
+    }
+
+    /// Share groups need the requests of peer version 2 on every broker.
+    fn share_version_max(&self) -> i16 {
+        match self.node().and_then(|it| it.broker_older_than(2)) {
+            Some(_) => 0,
+            None => self.groups.consumer_config().share.version_max,
+        }
+    }
+
+    pub(crate) fn has_share_groups(&self) -> bool {
+        level(
+            &self.catalogue.features(),
+            SHARE_VERSION,
+            self.share_version_max(),
         ) > 0
     }
 

@@ -18,6 +18,7 @@ mod peers;
 mod placement;
 mod repair;
 mod retention;
+pub(crate) mod shares;
 mod shutdown;
 pub mod txns;
 
@@ -146,6 +147,7 @@ pub struct Broker {
     volume: Arc<dyn Volume>,
     space: Option<SpaceWatch>,
     sessions: Mutex<FetchSessions>,
+    shares: Mutex<shares::Shares>,
     response_budget: ResponseBudget,
     /// Memory budget, in KiB, for waiting fetches that name many partitions.
     wide_fetch_budget: Arc<Semaphore>,
@@ -228,6 +230,7 @@ impl Broker {
             )),
             link,
             wakeups: Wakeups::default(),
+            shares: Mutex::default(),
             admin: OnceLock::new(),
             security: OnceLock::new(),
         });

@@ -1,10 +1,12 @@
 //! Parses the group coordinator's broker configs, and validates per-group overrides against them.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use coordinator::machine::group::classic::ClassicConfig;
 use coordinator::machine::group::consumer::{Assignor, ConsumerConfig, Timing};
+use coordinator::machine::group::share::ShareConfig;
 use coordinator::service::groups::{GroupConfig, OffsetConfig};
 
 use super::topic_config::entries;
@@ -49,7 +51,7 @@ pub(crate) fn version_max(settings: &Settings) -> i16 {
     i16::from(is_listed && settings.get("group.version").value != "0")
 }
 
-/// The `group.consumer.*` keys.
+/// The `group.consumer.*` and `group.share.*` keys.
 pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigError> {
     let known = ["classic", "consumer", "share", "streams"];
     if entries(&settings.get(PROTOCOLS).value).any(|it| !known.contains(&&*it.to_lowercase())) {
@@ -58,14 +60,11 @@ pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigErro
         );
     }
     let mut config = ConsumerConfig::default();
+    config.share = share(settings)?;
     let mut values = config.timing.values();
     // The session timeout, heartbeat interval and assignment interval, which a group may override.
     for (index, name) in Timing::CONFIGS.into_iter().enumerate() {
-        let [key, min, max] = broker_keys(name);
-        config.bounds[index] = settings.number(&min)?..=settings.number(&max)?;
-        values[index] = settings.number(&key)?;
-        check_bounds(&config, index, values[index])
-            .map_err(|it| settings.invalid_value(&key, it))?;
+        (values[index], config.bounds[index]) = bounded(settings, name)?;
     }
     config.timing = values.into();
     if config.timing.heartbeat_interval_ms >= config.timing.session_timeout_ms {
@@ -98,6 +97,32 @@ pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigErro
     Ok(config)
 }
 
+fn share(settings: &Settings) -> Result<ShareConfig, ConfigError> {
+    let mut config = ShareConfig::default();
+    for (number, name) in config.numbers.iter_mut().zip(ShareConfig::NUMBERS) {
+        *number = bounded(settings, name)?;
+    }
+    if !config.rules(None).keeps_sessions_alive() {
+        let allowed = "less than group.share.session.timeout.ms";
+        return Err(settings.invalid_value("group.share.heartbeat.interval.ms", allowed));
+    }
+    config.max_size = settings.number("group.share.max.size")?;
+    config.max_sessions = settings.number("group.share.max.share.sessions")?;
+    config.version_max = (settings.get("share.version").value != "0").into();
+    Ok(config)
+}
+
+/// The broker's default for a group config, and its bounds.
+fn bounded(settings: &Settings, name: &str) -> Result<(u32, RangeInclusive<u32>), ConfigError> {
+    let [key, min, max] = broker_keys(name);
+    let (value, bounds) = (
+        settings.number(&key)?,
+        settings.number(&min)?..=settings.number(&max)?,
+    );
+    check_bounds(name, &bounds, value).map_err(|it| settings.invalid_value(&key, it))?;
+    Ok((value, bounds))
+}
+
 /// One warning for each custom assignor.
 pub(super) fn warnings(settings: &Settings) -> Vec<String> {
     let names = settings.get(ASSIGNORS).value;
@@ -112,11 +137,29 @@ pub(crate) fn check_group(
     config: &ConsumerConfig,
     configs: &BTreeMap<String, String>,
 ) -> Result<(), String> {
+    let share_bounds = ShareConfig::NUMBERS
+        .iter()
+        .zip(config.share.numbers.iter().map(|it| &it.1));
+    let bounds = Timing::CONFIGS
+        .iter()
+        .zip(&config.bounds)
+        .chain(share_bounds);
     for (name, value) in configs {
-        let index = Timing::CONFIGS.iter().position(|it| it == name);
-        let index = index.ok_or_else(|| format!("Unknown group config name: {name:.300}"))?;
-        let number = value.trim().parse().unwrap_or(u32::MAX);
-        check_bounds(config, index, number).map_err(|it| format!("{name} must be {it}"))?;
+        if let Some((_, bounds)) = bounds.clone().find(|it| it.0 == name) {
+            let number = value.trim().parse().unwrap_or(u32::MAX);
+            check_bounds(name, bounds, number).map_err(|it| format!("{name} must be {it}"))?;
+            continue;
+        }
+        let choice = ShareConfig::CHOICES.iter().find(|it| it.0 == name);
+        let (.., allowed) =
+            choice.ok_or_else(|| format!("Unknown group config name: {name:.300}"))?;
+        if !ShareConfig::allows(name, value.trim()) {
+            return Err(format!("{name} must be {allowed}"));
+        }
+    }
+    if !config.share.rules(Some(configs)).keeps_sessions_alive() {
+        let [session, heartbeat, ..] = ShareConfig::NUMBERS;
+        return Err(format!("{session} must be greater than {heartbeat}"));
     }
     let timing = config.timing_of(configs);
     let [session, heartbeat, _] = Timing::CONFIGS;
@@ -127,13 +170,13 @@ pub(crate) fn check_group(
 
 /// The broker's keys for the default of a group config, its minimum and its maximum.
 pub(crate) fn broker_keys(name: &str) -> [String; 3] {
-    let name = name.trim_start_matches("consumer.");
-    ["", "min.", "max."].map(|bound| format!("group.consumer.{bound}{name}"))
+    let (kind, name) = name.split_once('.').unwrap_or_default();
+    ["", "min.", "max."].map(|bound| format!("group.{kind}.{bound}{name}"))
 }
 
-/// Checks a value of `Timing::CONFIGS[index]`. The error text completes "must be".
-fn check_bounds(config: &ConsumerConfig, index: usize, value: u32) -> Result<(), String> {
-    let (bounds, [_, min, max]) = (&config.bounds[index], broker_keys(Timing::CONFIGS[index]));
+/// Checks a value of a group config. The error text completes "must be".
+fn check_bounds(name: &str, bounds: &RangeInclusive<u32>, value: u32) -> Result<(), String> {
+    let [_, min, max] = broker_keys(name);
     let (from, to) = (bounds.start(), bounds.end());
     let allowed = || format!("an integer from {from} ({min}) to {to} ({max})");
     bounds.contains(&value).then_some(()).ok_or_else(allowed)

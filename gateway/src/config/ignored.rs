@@ -42,15 +42,16 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
         "only message format v2 is supported",
     ),
     ("log.message.format.", "only message format v2 is supported"),
+    ("group.share.assignors", "share groups have one assignor"),
     (
         "group.",
-        "share and streams groups are not supported, and the group coordinator needs no tuning",
+        "streams groups are not supported, and the group coordinator needs no tuning",
     ),
     (
         "offsets.",
         "committed offsets are stored in files, not in a topic",
     ),
-    ("share.", "share groups are not supported"),
+    ("share.", "share groups are stored in files, not in a topic"),
     (
         "transaction.state.",
         "transaction state is stored in files, not in a topic",

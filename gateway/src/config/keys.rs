@@ -11,6 +11,7 @@ mod lookup;
 pub(crate) mod ranges;
 mod retention;
 mod security;
+mod share;
 mod txns;
 mod unused;
 
@@ -122,6 +123,7 @@ pub fn all() -> impl Iterator<Item = &'static Key> {
         retention::KEYS,
         compaction::KEYS,
         groups::KEYS,
+        share::KEYS,
         txns::KEYS,
         cluster::KEYS,
         security::KEYS,

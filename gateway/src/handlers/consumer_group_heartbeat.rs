@@ -171,7 +171,7 @@ async fn resolve_regex(
     resolved.ok_or_else(|| Rejection::new(ResponseError::InvalidRegularExpression, reason))
 }
 
-fn to_rejection(error: &ConsumerError) -> Rejection {
+pub(super) fn to_rejection(error: &ConsumerError) -> Rejection {
     Rejection::new(error_code::consumer(error), error.to_string())
 }
 

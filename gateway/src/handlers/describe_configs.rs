@@ -1,7 +1,7 @@
 //! DescribeConfigs (key 32), versions 1 to 4. v1 adds synonyms; v3 adds types and documentation.
 //!
 //! A topic returns every config that Kafka lists. A broker returns Fencepost's keys, and Kafka's
-//! keys that have no effect here. A group returns the configs of the consumer protocol. Loggers and
+//! keys that have no effect here. A group returns its consumer and share configs. Loggers and
 //! client metrics have no configs.
 //!
 //! Difference from Kafka: a duplicate resource gets only one result.
@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinator::machine::group::consumer::Timing;
+use coordinator::machine::group::share::ShareConfig;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
@@ -169,7 +170,9 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
         Resource::Group(group) => {
             let overrides = broker.group_configs(&group);
             let to_info = |name| group_config(broker, name, overrides.get(name));
-            Ok(Timing::CONFIGS.into_iter().filter_map(to_info).collect())
+            let numbers = Timing::CONFIGS.into_iter().chain(ShareConfig::NUMBERS);
+            let choices = ShareConfig::CHOICES.map(|it| group_choice(it, overrides.get(it.0)));
+            Ok(numbers.filter_map(to_info).chain(choices).collect())
         }
         Resource::ClusterDefault => {
             let configs = broker.broker_configs();
@@ -253,6 +256,27 @@ fn group_config(
     info.values.splice(..0, group_value);
     info.read_only = false;
     Some(info)
+}
+
+/// A group config that has no broker key.
+fn group_choice(
+    (name, default, allowed): (&'static str, &str, &str),
+    value: Option<&String>,
+) -> ConfigInfo {
+    let own = value.map(|it| (name.into(), it.clone(), Source::Group));
+    ConfigInfo {
+        name: name.into(),
+        config_type: default
+            .parse::<bool>()
+            .map_or(ConfigType::String, |_| ConfigType::Boolean),
+        documentation: format!("One of {allowed}.").into(),
+        read_only: false,
+        values: own
+            .into_iter()
+            .chain([(name.into(), default.to_owned(), Source::Default)])
+            .collect(),
+        omit_default_synonym: true,
+    }
 }
 
 /// The explicitly set values of a broker config, in order of precedence.

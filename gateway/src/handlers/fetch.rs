@@ -191,7 +191,10 @@ async fn confirm_resets(broker: &Broker, targets: &[Target], replies: &mut [Fetc
 }
 
 /// Reserves memory for a long poll on this many partitions; `None` if too little is free.
-fn reserve_poll_memory(broker: &Broker, partitions: usize) -> Option<OwnedSemaphorePermit> {
+pub(super) fn reserve_poll_memory(
+    broker: &Broker,
+    partitions: usize,
+) -> Option<OwnedSemaphorePermit> {
     let bytes = if partitions > UNBUDGETED_PARTITIONS_MAX {
         partitions.saturating_mul(POLL_BYTES_PER_PARTITION)
     } else {

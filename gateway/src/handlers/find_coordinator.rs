@@ -1,9 +1,9 @@
-//! FindCoordinator (key 10), versions 0 to 6. v1 adds key types, v4 batched keys, v6 share groups.
+//! FindCoordinator (key 10), versions 0 to 6. v1 adds key types, v4 batched keys, v6 the type SHARE.
 //!
 //! A hash of the group ID or transactional ID selects the coordinator. The response has that
-//! broker's address on the listener that the client used. An unknown coordinator or a share group
-//! gets `COORDINATOR_NOT_AVAILABLE (15)`, which clients retry. An unknown key type, or a share
-//! group before v6, gets `INVALID_REQUEST (42)`.
+//! broker's address on the listener that the client used. An unknown coordinator or the type SHARE
+//! gets `COORDINATOR_NOT_AVAILABLE (15)`, which clients retry. An unknown key type, or SHARE
+//! before v6, gets `INVALID_REQUEST (42)`.
 //!
 //! Difference from Kafka: a duplicate key gets only one result.
 

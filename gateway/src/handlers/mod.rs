@@ -48,6 +48,7 @@ mod peer;
 mod produce;
 mod quotas;
 mod security;
+mod share;
 pub(crate) mod shared;
 mod sync_group;
 mod txn_offset_commit;
@@ -133,6 +134,13 @@ async fn handle(
         ApiRequest::ConsumerGroupDescribe(request) => {
             consumer_group_describe::handle(broker, context, *request)
         }
+        ApiRequest::ShareGroupHeartbeat(r) => share::members::heartbeat(broker, context, &r),
+        ApiRequest::ShareGroupDescribe(r) => share::members::describe(broker, context, *r),
+        ApiRequest::ShareFetch(r) => share::session::fetch(broker, context, *r),
+        ApiRequest::ShareAcknowledge(r) => share::session::acknowledge(broker, context, *r),
+        ApiRequest::DescribeShareGroupOffsets(r) => share::offsets::describe(broker, context, r.0),
+        ApiRequest::AlterShareGroupOffsets(r) => share::offsets::alter(broker, context, *r),
+        ApiRequest::DeleteShareGroupOffsets(r) => share::offsets::delete(broker, context, *r),
         ApiRequest::ListGroups(request) => list_groups::handle(broker, context, *request),
         ApiRequest::ApiVersions(request) => {
             let response = api_versions::build_response(context, &request, &broker.features());

@@ -58,6 +58,12 @@ impl Broker {
             Request::Forward(forwarded) => return forward::serve(self, forwarded).await,
             Request::Admin(query) => return Some(Response::Admin(self.serve_admin(query).await)),
             Request::Ping => Ok(Response::Done),
+            Request::Share(group, updates) => Ok(Response::Share(
+                self.groups().update_share(&group, &updates).await,
+            )),
+            Request::LogRanges(partitions) => Ok(Response::LogRanges(
+                super::share::offsets::local_ranges(self, &partitions),
+            )),
         };
         Some(outcome.unwrap_or_else(Response::Failed))
     }

@@ -1,8 +1,10 @@
 //! Reads for Fetch and ListOffsets, limited to the high watermark or the last stable offset.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coordinator::machine::producer::AbortedTxn;
 use store_adapter::batch::BatchHeader;
 use store_adapter::records::{first_at_or_after, max_timestamp_offset};
 use store_adapter::store::{FetchedBatch, ReadParams, StoreError, StoredBatch};
@@ -146,8 +148,53 @@ impl Partition {
             return Ok(ReadOutcome {
                 visible,
                 batches,
-                aborted: Some(self.aborted_txns(&state, from, end)?),
+                aborted: Some(
+                    self.aborted_txns(&state, from, end)?
+                        .iter()
+                        .map(|txn| (txn.producer_id.0, txn.first_offset))
+                        .collect(),
+                ),
             });
+        }
+    }
+
+    /// Reads like [`Partition::read`], but omits markers, empty batches and the aborted batches
+    /// that `isolation` hides. Also returns the offset at which the read ended.
+    pub(crate) async fn read_deliverable(
+        &self,
+        from: i64,
+        max_bytes: usize,
+        isolation: Isolation,
+    ) -> Result<(Vec<StoredBatch>, i64), ReadError> {
+        let (store, upto) = (&*self.deps.store, self.readable_end(isolation));
+        loop {
+            let index_version = self.state.lock().aborted_index_version;
+            let read = lagging_read::read(store, self.id, from, max_bytes, upto).await;
+            let mut batches = read.inspect_err(|error| self.on_read_error(error))?;
+            let end = batches.last().map_or(from, |it| it.last_offset + 1);
+            let state = self.state.lock();
+            if state.aborted_index_version != index_version {
+                continue;
+            }
+            let aborted = match isolation {
+                Isolation::ReadCommitted => self.aborted_txns(&state, from, end)?,
+                Isolation::ReadUncommitted => Vec::new(),
+            };
+            drop(state);
+            let aborted: BTreeMap<_, _> = aborted
+                .iter()
+                .map(|it| ((it.producer_id, it.first_offset), it.last_offset))
+                .collect();
+            let is_hidden = |it: BatchHeader| {
+                let mut earlier =
+                    aborted.range((it.producer_id, i64::MIN)..=(it.producer_id, it.last_offset()));
+                let is_aborted = earlier
+                    .next_back()
+                    .is_some_and(|txn| it.base_offset < *txn.1);
+                it.is_control() || it.records_count == 0 || (it.is_transactional() && is_aborted)
+            };
+            batches.retain(|it| !BatchHeader::read(&it.bytes).is_ok_and(is_hidden));
+            return Ok((batches, end));
         }
     }
 
@@ -170,18 +217,19 @@ impl Partition {
         };
         // Retries an empty result once, because the store may read from a lagging replica.
         let read = lagging_read::read_for_fetch(&*self.deps.store, self.id, params);
-        let on_error = |error: &StoreError| {
-            // `refusals` is the metric for store errors.
-            self.deps.refusals.count(error);
-            if matches!(error, StoreError::OutOfRange { .. }) {
-                // The client will request the log start offset next, so refresh it.
-                self.refresh_log_start();
-            }
-        };
-        Ok(read.await.inspect_err(on_error)?)
+        Ok(read.await.inspect_err(|error| self.on_read_error(error))?)
     }
 
-    /// The producer ID and first offset of each aborted transaction that overlaps `from..end`.
+    fn on_read_error(&self, error: &StoreError) {
+        // `refusals` is the metric for store errors.
+        self.deps.refusals.count(error);
+        if matches!(error, StoreError::OutOfRange { .. }) {
+            // The client will request the log start offset next, so refresh it.
+            self.refresh_log_start();
+        }
+    }
+
+    /// The aborted transactions that overlap `from..end`.
     ///
     /// Fails if the log start offset passed `from` during the read, because aborted transactions
     /// below that offset are no longer tracked.
@@ -190,17 +238,13 @@ impl Partition {
         state: &State,
         from: i64,
         end: i64,
-    ) -> Result<Vec<(i64, i64)>, ReadError> {
+    ) -> Result<Vec<AbortedTxn>, ReadError> {
         // Changes only under the partition lock, together with the index of aborted transactions.
         let log_start = self.visible.borrow().log_start;
         if from < log_start {
             return Err(ReadError::OffsetOutOfRange);
         }
-        let aborted = state.producers.aborted(from, end);
-        let txns = aborted.iter();
-        Ok(txns
-            .map(|txn| (txn.producer_id.0, txn.first_offset))
-            .collect())
+        Ok(state.producers.aborted(from, end))
     }
 
     /// The latest offset for ListOffsets: the high watermark or the last stable offset.

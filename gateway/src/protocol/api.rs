@@ -224,7 +224,7 @@ macro_rules! api_list {
                 "Accepts several groups from v8. v10 is not supported.";
             FindCoordinator, 10, 0..=6, 0,
                 kp::FindCoordinatorRequest, kp::FindCoordinatorResponse,
-                "Finds group and transaction coordinators. Share groups get \
+                "Finds group and transaction coordinators. Kafka's internal key type SHARE gets \
                  COORDINATOR_NOT_AVAILABLE (15).";
             JoinGroup, 11, 0..=9, 0, kp::JoinGroupRequest, kp::JoinGroupResponse,
                 "Classic protocol, including required member ids (KIP-394), static membership \
@@ -297,7 +297,7 @@ macro_rules! api_list {
             DescribeConfigs, 32, 1..=4, 1,
                 kp::DescribeConfigsRequest, Wide<kp::DescribeConfigsResponse>,
                 "Describes topics and this broker, with every config that Kafka lists, and the \
-                 timeouts of groups. A config's documentation field says if it has no effect. \
+                 configs of groups. A config's documentation field says if it has no effect. \
                  Loggers and client metrics have no configs.";
             AlterConfigs, 33, 0..=2, 0, kp::AlterConfigsRequest, kp::AlterConfigsResponse,
                 "Alters topics, groups and brokers. Overrides omitted from the request are \
@@ -346,8 +346,8 @@ macro_rules! api_list {
                 "Reports the controller as the only voter.";
             UpdateFeatures, 57, 0..=2, 0,
                 kp::UpdateFeaturesRequest, kp::UpdateFeaturesResponse,
-                "Supports `transaction.version` 0 to 2 and `group.version` 0 to 1. Changes are \
-                 durable and in effect before the response.";
+                "Supports `transaction.version` 0 to 2, and `group.version` and `share.version` 0 \
+                 to 1. Changes are durable and in effect before the response.";
             DescribeCluster, 60, 0..=2, 0,
                 kp::DescribeClusterRequest, kp::DescribeClusterResponse,
                 "Lists the live brokers and identifies the controller.";
@@ -376,6 +376,27 @@ macro_rules! api_list {
             DescribeTopicPartitions, 75, 0..=0, 0,
                 kp::DescribeTopicPartitionsRequest, Wide<kp::DescribeTopicPartitionsResponse>,
                 "Returns at most 2,000 partitions per page.";
+            ShareGroupHeartbeat, 76, 1..=1, 1,
+                kp::ShareGroupHeartbeatRequest, kp::ShareGroupHeartbeatResponse,
+                "Share groups (KIP-932). Changes are durable before the response.";
+            ShareGroupDescribe, 77, 1..=1, 1,
+                kp::ShareGroupDescribeRequest, Wide<kp::ShareGroupDescribeResponse>,
+                "Reports the assignment that each member gets with its next heartbeat.";
+            ShareFetch, 78, 1..=2, 1, $crate::protocol::wire::share::FetchRequest,
+                Wide<$crate::protocol::wire::share::FetchResponse>,
+                "Returns whole batches, and never a transaction marker.";
+            ShareAcknowledge, 79, 1..=2, 1, $crate::protocol::wire::share::AckRequest,
+                $crate::protocol::wire::share::AckResponse,
+                "Responds once the acknowledgements are durable.";
+            DescribeShareGroupOffsets, 90, 0..=1, 0, $crate::protocol::wire::share::OffsetsRequest,
+                Wide<$crate::protocol::wire::share::OffsetsResponse>,
+                "v1 adds the lag, which excludes deleted records.";
+            AlterShareGroupOffsets, 91, 0..=0, 0,
+                kp::AlterShareGroupOffsetsRequest, kp::AlterShareGroupOffsetsResponse,
+                "Creates a missing group. A group with members gets NON_EMPTY_GROUP (68).";
+            DeleteShareGroupOffsets, 92, 0..=0, 0,
+                kp::DeleteShareGroupOffsetsRequest, kp::DeleteShareGroupOffsetsResponse,
+                "A group with members gets NON_EMPTY_GROUP (68).";
         }
     };
 }

@@ -7,7 +7,9 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Its highest level.
 pub const TRANSACTION_VERSION_MAX: i16 = 2;
 /// Level 1 enables the consumer group protocol (KIP-848).
-const GROUP_VERSION: &str = "group.version";
+pub(crate) const GROUP_VERSION: &str = "group.version";
+/// Level 1 enables share groups (KIP-932).
+pub(crate) const SHARE_VERSION: &str = "share.version";
 
 /// One feature (KIP-584).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,19 +36,21 @@ pub struct Features {
 impl Features {
     /// The features of this build, at the levels that the cluster has finalized.
     pub fn of(finalized: &FinalizedFeatures) -> Self {
-        Self::with_group_max(finalized, 1)
+        Self::limited(finalized, 1, 1)
     }
 
-    /// Like `of`, for a broker whose configuration limits `group.version` to `group_max`.
-    pub(crate) fn with_group_max(finalized: &FinalizedFeatures, group_max: i16) -> Self {
+    /// Like `of`, for a broker that limits `group.version` and `share.version`.
+    pub(crate) fn limited(finalized: &FinalizedFeatures, group_max: i16, share_max: i16) -> Self {
+        let row = |name, max| Feature {
+            name,
+            min: 0,
+            max,
+            finalized: level(finalized, name, max),
+        };
         Self {
             table: vec![
-                Feature {
-                    name: GROUP_VERSION,
-                    min: 0,
-                    max: group_max,
-                    finalized: group_version(finalized, group_max),
-                },
+                row(GROUP_VERSION, group_max),
+                row(SHARE_VERSION, share_max),
                 Feature {
                     name: TRANSACTION_VERSION,
                     min: 0,
@@ -59,9 +63,9 @@ impl Features {
     }
 }
 
-/// The level of `group.version`: the highest, unless the cluster has finalized a lower one.
-pub(crate) fn group_version(finalized: &FinalizedFeatures, max: i16) -> i16 {
-    (finalized.levels.get(GROUP_VERSION)).map_or(max, |level| max.min(*level))
+/// The level of a feature of groups: the highest, unless the cluster has finalized a lower one.
+pub(crate) fn level(finalized: &FinalizedFeatures, name: &str, max: i16) -> i16 {
+    (finalized.levels.get(name)).map_or(max, |level| max.min(*level))
 }
 
 /// The level of `transaction.version`, clamped to 0 to 2: a newer release may have stored more.
@@ -85,7 +89,11 @@ mod tests {
             let features = Features::of(&finalized);
             let levels = features.table.iter();
             let levels: Vec<_> = levels.map(|row| (row.name, row.finalized)).collect();
-            let expected = [("group.version", 1), ("transaction.version", known)];
+            let expected = [
+                ("group.version", 1),
+                ("share.version", 1),
+                ("transaction.version", known),
+            ];
             assert_eq!((levels, features.epoch), (expected.to_vec(), 5));
         }
     }

@@ -79,6 +79,11 @@ impl Turns {
         (end > 0).then(|| Duration::from_millis(end))
     }
 
+    /// A token that is cancelled with the connection, but cannot close it.
+    pub(crate) fn until_closed(&self) -> CancellationToken {
+        self.closed.child_token()
+    }
+
     /// Waits until no key is locked.
     ///
     /// # Errors

@@ -13,9 +13,7 @@ use super::{Mode, Proxy};
 use crate::protocol::api::api_table;
 use crate::protocol::wire::codec::decode_response;
 use crate::protocol::wire::header::Peek;
-
-const SHARE_APIS: [i16; 2] = [ApiKey::ShareFetch as i16, ApiKey::ShareAcknowledge as i16];
-const SHARE_VERSION: i16 = 1;
+use crate::protocol::wire::share;
 
 /// The highest version of each API whose requests can be decoded.
 static DECODED: LazyLock<BTreeMap<i16, i16>> = LazyLock::new(|| {
@@ -26,12 +24,7 @@ static DECODED: LazyLock<BTreeMap<i16, i16>> = LazyLock::new(|| {
 });
 
 fn max_version(key: i16) -> i16 {
-    let other = if SHARE_APIS.contains(&key) {
-        SHARE_VERSION
-    } else {
-        i16::MAX
-    };
-    DECODED.get(&key).copied().unwrap_or(other)
+    DECODED.get(&key).copied().unwrap_or(i16::MAX)
 }
 
 /// Whether the client has ignored the versions that the proxy advertises.
@@ -84,8 +77,8 @@ impl Proxy {
         match ApiKey::try_from(request.key) {
             Ok(ApiKey::Produce) if request.version >= 10 => new_leaders!(kp::ProduceResponse),
             Ok(ApiKey::Fetch) if request.version >= 16 => new_leaders!(kp::FetchResponse),
-            Ok(ApiKey::ShareFetch) => new_leaders!(kp::ShareFetchResponse),
-            Ok(ApiKey::ShareAcknowledge) => new_leaders!(kp::ShareAcknowledgeResponse),
+            Ok(ApiKey::ShareFetch) => new_leaders!(share::FetchResponse),
+            Ok(ApiKey::ShareAcknowledge) => new_leaders!(share::AckResponse),
             Ok(ApiKey::Metadata) => edit(request, frame, |it: &mut kp::MetadataResponse| {
                 let topics = it
                     .topics

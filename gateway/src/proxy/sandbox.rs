@@ -78,6 +78,9 @@ fn changes(request: &Api, version: i16, names: &dyn TopicNames) -> Option<Vec<Re
         | Api::Heartbeat(_)
         | Api::LeaveGroup(_)
         | Api::ConsumerGroupHeartbeat(_)
+        | Api::ShareGroupHeartbeat(_)
+        | Api::ShareFetch(_)
+        | Api::ShareAcknowledge(_)
         | Api::OffsetCommit(_) => ids.collect(),
         Api::OffsetDelete(it) => vec![group(&it.group_id)],
         Api::DeleteGroups(it) => it.groups_names.iter().map(|it| group(it)).collect(),

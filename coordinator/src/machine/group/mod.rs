@@ -1,13 +1,14 @@
-//! Groups: membership by the classic protocol or the consumer protocol (KIP-848), and offsets.
+//! Groups: membership by the classic, consumer (KIP-848) or share protocol, and offsets.
 
 pub mod classic;
 pub mod consumer;
 pub mod error;
 pub mod offsets;
+pub mod share;
 mod subscription;
 
 pub use subscription::{partitions as assigned_partitions, topics as subscribed_topics};
-mod timers;
+pub(crate) mod timers;
 
 pub use error::GroupError;
 
@@ -18,6 +19,8 @@ pub enum GroupType {
     Classic,
     /// The coordinator assigns partitions.
     Consumer,
+    /// Members share partitions, and acknowledge single records (KIP-932).
+    Share,
 }
 
 impl GroupType {
@@ -26,6 +29,7 @@ impl GroupType {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 }

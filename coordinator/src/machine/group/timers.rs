@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone)]
-pub(super) struct Timers<K> {
+pub(crate) struct Timers<K> {
     by_key: BTreeMap<K, u64>,
     queue: BTreeSet<(u64, K)>,
 }
 
 impl<K: Ord + Clone> Timers<K> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             by_key: BTreeMap::new(),
             queue: BTreeSet::new(),
@@ -26,7 +26,7 @@ impl<K: Ord + Clone> Timers<K> {
 
     /// Sets `key` to fire `after_ms` from `now_ms`. The minimum is 1 ms, so that a timer that is
     /// reset while firing cannot loop forever.
-    pub(super) fn set(&mut self, key: K, now_ms: u64, after_ms: u32) {
+    pub(crate) fn set(&mut self, key: K, now_ms: u64, after_ms: u32) {
         let deadline = now_ms.saturating_add(u64::from(after_ms.max(1)));
         if let Some(old) = self.by_key.insert(key.clone(), deadline) {
             self.queue.remove(&(old, key.clone()));
@@ -46,12 +46,12 @@ impl<K: Ord + Clone> Timers<K> {
     }
 
     /// The earliest deadline, in monotonic milliseconds.
-    pub(super) fn next(&self) -> Option<u64> {
+    pub(crate) fn next(&self) -> Option<u64> {
         self.queue.first().map(|(deadline, _)| *deadline)
     }
 
     /// Removes and returns the earliest expired key.
-    pub(super) fn pop_due(&mut self, now_ms: u64) -> Option<K> {
+    pub(crate) fn pop_due(&mut self, now_ms: u64) -> Option<K> {
         if self.next()? > now_ms {
             return None;
         }

@@ -18,6 +18,7 @@ use crate::machine::group::classic::{
 use crate::machine::group::classic::{JoinReply, JoinSuccess, SyncReply, SyncSuccess};
 use crate::machine::group::consumer::{ConsumerGroup, Roster};
 use crate::machine::group::offsets::{Change, PrepareError};
+use crate::machine::group::timers::Timers;
 use crate::machine::group::{GroupError, Now};
 use crate::machine::txn::Traces;
 
@@ -39,6 +40,8 @@ pub struct CellState {
     pub classic: ClassicGroup,
     /// Membership of a consumer group.
     pub(super) consumer: Option<ConsumerGroup>,
+    /// The session timeouts of a share group's members.
+    pub(super) share_timers: Timers<Arc<str>>,
     /// The group's offsets and the state of its file.
     pub offsets: OffsetState,
     /// Pending requests: at most one JoinGroup and one SyncGroup per member.
@@ -74,6 +77,7 @@ impl GroupCell {
             state: Mutex::new(CellState {
                 classic: ClassicGroup::new(now),
                 consumer: None,
+                share_timers: Timers::new(),
                 offsets,
                 pending_requests: BTreeMap::new(),
                 queued_deadline: None,

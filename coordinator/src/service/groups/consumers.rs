@@ -17,6 +17,14 @@ use crate::service::metadata::view::ClusterView;
 /// Group configs are stored with the broker configs, keyed by this prefix and the group ID.
 pub const GROUP_CONFIGS_PREFIX: &str = "group/";
 
+pub(super) fn configs_of<'a>(
+    view: Option<&'a ClusterView>,
+    group: &str,
+) -> Option<&'a BTreeMap<String, String>> {
+    let all = Some(&view?.broker_configs).filter(|it| !it.is_empty())?;
+    all.get(&format!("{GROUP_CONFIGS_PREFIX}{group}"))
+}
+
 /// Without a cluster there are no topics.
 impl Topics for Option<Arc<ClusterView>> {
     fn revision(&self) -> Revision {
@@ -55,6 +63,11 @@ impl Groups {
         let result = self.decide(group, create, |state, now| {
             self.with_context(group, state, now, |state, ctx| {
                 state.offsets.check_loaded()?;
+                state.check_not_share()?;
+                if state.consumer.is_none() {
+                    // A write with an unknown outcome may have created a share group.
+                    state.offsets.check_ready()?;
+                }
                 let reply = heartbeat(group, state, request, ctx)?;
                 let stored = state.store_roster();
                 Ok((reply, state.offsets.add_waiter(stored)?))
@@ -121,13 +134,7 @@ impl Groups {
         let mut ctx = CallContext::new(config, &view, now);
         // The bytes left in the memory budget that the members of all groups share.
         ctx.budget_left = self.member_budget_left();
-        let all_configs = view
-            .as_ref()
-            .map(|it| &it.broker_configs)
-            .filter(|it| !it.is_empty());
-        if let Some(group_configs) =
-            all_configs.and_then(|it| it.get(&format!("{GROUP_CONFIGS_PREFIX}{group}")))
-        {
+        if let Some(group_configs) = configs_of(view.as_deref(), group) {
             ctx.timing = config.timing_of(group_configs);
         }
         let reply = decide(state, &mut ctx);
@@ -165,6 +172,12 @@ impl Groups {
     /// Restores the members after the first read of the group's file.
     pub(super) fn restore(&self, group: &str, state: &mut CellState, now: Now) {
         let table = state.offsets.book.durable_table();
+        for member in table.share.iter().flat_map(|it| it.members.keys()) {
+            let timeout_ms = self.share_rules(group).session_timeout_ms;
+            state
+                .share_timers
+                .set(member.clone(), now.mono_ms, timeout_ms);
+        }
         let Some(roster) = table.roster.clone() else {
             return state.restore_members(now);
         };

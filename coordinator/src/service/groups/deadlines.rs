@@ -39,7 +39,8 @@ impl Groups {
             .consumer
             .as_ref()
             .and_then(ConsumerGroup::next_deadline);
-        let Some(next) = consumer.or(state.classic.next_deadline()) else {
+        let next = consumer.or(state.classic.next_deadline());
+        let Some(next) = next.into_iter().chain(state.share_timers.next()).min() else {
             return;
         };
         if state.queued_deadline.is_some_and(|queued| queued <= next) {
@@ -78,6 +79,7 @@ impl Groups {
                 continue;
             }
             state.queued_deadline = None;
+            state.expire_share_members(&group, now);
             let effects =
                 match self.with_consumer_group(&group, &mut state, now, ConsumerGroup::on_deadline)
                 {

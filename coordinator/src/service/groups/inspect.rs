@@ -45,18 +45,23 @@ impl Groups {
             }
             // Stop waiting for the previous coordinator's members if their deadline has passed.
             state.expire_rejoin_wait(now);
-            // Only a KIP-848 group has a roster: its stored members and assignments.
-            let (group_type, state_name) = match state.durable_roster() {
-                Some(roster) => (GroupType::Consumer, roster.state()),
+            let mut protocol_type = membership(&state).protocol_type.unwrap_or_default();
+            let share = &state.offsets.book.durable().share;
+            let (group_type, state_name) = match (state.durable_roster(), share) {
+                (_, Some(share)) => {
+                    protocol_type = GroupType::Share.name().into();
+                    (GroupType::Share, share.state())
+                }
+                (Some(roster), _) => (GroupType::Consumer, roster.state()),
                 // Its first write is in flight.
-                None if state.consumer.is_some() => continue,
-                None => (GroupType::Classic, state.reported_state().name()),
+                _ if state.consumer.is_some() || state.is_share() => continue,
+                _ => (GroupType::Classic, state.reported_state().name()),
             };
             groups.push(ListedGroup {
                 group: Arc::clone(cell.id()),
                 group_type,
                 state: state_name,
-                protocol_type: membership(&state).protocol_type.unwrap_or_default(),
+                protocol_type,
             });
         }
         Ok(groups)
@@ -79,7 +84,7 @@ impl Offsets {
     /// As [`Offsets::fetch`].
     pub fn table(&self, group: &str) -> Result<Option<Arc<OffsetTable>>, GroupError> {
         // `false`: do not create the group.
-        let table = self.with_cell(group, false, |state, _| {
+        let table = self.shared.groups.with_cell(group, false, |state, _| {
             state.offsets.check_ready()?;
             if state.is_missing() {
                 return Ok(None);

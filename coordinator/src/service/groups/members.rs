@@ -44,6 +44,12 @@ impl Groups {
             if let Err(error) = state.offsets.check_ready() {
                 return (reject(error), Effects::default());
             }
+            if state.is_share() {
+                return (
+                    reject(GroupError::InconsistentGroupProtocol),
+                    Effects::default(),
+                );
+            }
             let mut new_uuid = || self.shared.env.uuid().to_string();
             if !state.has_consumers() && member_id.is_empty() {
                 // An empty group takes the type of its first member.
@@ -179,7 +185,7 @@ impl Groups {
         state.offsets.add_waiter(Ok(change)).ok()
     }
 
-    /// Describes a classic group. Returns `None` for a missing group or a consumer group.
+    /// Describes a classic group. Returns `None` for a missing group or another type.
     ///
     /// # Errors
     /// [`GroupError::CoordinatorLoading`] until its file is read, and as [`Groups::admit`].
@@ -190,7 +196,7 @@ impl Groups {
         };
         let mut state = cell.lock();
         state.offsets.check_loaded()?;
-        if state.is_missing() || state.consumer.is_some() {
+        if state.is_missing() || state.consumer.is_some() || state.is_share() {
             return Ok(None);
         }
         // A loaded group is reported as rebalancing while it waits for members that its file does

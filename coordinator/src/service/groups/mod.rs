@@ -18,6 +18,7 @@ mod offset_service;
 mod offset_state;
 mod offsets;
 mod routing;
+mod shares;
 mod slots;
 mod unload;
 mod writers;
@@ -263,6 +264,22 @@ impl Groups {
             }
             return Ok(Some(reply));
         }
+    }
+
+    /// Checks that this broker coordinates the group, and runs `decide` under the group's lock.
+    /// Returns `None` for an unknown group, unless `create` is set.
+    fn with_cell<R>(
+        &self,
+        group: &str,
+        create: bool,
+        decide: impl FnOnce(&mut CellState, Now) -> R,
+    ) -> Result<Option<R>, GroupError> {
+        self.admit(group)?;
+        // A corrupt file with a hashed name may belong to this group.
+        let create = create || self.shared.slots.may_have_unidentified_file(group);
+        self.decide(group, create, |state, now| {
+            (decide(state, now), Effects::default())
+        })
     }
 
     /// Applies a decision's effects, schedules the group's deadline, updates the memory budgets,

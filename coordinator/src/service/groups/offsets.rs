@@ -14,12 +14,12 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::{CellState, Offsets, PendingWrite};
-use crate::machine::group::classic::{Caller, ClassicState, Effects};
+use crate::machine::group::GroupError;
+use crate::machine::group::classic::{Caller, ClassicState};
 use crate::machine::group::consumer::ConsumerError;
 use crate::machine::group::offsets::{
     CommitContext, DecisionOutcome, Membership, NewOffset, NewTxn, OffsetLookup, StageError, TxnEnd,
 };
-use crate::machine::group::{GroupError, Now};
 use crate::service::metadata::view::TopicIndex;
 
 /// Settings for committed offsets.
@@ -137,36 +137,40 @@ impl Offsets {
         let is_standalone = commit.generation < 0;
         let not_found_error = commit.missing;
         let groups = &self.shared.groups;
-        let committed = self.with_cell(group, is_standalone, |state, now| {
-            state.offsets.check_loaded()?;
-            if !is_standalone && state.is_missing() {
-                return Err(not_found_error.into());
-            }
-            if is_standalone && state.is_awaiting_rejoin() {
-                return Err(GroupError::UnknownMemberId.into());
-            }
-            let member = (commit.caller.member_id, commit.generation);
-            match &state.consumer {
-                Some(consumer) => consumer.check_commit(member, has_epoch, &commit.offsets)?,
-                None => state
-                    .classic
-                    .check_commit(commit.caller, commit.generation)?,
-            }
-            state.offsets.check_ready()?;
-            state.classic.touch(commit.caller.member_id, now);
-            if commit.offsets.is_empty() {
-                return Ok(PendingWrite::ready());
-            }
-            let book = &state.offsets.book;
-            groups.check_offset_budget(|| book.growth(&commit.offsets))?;
-            let context = CommitContext {
-                now_ms: now.wall_ms,
-                retention_ms: commit.retention_ms,
-                membership: membership(state),
-            };
-            let prepared = state.offsets.book.commit(commit.offsets, &context);
-            Ok(state.offsets.add_waiter(prepared)?)
-        })?;
+        let committed = self
+            .shared
+            .groups
+            .with_cell(group, is_standalone, |state, now| {
+                state.offsets.check_loaded()?;
+                state.check_not_share()?;
+                if !is_standalone && state.is_missing() {
+                    return Err(not_found_error.into());
+                }
+                if is_standalone && state.is_awaiting_rejoin() {
+                    return Err(GroupError::UnknownMemberId.into());
+                }
+                let member = (commit.caller.member_id, commit.generation);
+                match &state.consumer {
+                    Some(consumer) => consumer.check_commit(member, has_epoch, &commit.offsets)?,
+                    None => state
+                        .classic
+                        .check_commit(commit.caller, commit.generation)?,
+                }
+                state.offsets.check_ready()?;
+                state.classic.touch(commit.caller.member_id, now);
+                if commit.offsets.is_empty() {
+                    return Ok(PendingWrite::ready());
+                }
+                let book = &state.offsets.book;
+                groups.check_offset_budget(|| book.growth(&commit.offsets))?;
+                let context = CommitContext {
+                    now_ms: now.wall_ms,
+                    retention_ms: commit.retention_ms,
+                    membership: membership(state),
+                };
+                let prepared = state.offsets.book.commit(commit.offsets, &context);
+                Ok(state.offsets.add_waiter(prepared)?)
+            })?;
         committed.unwrap_or(Err(not_found_error.into()))
     }
 
@@ -182,7 +186,7 @@ impl Offsets {
         require_stable: bool,
     ) -> Result<Vec<FetchedTopic>, GroupError> {
         let topics = Arc::clone(&self.shared.view.borrow().topics);
-        let fetched = self.with_cell(group, false, |state, _| {
+        let fetched = self.shared.groups.with_cell(group, false, |state, _| {
             state.offsets.check_ready()?;
             Ok(fetch_offsets(state, requested, require_stable, &topics))
         })?;
@@ -203,10 +207,11 @@ impl Offsets {
         if group.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
-        let deleted = self.with_cell(group, false, |state, _| {
+        let deleted = self.shared.groups.with_cell(group, false, |state, _| {
             if state.is_missing() {
                 return Err(GroupError::GroupIdNotFound);
             }
+            state.check_not_share()?;
             state.classic.can_delete_offsets()?;
             let awaiting_rejoin = state.is_awaiting_rejoin();
             let is_consumer_type = membership(state).protocol_type.as_deref() == Some("consumer");
@@ -240,8 +245,9 @@ impl Offsets {
         &self,
         group: &str,
     ) -> impl Future<Output = Result<(), GroupError>> + Send + use<> {
-        let deleted = self.with_cell(group, false, |state, _| {
+        let deleted = self.shared.groups.with_cell(group, false, |state, _| {
             state.classic.can_delete()?;
+            state.check_no_share_members()?;
             state.offsets.check_ready()?;
             if state.is_missing() {
                 return Err(GroupError::GroupIdNotFound);
@@ -280,41 +286,46 @@ impl Offsets {
     ) -> Result<Result<PendingWrite, StageError>, GroupError> {
         let is_standalone = generation < 0;
         let (view, groups) = (&self.shared.view, &self.shared.groups);
-        let staged = self.with_cell(group, is_standalone, |state, now| {
-            state.offsets.check_loaded()?;
-            if !is_standalone && state.is_missing() {
-                return Err(GroupError::IllegalGeneration);
-            }
-            let names_member = !caller.member_id.is_empty() || caller.instance_id.is_some();
-            if is_standalone && names_member && state.is_awaiting_rejoin() {
-                return Err(GroupError::UnknownMemberId);
-            }
-            match &state.consumer {
-                Some(consumer) => consumer.check_txn_commit(caller, generation, &offsets)?,
-                None => state.classic.check_txn_commit(caller, generation)?,
-            }
-            state.offsets.check_ready()?;
-            // The topic may have been recreated since the request arrived. Staging for the old
-            // topic must not discard offsets committed for the new one.
-            let topics = Arc::clone(&view.borrow().topics);
-            let mut new_offsets = offsets.iter();
-            if new_offsets.any(|new| is_topic_deleted(&topics, &new.topic, Some(new.topic_id))) {
-                return Ok(Err(StageError::TopicGone));
-            }
-            let book = &state.offsets.book;
-            groups.check_offset_budget(|| book.staged_growth(txn, &offsets))?;
-            let membership = membership(state);
-            match state.offsets.book.stage(txn, offsets, &membership) {
-                Ok(change) => {
-                    // Record the time of the transaction's first offsets, for the admin API.
-                    if state.traces.open(txn.producer_id).is_none() {
-                        state.traces.begin(txn.producer_id, (now.wall_ms, None));
-                    }
-                    Ok(Ok(state.offsets.add_waiter(Ok(change))?))
+        let staged = self
+            .shared
+            .groups
+            .with_cell(group, is_standalone, |state, now| {
+                state.offsets.check_loaded()?;
+                state.check_not_share()?;
+                if !is_standalone && state.is_missing() {
+                    return Err(GroupError::IllegalGeneration);
                 }
-                Err(error) => Ok(Err(error)),
-            }
-        })?;
+                let names_member = !caller.member_id.is_empty() || caller.instance_id.is_some();
+                if is_standalone && names_member && state.is_awaiting_rejoin() {
+                    return Err(GroupError::UnknownMemberId);
+                }
+                match &state.consumer {
+                    Some(consumer) => consumer.check_txn_commit(caller, generation, &offsets)?,
+                    None => state.classic.check_txn_commit(caller, generation)?,
+                }
+                state.offsets.check_ready()?;
+                // The topic may have been recreated since the request arrived. Staging for the old
+                // topic must not discard offsets committed for the new one.
+                let topics = Arc::clone(&view.borrow().topics);
+                let mut new_offsets = offsets.iter();
+                if new_offsets.any(|new| is_topic_deleted(&topics, &new.topic, Some(new.topic_id)))
+                {
+                    return Ok(Err(StageError::TopicGone));
+                }
+                let book = &state.offsets.book;
+                groups.check_offset_budget(|| book.staged_growth(txn, &offsets))?;
+                let membership = membership(state);
+                match state.offsets.book.stage(txn, offsets, &membership) {
+                    Ok(change) => {
+                        // Record the time of the transaction's first offsets, for the admin API.
+                        if state.traces.open(txn.producer_id).is_none() {
+                            state.traces.begin(txn.producer_id, (now.wall_ms, None));
+                        }
+                        Ok(Ok(state.offsets.add_waiter(Ok(change))?))
+                    }
+                    Err(error) => Ok(Err(error)),
+                }
+            })?;
         staged.unwrap_or(Err(GroupError::IllegalGeneration))
     }
 
@@ -330,7 +341,7 @@ impl Offsets {
             // No offsets can be staged under an empty group ID.
             return Ok(Some(PendingWrite::ready()));
         }
-        let decided = self.with_cell(group, true, |state, now| {
+        let decided = self.shared.groups.with_cell(group, true, |state, now| {
             state.offsets.check_ready()?;
             let book = &mut state.offsets.book;
             let decided = book.decide(end, now.wall_ms);
@@ -346,23 +357,6 @@ impl Offsets {
             state.offsets.add_waiter(prepared).map(Some)
         })?;
         decided.unwrap_or(Err(GroupError::CoordinatorNotAvailable))
-    }
-
-    /// Checks that this broker coordinates the group, and runs `decide` under the group's lock.
-    /// Returns `None` for an unknown group, unless `create` is set.
-    pub(super) fn with_cell<R>(
-        &self,
-        group: &str,
-        create: bool,
-        decide: impl FnOnce(&mut CellState, Now) -> R,
-    ) -> Result<Option<R>, GroupError> {
-        let groups = &self.shared.groups;
-        groups.admit(group)?;
-        // A corrupt file with a hashed name may belong to this group.
-        let create = create || groups.shared.slots.may_have_unidentified_file(group);
-        groups.decide(group, create, |state, now| {
-            (decide(state, now), Effects::default())
-        })
     }
 }
 

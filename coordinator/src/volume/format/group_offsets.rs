@@ -15,6 +15,9 @@ use crate::machine::group::offsets::{
     BYTES_MAX, CommittedOffset, LastDecision, OffsetTable, StagedOffset, StagedTxn, TableParts,
     TxnNumber,
 };
+use crate::machine::group::share::ShareGroup;
+
+const SHARE_FIELD: &str = "shareGroup";
 
 /// A map by `topic/partition`. A topic's name may hold no `/`; keys are split from the right.
 type ByKey<T> = BTreeMap<String, T>;
@@ -73,7 +76,7 @@ pub struct GroupOffsetsFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_since_ms: Option<i64>,
     /// The membership, in `generation` (classic) or `consumerGroup` (the KIP-848 roster of
-    /// members), and unknown fields.
+    /// members), a share group in `shareGroup`, and unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -130,7 +133,22 @@ impl Format for GroupOffsetsFile {
 }
 
 impl GroupOffsetsFile {
+    pub(crate) fn share_group(&self) -> Option<ShareGroup> {
+        ShareGroup::deserialize(self.extra.get(SHARE_FIELD)?)
+            .ok()
+            .filter(ShareGroup::is_valid)
+    }
+
+    pub(crate) fn set_share_group(&mut self, group: &ShareGroup) {
+        // Structs of strings and numbers always convert.
+        let value = serde_json::to_value(group).unwrap_or_default();
+        self.extra.insert(SHARE_FIELD.to_owned(), value);
+    }
+
     fn inconsistency(&self) -> Option<String> {
+        if self.extra.contains_key(SHARE_FIELD) && self.share_group().is_none() {
+            return Some(format!("{SHARE_FIELD} is malformed"));
+        }
         let Some(offsets) = &self.offsets else {
             let tombstone = Self {
                 group: self.group.clone(),
@@ -267,6 +285,9 @@ impl GroupOffsetsFile {
             file.extra
                 .insert(generation::FIELD.to_owned(), generation::to_value(stored));
         }
+        if let Some(group) = &table.share {
+            file.set_share_group(group);
+        }
         if let Some(stored) = &table.roster {
             (file.extra).insert(roster::FIELD.to_owned(), roster::to_value(stored));
         }
@@ -276,6 +297,7 @@ impl GroupOffsetsFile {
     /// Returns the table and the fields to write back unchanged. An offset without a commit time
     /// gets `now_ms` (ms since the Unix epoch), so it never expires early.
     pub fn into_table(self, now_ms: i64) -> (OffsetTable, PreservedFields) {
+        let share_group = self.share_group();
         let ids = self.applied_txn.keys();
         let decisions: Vec<(String, LastDecision)> = ids
             .filter_map(|id| Some((id.clone(), self.last_decision(id, now_ms)?)))
@@ -332,6 +354,11 @@ impl GroupOffsetsFile {
             .remove(roster::FIELD)
             .filter(|_| !self.deleted);
         table.roster = stored.as_ref().and_then(roster::from_value).map(Arc::new);
+        // Such a release may also have given a share group's ID to another kind of group.
+        preserved.extra.remove(SHARE_FIELD);
+        if let Some(group) = share_group.filter(|_| !self.deleted && table.is_group_absent()) {
+            table.set_share(group.into());
+        }
         (table, preserved)
     }
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use coordinator::machine::group::consumer::Partition;
+use coordinator::machine::group::share::{Update, Updated};
 use coordinator::machine::txn::{
     AddResult, Client, RequestedPartition, Session, TxnError, VerifyResult,
 };
@@ -32,6 +34,10 @@ pub(crate) enum Request {
     /// A query of the admin API, which defines its form.
     Admin(String),
     Ping,
+    /// From version 2: a leader's updates for the coordinator of a share group.
+    Share(Arc<str>, Vec<(Partition, Update)>),
+    /// From version 2: queries log start offsets and high watermarks.
+    LogRanges(Vec<Partition>),
 }
 
 /// The transaction that a request is about.
@@ -98,5 +104,9 @@ pub(crate) enum Response {
     /// The body of the Kafka response, in base64.
     Forwarded(String),
     NotController,
+    /// `None` if the request should be retried.
+    Share(Option<Vec<Updated>>),
+    /// Only for the partitions that the receiver leads.
+    LogRanges(Vec<(Partition, (i64, i64))>),
     Admin(String),
 }

@@ -8,8 +8,8 @@ mod verification;
 
 use kafka_protocol::error::ResponseError;
 
-pub(crate) use groups::consumer;
 pub use groups::{NO_CONSUMER_PROTOCOL, group};
+pub(crate) use groups::{consumer, share, share_read, share_session};
 pub use txns::{
     inter_broker_txn, marker, not_in_txn, pending_markers, stage, txn, txn_group, txn_offsets,
 };

@@ -36,12 +36,13 @@ pub(super) fn find_coordinator(
     ))
 }
 
-pub(super) fn consumer_heartbeat(
+pub(super) fn heartbeat(
     c: &Check<'_>,
-    request: &kp::ConsumerGroupHeartbeatRequest,
+    group: &str,
+    topics: Option<&Vec<kp::TopicName>>,
 ) -> Result<Ruling, ResponseError> {
-    c.need(Read, Group, &request.group_id)?;
-    let mut topics = request.subscribed_topic_names.iter().flatten();
+    c.need(Read, Group, group)?;
+    let mut topics = topics.into_iter().flatten();
     topics.try_for_each(|name| c.need(Describe, Topic, name))?;
     Ok(Ruling::Pass)
 }

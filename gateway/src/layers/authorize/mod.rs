@@ -33,6 +33,7 @@ use crate::protocol::api::{ApiRequest as Api, CloseReason, Staged};
 ///
 /// `offsets!` requires Read on each topic, and `on_cluster!` the given operation on the cluster.
 #[allow(clippy::match_same_arms, reason = "they pass for different reasons")]
+#[allow(clippy::too_many_lines, reason = "one arm for each API")]
 fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
     let group = |id: &str| c.need(Read, Group, id).map(|()| Ruling::Pass);
     let txn = |id: &str| c.need(Write, TransactionalId, id).map(|()| Ruling::Pass);
@@ -57,7 +58,21 @@ fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
         Api::SyncGroup(it) => group(&it.group_id)?,
         Api::Heartbeat(it) => group(&it.group_id)?,
         Api::LeaveGroup(it) => group(&it.group_id)?,
-        Api::ConsumerGroupHeartbeat(it) => groups::consumer_heartbeat(c, it)?,
+        Api::ConsumerGroupHeartbeat(it) => {
+            groups::heartbeat(c, &it.group_id, it.subscribed_topic_names.as_ref())?
+        }
+        Api::ShareGroupHeartbeat(it) => {
+            groups::heartbeat(c, &it.group_id, it.subscribed_topic_names.as_ref())?
+        }
+        // The other handlers of share groups check the topics, which requests need not name.
+        Api::ShareFetch(_) | Api::ShareAcknowledge(_) | Api::AlterShareGroupOffsets(_) => {
+            request.group().map_or(Ok(Ruling::Pass), |it| group(it))?
+        }
+        Api::DeleteShareGroupOffsets(it) => {
+            c.need(Delete, Group, &it.group_id).map(|()| Ruling::Pass)?
+        }
+        // These also check each group.
+        Api::ShareGroupDescribe(_) | Api::DescribeShareGroupOffsets(_) => Ruling::Pass,
         Api::ConsumerGroupDescribe(it) => groups::consumer_describe(c, it),
         Api::DescribeGroups(it) => groups::describe(c, it),
         Api::ListGroups(_) => groups::list(c),

@@ -51,7 +51,7 @@ impl Meter {
     fn of(shared: &Arc<Shared>, request: &DecodedRequest) -> Option<Self> {
         let kind = match request.request {
             ApiRequest::Produce(_) => ByteRate::Producer,
-            ApiRequest::Fetch(_) => ByteRate::Consumer,
+            ApiRequest::Fetch(_) | ApiRequest::ShareFetch(_) => ByteRate::Consumer,
             _ => return None,
         };
         let (view, context) = (shared.security.node.security(), &request.context);
@@ -92,6 +92,9 @@ impl Meter {
                 }
                 self.limit_fetch(&mut it.min_bytes, &mut it.max_bytes);
             }
+            ApiRequest::ShareFetch(it) => {
+                self.limit_fetch(&mut it.body.min_bytes, &mut it.body.max_bytes)
+            }
             _ => {}
         }
         None
@@ -105,6 +108,11 @@ impl Meter {
                 let partitions = it.topics.iter().flat_map(|it| &it.partitions);
                 let sizes = partitions.flat_map(|it| &it.records).map(Segment::len);
                 it.room.throttle_time_ms = self.charge(sizes.sum());
+            }
+            ApiResponse::ShareFetch(it) => {
+                let partitions = it.responses.iter().flat_map(|it| &it.partitions);
+                let bytes = partitions.flat_map(|it| &it.records).map(Bytes::len).sum();
+                it.throttle_time_ms = self.charge(bytes);
             }
             _ => {}
         }

@@ -41,6 +41,7 @@ errors_only! {
     DescribeLogDirs: error_code, results.error_code;
     DescribeProducers: topics.partitions.error_code;
     DescribeQuorum: error_code, topics.partitions.error_code;
+    DescribeShareGroupOffsets: groups.error_code, groups.topics.partitions.error_code;
     DescribeTopicPartitions: topics.error_code, topics.partitions.error_code;
     DescribeTransactions: transaction_states.error_code;
     DescribeUserScramCredentials: error_code, results.error_code;
@@ -54,6 +55,7 @@ errors_only! {
     OffsetForLeaderEpoch: topics.partitions.error_code;
     SaslAuthenticate: error_code;
     SaslHandshake: error_code;
+    ShareGroupDescribe: groups.error_code;
     UpdateFeatures: error_code, results.error_code;
     WriteTxnMarkers: markers.topics.partitions.error_code;
 }

@@ -62,6 +62,58 @@ impl Table {
         reject: Some(|_, body, _, error| body.error_code = error.code()),
     };
 
+    pub(super) const ShareGroupHeartbeat: super::ShareGroupHeartbeat = Facts {
+        errors: codes!(error_code),
+        transactional_id: |_| None,
+        group: |it| Some(&it.group_id),
+        any_topic: |_, _| false,
+        reject: Some(|_, body, _, error| body.error_code = error.code()),
+    };
+
+    pub(super) const ShareFetch: super::ShareFetch = Facts {
+        errors: codes!(
+            error_code,
+            responses.partitions.error_code,
+            responses.partitions.acknowledge_error_code
+        ),
+        transactional_id: |_| None,
+        group: |it| it.group_id.as_ref(),
+        any_topic: |it, filter| {
+            it.topics
+                .iter()
+                .any(|it| filter(&Default::default(), Some(it.topic_id)))
+        },
+        reject: Some(|_, body, _, error| body.error_code = error.code()),
+    };
+
+    pub(super) const ShareAcknowledge: super::ShareAcknowledge = Facts {
+        errors: codes!(error_code, responses.partitions.error_code),
+        transactional_id: |_| None,
+        group: |it| it.group_id.as_ref(),
+        any_topic: |it, filter| {
+            it.topics
+                .iter()
+                .any(|it| filter(&Default::default(), Some(it.topic_id)))
+        },
+        reject: Some(|_, body, _, error| body.error_code = error.code()),
+    };
+
+    pub(super) const AlterShareGroupOffsets: super::AlterShareGroupOffsets = Facts {
+        errors: codes!(error_code, responses.partitions.error_code),
+        transactional_id: |_| None,
+        group: |it| Some(&it.group_id),
+        any_topic: |_, _| false,
+        reject: Some(|_, body, _, error| body.error_code = error.code()),
+    };
+
+    pub(super) const DeleteShareGroupOffsets: super::DeleteShareGroupOffsets = Facts {
+        errors: codes!(error_code, responses.error_code),
+        transactional_id: |_| None,
+        group: |it| Some(&it.group_id),
+        any_topic: |_, _| false,
+        reject: Some(|_, body, _, error| body.error_code = error.code()),
+    };
+
     pub(super) const OffsetCommit: super::OffsetCommit = Facts {
         errors: codes!(topics.partitions.error_code),
         transactional_id: |_| None,

@@ -17,4 +17,5 @@ pub mod header;
 mod samples;
 mod schema;
 pub mod segment;
+pub mod share;
 pub mod wide;

@@ -3,6 +3,7 @@
 mod admin;
 mod groups;
 mod offsets;
+mod share;
 mod txns;
 
 use bytes::{Bytes, BytesMut};
@@ -125,6 +126,7 @@ pub(super) fn body(key: i16, v: i16, r: &mut Rng) -> Bytes {
         68 => encode(&groups::consumer_group_heartbeat(v, r), v),
         69 => encode(&groups::consumer_group_describe(r), v),
         47 => encode(&offsets::offset_delete(r), v),
+        76..=79 | 90..=92 => share::body(key, v, r),
         _ => txns::body(key, v, r)
             .or_else(|| admin::body(key, v, r))
             .unwrap_or_else(|| panic!("no sample of key {key}")),

@@ -5,10 +5,23 @@
 //! check: where null is allowed (Kafka's `nullableVersions`). Property tests check that schemas and
 //! decoder agree for every key and version.
 
+/// A struct: its fields and, after `;`, its tagged fields.
+macro_rules! record {
+    ($($field:expr),+ $(,)? $(; $($tag:expr),+)?) => {
+        const { Struct { fields: &const { [$($field),+] }, tags: &const { [$($($tag),+)?] } } }
+    };
+}
+
+/// An array of such structs.
+macro_rules! list {
+    ($($content:tt)+) => { Kind::Array(&Kind::Struct(&record!($($content)+))) };
+}
+
 mod admin;
 mod groups;
 mod offsets;
 pub(super) mod responses;
+mod share;
 mod txns;
 
 /// The wire shape of a field.
@@ -163,8 +176,14 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
         20 => &DELETE_TOPICS,
         42 => &groups::DELETE_GROUPS,
         68 => &groups::CONSUMER_GROUP_HEARTBEAT,
-        69 => &groups::CONSUMER_GROUP_DESCRIBE,
+        69 | 77 => &groups::CONSUMER_GROUP_DESCRIBE,
         47 => &offsets::OFFSET_DELETE,
+        76 => &share::HEARTBEAT,
+        78 => &share::FETCH,
+        79 => &share::ACKNOWLEDGE,
+        90 => &share::DESCRIBE_OFFSETS,
+        91 => &share::ALTER_OFFSETS,
+        92 => &share::DELETE_OFFSETS,
         _ => return txns::message(key).or_else(|| admin::message(key)),
     })
 }

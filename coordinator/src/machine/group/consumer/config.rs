@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::Assignor;
+use crate::machine::group::share::ShareConfig;
 
 /// The settings of a broker.
 #[derive(Debug, Clone)]
@@ -23,6 +24,8 @@ pub struct ConsumerConfig {
     pub may_downgrade: bool,
     /// `group.consumer.regex.refresh.interval.ms`.
     pub regex_refresh_ms: u64,
+    /// The settings of share groups.
+    pub share: ShareConfig,
 }
 
 impl Default for ConsumerConfig {
@@ -36,6 +39,7 @@ impl Default for ConsumerConfig {
             may_upgrade: true,
             may_downgrade: true,
             regex_refresh_ms: 600_000,
+            share: ShareConfig::default(),
         }
     }
 }

@@ -9,6 +9,7 @@
 //! outcome, no change is accepted until the file has been read and rewritten. The rewrite is needed
 //! because after one failed fsync, a later successful one does not prove durability.
 
+mod members;
 mod retention;
 mod size;
 mod table;
@@ -22,9 +23,6 @@ mod table_tests;
 use std::sync::Arc;
 
 use uuid::Uuid;
-
-use crate::machine::group::classic::Generation;
-use crate::machine::group::consumer::Roster;
 
 pub use retention::{Membership, Retention};
 pub use size::BYTES_MAX;
@@ -155,7 +153,7 @@ impl OffsetBook {
 
     /// An upper bound on the group's size in bytes: the larger of the two tables.
     pub fn bytes(&self) -> usize {
-        self.durable.bytes.max(self.working.bytes)
+        self.durable.bytes.max(self.working.bytes) + self.working.share_bytes
     }
 
     /// An upper bound on the bytes that committing these offsets adds.
@@ -353,71 +351,6 @@ impl OffsetBook {
                 ..TableParts::default()
             });
             Ok(())
-        })
-    }
-
-    /// Prepares a record that the group exists, even without offsets, so that after a restart its
-    /// members are unknown members of an existing group. Returns `None` if that is already recorded
-    /// or cannot be recorded now.
-    pub fn record_existence(&mut self, membership: &Membership) -> Option<Change> {
-        if !self.working.deleted && membership.is_recorded_in(&self.working) {
-            return None;
-        }
-        let change = self.prepare(|table| {
-            table.deleted = false;
-            membership.record_in(table);
-            Ok(())
-        });
-        change.ok()
-    }
-
-    /// Prepares a write of the membership summary, so that the time when the group became empty
-    /// survives a restart. Returns `None` if it is unchanged, the group has no offsets, or it
-    /// cannot be recorded now.
-    pub fn record_membership(&mut self, membership: &Membership) -> Option<Change> {
-        let is_empty = self.working.deleted || self.working.has_no_offsets();
-        if is_empty || membership.is_recorded_in(&self.working) {
-            return None;
-        }
-        let change = self.prepare(|table| {
-            membership.record_in(table);
-            Ok(())
-        });
-        change.ok()
-    }
-
-    /// Prepares a write of a completed generation, unless it is already stored or the group does
-    /// not exist.
-    pub(crate) fn record_generation(&mut self, generation: &Arc<Generation>, members: &Membership) {
-        if self.working.is_group_absent() || self.working.generation.as_ref() == Some(generation) {
-            return;
-        }
-        let change = self.prepare_bounded(members.bytes(), |table| {
-            members.record_in(table);
-            (table.generation, table.roster) = (Some(generation.clone()), None);
-        });
-        // While the file is out of sync no SyncGroup succeeds, and the next one retries this.
-        change.map(drop).unwrap_or_default();
-    }
-
-    /// Prepares a write of a consumer group's epochs and members, its `roster`. Returns the change
-    /// that a response must wait for. An empty roster does not recreate a deleted group.
-    pub(crate) fn record_roster(
-        &mut self,
-        roster: &Arc<Roster>,
-        members: &Membership,
-    ) -> Result<Change, PrepareError> {
-        let has = |it: &OffsetTable| it.roster.as_ref().is_some_and(|it| Arc::ptr_eq(it, roster));
-        if self.is_in_sync() && has(&self.durable) {
-            return Ok(self.last_completed);
-        }
-        if has(&self.working) || (roster.members.is_empty() && self.working.is_group_absent()) {
-            return self.last_change();
-        }
-        self.prepare_bounded(members.bytes(), |table| {
-            table.deleted = false;
-            members.record_in(table);
-            (table.generation, table.roster) = (None, Some(roster.clone()));
         })
     }
 

@@ -14,6 +14,7 @@ use super::size;
 use super::txn::TxnNumber;
 use crate::machine::group::classic::Generation;
 use crate::machine::group::consumer::Roster;
+use crate::machine::group::share::ShareGroup;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,6 +120,9 @@ pub struct OffsetTable {
     pub(crate) generation: Option<Arc<Generation>>,
     /// The epochs and members of a KIP-848 group, instead of `generation`. Not in `bytes` either.
     pub(crate) roster: Option<Arc<Roster>>,
+    /// The whole state of a share group, which has no offsets, and its size.
+    pub(crate) share: Option<Arc<ShareGroup>>,
+    pub(crate) share_bytes: usize,
     /// The group was deleted, and all other fields are empty.
     pub(super) deleted: bool,
     /// Upper bound of the file's length, bytes.
@@ -164,6 +168,8 @@ impl From<TableParts> for OffsetTable {
             empty_since_ms: parts.empty_since_ms,
             generation: None,
             roster: None,
+            share: None,
+            share_bytes: 0,
             deleted: parts.deleted,
             bytes: 0,
         };
@@ -221,7 +227,7 @@ impl OffsetTable {
     /// Whether the group never had an offset or a member, or was deleted. The table may still
     /// record transaction decisions.
     pub fn is_group_absent(&self) -> bool {
-        let never_used = self.next_seq == 0 && self.protocol_type.is_none();
+        let never_used = self.next_seq == 0 && self.protocol_type.is_none() && self.share.is_none();
         self.deleted || (self.has_no_offsets() && never_used)
     }
 
@@ -242,6 +248,11 @@ impl OffsetTable {
             partitions.is_some_and(|partitions| partitions.contains_key(&partition))
         };
         self.staged.values().any(has)
+    }
+
+    pub(crate) fn set_share(&mut self, group: Arc<ShareGroup>) {
+        self.share_bytes = group.bytes();
+        self.share = Some(group);
     }
 
     pub(super) fn take_seq(&mut self) -> u64 {

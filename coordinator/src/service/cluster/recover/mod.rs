@@ -278,6 +278,16 @@ impl Recovery<'_> {
                 staged.leader_epoch = None;
             }
         }
+        if let Some(mut share) = file.share_group() {
+            let end_of = |(topic, n): (_, i32)| self.store.end_offset(topic, n.cast_unsigned());
+            for ((topic, n), offset, end) in share.rewind(end_of) {
+                let name = self.topics.by_id(topic).map(|it| &it.name);
+                notes.extend(
+                    name.map(|it| format!("moved from offset {offset} to {end} in {it}-{n}")),
+                );
+            }
+            file.set_share_group(&share);
+        }
         notes
     }
 

@@ -5,18 +5,6 @@ use super::{
     STRING, Struct, UUID, always, since, until, within,
 };
 
-/// A struct: its fields and, after `;`, its tagged fields.
-macro_rules! record {
-    ($($field:expr),+ $(,)? $(; $($tag:expr),+)?) => {
-        const { Struct { fields: &const { [$($field),+] }, tags: &const { [$($($tag),+)?] } } }
-    };
-}
-
-/// An array of such structs.
-macro_rules! list {
-    ($($content:tt)+) => { Kind::Array(&Kind::Struct(&record!($($content)+))) };
-}
-
 const fn text_since(version: i16) -> Field {
     since(version, STRING).nullable_from(0)
 }
@@ -159,6 +147,7 @@ const SHARE_ACKNOWLEDGE: Struct = record!(
     THROTTLE_TIME,
     ERROR_CODE,
     ERROR_MESSAGE,
+    since(2, INT32), // acquisition_lock_timeout_ms
     always(list!(TOPIC_ID, always(ACKNOWLEDGED))),
     ENDPOINTS,
 );

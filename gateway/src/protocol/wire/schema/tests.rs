@@ -153,7 +153,7 @@ fn transaction_elements() -> Vec<(i16, Kind, usize)> {
 
 #[test]
 fn an_element_takes_at_most_128_times_its_bytes() {
-    let others = transaction_elements().into_iter().chain(admin::elements());
+    let others = [transaction_elements(), admin::elements(), share::elements()].concat();
     for (key, element, in_memory) in elements().into_iter().chain(others) {
         let schema = message(key).unwrap();
         let row = api_table().into_iter().find(|row| row.key == key).unwrap();
@@ -170,7 +170,7 @@ fn an_element_takes_at_most_128_times_its_bytes() {
 
 #[test]
 fn element_tables_list_every_array() {
-    let others = transaction_elements().into_iter().chain(admin::elements());
+    let others = [transaction_elements(), admin::elements(), share::elements()].concat();
     let known: Vec<_> = elements().into_iter().chain(others).collect();
     let mut missing = Vec::new();
     for array in super::super::dense_arrays::array_fields() {

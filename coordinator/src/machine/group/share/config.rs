@@ -1,0 +1,154 @@
+//! The `group.share.*` settings, and the group configs that override them.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use jiff::{Span, SpanRelativeTo};
+
+const OFFSET_RESET: &str = "share.auto.offset.reset";
+const ISOLATION: &str = "share.isolation.level";
+const RENEWAL: &str = "share.renew.acknowledge.enable";
+
+/// The settings of a broker.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ShareConfig {
+    /// The default and bounds of each of [`ShareConfig::NUMBERS`].
+    pub numbers: [(u32, RangeInclusive<u32>); 6],
+    /// `group.share.max.size`.
+    pub max_size: usize,
+    /// `group.share.max.share.sessions`.
+    pub max_sessions: usize,
+    /// The highest level of `share.version` that this broker allows.
+    pub version_max: i16,
+}
+
+/// The settings in effect for one group.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Rules {
+    pub(crate) session_timeout_ms: u32,
+    pub(crate) heartbeat_interval_ms: u32,
+    pub(crate) max_size: usize,
+    pub(crate) delivery_limit: i16,
+    pub(crate) may_renew: bool,
+    /// How far a window may reach past its start offset.
+    pub max_locks: u32,
+    /// How long a member holds a record.
+    pub lock_ms: u32,
+    /// Whether open and aborted transactions are hidden.
+    pub read_committed: bool,
+    /// Where the group starts on a partition.
+    pub offset_reset: OffsetReset,
+}
+
+/// `share.auto.offset.reset`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OffsetReset {
+    /// The log start offset.
+    Earliest,
+    /// The high watermark.
+    Latest,
+    /// The first record that is at most this many milliseconds old.
+    ByDuration(i64),
+}
+
+impl OffsetReset {
+    fn parse(text: &str) -> Option<Self> {
+        Some(match text {
+            "earliest" => Self::Earliest,
+            "latest" => Self::Latest,
+            _ => {
+                let iso = text.strip_prefix("by_duration:");
+                let span: Span = iso.filter(|it| it.starts_with(['P', 'p']))?.parse().ok()?;
+                let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+                Self::ByDuration(duration.as_millis().try_into().ok()?)
+            }
+        })
+    }
+}
+
+impl Default for ShareConfig {
+    /// Kafka's defaults.
+    fn default() -> Self {
+        Self {
+            numbers: [
+                (45_000, 45_000..=60_000),
+                (5_000, 5_000..=15_000),
+                (1_000, 0..=15_000),
+                (30_000, 15_000..=60_000),
+                (5, 2..=10),
+                (2_000, 100..=4_000),
+            ],
+            max_size: 200,
+            max_sessions: 2_000,
+            version_max: 1,
+        }
+    }
+}
+
+impl ShareConfig {
+    /// The group configs that have a default and bounds among the broker's settings.
+    pub const NUMBERS: [&str; 6] = [
+        "share.session.timeout.ms",
+        "share.heartbeat.interval.ms",
+        "share.assignment.interval.ms",
+        "share.record.lock.duration.ms",
+        "share.delivery.count.limit",
+        "share.partition.max.record.locks",
+    ];
+
+    /// The other group configs: name, default and allowed values.
+    pub const CHOICES: [(&str, &str, &str); 3] = [
+        (
+            OFFSET_RESET,
+            "latest",
+            "latest, earliest or by_duration:PnDTnHnMnS",
+        ),
+        (
+            ISOLATION,
+            "read_uncommitted",
+            "read_uncommitted or read_committed",
+        ),
+        (RENEWAL, "true", "true or false"),
+    ];
+
+    /// Whether one of [`ShareConfig::CHOICES`] may have this value.
+    pub fn allows(name: &str, value: &str) -> bool {
+        match name {
+            OFFSET_RESET => OffsetReset::parse(value).is_some(),
+            ISOLATION => matches!(value, "read_uncommitted" | "read_committed"),
+            _ => value.to_lowercase().parse::<bool>().is_ok(),
+        }
+    }
+
+    /// The rules of a group with these configs. Stored numbers are clamped to the current bounds.
+    pub fn rules(&self, configs: Option<&BTreeMap<String, String>>) -> Rules {
+        let get = |name: &str| Some(configs?.get(name)?.trim());
+        let [session, heartbeat, _, lock_ms, deliveries, locks] = std::array::from_fn(|index| {
+            let (default, bounds) = &self.numbers[index];
+            let own = get(Self::NUMBERS[index]).and_then(|it| it.parse::<u32>().ok());
+            own.map_or(*default, |it| it.max(*bounds.start()).min(*bounds.end()))
+        });
+        let offset_reset = get(OFFSET_RESET).and_then(OffsetReset::parse);
+        Rules {
+            session_timeout_ms: session,
+            heartbeat_interval_ms: heartbeat,
+            max_size: self.max_size,
+            delivery_limit: deliveries.try_into().unwrap_or(i16::MAX),
+            max_locks: locks,
+            may_renew: get(RENEWAL).is_none_or(|it| it.eq_ignore_ascii_case("true")),
+            lock_ms,
+            read_committed: get(ISOLATION) == Some("read_committed"),
+            offset_reset: offset_reset.unwrap_or(OffsetReset::Latest),
+        }
+    }
+}
+
+impl Rules {
+    /// Whether a member's heartbeats are frequent enough for its session.
+    pub fn keeps_sessions_alive(&self) -> bool {
+        self.heartbeat_interval_ms < self.session_timeout_ms
+    }
+}

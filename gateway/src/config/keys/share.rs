@@ -1,0 +1,44 @@
+//! The broker configs for share groups.
+
+use super::{COUNT, Key, Kind, used};
+
+const fn between(min: i64, max: i64) -> Kind {
+    Kind::Int { min, max }
+}
+
+/// Lists the keys. Each row after the first `;` is the default of a group config, with its bounds.
+macro_rules! keys {
+    ($($plain:expr),+; $($name:literal, $kind:expr, $min:literal <= $default:literal <=
+     $max:literal, $doc:literal;)+) => {
+        &[$($plain,)+ $(
+            used(concat!("group.share.", $name), $kind, stringify!($default), $doc),
+            used(concat!("group.share.min.", $name), $kind, stringify!($min),
+                concat!("The minimum of `group.share.", $name, "` and of its group config.")),
+            used(concat!("group.share.max.", $name), $kind, stringify!($max),
+                concat!("The maximum of `group.share.", $name, "` and of its group config.")),
+        )+]
+    };
+}
+
+/// The keys, in the order of the docs.
+pub(super) const KEYS: &[Key] = keys! {
+    used("share.version", Kind::Choice(&["0", "1"]), "1",
+        "With 0, this broker rejects the requests of share groups (KIP-932). To turn them off for \
+         a running cluster, set the feature of the same name to 0 with UpdateFeatures."),
+    used("group.share.max.size", COUNT, "200", "The maximum number of members in a share group."),
+    used("group.share.max.share.sessions", COUNT, "2000",
+        "The maximum number of share group members that fetch from this broker.");
+
+    "session.timeout.ms", COUNT, 45000 <= 45000 <= 60000,
+        "How long a member of a share group may go without a heartbeat.";
+    "heartbeat.interval.ms", COUNT, 5000 <= 5000 <= 15000,
+        "How often the members of a share group send heartbeats.";
+    "assignment.interval.ms", between(0, i32::MAX as i64), 0 <= 1000 <= 15000,
+        "It is only validated: share groups are assigned without a delay.";
+    "record.lock.duration.ms", between(1000, 3_600_000), 15000 <= 30000 <= 60000,
+        "How long a member holds a record before it is delivered again.";
+    "delivery.count.limit", between(2, 25), 2 <= 5 <= 10,
+        "A record is archived after this many failed deliveries.";
+    "partition.max.record.locks", between(100, 10_000), 100 <= 2000 <= 4000,
+        "How many offsets a share group may read past its first unfinished record.";
+};
