@@ -21,11 +21,11 @@ fn frame(key: i16, version: i16, header_tail: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The correlation ID, UNSUPPORTED_VERSION (35), and one API: ApiVersions, versions 0 to 4.
-const UNSUPPORTED_VERSION_RESPONSE: &str = "00000005002300000001001200000004";
+/// The correlation ID, UNSUPPORTED_VERSION (35), and one API: ApiVersions, versions 0 to 5.
+const UNSUPPORTED_VERSION_RESPONSE: &str = "00000005002300000001001200000005";
 
 pub(super) async fn unsupported_api_versions(play: &mut Play) -> Result<()> {
-    for version in [99, 5, -1] {
+    for version in [99, 6, -1] {
         let what = format!("ApiVersions v{version}");
         play.send_raw(
             &what,
