@@ -93,7 +93,7 @@ async fn accepts_that_race_lock_expiry_are_either_final_or_redelivered() {
 
 impl Group {
     /// Starts three brokers, and picks a partition that the coordinator does not lead.
-    async fn on_cluster() -> (TempDir, Cluster, Self) {
+    pub(super) async fn on_cluster() -> (TempDir, Cluster, Self) {
         let dir = tempfile::tempdir().unwrap();
         let options = |id| {
             let mut options = crate::brokers::options(id);

@@ -2,7 +2,7 @@
 
 use blackbox::raw::{ops, txn};
 
-use super::{ACCEPT, Group, RELEASE, RESET, n, shared, wait_until};
+use super::{ACCEPT, Group, RELEASE, RESET, assigned, create, n, shared, wait_until};
 use crate::compaction::{EAGER_COMPACTION, NO_PRODUCER, await_compacted, keyed, set_config};
 use crate::kit::{P, Target, differs, end_offset, now_ms, produce};
 use crate::txn_apis::{self, Session};
@@ -15,7 +15,7 @@ impl Group {
     }
 
     /// Opens a transaction with two records.
-    async fn begin(&self, target: &Target, id: &str) -> Session {
+    pub(super) async fn begin(&self, target: &Target, id: &str) -> Session {
         let client = &mut txn_apis::connect(target, id).await;
         let session = txn_apis::new_session(client, id).await;
         let mut batch = P(session.0, session.1, 0, 2).spec();
@@ -167,4 +167,43 @@ async fn acknowledging_deleted_records_does_not_lower_the_start_offset() {
     assert_eq!(a.ack(12, 14, RELEASE).await, 0);
     assert_eq!(group.progress().await, (12, 3));
     assert_eq!(a.take(3).await, [(12, 14, 2)]);
+}
+
+#[tokio::test]
+async fn an_added_partition_starts_at_its_first_record_despite_latest() {
+    let target = shared();
+    let mut group = Group::missing(&target, "grown", 1).await;
+    group.join("a").await;
+    assert_eq!(group.consumer("a").await.take(0).await, []);
+    let grow = request!(CreatePartitionsRequest: timeout_ms = 30_000,
+        topics[name = n("grown"), count = 2, assignments = None]);
+    assert_eq!(group.code(&grow, 3).await, 0);
+    ops::await_topic(&mut group.client, "grown", 2)
+        .await
+        .unwrap();
+    group.partition = 1;
+    group.produce(&[3]).await;
+    wait_until("the new partition", async || {
+        assigned(&group.heartbeat("a", 0).await).len() == 2
+    })
+    .await;
+    assert_eq!(group.consumer("b").await.take(3).await, [(0, 2, 1)]);
+}
+
+#[tokio::test]
+async fn a_recreated_topic_inherits_no_progress() {
+    let target = shared();
+    let mut group = Group::new(&target, "recreated", &[2]).await;
+    assert_eq!(group.consumer("a").await.drain(1).await, [0, 1]);
+    ops::delete_topic(&mut group.client, group.name)
+        .await
+        .unwrap();
+    wait_until("no assignment", async || {
+        assigned(&group.heartbeat("a", 0).await).is_empty()
+    })
+    .await;
+    group.topic = create(&mut group.client, group.name, 1).await;
+    group.produce(&[3]).await;
+    group.join("b").await;
+    assert_eq!(group.consumer("b").await.take(3).await, [(0, 2, 1)]);
 }

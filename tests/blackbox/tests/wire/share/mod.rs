@@ -2,6 +2,7 @@
 
 mod admin;
 pub(crate) mod codec;
+mod console;
 mod consumer;
 mod durability;
 mod log;
