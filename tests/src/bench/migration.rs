@@ -18,7 +18,7 @@ use super::table::Table;
 use crate::flights::child::{ChildProcess, Streams};
 use crate::flights::deadline::{Deadline, pause};
 use crate::gatewayproc::{self, Gateway, GatewayOptions};
-use crate::oracle::{KafkaNode, OracleOptions, class_path};
+use crate::oracle::{KafkaNode, OracleOptions, connect_class_path};
 use crate::process::Process;
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::{RawClient, fetch, ops};
@@ -142,7 +142,7 @@ impl Source {
             .args([
                 "-Xmx1g",
                 "-cp",
-                &class_path()?,
+                &connect_class_path()?,
                 "org.apache.kafka.connect.mirror.MirrorMaker",
             ])
             .arg(file);

@@ -314,7 +314,7 @@ impl Bench {
         );
         let mut java = Command::new("java");
         java.args(["-Xms2g", "-Xmx2g", "-XX:+UseParallelGC", "-cp"]);
-        java.arg(blackbox::oracle::class_path()?);
+        java.arg(blackbox::oracle::connect_class_path()?);
         java.arg("org.apache.kafka.connect.cli.ConnectStandalone");
         for (name, text) in [("worker", worker), ("connector", connector)] {
             let path = self.path(&format!("{name}.properties"));

@@ -167,6 +167,11 @@ pub fn java(class: &str) -> anyhow::Result<Command> {
     Ok(java_on(&class_path()?, class))
 }
 
+/// A main class of Kafka Connect, with its connectors on the class path.
+pub fn java_connect(class: &str) -> anyhow::Result<Command> {
+    Ok(java_on(&crate::oracle::connect_class_path()?, class))
+}
+
 /// A test program compiled into `classes`, with Apache Kafka's jars on the class path.
 pub fn java_from(classes: &Path, class: &str) -> anyhow::Result<Command> {
     let class_path = format!("{}:{}", classes.display(), class_path()?);

@@ -9,6 +9,8 @@ use crate::process::{cache_dir, repository};
 
 /// Version of Apache Kafka in `tests/oracle/pom.xml`.
 pub const KAFKA_VERSION: &str = "4.4.0";
+/// `connectors.version` in that file. The connectors do not run on the jars of [`KAFKA_VERSION`].
+const CONNECT_VERSION: &str = "4.3.1";
 
 /// The class path of a node and its tools. The first call for a cache runs `mvn`, and a file lock
 /// serializes concurrent processes.
@@ -16,7 +18,12 @@ pub fn class_path() -> Result<String> {
     release_class_path(KAFKA_VERSION)
 }
 
-/// The same for any release. Only [`KAFKA_VERSION`] includes Kafka Connect's connectors.
+/// The class path of Kafka Connect and its connectors.
+pub fn connect_class_path() -> Result<String> {
+    release_class_path(CONNECT_VERSION)
+}
+
+/// The class path of any release.
 pub(super) fn release_class_path(version: &str) -> Result<String> {
     let cache = cache_dir();
     create_dir_all(&cache).with_context(|| cache.display().to_string())?;
@@ -24,7 +31,7 @@ pub(super) fn release_class_path(version: &str) -> Result<String> {
     lock.lock().context("lock of the cache")?;
     let jars = cache.join(format!("kafka-{version}"));
     let pom = repository().join(match version {
-        KAFKA_VERSION => "tests/oracle/pom.xml",
+        KAFKA_VERSION | CONNECT_VERSION => "tests/oracle/pom.xml",
         _ => "tests/oracle/broker.xml",
     });
     let wanted = std::fs::read(&pom).with_context(|| pom.display().to_string())?;

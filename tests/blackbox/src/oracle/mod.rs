@@ -24,7 +24,7 @@ use crate::process::{Port, Process, free_port};
 use crate::wallclock::poll_until;
 
 pub use cluster::start_cluster;
-pub use install::{KAFKA_VERSION, class_path};
+pub use install::{KAFKA_VERSION, class_path, connect_class_path};
 
 /// How long a node may take to open its port.
 const STARTUP_TIMEOUT: Duration = Duration::from_mins(3);

@@ -218,7 +218,7 @@ fn topics(harness: &Harness) -> Result<()> {
     let printed = run_tool(harness, "topics-describe", TOPICS, &describe)?;
     ensure!(printed.contains("PartitionCount: 3"), "{printed}");
 
-    let class = "kafka.admin.ConfigCommand";
+    let class = "org.apache.kafka.tools.ConfigCommand";
     let of = ["--entity-type", "topics", "--entity-name", "topics"];
     let alter = [&["--alter", "--add-config", "retention.ms=1000"], &of[..]].concat();
     run_tool(harness, "configs-alter", class, &alter)?;

@@ -34,7 +34,12 @@ const SCENARIOS: &[(&str, Pin, &str)] = &[
         "flights, groups, pipes, share; TransactionalMessageCopier; command-line tools",
     ),
     (
-        "Kafka Streams, Kafka Connect",
+        "Kafka Connect, MirrorMaker 2",
+        Pin::Connectors,
+        "copying while the broker is killed",
+    ),
+    (
+        "Kafka Streams",
         Pin::Pom,
         "exactly-once processing while the application and the broker are killed",
     ),
@@ -54,6 +59,7 @@ const SCENARIOS: &[(&str, Pin, &str)] = &[
 #[derive(Debug, Clone, Copy)]
 enum Pin {
     Pom,
+    Connectors,
     Python(&'static str),
     Node(&'static str),
     Go,
@@ -72,6 +78,10 @@ impl Pin {
         };
         match self {
             Self::Pom => after(&text("tests/oracle/pom.xml"), "<kafka.version>", &['<']),
+            Self::Connectors => {
+                let pom = text("tests/oracle/pom.xml");
+                after(&pom, "<connectors.version>", &['<'])
+            }
             Self::Python(name) => {
                 let text = text("tests/clients/python/requirements.txt");
                 after(&text, &format!("{name}=="), &['\n'])

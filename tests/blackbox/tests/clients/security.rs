@@ -249,7 +249,7 @@ fn kafka_acls_and_kafka_configs_work() {
     );
     let user = |arguments| {
         java(
-            "kafka.admin.ConfigCommand",
+            "org.apache.kafka.tools.ConfigCommand",
             &format!("{to} --entity-type users --entity-name bob {arguments}"),
         )
     };

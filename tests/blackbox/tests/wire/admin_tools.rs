@@ -71,7 +71,7 @@ async fn kafkas_tools_describe_every_kind_of_entity() {
         &logger,
     ] {
         let arguments = format!("--describe --entity-type {entity}");
-        let printed = tool(&target, "kafka.admin.ConfigCommand", &arguments).await;
+        let printed = tool(&target, "org.apache.kafka.tools.ConfigCommand", &arguments).await;
         assert!(!printed.contains("Exception"), "{entity}: {printed}");
     }
     let quorum = "org.apache.kafka.tools.MetadataQuorumCommand";

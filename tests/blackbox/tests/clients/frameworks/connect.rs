@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use blackbox::flights::child::{ChildProcess, Streams, java, with_args};
+use blackbox::flights::child::{ChildProcess, Streams, java_connect, with_args};
 use blackbox::flights::deadline::{Deadline, pause};
 use blackbox::process::free_port;
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ fn settings(fixture: &Fixture<'_>, port: u16) -> String {
 }
 
 fn worker(fixture: &Fixture<'_>) -> anyhow::Result<ChildProcess> {
-    let command = java("org.apache.kafka.connect.cli.ConnectDistributed")?;
+    let command = java_connect("org.apache.kafka.connect.cli.ConnectDistributed")?;
     let settings = fixture.dir.join("worker.properties");
     ChildProcess::start(
         "worker",

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use blackbox::flights::child::{ChildProcess, Streams, java, with_args};
+use blackbox::flights::child::{ChildProcess, Streams, java_connect, with_args};
 use blackbox::flights::deadline::{Deadline, pause};
 use blackbox::raw::{RawClient, ops};
 
@@ -74,7 +74,10 @@ fn mirror_maker_copies_through_six_outages() -> anyhow::Result<()> {
     })?;
     let file = target.dir.join("mm2.properties");
     std::fs::write(&file, settings(&source, &target))?;
-    let command = with_args(java("org.apache.kafka.connect.mirror.MirrorMaker")?, [file]);
+    let command = with_args(
+        java_connect("org.apache.kafka.connect.mirror.MirrorMaker")?,
+        [file],
+    );
     let mut mirror = ChildProcess::start("mirror", command, Streams::StdinPiped, target.dir)?;
     for round in 0..=OUTAGES {
         let count = (round + 1) * RECORDS_PER_ROUND;

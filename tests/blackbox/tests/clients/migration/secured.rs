@@ -56,7 +56,7 @@ fn secured_kafka(dir: &Path) -> (KafkaNode, String, String) {
             "--add-config SCRAM-SHA-{bits}=[password=pw] --entity-type users --entity-name ann"
         );
         run(
-            node.tool("kafka.admin.ConfigCommand"),
+            node.tool("org.apache.kafka.tools.ConfigCommand"),
             &format!("--bootstrap-server {} --alter {user}", node.address()),
             "",
         );

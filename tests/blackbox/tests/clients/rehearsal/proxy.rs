@@ -188,7 +188,11 @@ fn a_share_consumer_and_oauthbearer_work_through_the_proxy() {
         "--bootstrap-server {} --alter --group g --add-config share.auto.offset.reset=earliest",
         kafka.address()
     );
-    run(kafka.tool("kafka.admin.ConfigCommand"), &alter, "");
+    run(
+        kafka.tool("org.apache.kafka.tools.ConfigCommand"),
+        &alter,
+        "",
+    );
     let proxy = Proxy::start(&secured.address("SASL_PLAINTEXT"), "");
     let file = tempfile::NamedTempFile::new().unwrap();
     let properties = format!(
