@@ -233,7 +233,7 @@ fn visit_names(request: &ApiRequest, topic_names: &dyn TopicNames, add: &dyn Fn(
     request.any_topic_name(topic_names, &|name| {
         match request {
             ApiRequest::Produce(_) => add(|it| &mut it.produced_topics, name),
-            ApiRequest::Fetch(_) => add(consumed, name),
+            ApiRequest::Fetch(_) | ApiRequest::ShareFetch(_) => add(consumed, name),
             _ => {}
         }
         add(|it| &mut it.topics, name);

@@ -1,4 +1,4 @@
-//! FindCoordinator (key 10), versions 0 to 6. v1 adds key types, v4 batched keys, v6 the type SHARE.
+//! FindCoordinator (key 10), versions 0 to 6. v1 adds key types, v4 batched keys, v6 type SHARE.
 //!
 //! A hash of the group ID or transactional ID selects the coordinator. The response has that
 //! broker's address on the listener that the client used. An unknown coordinator or the type SHARE

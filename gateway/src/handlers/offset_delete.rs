@@ -50,10 +50,6 @@ pub(crate) fn handle(
         .iter()
         .map(|topic| entry(topic, UNKNOWN.code()))
         .collect();
-    // If none of the partitions exists, the group is not consulted.
-    if known.is_empty() {
-        return Staged::Now(build_response(results, 0));
-    }
     let (outcomes, write) = match broker.offsets().delete(&request.group_id, &known) {
         Ok(deleted) => deleted,
         Err(error) => {

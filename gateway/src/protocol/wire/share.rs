@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages as kp;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, VersionRange};
 
 /// The added bytes are `ShareAcquireMode` and `IsRenewAck`.
 pub type FetchRequest = V2<kp::ShareFetchRequest, 2, 0, 2, 24>;
@@ -51,6 +51,10 @@ for_v2!(DerefMut where Sized {
 });
 for_v2!(HeaderVersion where HeaderVersion {
     fn header_version(_: i16) -> i16 { T::header_version(1) }
+});
+for_v2!(Message where Sized {
+    const VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
+    const DEPRECATED_VERSIONS: Option<VersionRange> = None;
 });
 for_v2!(Decodable where Decodable {
     fn decode<B: ByteBuf>(buffer: &mut B, version: i16) -> Result<Self> {
@@ -111,6 +115,11 @@ fn split(bytes: &[u8], head: usize, texts: usize, tail: usize) -> Option<(&[u8],
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct OffsetsRequest(pub kp::DescribeShareGroupOffsetsRequest);
+
+impl Message for OffsetsRequest {
+    const VERSIONS: VersionRange = VersionRange { min: 0, max: 1 };
+    const DEPRECATED_VERSIONS: Option<VersionRange> = None;
+}
 
 impl Decodable for OffsetsRequest {
     fn decode<B: ByteBuf>(buffer: &mut B, _: i16) -> Result<Self> {

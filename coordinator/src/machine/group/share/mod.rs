@@ -1,8 +1,8 @@
 //! Share groups (KIP-932): members lock and acknowledge single records of the same partitions.
 //!
 //! The group's coordinator stores a [`ShareGroup`]: the members, and each partition's [`Progress`].
-//! A partition's leader holds the locks in a [`Window`], and the members' [`Sessions`]. It opens and
-//! saves the progress through [`Update`]s.
+//! A partition's leader holds the locks in a [`Window`], and the members' [`Sessions`]. It opens
+//! and saves the progress through [`Update`]s.
 
 mod config;
 mod group;

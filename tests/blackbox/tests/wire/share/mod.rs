@@ -8,6 +8,7 @@ mod durability;
 mod log;
 mod members;
 mod records;
+mod releases;
 mod sessions;
 
 use std::sync::{Arc, Weak};

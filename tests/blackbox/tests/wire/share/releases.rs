@@ -1,0 +1,108 @@
+//! The stored format, and clusters with a release that lacks share groups.
+
+use std::process::Command;
+
+use blackbox::gatewayproc::{Gateway, GatewayOptions};
+use blackbox::process::{cache_dir, output, repository};
+use blackbox::raw::route::{self, Role};
+use uuid::Uuid;
+
+use super::{ACCEPT, Group, REJECT, RELEASE, RESET, create, wait_until};
+
+async fn group_on(gateway: &Gateway) -> Group {
+    let (name, bootstrap) = ("jobs", gateway.address().to_owned());
+    let client = route::connect(&bootstrap, Role::Group(name)).await.unwrap();
+    Group {
+        client,
+        bootstrap,
+        name,
+        topic: Uuid::nil(),
+        partition: 0,
+    }
+}
+
+/// Leaves the member `a` with records in every state.
+async fn consume_partly(gateway: &Gateway) {
+    let mut group = group_on(gateway).await;
+    group.topic = create(&mut group.client, group.name, 1).await;
+    group.set(RESET, "earliest").await;
+    group.join("a").await;
+    group.produce(&[20]).await;
+    let mut a = group.consumer("a").await.limited(15);
+    assert_eq!(a.take(15).await, [(0, 14, 1)]);
+    assert_eq!(
+        a.acks(&[(0, 4, &[ACCEPT]), (5, 9, &[RELEASE]), (10, 14, &[REJECT])])
+            .await,
+        0
+    );
+}
+
+async fn consume_the_rest(gateway: &Gateway) {
+    let mut group = group_on(gateway).await;
+    wait_until("the group", async || group.describe().await.error_code == 0).await;
+    let member = group.describe().await.members.remove(0);
+    group.topic = member.assignment.topic_partitions[0].topic_id;
+    assert_eq!(
+        group.heartbeat("a", member.member_epoch).await.error_code,
+        0
+    );
+    assert_eq!(
+        group.consumer("a").await.take(10).await,
+        [(5, 9, 2), (15, 19, 1)]
+    );
+    assert_eq!(group.progress().await, (5, 10));
+}
+
+#[tokio::test]
+async fn share_format_1_opens() {
+    let (dir, options) = (tempfile::tempdir().unwrap(), GatewayOptions::default());
+    let data = dir.path().join("data");
+    let archive = repository().join("tests/fixtures/share-1/journal.tar.gz");
+    let mut tar = Command::new("tar");
+    if std::env::var_os("UPDATE_FIXTURE").is_some() {
+        let mut gateway = Gateway::start(&data, &options).unwrap();
+        consume_partly(&gateway).await;
+        gateway.stop().unwrap();
+        tar.arg("-czf");
+    } else {
+        tar.arg("-xzf");
+    }
+    output(tar.arg(archive).arg("data").current_dir(&dir)).unwrap();
+    consume_the_rest(&Gateway::start(&data, &options).unwrap()).await;
+}
+
+#[tokio::test]
+#[ignore = "stage upgrade: needs the released binary"]
+async fn groups_wait_for_the_upgrade_and_survive_a_rollback() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let released = GatewayOptions {
+        binary: Some(cache_dir().join("released/fencepost-48de67d")),
+        overrides: vec!["offsets.retention.check.interval.ms=10".to_owned()],
+        ..GatewayOptions::default()
+    };
+    let current = GatewayOptions {
+        args: ["--broker-id", "1"].map(str::to_owned).into(),
+        ..GatewayOptions::default()
+    };
+    let mut old = Gateway::start(&data, &released).unwrap();
+    let mut new = Gateway::start(&data, &current).unwrap();
+    let mut group = group_on(&new).await;
+    group.client = blackbox::raw::RawClient::connect(new.address())
+        .await
+        .unwrap();
+    assert_eq!(group.heartbeat("a", 0).await.error_code, 35);
+    old.stop().unwrap();
+    wait_until("the upgrade", async || {
+        group.describe().await.error_code == 69
+    })
+    .await;
+    consume_partly(&new).await;
+    new.stop().unwrap();
+
+    old.restart().unwrap();
+    old.command("group list", "").unwrap();
+    old.stop().unwrap();
+    new.restart().unwrap();
+    consume_the_rest(&new).await;
+}
