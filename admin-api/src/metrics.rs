@@ -14,7 +14,7 @@ use crate::model::{Cluster, Source, age};
 use crate::params::Params;
 use crate::problem::Problem;
 use crate::queries::groups::Group;
-use crate::queries::offsets::{TopicOffsets, lag};
+use crate::queries::offsets::TopicOffsets;
 use crate::queries::search::Search;
 use crate::queries::summary::TxnStats;
 use crate::queries::{faults, stuck};
@@ -230,9 +230,7 @@ impl Gauges {
         for group in groups {
             let name = label("consumergroup", &group.id);
             for (topic, partition, offset) in group.committed_offsets() {
-                let end_offsets = offsets.get(topic, partition);
-                let lags = end_offsets.map(|it| [it.high_watermark, it.last_stable_offset]);
-                let [lag, to_lso] = [0, 1].map(|n| lags.map(|ends| lag(offset, ends[n])));
+                let [lag, to_lso] = group.lags((topic, partition, offset), offsets);
                 let (topic, values) = (label("topic", topic), [Some(offset), lag, to_lso]);
                 rows.push((format!("{name},partition=\"{partition}\",{topic}"), values));
                 let sum = sums

@@ -206,4 +206,7 @@ pub(crate) struct OffsetReset {
     pub(crate) outcome: String,
     /// The offsets, ordered by topic and partition.
     pub(crate) offsets: Vec<OffsetChange>,
+    /// The additional effect on a share group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warning: Option<String>,
 }

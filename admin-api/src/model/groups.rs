@@ -14,7 +14,7 @@ pub(crate) struct GroupOffset {
     pub(crate) topic: String,
     /// Partition number.
     pub(crate) partition: i32,
-    /// The committed offset.
+    /// The committed offset, or a share group's start offset.
     pub(crate) offset: i64,
     /// Leader epoch of the last consumed record, if the client sent one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -24,7 +24,8 @@ pub(crate) struct GroupOffset {
     /// Commit time, in ms since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) commit_ms: Option<i64>,
-    /// Distance to the high watermark. The count includes transaction markers.
+    /// Distance to the high watermark. The count includes transaction markers, and excludes a
+    /// share group's finished records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lag: Option<i64>,
     /// Distance to the last stable offset, the limit for `read_committed` consumers.
@@ -98,14 +99,14 @@ pub(crate) struct GroupSummary {
     pub(crate) group: String,
     /// Id of the coordinating broker.
     pub(crate) coordinator: i32,
-    /// `classic`, or `consumer` for the protocol of KIP-848.
+    /// `classic`, `consumer` (KIP-848) or `share` (KIP-932).
     #[serde(rename = "type")]
     pub(crate) group_type: String,
     /// Kafka's state name, such as `Stable` or `Empty`.
     pub(crate) state: String,
-    /// `consumer`, `connect`, or empty if the group never had a member.
+    /// `consumer`, `connect`, `share`, or empty if the group never had a member.
     pub(crate) protocol_type: String,
-    /// Number of members. Absent for a streams or share group of a polled cluster.
+    /// Number of members. Absent for a streams group of a polled cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) member_count: Option<usize>,
     /// Topics for which it has committed offsets. At most 100 are listed.
@@ -153,10 +154,10 @@ pub(crate) struct GroupMember {
     pub(crate) host: String,
     /// The partitions assigned to a consumer, including those that it has yet to give up.
     pub(crate) assignment: Vec<TopicPartitions>,
-    /// The member's own protocol: `classic` or `consumer`.
+    /// The member's own protocol: `classic`, `consumer` or `share`.
     #[serde(rename = "type")]
     pub(crate) member_type: String,
-    /// In a group of type `consumer`, the member epoch. It is -2 while a static member is away.
+    /// The member epoch, except in a classic group. It is -2 while a static member is away.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) member_epoch: Option<i32>,
     /// In a group of type `consumer`, the partitions that the member is to have.
@@ -175,12 +176,16 @@ pub(crate) struct GroupDetail {
     /// The assignor, such as `range`. A classic group has one only while it is stable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) protocol: Option<String>,
-    /// In a group of type `consumer`, the group epoch.
+    /// The group epoch, except in a classic group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) group_epoch: Option<i32>,
     /// The group epoch that the target assignments were computed for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) assignment_epoch: Option<i32>,
+    /// For a share group, whether `share.isolation.level` is `read_committed`. Only then does it
+    /// have a `lagToLastStable`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) read_committed: Option<bool>,
     /// The members. At most 1,000 are listed.
     pub(crate) members: Vec<GroupMember>,
     /// Assigned partitions for which the group has committed no offset.

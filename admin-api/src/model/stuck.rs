@@ -84,8 +84,8 @@ pub(crate) struct Finding {
     /// At most 100 of those partitions.
     pub(crate) partitions: Vec<HeldPartition>,
     /// Groups that have an offset or an assignment on the listed partitions, or offsets in the
-    /// transaction. Groups that have read past the last stable offset are left out. At most 100 are
-    /// listed.
+    /// transaction. Groups that have read past the last stable offset are left out. A share group
+    /// counts only if it uses `read_committed`. At most 100 are listed.
     pub(crate) groups: Vec<HeldGroup>,
     /// Safe ways to unblock the consumers.
     pub(crate) remedies: Vec<Remedy>,

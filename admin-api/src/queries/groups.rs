@@ -1,5 +1,5 @@
-//! Reads the members, offsets and lag of the consumer groups that this broker coordinates, for the
-//! group routes, the metrics and the search for blocked consumers.
+//! Reads the members, offsets and lag of the groups that this broker coordinates, for the group
+//! routes, the metrics and the search for blocked consumers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,16 +8,18 @@ use axum::http::Uri;
 use coordinator::machine::group::classic::{ClassicDescription, DescribedMember};
 use coordinator::machine::group::consumer::{Member, Roster};
 use coordinator::machine::group::offsets::OffsetTable;
+use coordinator::machine::group::share::ShareGroup;
 use coordinator::machine::group::{GroupError, GroupType};
 use coordinator::service::groups::Groups;
 use serde::{Deserialize, Serialize};
 
 use super::offsets::{TopicOffsets, lag};
+use super::share::Positions;
 use crate::app::App;
 use crate::model::{GroupDetail, GroupList, GroupMember, GroupSummary, Source, TopicPartitions};
 use crate::params::{Page, Params, SortKey};
 use crate::problem::Problem;
-use crate::views::{ExternalGroup, ExternalMember, LedPartition};
+use crate::views::{ExternalGroup, ExternalMember};
 
 pub(crate) const FILTERS: [&str; 4] = ["id_contains", "topic", "page_size", "page_token"];
 
@@ -29,13 +31,16 @@ const TOPICS_MAX: usize = 100;
 pub(crate) struct Group {
     pub(crate) id: String,
     membership: Membership,
-    offset_table: Arc<OffsetTable>,
+    /// For a share group, the start offsets.
+    pub(crate) offset_table: Arc<OffsetTable>,
+    share: Option<Positions>,
 }
 
 enum Membership {
     Classic(ClassicDescription),
     /// The members of a KIP-848 group, and the coordinator, which maps their topic IDs to names.
     Consumer(Arc<Roster>, Groups),
+    Share(Arc<ShareGroup>, Groups),
     External(Arc<ExternalGroup>),
 }
 
@@ -48,6 +53,9 @@ impl Membership {
                 .and_then(|it| it.groups().get(id).cloned());
             return Ok(found.map(Self::External));
         };
+        if let Some(share) = groups.share_group(id)? {
+            return Ok(Some(Self::Share(share, groups.clone())));
+        }
         match groups.roster(id)? {
             Some(roster) => Ok(Some(Self::Consumer(roster, groups.clone()))),
             None => Ok(groups.describe(id)?.map(Self::Classic)),
@@ -57,15 +65,51 @@ impl Membership {
 
 impl Group {
     pub(crate) fn read(app: &App, id: &str) -> Result<Self, Problem> {
+        let missing = || Problem::resource_not_found(format!("group {id:?} does not exist"));
+        Self::find(app, id)?.ok_or_else(missing)
+    }
+
+    pub(crate) fn find(app: &App, id: &str) -> Result<Option<Self>, Problem> {
         let found = Membership::read(app, id).map_err(Problem::group)?;
         let state = found.zip(app.gateway.group(id).map_err(Problem::group)?);
-        let missing = || Problem::resource_not_found(format!("group {id:?} does not exist"));
-        let (membership, offset_table) = state.ok_or_else(missing)?;
-        Ok(Self {
+        let Some((membership, table)) = state else {
+            return Ok(None);
+        };
+        let share = match &membership {
+            Membership::Share(it, groups) => Some(Positions::local(id, it, groups)),
+            Membership::External(it) if it.is_share() => Some(Positions::external(it)),
+            _ => None,
+        };
+        Ok(Some(Self {
             id: id.to_owned(),
             membership,
-            offset_table,
-        })
+            offset_table: share.as_ref().map_or(table, |it| Arc::new(it.table())),
+            share,
+        }))
+    }
+
+    pub(crate) fn is_share(&self) -> bool {
+        self.share.is_some()
+    }
+
+    /// Only a share group's isolation level is known.
+    fn read_committed(&self) -> Option<bool> {
+        self.share.as_ref()?.read_committed
+    }
+
+    /// The lag of one of its offsets to the high watermark and to the last stable offset.
+    pub(crate) fn lags(
+        &self,
+        (topic, n, offset): (&str, i32, i64),
+        logs: &TopicOffsets,
+    ) -> [Option<i64>; 2] {
+        match (logs.get(topic, n), &self.share) {
+            (None, _) => [None; 2],
+            (Some(log), Some(share)) => share.lags(topic, log),
+            (Some(log), None) => {
+                [log.high_watermark, log.last_stable_offset].map(|end| Some(lag(offset, end)))
+            }
+        }
     }
 
     /// The groups whose ID passes `is_wanted`, except those that cannot be read.
@@ -114,6 +158,7 @@ impl Group {
         match &self.membership {
             Membership::Classic(it) => Some(it.members.len()),
             Membership::Consumer(it, _) => Some(it.members.len()),
+            Membership::Share(it, _) => Some(it.members.len()),
             Membership::External(it) => it.members.as_ref().map(Vec::len),
         }
     }
@@ -129,7 +174,22 @@ impl Group {
                         .map(move |it| classic_member(it, is_consumer)),
                 )
             }
-            Membership::External(it) => Box::new(it.members.iter().flatten().map(external_member)),
+            Membership::External(it) => {
+                let members = it.members.iter().flatten();
+                Box::new(members.map(|it| external_member(it, self.is_share())))
+            }
+            Membership::Share(share, groups) => {
+                Box::new(share.members.iter().map(|(id, it)| GroupMember {
+                    member_id: id.to_string(),
+                    instance_id: None,
+                    client_id: it.client_id.to_string(),
+                    host: it.client_host.trim_start_matches('/').to_owned(),
+                    assignment: by_topic(groups.by_name(share.assignment(id))),
+                    member_type: GroupType::Share.name().to_owned(),
+                    member_epoch: Some(it.epoch),
+                    target_assignment: None,
+                }))
+            }
             Membership::Consumer(roster, groups) => Box::new(
                 roster
                     .members
@@ -144,11 +204,11 @@ impl Group {
     }
 
     fn summary(&self, app: &App, offsets: &TopicOffsets) -> GroupSummary {
-        let sum = |end: fn(&LedPartition) -> i64| {
+        let sum = |column: usize| {
             let mut committed = self.committed_offsets().peekable();
             committed.peek()?;
-            committed.try_fold(0_i64, |sum, (topic, n, offset)| {
-                Some(sum.saturating_add(lag(offset, end(offsets.get(topic, n)?))))
+            committed.try_fold(0_i64, |sum, it| {
+                Some(sum.saturating_add(self.lags(it, offsets)[column]?))
             })
         };
         let mut coordinator = app.gateway.broker();
@@ -161,6 +221,7 @@ impl Group {
             Membership::Consumer(it, _) => {
                 (GroupType::Consumer.name(), it.state(), Some("consumer"))
             }
+            Membership::Share(it, _) => (GroupType::Share.name(), it.state(), Some("share")),
             Membership::External(it) => {
                 coordinator = it.coordinator;
                 (&*it.group_type, &*it.state, Some(&*it.protocol_type))
@@ -174,8 +235,8 @@ impl Group {
             protocol_type: protocol_type.unwrap_or_default().to_owned(),
             member_count: self.member_count(),
             topics: self.topics().take(TOPICS_MAX).collect(),
-            lag: sum(|it| it.high_watermark),
-            lag_to_last_stable: sum(|it| it.last_stable_offset),
+            lag: sum(0),
+            lag_to_last_stable: sum(1),
             pending_count: self.offset_table.staged().len(),
         }
     }
@@ -187,6 +248,7 @@ impl Group {
                 Some(it.assignor.name()),
                 Some((it.epoch, it.assignment_epoch)),
             ),
+            Membership::Share(it, _) => (Some(ShareGroup::ASSIGNOR), Some((it.epoch, it.epoch))),
             Membership::External(it) => {
                 (Some(&*it.protocol).filter(|it| !it.is_empty()), it.epochs)
             }
@@ -210,6 +272,7 @@ impl Group {
             protocol: protocol.map(str::to_owned),
             group_epoch: epochs.map(|it| it.0),
             assignment_epoch: epochs.map(|it| it.1),
+            read_committed: self.read_committed(),
             uncommitted: by_topic(uncommitted),
             members: self.members().take(MEMBERS_MAX).collect(),
         }
@@ -256,10 +319,12 @@ fn consumer_member(member: &Member, groups: &Groups) -> GroupMember {
     }
 }
 
-fn external_member(member: &ExternalMember) -> GroupMember {
-    let member_type = member
-        .epoch
-        .map_or(GroupType::Classic, |_| GroupType::Consumer);
+fn external_member(member: &ExternalMember, is_share: bool) -> GroupMember {
+    let member_type = match member.epoch {
+        _ if is_share => GroupType::Share,
+        Some(_) => GroupType::Consumer,
+        None => GroupType::Classic,
+    };
     GroupMember {
         member_id: member.id.clone(),
         instance_id: member.instance_id.clone(),
@@ -281,7 +346,7 @@ fn by_topic(topics: BTreeMap<impl ToString, Vec<i32>>) -> Vec<TopicPartitions> {
         .collect()
 }
 
-/// A group that consumes some of the requested partitions.
+/// A group that consumes some of the requested partitions, and may use `read_committed`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ConsumingGroup {
     pub(crate) group: String,
@@ -309,14 +374,19 @@ pub(crate) fn consuming_groups(
                 record(&topic, n, -1);
             }
         }
-        (group.committed_offsets()).for_each(|(topic, n, offset)| record(topic, n, offset));
+        // An offset past the last stable offset is taken as a sign of `read_uncommitted`. A group
+        // that is known to use `read_committed` waits at any offset.
+        for (topic, n, offset) in group.committed_offsets() {
+            record(topic, n, group.read_committed().map_or(offset, |_| -1));
+        }
         (!offsets.is_empty()).then(|| ConsumingGroup {
             group: group.id.clone(),
             members: group.member_count(),
             offsets,
         })
     };
-    let groups = Group::all(app, |_| true)?;
+    let mut groups = Group::all(app, |_| true)?;
+    groups.retain(|it| it.read_committed() != Some(false));
     Ok(groups.into_iter().filter_map(select).collect())
 }
 

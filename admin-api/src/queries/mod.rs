@@ -17,6 +17,7 @@ pub(crate) mod records;
 mod remedy;
 pub(crate) mod remote;
 pub(crate) mod search;
+mod share;
 pub(crate) mod stuck;
 pub(crate) mod summary;
 pub(crate) mod traces;

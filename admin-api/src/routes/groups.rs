@@ -14,7 +14,7 @@ use crate::queries::groups::{FILTERS, Group, local};
 use crate::queries::offsets::TopicOffsets;
 use crate::queries::remote::Query;
 
-/// List consumer groups with their lag.
+/// List consumer and share groups with their lag.
 #[utoipa::path(
     get,
     path = "/api/v1/groups",
@@ -47,7 +47,7 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, P
     Ok(page_response(&uri, list.next_page_token.as_ref(), &list))
 }
 
-/// Get a consumer group and its members.
+/// Get a group and its members.
 #[utoipa::path(
     get,
     path = "/api/v1/groups/{group}",

@@ -11,12 +11,13 @@ use crate::model::{GroupOffset, GroupOffsets, PendingTxn, Source};
 use crate::params::{Page, Params, PathParams, SortKey, page_response};
 use crate::problem::Problem;
 use crate::queries::detail::remote_states;
-use crate::queries::offsets::{lag, staged_offsets};
+use crate::queries::groups::Group;
+use crate::queries::offsets::{TopicOffsets, lag, staged_offsets};
 
 /// Maximum transactions per group whose staged offsets are examined.
 const PENDING_SHOWN_MAX: usize = 1000;
 
-/// Get a consumer group's committed offsets, lag and staged offsets.
+/// Get a group's committed offsets or start offsets, lag and staged offsets.
 #[utoipa::path(
     get,
     path = "/api/v1/groups/{group}/offsets",
@@ -40,9 +41,18 @@ pub(crate) async fn offsets(
     uri: Uri,
 ) -> Result<Response, Problem> {
     let request_uri = uri.clone();
-    let mut page = app
+    let (mut page, share) = app
         .run_blocking(move |app| page(app, group, &request_uri))
         .await??;
+    if let Some(share) = share {
+        let topics = page.offsets.iter().map(|it| it.topic.clone()).collect();
+        let logs = TopicOffsets::fetch(&app, topics).await?;
+        for it in &mut page.offsets {
+            [it.lag, it.lag_to_last_stable] =
+                share.lags((&it.topic, it.partition, it.offset), &logs);
+        }
+        return Ok(page_response(&uri, page.next_page_token.as_ref(), &page));
+    }
     let key = |entry: &GroupOffset| (entry.topic.clone(), entry.partition);
     // Fill in the lag of partitions that other brokers lead. Only their end offsets are needed, so
     // the producer ID is -1 (none).
@@ -57,12 +67,17 @@ pub(crate) async fn offsets(
     Ok(page_response(&uri, page.next_page_token.as_ref(), &page))
 }
 
-fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
+/// Also returns a share group, for which the caller must correct the lags.
+fn page(app: &App, group: String, uri: &Uri) -> Result<(GroupOffsets, Option<Group>), Problem> {
     let params = Params::read(uri, &["topic", "page_size", "page_token"])?;
     let topic_filter = params.single("topic")?;
     let is_wanted = |topic: &str| topic_filter.is_none_or(|wanted| wanted == topic);
     let mut page = Page::new(params.page("name")?);
-    let table = app.gateway.group(&group).map_err(Problem::group)?;
+    let share = Group::find(app, &group)?.filter(Group::is_share);
+    let table = match &share {
+        Some(it) => Some(it.offset_table.clone()),
+        None => app.gateway.group(&group).map_err(Problem::group)?,
+    };
     let table = table
         .ok_or_else(|| Problem::resource_not_found(format!("group {group:?} does not exist")))?;
     let topics = table.committed().iter();
@@ -90,7 +105,7 @@ fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
     }
     let matched = page.matched;
     let (offsets, next_page_token) = page.finish("name");
-    Ok(GroupOffsets {
+    let page = GroupOffsets {
         source: Source::owner(&*app.gateway),
         pending_count: table.staged().len(),
         pending: pending(&table, &is_wanted),
@@ -98,7 +113,8 @@ fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
         matched,
         offsets,
         next_page_token,
-    })
+    };
+    Ok((page, share))
 }
 
 fn is_pending(table: &OffsetTable, topic: &str, partition: i32) -> bool {

@@ -20,6 +20,10 @@ use crate::queries::offsets::TopicOffsets;
 use crate::queries::record_search::CONCURRENCY;
 use crate::queries::records::RecordQuery;
 
+const SHARE_WARNING: &str = "A reset discards the share group's acknowledgements and delivery \
+    counts on these partitions. Every record from the new start offset on is delivered again, \
+    even if that offset does not change.";
+
 /// Where to reset to. `latest` is the high watermark.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -47,7 +51,7 @@ pub(crate) struct ResetRequest {
     reason: Option<String>,
 }
 
-/// Reset the committed offsets of a group that has no members.
+/// Reset the committed offsets or start offsets of a group that has no members.
 #[utoipa::path(
     post,
     path = "/api/v1/groups/{group}/offsets/reset",
@@ -183,7 +187,8 @@ impl ResetRequest {
         }
         let selected = self.select(app, &group);
         let mut is_staged = group.staged_offsets().next().is_some();
-        if let (Some(cluster), Ok(selected)) = (app.gateway.external(), &selected) {
+        let external = app.gateway.external().filter(|_| !group.is_share());
+        if let (Some(cluster), Ok(selected)) = (external, &selected) {
             is_staged |= cluster
                 .is_staged(id, selected.keys().cloned().collect())
                 .await?;
@@ -216,6 +221,7 @@ impl ResetRequest {
             dry_run,
             outcome: if dry_run { "would-reset" } else { "reset" }.to_owned(),
             offsets,
+            warning: group.is_share().then(|| SHARE_WARNING.to_owned()),
         })
     }
 }

@@ -97,7 +97,8 @@ pub trait DataViews: Send + Sync {
         Box::pin(async { Ok(BTreeMap::new()) })
     }
 
-    /// Commits offsets, by topic and partition, for a group without members.
+    /// Commits offsets, by topic and partition, for a group without members. For a share group, it
+    /// sets the start offsets.
     fn commit_offsets<'a>(
         &'a self,
         group: &'a str,

@@ -93,6 +93,17 @@ pub struct ExternalGroup {
     pub epochs: Option<(i32, i32)>,
     /// The members; `None` for a type of group that cannot be described.
     pub members: Option<Vec<ExternalMember>>,
+    /// A share group's start offset and reported lag, by topic and partition.
+    pub start_offsets: BTreeMap<(String, i32), (i64, Option<i64>)>,
+    /// Whether a share group uses `read_committed`, if its configs can be read.
+    pub read_committed: Option<bool>,
+}
+
+impl ExternalGroup {
+    /// Whether it is a share group (KIP-932).
+    pub fn is_share(&self) -> bool {
+        self.group_type == "share"
+    }
 }
 
 /// A member of an [`ExternalGroup`].
@@ -107,7 +118,7 @@ pub struct ExternalMember {
     pub client_id: String,
     /// The client's host.
     pub host: String,
-    /// The member epoch, if it uses the protocol of KIP-848.
+    /// The member epoch, if it uses the protocol of KIP-848 or KIP-932.
     pub epoch: Option<i32>,
     /// Its partitions, by topic.
     pub assignment: BTreeMap<String, Vec<i32>>,

@@ -30,7 +30,8 @@ pub(crate) async fn list(request: PageRequest) -> Response {
             request.get::<Findings>("stuck")
         )?;
         let subtitle = "Lag counts offsets, including transaction markers. A read_committed \
-                    consumer can read only to the last stable offset.";
+                    consumer can read only to the last stable offset. A share group's lag \
+                    excludes finished records.";
         let body = html! {
             (heading("Groups", subtitle))
             (search(&request, "Id contains", "id_contains"))
@@ -101,6 +102,19 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
             request.get::<Findings>(&stuck)
         )?;
         let summary = &detail.summary;
+        let is_share = summary.group_type == "share";
+        let last_stat = if is_share {
+            let name = |it| html! { @if it { "read_committed" } @else { "read_uncommitted" } };
+            (
+                "Isolation level",
+                or_unavailable(detail.read_committed.map(name)),
+            )
+        } else {
+            (
+                "Staging transactions",
+                html! { (number(summary.pending_count)) },
+            )
+        };
         let body = html! {
             (detail_heading(&html! { a href=(GROUPS.1) { (GROUPS.0) } }, id, &html! {
                 (state(summary, &report))
@@ -116,11 +130,11 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
                 ("Members", &or_unavailable(summary.member_count.map(number))),
                 ("Lag to high watermark", &or_dash(summary.lag)),
                 ("Lag to last stable offset", &or_dash(summary.lag_to_last_stable)),
-                ("Staging transactions", &number(summary.pending_count)),
+                (last_stat.0, &last_stat.1),
             ]))
-            (committed_offsets(&request, &offsets))
-            div { (uncommitted(&detail)) }
-            (staged_offsets(&offsets))
+            (committed_offsets(&request, &offsets, is_share))
+            div { (uncommitted(&detail, is_share)) }
+            @if !is_share { (staged_offsets(&offsets)) }
             (members(&detail))
             (reset::form(&request, summary))
         };
@@ -129,8 +143,9 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
     render(&request, GROUPS, page).await
 }
 
-fn committed_offsets(request: &PageRequest, offsets: &GroupOffsets) -> Markup {
+fn committed_offsets(request: &PageRequest, offsets: &GroupOffsets, is_share: bool) -> Markup {
     let rows = offsets.offsets.iter().map(|entry| {
+        let committed = entry.commit_ms.map(|at| ago(at, offsets.source.as_of_ms));
         html! {
             td {
                 (partition_link(&entry.topic, entry.partition))
@@ -138,7 +153,7 @@ fn committed_offsets(request: &PageRequest, offsets: &GroupOffsets) -> Markup {
             }
             td.num { (number(entry.offset)) }
             (lags(entry.lag, entry.lag_to_last_stable))
-            td { (or_unavailable(entry.commit_ms.map(|at| ago(at, offsets.source.as_of_ms)))) }
+            @if !is_share { td { (or_unavailable(committed)) } }
         }
     });
     let headings = [
@@ -148,20 +163,31 @@ fn committed_offsets(request: &PageRequest, offsets: &GroupOffsets) -> Markup {
         "#Lag to last stable",
         "Committed",
     ];
+    let (title, columns, empty) = if is_share {
+        ("Start offsets", 4, "The group has no start offsets.")
+    } else {
+        (
+            "Committed offsets",
+            5,
+            "The group has committed no offsets.",
+        )
+    };
     let body = html! {
-        (table("Committed offsets", &headings, rows, "The group has committed no offsets."))
+        (table(title, &headings[..columns], rows, empty))
         (pager(request, pluralize(offsets.matched, "offset"), offsets.next_page_token.as_ref()))
     };
-    card("Committed offsets", &body)
+    card(title, &body)
 }
 
-fn uncommitted(detail: &GroupDetail) -> Markup {
+fn uncommitted(detail: &GroupDetail, is_share: bool) -> Markup {
+    let kind = if is_share { "start" } else { "committed" };
+    let title = format!("Assigned, without a {kind} offset");
     let rows = detail.uncommitted.iter().take(ROWS_SHOWN);
     let rows =
         rows.map(|it| html! { td { (topic_link(&it.topic)) } td { (ranges(&it.partitions)) } });
     html! {
         @if !detail.uncommitted.is_empty() {
-            (table_card("Assigned, without a committed offset", &["Topic", "Partitions"], rows, ""))
+            (table_card(&title, &["Topic", "Partitions"], rows, ""))
         }
     }
 }

@@ -115,6 +115,7 @@ fn dry_run_page(id: &str, plan: &OffsetReset, form: &Markup) -> Page {
                 "This was a dry run, and nothing has changed yet. The start and end of each log \
                  are looked up again when you confirm."
             }
+            @if let Some(warning) = &plan.warning { p.padded { strong { (warning) } } }
             (table("New offsets", &["Partition", "#Now", "#After", "Effect"], rows, ""))
             (form)
         }

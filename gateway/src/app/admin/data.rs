@@ -11,7 +11,7 @@ use coordinator::machine::producer::ProducerEntry;
 use coordinator::machine::txn::Trace;
 use coordinator::service::groups::Groups;
 use coordinator::volume::format::HistoryLine;
-use kafka_protocol::messages::OffsetCommitResponse;
+use kafka_protocol::messages::{AlterShareGroupOffsetsResponse, OffsetCommitResponse};
 use kafka_protocol::protocol::StrBytes;
 use store_adapter::ids::ProducerId;
 
@@ -21,6 +21,7 @@ use crate::broker::txns::activity::Activity;
 use crate::broker::{Broker, HostedTopic, TopicLookupError};
 use crate::client::error::check;
 use crate::client::groups::{COMMIT_VERSION_MAX, commit_request};
+use crate::client::share_groups::alter_request;
 use crate::client::topics::PartitionId;
 use crate::partition::{Isolation, Partition};
 use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
@@ -97,7 +98,22 @@ pub(in crate::app) fn check_commit(
     count: usize,
 ) -> Result<(), Problem> {
     let partitions = response.topics.iter().flat_map(|it| &it.partitions);
-    let mut codes = partitions.map(|it| it.error_code);
+    check_codes(partitions.map(|it| it.error_code), count)
+}
+
+/// Like [`check_commit`], for a share group.
+pub(in crate::app) fn check_altered(
+    response: &AlterShareGroupOffsetsResponse,
+    count: usize,
+) -> Result<(), Problem> {
+    if response.error_code != 0 {
+        return check_codes([response.error_code].into_iter(), count);
+    }
+    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+    check_codes(partitions.map(|it| it.error_code), count)
+}
+
+fn check_codes(mut codes: impl Iterator<Item = i16> + Clone, count: usize) -> Result<(), Problem> {
     let accepted = codes.clone().filter(|code| *code == 0).count();
     let omitted = if accepted == count { 0 } else { -1 };
     let code = codes.find(|code| *code != 0).unwrap_or(omitted);
@@ -194,11 +210,16 @@ impl DataViews for BrokerData {
         offsets: &'a BTreeMap<PartitionId, i64>,
     ) -> BoxFuture<'a, Result<(), Problem>> {
         Box::pin(async move {
-            let request =
-                commit_request(group, offsets.iter().map(|(tp, offset)| (tp, *offset, "")));
+            let (request, version) = if let Ok(Some(_)) = self.broker.groups().share_group(group) {
+                let request = Box::new(alter_request(group, offsets));
+                (ApiRequest::AlterShareGroupOffsets(request), 0)
+            } else {
+                let commits = offsets.iter().map(|(tp, offset)| (tp, *offset, ""));
+                let request = Box::new(commit_request(group, commits));
+                (ApiRequest::OffsetCommit(request), COMMIT_VERSION_MAX)
+            };
             let now = self.broker.env().clock.monotonic();
-            let context = RequestContext::internal(None, COMMIT_VERSION_MAX, now);
-            let request = ApiRequest::OffsetCommit(Box::new(request));
+            let context = RequestContext::internal(None, version, now);
             let response = match self.broker.call(&context, request).await {
                 Staged::Now(response) => Some(response),
                 Staged::Later(response) => Some(response.await),
@@ -206,7 +227,8 @@ impl DataViews for BrokerData {
             };
             match response {
                 Some(ApiResponse::OffsetCommit(response)) => check_commit(&response, offsets.len()),
-                _ => Err(Problem::internal("OffsetCommit had no response".to_owned())),
+                Some(ApiResponse::AlterShareGroupOffsets(it)) => check_altered(&it, offsets.len()),
+                _ => Err(Problem::internal("the reset had no response".to_owned())),
             }
         })
     }

@@ -13,10 +13,11 @@ use kafka_protocol::messages::{InitProducerIdRequest, OffsetFetchRequest};
 use super::Inspector;
 use super::poll::transactions::txn_entry;
 use super::reads::problem;
-use crate::app::admin::data::check_commit;
+use crate::app::admin::data::{check_altered, check_commit};
 use crate::client::RETRY_BACKOFF;
 use crate::client::error::{ClientError, check};
 use crate::client::groups::{COMMIT_VERSION_MAX, commit_request};
+use crate::client::share_groups::alter_request;
 use crate::client::topics::{PartitionId, str_bytes};
 use crate::client::transactions::{describe_request, write_abort_marker};
 
@@ -173,6 +174,11 @@ impl Inspector {
         offsets: &BTreeMap<PartitionId, i64>,
     ) -> Result<(), Problem> {
         let coordinator = self.address_of(self.groups().get(group).map(|it| it.coordinator))?;
+        if self.groups().get(group).is_some_and(|it| it.is_share()) {
+            let request = alter_request(group, offsets);
+            let response = self.brokers.call(&coordinator, 0, request).await;
+            return check_altered(&response.map_err(|it| unconfirmed(&it))?, offsets.len());
+        }
         let request = commit_request(group, offsets.iter().map(|(tp, offset)| (tp, *offset, "")));
         let response = self
             .brokers

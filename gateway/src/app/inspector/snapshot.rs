@@ -101,6 +101,9 @@ impl Snapshot {
     pub(super) fn default_interval(&self) -> Duration {
         let topics = self.offsets.values().flat_map(|it| it.committed().values());
         let items = self.logs.len() + self.txns.len() + topics.map(BTreeMap::len).sum::<usize>();
+        // Each share group needs its own requests.
+        let shares = self.groups.values().filter(|it| it.is_share());
+        let items = items + shares.map(|it| 100 + it.start_offsets.len()).sum::<usize>();
         let interval = INTERVAL_PER_ITEM * u32::try_from(items).unwrap_or(u32::MAX);
         interval.clamp(Duration::from_secs(2), Duration::from_mins(1))
     }

@@ -18,8 +18,9 @@ use kafka_protocol::protocol::StrBytes;
 use super::Poll;
 use super::staged::Staged;
 use crate::app::inspector::snapshot::Snapshot;
-use crate::client::RETRY_BACKOFF;
+use crate::client::error::ClientError;
 use crate::client::topics::str_bytes;
+use crate::client::{Client, RETRY_BACKOFF, configs, share_groups};
 
 /// Groups in one request.
 const GROUPS_MAX: usize = 200;
@@ -49,6 +50,42 @@ fn member([id, client_id, host]: [&StrBytes; 3], instance_id: Option<&str>) -> E
     [member.id, member.client_id, member.host] = [id, client_id, host].map(ToString::to_string);
     member.instance_id = instance_id.map(str::to_owned);
     member
+}
+
+/// Fills in a share group's members, isolation level and start offsets.
+async fn read_share(
+    client: &mut Client,
+    id: &str,
+    group: &mut ExternalGroup,
+) -> Result<(), ClientError> {
+    let Some(found) = share_groups::describe(client, id).await? else {
+        return Ok(());
+    };
+    let members = found.members.into_iter().map(|it| {
+        let mut member = member([&it.member_id, &it.client_id, &it.client_host], None);
+        member.epoch = Some(it.member_epoch);
+        for mut topic in it.assignment.topic_partitions {
+            topic.partitions.sort_unstable();
+            (member.assignment).insert(topic.topic_name.to_string(), topic.partitions);
+        }
+        member
+    });
+    group.members = Some(members.collect());
+    group.state = found.group_state.to_string();
+    group.protocol = found.assignor_name.to_string();
+    group.epochs = Some((found.group_epoch, found.assignment_epoch));
+    // The permission to read configs is optional.
+    if let Some(Ok(all)) = configs::by_group(client, &[id.to_owned()]).await?.get(id) {
+        let level = configs::value(all, "share.isolation.level");
+        group.read_committed = level.map(|it| it == "read_committed");
+    }
+    let mut starts = BTreeMap::new();
+    for (tp, offset) in share_groups::offsets(client, id).await? {
+        let offset = offset?;
+        starts.extend(offset.start.map(|start| (tp, (start, offset.lag))));
+    }
+    group.start_offsets = starts;
+    Ok(())
 }
 
 impl Poll<'_> {
@@ -85,12 +122,16 @@ impl Poll<'_> {
         }
         self.read_offsets(broker, &mut groups).await?;
         if !self.cluster.topics.contains_key(OFFSETS_TOPIC) {
-            for ids in batches(&groups, |it| it.group_type != "share") {
+            for ids in batches(&groups, |it| !it.is_share()) {
                 self.report_unstable(broker, ids).await?;
             }
         }
         self.describe_classic(broker, &mut groups).await?;
         self.describe_consumers(broker, &mut groups).await?;
+        for (id, (group, _)) in groups.iter_mut().filter(|it| it.1.0.is_share()) {
+            let mut client = self.brokers.client(self.address(broker)?).await;
+            self.received(broker, Box::pin(read_share(&mut client, id, group)).await);
+        }
         Some(groups)
     }
 
@@ -108,7 +149,7 @@ impl Poll<'_> {
     }
 
     async fn read_offsets(&self, broker: i32, groups: &mut Groups) -> Option<()> {
-        for ids in batches(groups, |it| it.group_type != "share") {
+        for ids in batches(groups, |it| !it.is_share()) {
             for result in self.call(broker, 8, offsets_request(ids)).await?.groups {
                 let id = result.group_id.as_str();
                 let Some((_, table)) = self.group_for(groups, id, result.error_code) else {
