@@ -103,18 +103,6 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
         )?;
         let summary = &detail.summary;
         let is_share = summary.group_type == "share";
-        let last_stat = if is_share {
-            let name = |it| html! { @if it { "read_committed" } @else { "read_uncommitted" } };
-            (
-                "Isolation level",
-                or_unavailable(detail.read_committed.map(name)),
-            )
-        } else {
-            (
-                "Staging transactions",
-                html! { (number(summary.pending_count)) },
-            )
-        };
         let body = html! {
             (detail_heading(&html! { a href=(GROUPS.1) { (GROUPS.0) } }, id, &html! {
                 (state(summary, &report))
@@ -122,6 +110,9 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
                 span.muted { "Type: " (summary.group_type) }
                 @if let Some(name) = &detail.protocol { span.muted { "Assignor: " (name) } }
                 @if let Some(epoch) = detail.group_epoch { span.muted { "Epoch: " (epoch) } }
+                @if let Some(it) = detail.read_committed {
+                    span.muted { @if it { "read_committed" } @else { "read_uncommitted" } }
+                }
             }))
             div {
                 @if !report.findings.is_empty() || !report.is_complete() { (problems(&report)) }
@@ -130,7 +121,7 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
                 ("Members", &or_unavailable(summary.member_count.map(number))),
                 ("Lag to high watermark", &or_dash(summary.lag)),
                 ("Lag to last stable offset", &or_dash(summary.lag_to_last_stable)),
-                (last_stat.0, &last_stat.1),
+                ("Staging transactions", &number(summary.pending_count)),
             ]))
             (committed_offsets(&request, &offsets, is_share))
             div { (uncommitted(&detail, is_share)) }
