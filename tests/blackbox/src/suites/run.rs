@@ -9,6 +9,7 @@ use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
 
 use super::Outcome;
+use crate::cluster::Cluster;
 use crate::flights::child::{ChildProcess, Streams};
 use crate::flights::deadline::Deadline;
 use crate::gatewayproc::{Gateway, GatewayOptions};
@@ -57,20 +58,40 @@ impl ProgramOutput {
 #[derive(Debug)]
 pub(super) struct Harness {
     pub(super) gateway: Gateway,
+    /// The other brokers of its cluster.
+    peers: Vec<Gateway>,
     dir: tempfile::TempDir,
 }
 
 impl Harness {
     /// Starts a gateway on empty data.
     pub(super) fn start(name: &str, settings: &[&str]) -> anyhow::Result<Self> {
+        Self::start_as(name, settings, false)
+    }
+
+    /// Starts a gateway, or a cluster of three.
+    pub(super) fn start_as(
+        name: &str,
+        settings: &[&str],
+        is_cluster: bool,
+    ) -> anyhow::Result<Self> {
         let prefix = format!("suite-{}-", name.replace(' ', "-"));
         let dir = tempfile::Builder::new().prefix(&prefix).tempdir()?;
         let options = GatewayOptions {
             overrides: settings.iter().map(|one| (*one).to_owned()).collect(),
             ..GatewayOptions::default()
         };
-        let gateway = Gateway::start(&dir.path().join("data"), &options)?;
-        Ok(Self { gateway, dir })
+        let data = dir.path().join("data");
+        let mut peers = if is_cluster {
+            Cluster::start(&data, |_| options.clone())?.brokers
+        } else {
+            vec![Gateway::start(&data, &options)?]
+        };
+        Ok(Self {
+            gateway: peers.remove(0),
+            peers,
+            dir,
+        })
     }
 
     /// Where the suite may write.
@@ -125,7 +146,7 @@ impl Harness {
         let log = self.gateway.log()?;
         let lines: Vec<&str> = log.lines().collect();
         let log = lines[lines.len().saturating_sub(10)..].join("\n");
-        drop(self.gateway);
+        drop((self.gateway, self.peers));
         let dir = self.dir.keep();
         for output in outcome.failed.values_mut() {
             let files = dir.display();
