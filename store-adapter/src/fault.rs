@@ -104,11 +104,19 @@ impl Fault {
 pub enum Flaw {
     /// A batch that reuses the sequence numbers of an aborted one is acknowledged as a duplicate.
     ReuseAcknowledged,
+    /// A share group's acknowledgement is confirmed before it is durable.
+    ShareAckBeforeDurable,
+    /// A broker delivers records to a share group without confirming that it is still the leader.
+    ShareLeaderUnconfirmed,
 }
 
 impl Flaw {
     /// Every flaw.
-    pub const ALL: &[Flaw] = &[Flaw::ReuseAcknowledged];
+    pub const ALL: &[Flaw] = &[
+        Flaw::ReuseAcknowledged,
+        Flaw::ShareAckBeforeDurable,
+        Flaw::ShareLeaderUnconfirmed,
+    ];
 }
 
 #[cfg(any(test, feature = "planted-faults"))]

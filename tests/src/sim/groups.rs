@@ -45,7 +45,7 @@ const REBALANCE_MS: i32 = 600;
 /// The number of partitions that members share.
 const SHARED_PARTITIONS: i32 = 6;
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
-const RETRIABLE: [i16; 3] = [14, 15, 16];
+pub(super) const RETRIABLE: [i16; 3] = [14, 15, 16];
 const REBALANCE_IN_PROGRESS: i16 = 27;
 const ILLEGAL_GENERATION: i16 = 22;
 const UNKNOWN_MEMBER_ID: i16 = 25;

@@ -29,6 +29,7 @@ use super::http;
 use super::net::{Network, Server};
 use super::peers::OtherBroker;
 use super::plan::{Mode, Plan};
+use super::shares::{self, ShareLedger};
 use super::store::SlowStore;
 use super::transport::Transport;
 use super::txns::TxnLedger;
@@ -45,6 +46,8 @@ pub(crate) struct Cluster {
     pub(crate) ledger: Arc<Ledger>,
     /// Outcomes of transactions.
     pub(crate) txns: Arc<TxnLedger>,
+    /// Deliveries to the share group.
+    pub(crate) shares: Arc<Mutex<ShareLedger>>,
     pub(crate) volume: MemoryVolume,
     records: MemoryStore,
     identity: Arc<MemoryIdentity>,
@@ -118,6 +121,7 @@ impl Cluster {
             history,
             ledger: Arc::new(Ledger::new(plan.has_peers())),
             txns: Arc::new(TxnLedger::new(&plan)),
+            shares: Arc::default(),
             volume: MemoryVolume::new(),
             records: MemoryStore::new(),
             identity: Arc::default(),
@@ -395,6 +399,9 @@ fn config(plan: &Plan, role: Role) -> BootConfig {
         config.broker.txn_reap_interval = Duration::from_millis(reap_ms);
         config.broker.txn_reconcile_interval = Duration::from_secs(1);
         config.broker.txn_poll_interval = Duration::from_millis(plan.poll_ms);
+    } else if plan.share_members > 0 {
+        // An abandoned transaction must not look like a stalled group.
+        config.broker.txn_reap_interval = Duration::from_millis(500);
     }
     "simulated".clone_into(&mut config.version);
     config.shards = plan.shards;
@@ -404,7 +411,7 @@ fn config(plan: &Plan, role: Role) -> BootConfig {
     broker.auto_create_topics = true;
     broker.groups.classic.initial_rebalance_delay_ms = 50;
     broker.groups.classic.min_session_timeout_ms = 10;
-    for (key, value) in consumers::SETTINGS {
+    for (key, value) in consumers::SETTINGS.into_iter().chain(shares::SETTINGS) {
         Arc::make_mut(&mut broker.settings).set(key, value, Origin::Library);
     }
     config

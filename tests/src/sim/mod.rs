@@ -9,6 +9,7 @@
 //! assignment and moves partitions, transactional IDs and groups between them. Requests between the
 //! two go through `peers`, and markers through the marker queue on the volume. The seeds in
 //! [`scenario::TRIO_SEEDS`] run three brokers with the real controller (`scenario::trio`).
+//! Those in [`scenario::SHARE_SEEDS`] run a share group (`shares`) on one broker or on three.
 
 mod admin;
 mod check;
@@ -27,6 +28,7 @@ mod producer;
 mod reader;
 pub mod scenario;
 mod script;
+mod shares;
 mod store;
 mod transport;
 mod txns;

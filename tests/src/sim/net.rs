@@ -316,13 +316,14 @@ async fn read(
     mut requests: mpsc::Receiver<Sent>,
     (staged, mut line): (mpsc::Sender<PendingResponse>, Pipeline),
 ) {
+    let (closed, mut close_guard) = (CancellationToken::new(), None);
     let connection = Arc::new(ConnectionContext {
         id,
         peer: None,
         local: None,
         listener: 0,
         software: OnceLock::new(),
-        turns: Turns::default(),
+        turns: Turns::of(closed.clone()),
     });
     loop {
         let sent = tokio::select! {
@@ -337,6 +338,10 @@ async fn read(
             net.world
                 .note(&format!("connection {id} broke before a request"));
             return;
+        }
+        if matches!(sent.request, ApiRequest::ShareFetch(_)) {
+            // A share session ends with its connection.
+            close_guard.get_or_insert_with(|| closed.clone().drop_guard());
         }
         let overlaps = order::overlaps(sent.request.key(), sent.version);
         let its_turn =

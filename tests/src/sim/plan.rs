@@ -4,7 +4,7 @@ use gateway::partition::{CompactionRules, RetentionRules};
 
 use super::disk::DiskRates;
 use super::net::NetRates;
-use super::scenario::TRIO_SEEDS;
+use super::scenario::{SHARE_SEEDS, TRIO_SEEDS};
 use super::script::Script;
 
 /// Where records are kept.
@@ -135,6 +135,8 @@ pub(crate) struct Plan {
     pub(crate) members: u32,
     /// Members of a group with the consumer protocol.
     pub(crate) consumers: u32,
+    /// Members of the share group.
+    pub(crate) share_members: u32,
     /// Transactional ids.
     pub(crate) txn_ids: u32,
     /// Concurrent clients per transactional ID.
@@ -197,6 +199,9 @@ impl Plan {
         if TRIO_SEEDS.contains(&seed) {
             return Self::for_trio(seed);
         }
+        if SHARE_SEEDS.contains(&seed) {
+            return Self::for_shares(seed);
+        }
         let index = usize::try_from(seed % THEMES.len() as u64).unwrap_or(0);
         Self::for_theme(seed, THEMES[index])
     }
@@ -222,6 +227,43 @@ impl Plan {
             txn_partitions: 3,
             poll_ms: [100, 500][rng.usize(0..2)],
             trio: Some(Script::random(&mut rng)),
+            ..plan
+        }
+    }
+
+    /// A share group in place of the other groups and readers.
+    fn for_shares(seed: u64) -> Self {
+        let mut plan = match seed % 5 {
+            0 => Self::for_theme(seed, (Theme::PowerCuts, Mode::Journal)),
+            1 => Self::for_theme(seed, (Theme::Takeovers, Mode::Journal)),
+            2 => Self::for_theme(seed, (Theme::Disk, Mode::Journal)),
+            3 => Self::for_theme(seed, (Theme::Mixed, Mode::Journal)),
+            _ => Self::for_trio(seed),
+        };
+        for action in &mut plan.actions {
+            if let Action::Work(ms) | Action::TakeOver { hold_ms: ms, .. } = action {
+                *ms += 400;
+            }
+        }
+        // Retention and compaction would hide most skipped records.
+        if seed % 3 > 0 {
+            (plan.retention, plan.compaction) = (None, None);
+        }
+        Self {
+            share_members: 6,
+            producers: 1,
+            batches: 200,
+            // Records must keep arriving until the last failure.
+            think_ms: if plan.has_peers() { 250 } else { 80 },
+            txn_ids: plan.txn_ids.clamp(1, 2),
+            txn_clients: 1,
+            txns: plan.txns.min(20),
+            readers: 0,
+            id_clients: 0,
+            churn: 0,
+            committers: 0,
+            members: 0,
+            consumers: 0,
             ..plan
         }
     }
@@ -278,6 +320,7 @@ impl Plan {
             committers: rng.u32(0..=2),
             members: [0, 0, 2, 3, 5][rng.usize(0..5)],
             consumers: if seed % 3 == 1 { 3 } else { 0 },
+            share_members: 0,
             // A power cut without fsync may lose only part of a transaction.
             txn_ids: match theme {
                 Theme::OsFlush => 0,

@@ -25,10 +25,13 @@ use super::txns::{self, CommittedReader, Transactor};
 #[cfg(test)]
 mod interleavings;
 mod pair;
+mod shares;
 mod trio;
 
 /// The seeds that run three brokers.
 pub const TRIO_SEEDS: Range<u64> = 1_000_000..2_000_000;
+/// The seeds that run a share group. Every fifth has three brokers.
+pub const SHARE_SEEDS: Range<u64> = 2_000_000..3_000_000;
 /// Maximum scheduling steps per run.
 const STEPS_MAX: u64 = 5_000_000;
 /// Maximum consecutive failed startups.
@@ -90,10 +93,11 @@ fn play(seed: u64, plan: Plan) -> Report {
         Err(error) => cluster.history.violation(&error.to_string()),
     }
     let summary = format!(
-        "{}, {}, {}, {} steps, {:?}",
+        "{}, {}, {}, {}, {} steps, {:?}",
         cluster.history.summary(),
         cluster.ledger.summary(),
         cluster.txns.summary(),
+        cluster.shares.lock().summary(),
         world.steps(),
         world.now()
     );
@@ -128,6 +132,7 @@ impl Director {
         let targets = self.create_main_topics().await?;
         self.start_clients(&targets);
         let transactions = self.start_transactions().await?;
+        self.start_share_group();
         for action in self.cluster.plan.actions.clone() {
             if self.cluster.history.failed() {
                 return Ok(());
@@ -228,6 +233,9 @@ impl Director {
 
     /// Creates the topics that are never deleted, except for the transaction topic.
     async fn create_main_topics(&self) -> Result<Vec<Target>, String> {
+        if let Some(group) = self.share_group(self.clients) {
+            group.configure().await?;
+        }
         let mut targets = Vec::new();
         for (index, partitions) in self.cluster.plan.topics.iter().enumerate() {
             let name = format!("main-{index}-{partitions}");
@@ -562,6 +570,9 @@ impl Director {
         if let Some(target) = transactions {
             let (client, ledger) = (self.client(node), &self.cluster.txns);
             txns::check(&client, ledger, &target, self.cluster.plan.txn_ids).await?;
+        }
+        if let Some(group) = self.share_group(node) {
+            Box::pin(group.check()).await?;
         }
         groups::check(&self.client(node), &self.cluster.ledger).await
     }

@@ -9,6 +9,8 @@ const SEEDS: u64 = 300;
 const LOG_SEEDS: u64 = 200;
 /// Seeds with three brokers in the long run.
 const TRIO_SEEDS: usize = 30;
+/// Seeds with a share group in the long run.
+const SHARE_SEEDS: usize = 40;
 /// The seeds are split among this many tests, so that they run in parallel.
 const PARTS: u64 = 4;
 
@@ -29,6 +31,7 @@ fn run_part(part: u64) {
         }
         None => {
             let seeds = (0..SEEDS).chain(scenario::TRIO_SEEDS.take(TRIO_SEEDS));
+            let seeds = seeds.chain(scenario::SHARE_SEEDS.take(SHARE_SEEDS));
             seeds.filter(|seed| seed % PARTS == part).collect()
         }
     };
@@ -68,18 +71,20 @@ fn seeds_hold_part_3() {
 /// The slice of the simulation that the default tier runs.
 #[test]
 fn first_seeds_pass_and_two_are_deterministic() {
-    run_first_seeds(|seed| [7, 10].contains(&seed));
+    run_first_seeds(&[0, 2], |seed| [7, 10].contains(&seed));
 }
 
 #[test]
 #[ignore = "stage simulation: takes minutes"]
 fn first_seeds_pass_and_are_deterministic() {
-    run_first_seeds(|_| true);
+    run_first_seeds(&[0, 1, 2, 3, 4], |_| true);
 }
 
-fn run_first_seeds(runs_twice: fn(u64) -> bool) {
+fn run_first_seeds(share_kinds: &[u64], runs_twice: fn(u64) -> bool) {
     // Every kind of plan, see `plan.rs`.
-    for seed in (0..12).chain(scenario::TRIO_SEEDS.take(1)) {
+    let seeds = (0..12).chain(scenario::TRIO_SEEDS.take(1));
+    let first_share = scenario::SHARE_SEEDS.start;
+    for seed in seeds.chain(share_kinds.iter().map(|kind| first_share + kind)) {
         let one = scenario::run(seed);
         assert!(one.violations.is_empty(), "{one}");
         assert!(
@@ -103,7 +108,7 @@ fn run_first_seeds(runs_twice: fn(u64) -> bool) {
 mod planted {
     use store_adapter::fault::{Fault, Flaw, plant, plant_flaw};
 
-    use super::{LOG_SEEDS, SEEDS, scenario};
+    use super::{LOG_SEEDS, SEEDS, SHARE_SEEDS, scenario};
 
     /// The number of seeds within which `fault` must be detected.
     fn seed_limit(fault: Fault) -> u64 {
@@ -136,18 +141,38 @@ mod planted {
         );
     }
 
+    /// Searches for a seed in which `flaw` causes a violation that contains `text`.
+    fn assert_causes(flaw: Flaw, text: &str, mut seeds: impl Iterator<Item = u64>) {
+        plant_flaw(Some(flaw));
+        let found = seeds.find(|seed| {
+            let violations = scenario::run(*seed).violations;
+            violations.iter().any(|found| found.contains(text))
+        });
+        plant_flaw(None);
+        let report = scenario::run(found.expect("no seed detects the flaw"));
+        assert!(report.violations.is_empty(), "{report}");
+    }
+
     /// The violation must be the acknowledged record that the log lacks, not an error code.
     #[test]
     fn reuse_acknowledged() {
-        plant_flaw(Some(Flaw::ReuseAcknowledged));
-        let loses = |seed: &u64| {
-            let violations = scenario::run(*seed).violations;
-            violations.iter().any(|found| found.contains(" and now "))
-        };
-        let found = (0..SEEDS).find(loses);
-        plant_flaw(None);
-        let report = scenario::run(found.expect("no seed loses a record"));
-        assert!(report.violations.is_empty(), "{report}");
+        assert_causes(Flaw::ReuseAcknowledged, " and now ", 0..SEEDS);
+    }
+
+    #[test]
+    #[ignore = "stage simulation: takes minutes"]
+    fn share_ack_before_durable() {
+        let seeds = scenario::SHARE_SEEDS.take(SHARE_SEEDS);
+        assert_causes(Flaw::ShareAckBeforeDurable, "delivered after its", seeds);
+    }
+
+    #[test]
+    #[ignore = "stage simulation: takes minutes"]
+    fn share_leader_unconfirmed() {
+        // The old leader delivers a finished record, or repeats a delivery count.
+        let takeovers = scenario::SHARE_SEEDS.filter(|seed| seed % 5 == 1);
+        let seeds = takeovers.take(2 * SHARE_SEEDS);
+        assert_causes(Flaw::ShareLeaderUnconfirmed, "deliver", seeds);
     }
 
     #[test]

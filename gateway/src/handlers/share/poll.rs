@@ -12,6 +12,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::share_fetch_response::PartitionData;
+use store_adapter::fault::{Flaw, has_flaw};
 
 use super::{Key, find_log};
 use crate::broker::shares::{Delivery, Session, ShareError};
@@ -60,6 +61,9 @@ impl Target {
         session: &Session,
         checks: &mut OwnershipChecks,
     ) -> Result<(), ReadError> {
+        if has_flaw(Flaw::ShareLeaderUnconfirmed) {
+            return Ok(());
+        }
         session
             .broker
             .confirm_leader(&self.topic, self.key.1, checks)

@@ -9,6 +9,7 @@ use coordinator::machine::group::consumer::Partitions;
 use coordinator::machine::group::share::{Acknowledgement, FINAL_EPOCH, Window};
 use kafka_protocol::error::ResponseError::{self, InvalidRequest};
 use kafka_protocol::messages::BrokerId;
+use store_adapter::fault::{Flaw, has_flaw};
 
 use super::poll::{Limits, Poll, Results};
 use super::{Key, check_enabled, code_of, find_log, is_member_id, require};
@@ -129,6 +130,7 @@ async fn confirm(pending: Pending) -> Results {
     let mut results = Results::new();
     for (key, applied) in pending {
         let outcome = match applied.transpose() {
+            Ok(_) if has_flaw(Flaw::ShareAckBeforeDurable) => Ok(()),
             Ok(Some(stored)) => stored.wait().await.map_err(error_code::share),
             other => other.map(drop),
         };

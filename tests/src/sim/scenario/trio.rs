@@ -81,6 +81,7 @@ impl Director {
         let targets = self.create_main_topics().await?;
         self.start_clients(&targets);
         let target = self.start_transactions().await?.ok_or("no transactions")?;
+        self.start_share_group();
         trio.areas = self.areas(&trio, &target).ok_or("the topic is unknown")?;
         self.route_peers(&trio);
         for step in &script.moves {

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 pub(crate) use self::check::check;
 use self::describe::Progress;
 pub(crate) use self::old_ids::write_old_ids;
-pub(crate) use self::reader::CommittedReader;
+pub(crate) use self::reader::{CommittedReader, committed};
 pub(crate) use self::transactor::Transactor;
 use super::clients::Client;
 use super::history::{RecordId, TopicPartition};
@@ -208,7 +208,7 @@ impl TxnLedger {
     }
 
     /// Checks that a record returned under read_committed belongs to a requested commit.
-    fn check_committed_record(&self, client: &Client, offset: i64, record: RecordId) {
+    pub(crate) fn check_committed_record(&self, client: &Client, offset: i64, record: RecordId) {
         let txn = self.get(record.session & !TXN_BIT);
         self.inner.lock().read += 1;
         if record.session & TXN_BIT == 0

@@ -23,7 +23,7 @@ const UNSTABLE_OFFSET_COMMIT: i16 = 88;
 
 /// The records, with their offsets, that a client keeps after dropping aborted batches. `aborted`
 /// holds the producer ID and first offset of each aborted transaction.
-pub(super) fn committed(batches: &[ReadBatch], aborted: &[(i64, i64)]) -> Vec<(i64, RecordId)> {
+pub(crate) fn committed(batches: &[ReadBatch], aborted: &[(i64, i64)]) -> Vec<(i64, RecordId)> {
     let mut waiting: Vec<(i64, i64)> = aborted.iter().map(|(pid, first)| (*first, *pid)).collect();
     waiting.sort_unstable_by_key(|entry| std::cmp::Reverse(*entry));
     let mut dropping = BTreeSet::new();
@@ -39,7 +39,7 @@ pub(super) fn committed(batches: &[ReadBatch], aborted: &[(i64, i64)]) -> Vec<(i
                 dropping.remove(&pid);
             }
         } else if !(header.is_transactional() && dropping.contains(&pid)) {
-            kept.extend((header.base_offset..).zip(batch.records.iter().copied()));
+            kept.extend(batch.with_offsets());
         }
     }
     kept
