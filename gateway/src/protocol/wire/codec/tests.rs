@@ -32,7 +32,9 @@ fn decoder_covers_every_supported_version() {
         );
         let known = ApiKey::try_from(key).unwrap();
         assert_eq!(format!("{known:?}").trim_end_matches("Key"), row.name);
-        let response = known.valid_versions();
+        let mut response = known.valid_versions();
+        // `wire::share` adds a version to these.
+        response.max += i16::from([78, 79, 90].contains(&key));
         assert!(response.min <= *row.versions.start() && *row.versions.end() <= response.max);
         assert!(row.advertised_min <= *row.versions.start());
     }
