@@ -45,6 +45,8 @@ pub struct Turns {
     locked: watch::Sender<BTreeSet<Key>>,
     /// Cancelled when the connection ends.
     closed: CancellationToken,
+    /// Cancelled as soon as no more requests can arrive.
+    pub(crate) read_ended: CancellationToken,
     /// In monotonic milliseconds; 0 if the connection has never been muted.
     muted_until_ms: AtomicU64,
 }
@@ -62,6 +64,7 @@ impl Turns {
         let locked = watch::channel(BTreeSet::new()).0;
         Self {
             locked,
+            read_ended: closed.child_token(),
             closed,
             muted_until_ms: AtomicU64::new(0),
         }
@@ -77,11 +80,6 @@ impl Turns {
     pub(crate) fn muted_until(&self) -> Option<Duration> {
         let end = self.muted_until_ms.load(Ordering::Relaxed);
         (end > 0).then(|| Duration::from_millis(end))
-    }
-
-    /// A token that is cancelled with the connection, but cannot close it.
-    pub(crate) fn until_closed(&self) -> CancellationToken {
-        self.closed.child_token()
     }
 
     /// Waits until no key is locked.

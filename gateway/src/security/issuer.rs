@@ -71,7 +71,10 @@ impl Issuer {
         };
         // An empty set withdraws every key.
         self.keys.store(Arc::new(bearer::parse_keys(&text)?));
-        ensure!(!self.keys.load().is_empty(), "it has no public signing key");
+        ensure!(
+            !self.keys.load().is_empty(),
+            "it has no public signing key, so every token is rejected"
+        );
         Ok(())
     }
 

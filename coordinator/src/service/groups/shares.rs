@@ -34,7 +34,19 @@ impl Groups {
             state.offsets.check_ready()?;
             Ok(state.offsets.book.durable().share.clone())
         })?;
-        found.unwrap_or(Ok(None))
+        let share = found.unwrap_or(Ok(None))?;
+        Ok(share.map(|it| it.with_added_partitions(|id| self.partition_count(id).unwrap_or(0))))
+    }
+
+    fn partition_count(&self, topic: Uuid) -> Option<u32> {
+        Some(
+            self.shared
+                .routing
+                .cluster()?
+                .topics
+                .by_id(topic)?
+                .partitions(),
+        )
     }
 
     /// Handles ShareGroupHeartbeat.
@@ -82,6 +94,9 @@ impl Groups {
             state.check_no_share_members()?;
             for (partition, offset) in offsets {
                 share.reset(*partition, *offset);
+                if let Some(count) = self.partition_count(partition.0) {
+                    share.note_topic((partition.0, count));
+                }
             }
             Ok(())
         })

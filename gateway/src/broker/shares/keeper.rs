@@ -26,6 +26,7 @@ type Waiters = Vec<oneshot::Sender<Result<(), ShareError>>>;
 
 #[derive(Default)]
 struct Keeper {
+    id: Arc<str>,
     /// Numbers the saves.
     seq: u64,
     next_tick_ms: u64,
@@ -35,14 +36,11 @@ struct Keeper {
 /// Creates a group, whose keeper runs until it has no windows.
 pub(super) fn start(broker: &Arc<Broker>, id: &Arc<str>) -> Group {
     let (group, mut keeper) = (Group::default(), Keeper::default());
-    let (weak, id, wake) = (
-        Arc::downgrade(broker),
-        id.clone(),
-        group.wake_keeper.clone(),
-    );
+    keeper.id = id.clone();
+    let (weak, wake) = (Arc::downgrade(broker), group.wake_keeper.clone());
     let task = async move {
         while let Some(broker) = weak.upgrade() {
-            if keeper.run_once(&broker, &id).await.is_none() {
+            if keeper.run_once(&broker).await.is_none() {
                 return;
             }
             let wait_ms = keeper
@@ -63,7 +61,8 @@ pub(super) fn start(broker: &Arc<Broker>, id: &Arc<str>) -> Group {
 
 impl Keeper {
     /// Returns `None` once it has removed the group.
-    async fn run_once(&mut self, broker: &Broker, id: &Arc<str>) -> Option<()> {
+    async fn run_once(&mut self, broker: &Broker) -> Option<()> {
+        let id = &self.id.clone();
         let (rules, now_ms) = (broker.groups.share_rules(id), broker.groups.now().mono_ms);
         let (updates, waiters) =
             self.plan(broker.shares.lock().groups.get_mut(id)?, &rules, now_ms);
@@ -77,8 +76,13 @@ impl Keeper {
         };
         let groups = &mut broker.shares.lock().groups;
         let group = groups.get_mut(id)?;
-        for ((key, _), waiters) in updates.iter().zip(waiters) {
-            let outcome = group.apply(*key, results.next());
+        for ((key, update), waiters) in updates.iter().zip(waiters) {
+            let result = results.next();
+            if result.is_none() && waiters.is_empty() && matches!(update, Update::Check(_)) {
+                // The window has nothing unsaved, so its locks can outlast the coordinator.
+                continue;
+            }
+            let outcome = group.apply(*key, result);
             for waiter in waiters {
                 // The request may have been dropped.
                 waiter.send(outcome).unwrap_or_default();
@@ -112,6 +116,20 @@ impl Keeper {
         self.seq += 1;
         let (mut planned, count) = (Vec::new(), group.partitions.len());
         group.partitions.retain(|key, it| {
+            if checks_all
+                && it
+                    .open
+                    .as_mut()
+                    .is_some_and(|it| std::mem::take(&mut it.1.has_given_up))
+            {
+                let (group, topic, partition) = (&*self.id, &**it.log.topic(), key.1);
+                tracing::warn!(
+                    group,
+                    topic,
+                    partition,
+                    "archived records at the delivery limit"
+                );
+            }
             let update = match &mut it.open {
                 None if it.log.is_closed() => return false,
                 None => Update::Open(it.proposed_start),

@@ -118,7 +118,7 @@ impl Session {
         let sessions = &mut broker.shares.lock().sessions;
         if epoch == 0 {
             let max = broker.groups.consumer_config().share.max_sessions;
-            let ended = connection.turns.until_closed();
+            let ended = connection.turns.read_ended.child_token();
             sessions.open(
                 key.clone(),
                 (ended.clone(), ended.clone().drop_guard()),

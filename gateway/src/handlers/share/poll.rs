@@ -25,6 +25,8 @@ use crate::security::Access;
 /// The pause after an attempt that found records but returned none.
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
+const FAILURE_BACKOFF: Duration = Duration::from_millis(100);
+
 pub(super) type Results = BTreeMap<Key, PartitionData>;
 
 #[derive(Debug, Clone, Copy)]
@@ -88,7 +90,13 @@ impl<'a> Poll<'a> {
         let mut is_last = self.limits.max_wait.is_zero();
         loop {
             let targets = self.open_targets().await;
-            if targets.is_empty() || self.limits.max_records <= 0 || self.limits.max_bytes == 0 {
+            let wants_none = self.limits.max_records <= 0 || self.limits.max_bytes == 0;
+            if wants_none || session.ended.is_cancelled() {
+                return None;
+            } else if targets.is_empty() {
+                // Java would repeat the request without a pause.
+                let pause = self.limits.max_wait.min(FAILURE_BACKOFF);
+                session.broker.env().clock.sleep(pause).await;
                 return None;
             }
             // Subscribe before the attempt, so that no change is missed.
@@ -216,24 +224,28 @@ impl<'a> Poll<'a> {
         mut room: usize,
     ) -> Vec<(&'t Target, Delivery<'a>)> {
         let (session, limits, mut deliveries) = (self.session, self.limits, Vec::new());
-        let mut records = limits.max_records;
+        let mut claim = Claim::new(
+            session.key.1.clone(),
+            limits.max_records,
+            limits.is_exact,
+            limits.range_size,
+        );
         for it in ready {
-            if records <= 0 || room == 0 {
+            if claim.records_left() <= 0 || room == 0 {
                 break;
             }
-            let claim = Claim::new(
-                session.key.1.clone(),
-                records,
-                limits.is_exact,
-                limits.range_size,
-            );
+
             match session
-                .acquire((it.key, &it.log), claim, (room, deliveries.is_empty()))
+                .acquire(
+                    (it.key, &it.log),
+                    claim.clone(),
+                    (room, deliveries.is_empty()),
+                )
                 .await
             {
                 Ok(Some(delivery)) if delivery.bytes > 0 => {
-                    (records, room) = (
-                        delivery.claim.records_left(),
+                    (claim, room) = (
+                        delivery.claim.remainder(),
                         room.saturating_sub(delivery.bytes),
                     );
                     deliveries.push((*it, delivery));

@@ -195,9 +195,10 @@ pub(crate) fn fetch(
         .as_ref()
         .map(|it| it.0.partitions())
         .unwrap_or_default();
-    // Each partition is first in turn, so that none is starved.
-    let first = request.share_session_epoch.unsigned_abs() as usize % keys.len().max(1);
-    keys.rotate_left(first);
+    // The first partition may fill the response. Rotating by the session's epoch would starve half
+    // of them if acknowledgements alternate with fetches.
+    let first = broker.env().random.next_u64() % keys.len().max(1) as u64;
+    keys.rotate_left(first.try_into().unwrap_or(0));
     // As in Fetch, a long poll that cannot release its request's memory ends when that is needed.
     let permit = reserve_poll_memory(broker, keys.len().max(listed.len()));
     let allowance = permit

@@ -11,6 +11,7 @@ use std::future::ready;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::machine::quota::ByteRate;
@@ -27,6 +28,8 @@ use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason, ConnectionConte
 use crate::protocol::wire::fetch::FetchReply;
 use crate::protocol::wire::segment::Segment;
 use crate::security::Security;
+
+const SHARE_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The state that all connections share.
 #[derive(Debug)]
@@ -92,8 +95,13 @@ impl Meter {
                 }
                 self.limit_fetch(&mut it.min_bytes, &mut it.max_bytes);
             }
-            ApiRequest::ShareFetch(it) => {
-                self.limit_fetch(&mut it.body.min_bytes, &mut it.body.max_bytes)
+            // A member must acknowledge before its locks expire. So it is muted only briefly, and
+            // gets no records until its quota has covered the earlier ones.
+            ApiRequest::ShareFetch(it) if it.max_records > 0 => {
+                if self.mute(self.add(0).min(SHARE_DELAY_MAX)) > 0 {
+                    it.max_records = 0;
+                }
+                self.limit_fetch(&mut it.body.min_bytes, &mut it.body.max_bytes);
             }
             _ => {}
         }
@@ -111,8 +119,8 @@ impl Meter {
             }
             ApiResponse::ShareFetch(it) => {
                 let partitions = it.responses.iter().flat_map(|it| &it.partitions);
-                let bytes = partitions.flat_map(|it| &it.records).map(Bytes::len).sum();
-                it.throttle_time_ms = self.charge(bytes);
+                self.add(partitions.flat_map(|it| &it.records).map(Bytes::len).sum());
+                it.throttle_time_ms = self.throttle_time_ms;
             }
             _ => {}
         }
@@ -137,9 +145,18 @@ impl Meter {
 
     /// Mutes the connection if these bytes exceed the quota. Returns the delay in milliseconds.
     fn charge(&mut self, bytes: usize) -> i32 {
+        self.mute(self.add(bytes))
+    }
+
+    /// Counts bytes, and returns how long the client is over its quota.
+    fn add(&self, bytes: usize) -> Duration {
+        let now = self.shared.security.clock.monotonic();
+        self.shared.usage.lock().charge(self.account, bytes, now)
+    }
+
+    fn mute(&mut self, delay: Duration) -> i32 {
         let security = &self.shared.security;
         let now = security.clock.monotonic();
-        let delay = self.shared.usage.lock().charge(self.account, bytes, now);
         self.throttle_time_ms = i32::try_from(delay.as_millis()).unwrap_or(i32::MAX);
         if self.throttle_time_ms > 0 {
             self.connection.turns.mute_until(now + delay);

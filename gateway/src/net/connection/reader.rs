@@ -62,6 +62,7 @@ impl Reader {
             }
         }
         self.activity.read_ended.store(true, Ordering::Relaxed);
+        self.context.turns.read_ended.cancel();
     }
 
     /// Reads the next frame. Returns `None` on end of stream, eviction or shutdown.

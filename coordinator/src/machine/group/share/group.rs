@@ -267,6 +267,26 @@ impl ShareGroup {
         };
     }
 
+    /// Counts a topic as subscribed from now on.
+    pub(crate) fn note_topic(self: &mut Arc<Self>, (id, count): (Uuid, u32)) {
+        Arc::make_mut(self).first_counts.entry(id).or_insert(count);
+    }
+
+    /// Includes the added partitions that no member has fetched yet, so that they show their lag.
+    pub(crate) fn with_added_partitions(
+        mut self: Arc<Self>,
+        count_of: impl Fn(Uuid) -> u32,
+    ) -> Arc<Self> {
+        for (id, first_count) in self.first_counts.clone() {
+            for added in (first_count..count_of(id)).map(|it| (id, it.cast_signed())) {
+                if self.stored(added).is_none() {
+                    self.reset(added, 0);
+                }
+            }
+        }
+        self
+    }
+
     /// Drops the progress on some topics, and returns those that the group had, in order.
     pub(crate) fn forget(self: &mut Arc<Self>, applies: impl Fn(Uuid) -> bool) -> Vec<Uuid> {
         let found: Vec<_> = self.topic_ids().filter(|it| applies(*it)).collect();

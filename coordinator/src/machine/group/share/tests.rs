@@ -245,3 +245,17 @@ fn a_rewind_forgets_only_the_offsets_that_the_log_lost() {
         assert_eq!(group.progress(key).unwrap().lag(0, 20), lag);
     }
 }
+
+#[test]
+fn a_last_delivery_shares_its_fetch_with_no_other_partition() {
+    let mut claim = Claim::new("a".into(), 9, false, 9);
+    for (deliveries, expected) in [(0, vec![(0..2, 1)]), (4, vec![])] {
+        let mut window = Window::new(&Progress {
+            start_offset: 0,
+            ranges: vec![(2, deliveries)],
+        });
+        window.acquire((0..2, std::iter::once(0..2)), &mut claim, &rules(), 0);
+        assert_eq!(claim.acquired, expected);
+        claim = claim.remainder();
+    }
+}

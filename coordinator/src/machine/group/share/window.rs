@@ -49,10 +49,12 @@ impl State {
         self.lock.as_ref().is_some_and(|it| *it.0 == *member)
     }
 
-    fn release(&mut self, rules: &Rules) {
+    /// Returns whether this was its last delivery.
+    fn release(&mut self, rules: &Rules) -> bool {
         let deliveries = self.deliveries.saturating_add(1);
         let is_spent = deliveries >= rules.delivery_limit;
         *self = Self::unlocked(if is_spent { FINISHED } else { deliveries });
+        is_spent
     }
 }
 
@@ -66,6 +68,8 @@ pub struct Claim {
     range_size: i64,
     /// Set if it has records that failed repeatedly: their deliveries.
     failures: Option<i16>,
+    /// Whether the fetch has any, on this partition or another.
+    has_records: bool,
     /// In order of offsets.
     pub acquired: Vec<Acquired>,
 }
@@ -80,6 +84,7 @@ impl Claim {
             is_exact,
             range_size,
             failures: None,
+            has_records: false,
             acquired: Vec::new(),
         }
     }
@@ -87,6 +92,16 @@ impl Claim {
     /// How many more records it takes.
     pub fn records_left(&self) -> i64 {
         self.records_left
+    }
+
+    /// The claim for the fetch's next partition.
+    #[must_use]
+    pub fn remainder(&self) -> Self {
+        Self {
+            member: self.member.clone(),
+            acquired: Vec::new(),
+            ..*self
+        }
     }
 
     /// Isolates a record that makes members fail. From half the delivery limit, `size` records are
@@ -98,7 +113,7 @@ impl Claim {
             return;
         }
         let allowed = match deliveries {
-            _ if !self.acquired.is_empty() => 0,
+            _ if self.has_records => 0,
             last if last >= rules.delivery_limit - 1 => 1,
             _ => (size >> (deliveries - threshold + 1).clamp(0, 62)).max(1),
         };
@@ -108,6 +123,7 @@ impl Claim {
 
     fn add(&mut self, range: Range<i64>, count: i16) {
         self.records_left -= range.end - range.start;
+        self.has_records = true;
         match self.acquired.last_mut() {
             Some((last, last_count))
                 if (last.end, *last_count) == (range.start, count)
@@ -127,6 +143,8 @@ pub struct Window {
     states: BTreeMap<i64, State>,
     end: i64,
     is_unsaved: bool,
+    /// Set when records are archived at the delivery limit, for the caller to report and clear.
+    pub has_given_up: bool,
 }
 
 impl Window {
@@ -137,6 +155,7 @@ impl Window {
             states: states.collect(),
             end: progress.end(),
             is_unsaved: false,
+            has_given_up: false,
         }
     }
 
@@ -253,7 +272,7 @@ impl Window {
                 return Err(AckError::NotHeld);
             }
         }
-        let deadline = now_ms + u64::from(rules.lock_ms);
+        let (deadline, mut gave_up) = (now_ms + u64::from(rules.lock_ms), false);
         for (first, last, types) in acks {
             let mut at = *first;
             for run in types.chunk_by(i8::eq) {
@@ -263,25 +282,27 @@ impl Window {
                 };
                 self.update(at..end, |it| match (run[0], &mut it.lock) {
                     (RENEW, Some(lock)) => lock.1 = deadline,
-                    (RELEASE, _) => it.release(rules),
+                    (RELEASE, _) => gave_up |= it.release(rules),
                     _ => *it = State::unlocked(FINISHED),
                 });
                 at = end;
             }
         }
+        self.has_given_up |= gave_up;
         self.merge();
         Ok(())
     }
 
     /// Releases the locks that `ends` selects by member and deadline. Returns whether it found any.
     pub fn release(&mut self, ends: impl Fn(&str, u64) -> bool, rules: &Rules) -> bool {
-        let mut found = false;
+        let (mut found, mut gave_up) = (false, false);
         self.update(0..self.end, |it| {
             if it.lock.as_ref().is_some_and(|it| ends(&it.0, it.1)) {
-                it.release(rules);
+                gave_up |= it.release(rules);
                 found = true;
             }
         });
+        self.has_given_up |= gave_up;
         self.merge();
         found
     }

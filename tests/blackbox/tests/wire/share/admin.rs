@@ -180,3 +180,20 @@ async fn share_version_0_turns_every_api_off() {
     wait_until("level 1", async || group.describe().await.error_code == 0).await;
     assert_eq!(a.take(1).await, [(0, 0, 1)]);
 }
+
+#[tokio::test]
+async fn a_partition_that_is_added_to_an_empty_group_has_lag() {
+    if crate::kit::skipped_on_kafka() {
+        return;
+    }
+    let target = shared();
+    let mut group = Group::missing(&target, "grown-while-empty", 1).await;
+    assert_eq!(group.reset(0).await, 0);
+    let grow = request!(CreatePartitionsRequest: topics[name = n(group.name), count = 2,
+        assignments = None]);
+    assert_eq!(group.code(&grow, 3).await, 0);
+    group.partition = 1;
+    group.produce(&[3]).await;
+    assert_eq!(group.progress().await, (0, 3));
+    assert_eq!(group.consumer("a").await.take(3).await, [(0, 2, 1)]);
+}

@@ -234,3 +234,70 @@ async fn a_full_cache_rejects_new_sessions() {
     all[0].close().await;
     assert_eq!(all[3].fetch(&[]).await.error_code, 0);
 }
+
+#[tokio::test]
+async fn acknowledging_between_fetches_starves_no_partition() {
+    if crate::kit::skipped_on_kafka() {
+        return;
+    }
+    let target = shared();
+    let mut group = Group::missing(&target, "alternating", 2).await;
+    group.set(RESET, "earliest").await;
+    group.join("a").await;
+    let mut a = group.consumer("a").await.limited(1);
+    fill!(a.next.topics[0]; partitions[partition_index = 1]);
+    for partition in 0..2 {
+        group.partition = partition;
+        group.produce(&[40]).await;
+    }
+    let mut served = BTreeSet::new();
+    for _ in 0..40 {
+        let response = a.fetch(&[]).await;
+        let filled = partitions(&response).filter(|it| !it.acquired_records.is_empty());
+        served.extend(filled.map(|it| it.partition_index));
+        assert_eq!(a.acks(&[]).await, 0);
+    }
+    assert_eq!(served.len(), 2);
+}
+
+#[tokio::test]
+async fn the_long_poll_of_a_dead_member_uses_up_no_delivery() {
+    if crate::kit::skipped_on_kafka() {
+        return;
+    }
+    let target = shared();
+    let group = Group::new(&target, "dead", &[]).await;
+    let mut a = group.consumer("a").await;
+    assert_eq!(a.take(0).await, []);
+    a.next.max_wait_ms = 600_000;
+    a.client
+        .send_frame(&super::codec::encode(&a.next, 2, a.flags))
+        .await
+        .unwrap();
+    (a.client, a.next.share_session_epoch) = (group.leader().await, 99);
+    wait_until("the session's end", async || a.acks(&[]).await == 122).await;
+    group.produce(&[1]).await;
+    assert_eq!(group.consumer("b").await.take(1).await, [(0, 0, 1)]);
+}
+
+#[tokio::test]
+async fn a_member_over_its_quota_can_acknowledge_but_gets_no_records() {
+    if crate::kit::skipped_on_kafka() {
+        return;
+    }
+    let target = start(&[]);
+    let mut group = Group::new(&target, "throttled", &[100, 100]).await;
+    let quota = request!(AlterClientQuotasRequest: entries[
+        entity[entity_type = n("client-id"), entity_name = None],
+        ops[key = n("consumer_byte_rate"), value = 1.0]]);
+    assert_eq!(group.code(&quota, 1).await, 0);
+    let mut a = group.consumer("a").await;
+    let first = a.fetch(&[]).await;
+    assert_eq!(
+        (acquired(&first), first.throttle_time_ms),
+        (vec![(0, 99, 1)], 0)
+    );
+    assert_eq!(a.ack(0, 99, ACCEPT).await, 0);
+    let other = group.consumer("b").await.fetch(&[]).await;
+    assert_eq!((acquired(&other), other.throttle_time_ms), (vec![], 1000));
+}

@@ -196,10 +196,11 @@ impl Selection {
                 Err(error) => Err(error.into()),
             };
             if let Ok(offsets) = &mut offsets {
-                // The broker omits partitions that were added while the group had no members.
+                // Kafka omits partitions that were added while the group had no members, and
+                // starts them at their beginning.
                 let used: BTreeSet<String> = offsets.keys().map(|it| it.0.clone()).collect();
                 for id in remote.cluster.partition_ids(&used) {
-                    offsets.entry(id).or_default();
+                    offsets.entry(id).or_insert(Some(0));
                 }
             }
             if !offsets.as_ref().is_ok_and(BTreeMap::is_empty) {
