@@ -231,9 +231,11 @@ async fn flip_bits(stride: usize) {
         .iter()
         .zip(&*files)
     {
-        println!("{path}: {outcomes:?}");
         truncated += outcomes.truncated;
-        assert!(outcomes.intact + outcomes.offline + outcomes.rejected > 0);
+        assert!(
+            outcomes.intact + outcomes.offline + outcomes.rejected > 0,
+            "{path}: {outcomes:?}"
+        );
     }
     // Only the last commit can pass for a torn tail: no later commit proves that it was durable.
     report(&format!(

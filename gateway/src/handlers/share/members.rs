@@ -51,7 +51,7 @@ pub(crate) fn heartbeat(
             }
             Err(it) => {
                 (response.error_code, response.error_message) =
-                    (it.code.code(), Some(it.message.into()))
+                    (it.code.code(), Some(it.message.into()));
             }
         }
         ApiResponse::ShareGroupHeartbeat(Box::new(response))

@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::share_fetch_response::PartitionData;
 use store_adapter::fault::{Flaw, has_flaw};
+use tokio::sync::watch::Receiver;
 
 use super::{Key, find_log};
 use crate::broker::shares::{Delivery, Session, ShareError};
@@ -110,7 +111,7 @@ impl<'a> Poll<'a> {
             if is_last || self.results.values().any(|it| it.error_code == moved) {
                 return None;
             }
-            let mut appends: FuturesUnordered<_> = logs.iter_mut().map(|it| it.changed()).collect();
+            let mut appends: FuturesUnordered<_> = logs.iter_mut().map(Receiver::changed).collect();
             let waits = matches!(miss, Miss::Wait);
             tokio::select! {
                 biased;
@@ -158,7 +159,7 @@ impl<'a> Poll<'a> {
             for (key, stored) in opening {
                 match stored.wait().await {
                     Err(error) if is_retry || error != ShareError::Lost => {
-                        self.fail(key, error_code::share(error))
+                        self.fail(key, error_code::share(error));
                     }
                     _ => {}
                 }

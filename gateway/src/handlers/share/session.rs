@@ -150,7 +150,7 @@ pub(crate) fn acknowledge(
     let (broker, listener) = (broker.clone(), context.connection.listener);
     Staged::Later(Box::pin(async move {
         let mut response = AckResponse::default();
-        response.error_code = code_of(&applied);
+        response.body.error_code = code_of(&applied);
         if let Ok((session, _, pending)) = applied {
             response.added = session.rules.lock_ms.to_be_bytes();
             fill!(
@@ -173,24 +173,13 @@ pub(crate) fn fetch(
     mut request: FetchRequest,
 ) -> Staged<ApiResponse> {
     let (common, limits) = (common!(request), limits(broker, &request));
-    let asked = [
-        request.max_bytes,
-        request.min_bytes,
-        request.max_records,
-        request.max_wait_ms,
-    ];
-    let is_valid = (!common.renews || asked == [0; 4])
-        && (common.epoch != 0 || common.listed.values().all(Vec::is_empty));
+    let checked = validate(&request, &common);
     let listed: Vec<_> = common.listed.keys().copied().collect();
     let forgotten = request.forgotten_topics_data.iter();
     let forgotten: Vec<_> = forgotten
         .flat_map(|it| it.partitions.iter().map(|n| (it.topic_id, *n)))
         .collect();
-    let applied = common.apply(
-        (broker, context),
-        require(is_valid, InvalidRequest),
-        (&listed, &forgotten),
-    );
+    let applied = common.apply((broker, context), checked, (&listed, &forgotten));
     let mut keys = applied
         .as_ref()
         .map(|it| it.0.partitions())
@@ -226,7 +215,7 @@ pub(crate) fn fetch(
             }
         };
         let mut response = Wide::<FetchResponse>::default();
-        response.error_code = code_of(&applied);
+        response.body.error_code = code_of(&applied);
         match applied {
             Ok((session, unchecked, pending)) => {
                 let mut results = confirm(pending).await;
@@ -241,7 +230,7 @@ pub(crate) fn fetch(
                 response.room = poll.run(deadline).await.map(Into::into).unwrap_or_default();
                 response.acquisition_lock_timeout_ms = session.rules.lock_ms.cast_signed();
                 fill!(response, broker, listener, results, |entry, result| {
-                    *entry = result
+                    *entry = result;
                 });
             }
             // Clients retry this at once.
@@ -251,6 +240,18 @@ pub(crate) fn fetch(
         drop(permit);
         ApiResponse::ShareFetch(Box::new(response))
     }))
+}
+
+fn validate(request: &FetchRequest, common: &Common) -> Result<(), ResponseError> {
+    let asked = [
+        request.max_bytes,
+        request.min_bytes,
+        request.max_records,
+        request.max_wait_ms,
+    ];
+    let is_valid = (!common.renews || asked == [0; 4])
+        && (common.epoch != 0 || common.listed.values().all(Vec::is_empty));
+    require(is_valid, InvalidRequest)
 }
 
 fn limits(broker: &Broker, request: &FetchRequest) -> Limits {

@@ -346,7 +346,7 @@ impl ShareGroup {
         self.partitions.get(&topic)?.get(&number)
     }
 
-    fn topic_mut<'a>(self: &'a mut Arc<Self>, topic: Uuid) -> &'a mut BTreeMap<i32, Stored> {
+    fn topic_mut(self: &mut Arc<Self>, topic: Uuid) -> &mut BTreeMap<i32, Stored> {
         Arc::make_mut(self).partitions.entry(topic).or_default()
     }
 }

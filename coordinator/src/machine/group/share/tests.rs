@@ -21,11 +21,13 @@ fn rules() -> Rules {
     }
 }
 
+type Lock = Option<(&'static str, u64)>;
+
 /// A window beside a model that keeps each unfinished record's deliveries and lock.
 struct Checked {
     window: Window,
     stored: Progress,
-    records: BTreeMap<i64, (i16, Option<(&'static str, u64)>)>,
+    records: BTreeMap<i64, (i16, Lock)>,
 }
 
 impl Checked {

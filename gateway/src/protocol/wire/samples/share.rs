@@ -52,7 +52,7 @@ pub(super) fn body(key: i16, v: i16, r: &mut Rng) -> Bytes {
         78 => {
             let mut request = in_session!(FetchRequest, r);
             fill(&mut request.forgotten_topics_data, r, |it, r| {
-                it.partitions = r.list(4, Rng::i32)
+                it.partitions = r.list(4, Rng::i32);
             });
             encode(&request, v)
         }
@@ -79,7 +79,7 @@ pub(super) fn body(key: i16, v: i16, r: &mut Rng) -> Bytes {
         _ => {
             let mut request = kp::DeleteShareGroupOffsetsRequest::default();
             fill(&mut request.topics, r, |it, r| {
-                it.topic_name = r.text().into()
+                it.topic_name = r.text().into();
             });
             encode(&request.with_group_id(r.text().into()), v)
         }

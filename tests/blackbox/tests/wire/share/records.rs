@@ -133,7 +133,7 @@ async fn a_full_window_redelivers_only_the_offsets_that_it_sends() {
     assert_eq!(a.ack(0, 49, RELEASE).await, 0);
     a.next.max_bytes = 1;
     assert_eq!(a.take(1).await, [(0, 24, 2)]);
-    assert_eq!(sent(&a.poll().await), Vec::from_iter(25..50));
+    assert_eq!(sent(&a.poll().await), (25..50).collect::<Vec<_>>());
     assert_eq!(a.ack(0, 49, ACCEPT).await, 0);
     assert_eq!(a.take(50).await, [(100, 149, 1)]);
 }

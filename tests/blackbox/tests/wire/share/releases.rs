@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::{ACCEPT, Group, REJECT, RELEASE, RESET, create, wait_until};
 
 async fn group_on(gateway: &Gateway) -> Group {
-    let (name, bootstrap) = ("jobs", gateway.address().to_owned());
+    let (name, bootstrap) = ("jobs", gateway.address());
     let client = route::connect(&bootstrap, Role::Group(name)).await.unwrap();
     Group {
         client,
