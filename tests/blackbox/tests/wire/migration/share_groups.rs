@@ -162,11 +162,19 @@ fn unset_offsets_and_a_target_without_share_groups_are_reported() {
     let (unset, old) = (without_lag(source), Proxy::start(&target.address));
     unset.rewrite(|_: &DescribeShareGroupOffsetsRequest, response| {
         response.groups[0].topics[0].partitions[0].start_offset = -1;
+        // Kafka omits an added partition, which starts at its beginning.
+        response.groups[0].topics[0].partitions.truncate(1);
     });
     let mirror = format!("mirror --from {} --to {}", unset.address, target.address);
     source.run("topic alter t -p 2", "");
-    expect_text(0, &mirror, &["no start offset in 2 partitions"]);
-    expect(1, &format!("group describe s -b {}", target.address));
+    expect_text(0, &mirror, &["no start offset in 1 partition"]);
+    let copied = target.run("group describe s", "");
+    let rows: Vec<Vec<_>> = copied
+        .lines()
+        .map(|it| it.split_whitespace().take(4).collect())
+        .collect();
+    assert!(rows.contains(&vec!["s", "t", "1", "0"]), "{copied}");
+    target.run("group delete s", "");
     old.rewrite(|_: &ApiVersionsRequest, it| it.api_keys.retain(|api| api.api_key < 76));
     let promote = format!(
         "mirror --promote --from {} --to {}",

@@ -22,13 +22,11 @@ impl Site {
 
     /// A response that reflects all earlier changes.
     async fn api(&self, route: &str) -> Value {
-        let (since, mut found) = (Some(now_ms()), Value::Null);
-        wait_until(route, async || {
-            found = self.call("GET", &format!("/api/v1/{route}"), None).json();
-            found["asOfMs"].as_i64() > since
-        })
-        .await;
-        found
+        let since = Some(now_ms());
+        let get = || self.call("GET", &format!("/api/v1/{route}"), None).json();
+        wait_until(route, async || get()["asOfMs"].as_i64() > since).await;
+        // That response may have begun with the previous poll's data.
+        get()
     }
 
     async fn position(&self) -> Value {
