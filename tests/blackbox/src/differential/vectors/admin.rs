@@ -284,6 +284,7 @@ const OWN_KEYS: &[&str] = &[
     "peer.listen",
     "producer.id.expiration.check.interval.ms",
     "queued.max.response.bytes",
+    "share.version",
     "shutdown.drain.ms",
     "state",
     "store",
