@@ -131,7 +131,13 @@ async fn reopening_keeps_locks_and_a_final_fetch_or_disconnect_releases_them() {
     assert_eq!((errors(&last), acquired(&last)), (vec![(0, 0)], vec![]));
     assert_eq!(b.take(3).await, [(2, 3, 2), (4, 4, 1)]);
     b.client = group.leader().await;
-    assert_eq!(a.take(3).await, [(2, 3, 3), (4, 4, 2)]);
+    let released = a.take(3).await;
+    // Kafka does not always count the delivery to the member that disconnected.
+    let is_uncounted = crate::kit::on_kafka() && released == [(2, 3, 2), (4, 4, 1)];
+    assert!(
+        is_uncounted || released == [(2, 3, 3), (4, 4, 2)],
+        "{released:?}"
+    );
     assert_eq!(b.fetch(&[]).await.error_code, 122);
 }
 
