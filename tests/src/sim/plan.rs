@@ -246,7 +246,7 @@ impl Plan {
             }
         }
         // Retention and compaction would hide most skipped records.
-        if seed % 3 > 0 {
+        if !seed.is_multiple_of(3) {
             (plan.retention, plan.compaction) = (None, None);
         }
         Self {

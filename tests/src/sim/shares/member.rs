@@ -84,7 +84,7 @@ impl ShareGroup {
         (id, epoch): (&StrBytes, i32),
         assignment: &Assignment,
     ) -> Option<i32> {
-        let names = Vec::from_iter(self.targets.iter().map(|it| topic_name(&it.name)));
+        let names: Vec<_> = self.targets.iter().map(|it| topic_name(&it.name)).collect();
         let request = ShareGroupHeartbeatRequest::default()
             .with_group_id(GROUP.into())
             .with_member_id(id.clone())
