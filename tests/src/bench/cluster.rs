@@ -113,8 +113,9 @@ impl Load {
         })
     }
 
-    pub(super) fn txn_rate(&mut self) -> Result<f64> {
-        Ok(self.run(Workload::new(16, 10), 3, || Ok(()))?.counted as f64 / 3.0)
+    pub(super) fn txn_rate(&mut self, seconds: u64) -> Result<f64> {
+        let outcome = self.run(Workload::new(16, 10), seconds, || Ok(()))?;
+        Ok(outcome.counted as f64 / seconds as f64)
     }
 
     fn visible_p99_ms(&mut self, rate: u32) -> Result<f64> {
@@ -142,11 +143,12 @@ pub(super) fn measure(args: &Args, sizes: &[u32]) -> Result<String> {
     idle(&mut cluster, &mut table)?;
     let mut three = Load::start(cluster.bootstrap(), dir)?;
     {
+        let seconds = args.seconds();
         let single = Gateway::start(&dir.join("one"), &options)?;
         let mut one = Load::start(single.address(), dir)?;
-        warm_up(!args.quick, |_| one.txn_rate())?;
-        warm_up(!args.quick, |_| three.txn_rate())?;
-        let rates = (0..runs).map(|_| Ok((one.txn_rate()?, three.txn_rate()?)));
+        warm_up(!args.quick, |_| one.txn_rate(seconds))?;
+        warm_up(!args.quick, |_| three.txn_rate(seconds))?;
+        let rates = (0..runs).map(|_| Ok((one.txn_rate(seconds)?, three.txn_rate(seconds)?)));
         let (ones, threes) = rates.collect::<Result<(Vec<_>, Vec<_>)>>()?;
         table.add("transactions per second, 16 x 10, one broker", ones)?;
         table.add("the same, three brokers", threes)?;

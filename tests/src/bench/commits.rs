@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use kafka_protocol::messages::OffsetCommitRequest;
 use tokio::runtime::Builder;
 
-use super::loads::{RunTime, Sample};
+use super::loads::{RunTime, Sample, p99_ms};
 use super::subject::Running;
 use super::transactions::INPUT;
 use crate::raw::{RawClient, group, ops};
@@ -55,11 +55,9 @@ pub(super) fn run(broker: &mut Running, groups: usize, span: RunTime) -> Result<
     let all: i64 = done.iter().map(|(sent, _)| sent).sum();
     let cost = broker.usage()?.per(&before, all as f64);
     let mut latencies: Vec<_> = done.into_iter().flat_map(|(_, times)| times).collect();
-    latencies.sort();
-    let p99 = latencies.get(latencies.len() * 99 / 100);
     Ok(Sample {
         rate: latencies.len() as f64 / span.time.as_secs_f64(),
-        p99_ms: p99.map(|time| time.as_secs_f64() * 1e3),
+        p99_ms: p99_ms(&mut latencies),
         cost,
     })
 }

@@ -1,15 +1,19 @@
-//! How fast a topic is compacted in which each key appears ten times.
+//! How fast a topic is compacted in which each key appears ten times, and how much that delays
+//! Produce requests to another topic.
 
-use std::time::Duration;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
+use futures_util::future::try_join;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use store_adapter::runtime::Env;
 use tokio::runtime::Builder;
 
-use super::loads::Sample;
+use super::loads::{Sample, p99_ms};
 use super::subject::Running;
+use super::transactions::INPUT;
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::{RawClient, ops};
 use crate::wallclock::now;
@@ -18,16 +22,49 @@ const VALUE: [u8; 240] = [7; 240];
 /// How often each key is written.
 const WRITES_PER_KEY: i64 = 10;
 const TIMEOUT: Duration = Duration::from_mins(20);
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Fills a topic, waits for its compaction, and deletes it.
+/// Runs the probe without a compaction.
+pub(super) fn baseline(broker: &mut Running, time: Duration) -> Result<Sample> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let before = broker.usage()?;
+    let mut latencies = runtime.block_on(probe(broker.address(), &Cell::new(now() + time)))?;
+    let count = latencies.len() as f64;
+    Ok(Sample {
+        rate: count / time.as_secs_f64(),
+        p99_ms: p99_ms(&mut latencies),
+        cost: broker.usage()?.per(&before, count),
+    })
+}
+
+/// Produces single records at a fixed rate, and returns their latencies.
+async fn probe(address: String, until: &Cell<Instant>) -> Result<Vec<Duration>> {
+    let client = &mut RawClient::connect(address).await?;
+    let record = batch(0..1, Env::real().clock.wall_ms());
+    let (mut due, mut latencies) = (now(), Vec::new());
+    while due < until.get() {
+        // A stall counts for every request that was due during it.
+        let overdue = now().saturating_duration_since(due);
+        tokio::time::sleep_until(due.into()).await;
+        let sent = now();
+        produce_to_all(client, INPUT.0, 1, &record).await?;
+        latencies.push(overdue + (now() - sent));
+        due += PROBE_INTERVAL;
+    }
+    Ok(latencies)
+}
+
+/// Fills a topic, waits for its compaction, and deletes it. Also returns the compaction's seconds,
+/// and adds the probe's latencies during them to `latencies`.
 pub(super) fn run(
     broker: &mut Running,
     topic: &str,
     shape: (i32, i64),
     records: i64,
-) -> Result<Sample> {
+    latencies: &mut Vec<Duration>,
+) -> Result<(Sample, f64)> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(compact(broker, topic, shape, records))
+    runtime.block_on(compact(broker, topic, shape, records, latencies))
 }
 
 async fn compact(
@@ -35,7 +72,8 @@ async fn compact(
     topic: &str,
     (partitions, per_batch): (i32, i64),
     records: i64,
-) -> Result<Sample> {
+    latencies: &mut Vec<Duration>,
+) -> Result<(Sample, f64)> {
     let client = &mut RawClient::connect(broker.address()).await?;
     ops::create_topic(client, topic, partitions, &[("segment.ms", "60000")]).await?;
     let end = records / i64::from(partitions);
@@ -51,24 +89,30 @@ async fn compact(
     let (before, begin) = (broker.usage()?, now());
     ops::set_config(client, topic, "cleanup.policy", "compact").await?;
     let mut pace = tokio::time::interval(Duration::from_millis(50));
-    loop {
-        pace.tick().await;
-        let firsts = ops::list_offsets(client, topic, partitions, 1).await?;
-        if firsts.iter().all(|first| *first == end - keys) {
-            break;
+    let until = Cell::new(begin + TIMEOUT);
+    let compacted = async {
+        loop {
+            pace.tick().await;
+            let firsts = ops::list_offsets(client, topic, partitions, 1).await?;
+            if firsts.iter().all(|first| *first == end - keys) {
+                until.set(now());
+                return anyhow::Ok((now() - begin).as_secs_f64());
+            }
+            let is_intact = firsts.iter().all(|first| *first <= end - keys);
+            ensure!(is_intact, "{topic}: newest records are gone: {firsts:?}");
+            ensure!(now() - begin < TIMEOUT, "{topic} is not compacted");
         }
-        let is_intact = firsts.iter().all(|first| *first <= end - keys);
-        ensure!(is_intact, "{topic}: newest records are gone: {firsts:?}");
-        ensure!(now() - begin < TIMEOUT, "{topic} is not compacted");
-    }
-    let rate = bytes as f64 / 1e6 / (now() - begin).as_secs_f64();
+    };
+    let (seconds, probed) = try_join(compacted, probe(broker.address(), &until)).await?;
+    latencies.extend(probed);
     let cost = broker.usage()?.per(&before, bytes as f64 / 1e6);
     ops::delete_topic(client, topic).await?;
-    Ok(Sample {
-        rate,
+    let sample = Sample {
+        rate: bytes as f64 / 1e6 / seconds,
         p99_ms: None,
         cost,
-    })
+    };
+    Ok((sample, seconds))
 }
 
 fn batch(keys: impl Iterator<Item = i64>, timestamp_ms: i64) -> Bytes {

@@ -91,7 +91,7 @@ pub(super) fn measure(args: &Args) -> Result<String> {
     let broker = Gateway::start(&dir.join("data"), &options)?;
     let (admin, mut load) = (broker.admin_address(), Load::start(broker.address(), dir)?);
     if !args.quick {
-        warm_up(true, |_| load.txn_rate())?;
+        warm_up(true, |_| load.txn_rate(args.seconds()))?;
         let mut rate = |refreshes| {
             // Refreshes begin after two seconds, and end with the run.
             let outcome = load.run(Workload::new(16, 10), 10, || watch(&admin, refreshes))?;

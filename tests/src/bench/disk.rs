@@ -21,13 +21,16 @@ const CALL: usize = 256 << 10;
 /// Threads that replace files, as for the transaction slots.
 const THREADS: u32 = 16;
 
+pub(super) const LARGE_SYNCS: &str = "MB/s, 8 MiB per fsync";
+pub(super) const SMALL_SYNCS: &str = "MB/s, 320 KiB per fsync";
+
 /// The name and value of each limit, measured once.
 pub(super) fn limits(dir: &Path, span: Duration) -> Result<Vec<(&'static str, f64)>> {
     Ok(vec![
-        ("MB/s, 8 MiB per fsync", append(dir, 8 << 20, span)?),
+        (LARGE_SYNCS, append(dir, 8 << 20, span)?),
         ("MB/s, 1 MiB per fsync", append(dir, 1 << 20, span)?),
         // Five batches of 64 KiB are all that one connection has in flight.
-        ("MB/s, 320 KiB per fsync", append(dir, 320 << 10, span)?),
+        (SMALL_SYNCS, append(dir, 320 << 10, span)?),
         ("file replacements/s, new files", replace(dir, false, span)?),
         (
             "file replacements/s, reused files",

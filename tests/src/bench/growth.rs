@@ -41,7 +41,7 @@ const IDLE: Duration = Duration::from_secs(3);
 pub(super) fn measure(args: &Args) -> Result<String> {
     args.check_only(&CASES.map(|case| case.1.to_owned()))?;
     let dir = args.data_dir()?;
-    let mut rows = vec![row(&dir, "empty".to_owned(), None)?];
+    let mut rows = vec![row(&dir, "empty".to_owned(), None, args.seconds())?];
     for (dimension, name, usual) in CASES.into_iter().filter(|case| args.wants(case.1)) {
         let usual = if args.quick { usual / 10 } else { usual };
         for count in [usual, 10 * usual] {
@@ -49,6 +49,7 @@ pub(super) fn measure(args: &Args) -> Result<String> {
                 &dir,
                 format!("{count} {name}"),
                 Some((dimension, count)),
+                args.seconds(),
             )?);
         }
     }
@@ -65,7 +66,12 @@ pub(super) fn measure(args: &Args) -> Result<String> {
     Ok(format!("{}\n{table}", machine::describe(&dir)?))
 }
 
-fn row(dir: &Path, name: String, size: Option<(Dimension, usize)>) -> Result<Vec<String>> {
+fn row(
+    dir: &Path,
+    name: String,
+    size: Option<(Dimension, usize)>,
+    seconds: u64,
+) -> Result<Vec<String>> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let mut broker = Running::start(Subject::Fencepost, dir)?;
     let address = broker.address();
@@ -80,12 +86,14 @@ fn row(dir: &Path, name: String, size: Option<(Dimension, usize)>) -> Result<Vec
     // Background work after the creation, such as snapshots, must not count as idle CPU.
     pause(IDLE);
     let before = broker.usage()?;
-    pause(IDLE);
-    let idle = broker.usage()?.per(&before, IDLE.as_secs_f64()).cpu_us / 1e4;
+    pause(Duration::from_secs(seconds));
+    let idle = broker.usage()?.per(&before, seconds as f64).cpu_us / 1e4;
     let full = memory(&mut broker)?;
-    let load = "transact --topic load --partitions 16 --ids 16 --connections 16 --record-bytes 100 \
-                --warmup-seconds 0.5 --seconds 3";
-    let rate = loadgen(&address, load)?.requests_per_second();
+    let load = format!(
+        "transact --topic load --partitions 16 --ids 16 --connections 16 --record-bytes 100 \
+         --warmup-seconds 0.5 --seconds {seconds}"
+    );
+    let rate = loadgen(&address, &load)?.requests_per_second();
     broker.process().kill()?;
     let begin = now();
     broker.restart()?;

@@ -1,20 +1,23 @@
 //! The loads of the summary table, and one run of each.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::fs::File;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::client::{Client, loadgen};
 use super::driver::{Driver, Workload};
 use super::subject::{Cost, Running, Subject};
 use super::transactions::{self, INPUT};
 use super::{commits, compaction};
-use crate::wallclock::pause;
+use crate::wallclock::{now, pause};
 
 pub(super) const PARTITIONS: i32 = 16;
+/// Fencepost skips the checksum of a batch that it wrote or verified within this time.
+const VERIFIED_TTL: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Load {
@@ -28,6 +31,8 @@ pub(super) enum Load {
     Produce(&'static str, usize, usize),
     Fetch,
     CatchUp,
+    /// The small Produce requests that accompany a compaction, on an idle broker.
+    Probe,
     /// Partitions, and records per batch.
     Compact(i32, i64),
 }
@@ -46,6 +51,7 @@ impl Load {
             Self::Produce(codec, kib, _) => format!("produce, {kib} KiB {codec} batches"),
             Self::Fetch => "fetch from the page cache".to_owned(),
             Self::CatchUp => format!("cold read of 1 partition in {PARTITIONS}"),
+            Self::Probe => "small Produce requests without compaction".to_owned(),
             Self::Compact(1, records) => format!("compaction, {records} records per batch"),
             Self::Compact(partitions, records) => {
                 format!("compaction, {records} records per batch, {partitions} partitions")
@@ -57,13 +63,16 @@ impl Load {
     pub(super) fn counts_bytes(self) -> bool {
         !matches!(
             self,
-            Self::Transact(..) | Self::Generate(_) | Self::Commit(_)
+            Self::Transact(..) | Self::Generate(_) | Self::Commit(_) | Self::Probe
         )
     }
 
-    /// Whether a client waits for writes, so that Kafka's fsync setting matters.
+    /// Whether writes bound its rate, so that Kafka's fsync setting matters.
     pub(super) fn writes(self) -> bool {
-        !matches!(self, Self::Fetch | Self::CatchUp | Self::Compact(..))
+        !matches!(
+            self,
+            Self::Fetch | Self::CatchUp | Self::Probe | Self::Compact(..)
+        )
     }
 }
 
@@ -106,7 +115,8 @@ pub(super) struct BenchBroker {
     /// How many times smaller than usual the data sets are.
     shrink: u32,
     runs: u32,
-    cold_reads: i32,
+    /// The partitions of the cold read, and when each was last written or read, oldest first.
+    cold: VecDeque<(i32, Instant)>,
     /// The topics that fetch loads have filled.
     filled: Vec<&'static str>,
 }
@@ -121,7 +131,7 @@ impl BenchBroker {
             broker,
             shrink: if quick { 16 } else { 1 },
             runs: 0,
-            cold_reads: 0,
+            cold: VecDeque::new(),
             filled: Vec::new(),
         })
     }
@@ -129,7 +139,9 @@ impl BenchBroker {
     /// Writes the data that should be old when `load` runs.
     pub(super) fn prepare(&mut self, load: Load) -> Result<()> {
         if load == Load::CatchUp {
-            self.fill("cold", 2_400)?;
+            // Enough for one run, so that it rarely waits for a verification to expire.
+            self.fill("cold", 6_000)?;
+            self.cold = (0..PARTITIONS).map(|index| (index, now())).collect();
         }
         Ok(())
     }
@@ -158,28 +170,43 @@ impl BenchBroker {
             Load::Fetch => {
                 self.fill("warm", 500)?;
                 let all = format!("--partitions {PARTITIONS} --connections 4 --repeat {span}");
-                self.fetch("warm", &all)
+                self.fetch("warm", &all).map(|(sample, _)| sample)
             }
-            Load::CatchUp => {
-                evict(self.broker.dir())?;
-                // A partition that was not read lately, so that its checksums are verified.
-                self.cold_reads += 1;
-                let partitions = 1 + self.cold_reads % PARTITIONS;
-                self.fetch("cold", &format!("--partitions {partitions} --last-only"))
-            }
-            Load::Compact(partitions, per_batch) => {
-                let records = 1_024_000 / i64::from(self.shrink);
-                let topic = format!("compacted-{}", self.runs);
-                compaction::run(&mut self.broker, &topic, (partitions, per_batch), records)
-            }
+            Load::CatchUp => repeat(span.time / self.shrink, || self.cold_read()),
+            Load::Probe => compaction::baseline(&mut self.broker, span.time),
+            Load::Compact(partitions, per_batch) => self.compact((partitions, per_batch), span),
         }?;
+        self.settle(if load.counts_bytes() { 300 } else { 50 })?;
+        Ok(sample)
+    }
+
+    fn settle(&self, ms: u64) -> Result<()> {
         // Kafka unlinks a deleted topic's files in the background.
-        pause(Duration::from_millis(if load.counts_bytes() {
-            300
-        } else {
-            50
-        }));
-        rustix::fs::syncfs(File::open(self.broker.dir())?)?;
+        pause(Duration::from_millis(ms));
+        Ok(rustix::fs::syncfs(File::open(self.broker.dir())?)?)
+    }
+
+    /// Reads the least recently read partition from the disk.
+    fn cold_read(&mut self) -> Result<(Sample, f64)> {
+        let (index, verified) = self.cold.pop_front().context("no cold partition")?;
+        if self.shrink == 1 && !self.broker.subject.is_kafka() {
+            pause(VERIFIED_TTL.saturating_sub(now() - verified));
+        }
+        evict(self.broker.dir())?;
+        let read = self.fetch("cold", &format!("--partitions {} --last-only", index + 1));
+        self.cold.push_back((index, now()));
+        read
+    }
+
+    fn compact(&mut self, shape: (i32, i64), span: RunTime) -> Result<Sample> {
+        let (records, mut latencies) = (1_024_000 / i64::from(self.shrink), Vec::new());
+        let mut sample = repeat(span.time / self.shrink, || {
+            self.runs += 1;
+            let topic = format!("compacted-{}", self.runs);
+            let part = compaction::run(&mut self.broker, &topic, shape, records, &mut latencies)?;
+            self.settle(300).map(|()| part)
+        })?;
+        sample.p99_ms = p99_ms(&mut latencies);
         Ok(sample)
     }
 
@@ -216,18 +243,48 @@ impl BenchBroker {
         Ok(())
     }
 
-    fn fetch(&mut self, topic: &str, options: &str) -> Result<Sample> {
+    /// Also returns the measured seconds.
+    fn fetch(&mut self, topic: &str, options: &str) -> Result<(Sample, f64)> {
         let before = self.broker.usage()?;
         let command = format!("fetch --topic {topic} {options}");
         let report = loadgen(&self.broker.address(), &command)?;
         ensure!(report.records > 0, "{topic}: no records were fetched");
         let megabytes = report.all_records as f64 * 1024.0 / 1e6;
-        Ok(Sample {
+        let sample = Sample {
             rate: report.mb_per_second,
             p99_ms: Some(report.latency_ms.p99),
             cost: self.broker.usage()?.per(&before, megabytes),
-        })
+        };
+        Ok((sample, report.seconds))
     }
+}
+
+/// Repeats a fixed amount of work, which returns its measured seconds, until those sum to `time`.
+/// The rate is the total work over the total time. Cost and p99 are means.
+fn repeat(time: Duration, mut work: impl FnMut() -> Result<(Sample, f64)>) -> Result<Sample> {
+    let (mut parts, mut amount, mut total) = (Vec::<Sample>::new(), 0.0, 0.0);
+    while total < time.as_secs_f64() {
+        let (sample, seconds) = work()?;
+        amount += sample.rate * seconds;
+        total += seconds;
+        parts.push(sample);
+    }
+    let count = parts.len() as f64;
+    let mean = |metric: fn(&Sample) -> f64| parts.iter().map(metric).sum::<f64>() / count;
+    Ok(Sample {
+        rate: amount / total,
+        p99_ms: parts.iter().map(|it| it.p99_ms.map(|ms| ms / count)).sum(),
+        cost: Cost {
+            cpu_us: mean(|it| it.cost.cpu_us),
+            syncs: mean(|it| it.cost.syncs),
+            wake_ups: mean(|it| it.cost.wake_ups),
+        },
+    })
+}
+
+pub(super) fn p99_ms(latencies: &mut [Duration]) -> Option<f64> {
+    latencies.sort();
+    Some(latencies.get(latencies.len() * 99 / 100)?.as_secs_f64() * 1e3)
 }
 
 /// Drops the log files below `dir` from the page cache.

@@ -148,6 +148,11 @@ impl Args {
         Ok(dir)
     }
 
+    /// The measured time of one run.
+    fn seconds(&self) -> u64 {
+        if self.quick { 1 } else { 5 }
+    }
+
     fn wants(&self, name: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|text| has(name, text))
     }

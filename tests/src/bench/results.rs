@@ -15,7 +15,12 @@ impl Results {
         self.0.push((load, subject, sample));
     }
 
-    fn values(&self, load: Load, subject: Subject, metric: fn(&Sample) -> Option<f64>) -> Vec<f64> {
+    pub(super) fn values(
+        &self,
+        load: Load,
+        subject: Subject,
+        metric: fn(&Sample) -> Option<f64>,
+    ) -> Vec<f64> {
         let samples = self
             .0
             .iter()
@@ -33,7 +38,9 @@ impl Results {
         };
         let mut head = vec!["Load".to_owned(), ours.label().to_owned()];
         head.extend(peers.iter().map(|peer| format!("÷ {}", peer.label())));
-        let rates = loads.iter().map(|&load| {
+        // The probe has a fixed rate.
+        let rates = loads.iter().filter(|load| **load != Load::Probe);
+        let rates = rates.map(|&load| {
             let rates = |subject| self.values(load, subject, |sample| Some(sample.rate));
             let unit = if load.counts_bytes() {
                 "MB/s"

@@ -29,7 +29,6 @@ use crate::wallclock::{now, pause};
 const CONNECTIONS: i32 = 8;
 const IN_FLIGHT: usize = 4;
 const RUNS: usize = 5;
-const RUN: Duration = Duration::from_millis(1500);
 
 /// rustls reads 4 KiB at a time, so the socket is buffered.
 struct Connection(ClientConnection, BufReader<TcpStream>);
@@ -102,11 +101,13 @@ struct Broker {
     running: Running,
     address: String,
     topics: u32,
+    /// The measured time of one run.
+    run: Duration,
 }
 
 impl Broker {
     /// Starts a broker with one ACL for the load, and `others` ACLs for other users and topics.
-    fn start(subject: Subject, dir: &std::path::Path, others: u32) -> Result<Self> {
+    fn start(subject: Subject, dir: &std::path::Path, others: u32, run: Duration) -> Result<Self> {
         let secured = Secured::new(&["SASL_SSL"], &["load"]).with_keys(dir);
         // The records have no timestamp.
         let secured = secured.with("log.retention.ms", "-1");
@@ -147,6 +148,7 @@ impl Broker {
             running,
             address,
             topics: 0,
+            run,
         })
     }
 
@@ -195,7 +197,7 @@ impl Broker {
         self.rate(|connection, partition| {
             let frame =
                 encode_request(&ops::produce_request(topic, partition, batch.clone()), 9, 1)?;
-            let (end, mut sent, mut done) = (now() + RUN, 0, 0);
+            let (end, mut sent, mut done) = (now() + self.run, 0, 0);
             while now() < end || done < sent {
                 while now() < end && sent - done < IN_FLIGHT {
                     connection.send(&frame)?;
@@ -217,7 +219,7 @@ impl Broker {
     /// Bytes per second, reading the topic over and over.
     fn fetch(&self, topic: &str) -> Result<f64> {
         self.rate(|connection, partition| {
-            let (end, mut offset, mut bytes) = (now() + RUN, 0, 0);
+            let (end, mut offset, mut bytes) = (now() + self.run, 0, 0);
             while now() < end {
                 let request = fetch::request(topic, &[(partition, offset)], 0, 1 << 20);
                 let response = connection.call(&request, fetch::FETCH_VERSION)?;
@@ -246,7 +248,7 @@ impl Broker {
             ..BatchSpec::default()
         };
         let request = ops::produce_request(topic, 0, batch.build());
-        let (mut connection, end) = (Connection::open(&self.address, PASSWORD)?, now() + RUN);
+        let (mut connection, end) = (Connection::open(&self.address, PASSWORD)?, now() + self.run);
         let fail = || (now() < end).then(|| Connection::open(&self.address, "wrong").unwrap());
         scope(|scope| {
             let threads =
@@ -261,7 +263,7 @@ impl Broker {
             let failed: usize = threads.into_iter().map(|it| it.join().unwrap()).sum();
             Ok([
                 times[times.len() * 99 / 100],
-                failed as f64 / RUN.as_secs_f64(),
+                failed as f64 / self.run.as_secs_f64(),
             ])
         })
     }
@@ -270,16 +272,14 @@ impl Broker {
 pub(super) fn measure(args: &Args) -> Result<String> {
     let dir = (args.dir.as_ref()).map_or_else(tempfile::tempdir, tempfile::tempdir_in)?;
     certificates(dir.path());
-    let start = |subject, others| Broker::start(subject, dir.path(), others);
+    let run = Duration::from_secs(args.seconds());
+    let start = |subject, others| Broker::start(subject, dir.path(), others, run);
     let (mut own, mut many) = (
         start(Subject::Fencepost, 0)?,
         start(Subject::Fencepost, 10_000)?,
     );
     let mut kafka = start(Subject::Kafka, 0)?;
-    warm_up(!args.quick, |_| {
-        kafka.throughput()?;
-        Ok(kafka.throughput()?.iter().sum())
-    })?;
+    warm_up(!args.quick, |_| Ok(kafka.throughput()?.iter().sum()))?;
     own.throughput()?;
     let mut figures: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for _ in 0..RUNS {

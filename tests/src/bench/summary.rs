@@ -17,9 +17,8 @@ const END: &str = "<!-- bench:end -->";
 /// Loads that are warmed up together.
 struct LoadGroup {
     loads: &'static [Load],
-    /// A warm-up run. `None`: a run has a fixed amount of work, and one warms the broker up.
+    /// A warm-up run. `None`: one short run is enough.
     warm_up: Option<RunTime>,
-    run: RunTime,
 }
 
 const LOAD_GROUPS: [LoadGroup; 3] = [
@@ -33,7 +32,6 @@ const LOAD_GROUPS: [LoadGroup; 3] = [
             Load::Commit(64),
         ],
         warm_up: Some(RunTime::from_ms(0, 2_000)),
-        run: RunTime::from_ms(300, 1_700),
     },
     LoadGroup {
         loads: &[
@@ -44,15 +42,24 @@ const LOAD_GROUPS: [LoadGroup; 3] = [
             Load::Fetch,
         ],
         warm_up: Some(RunTime::from_ms(0, 500)),
-        run: RunTime::from_ms(300, 1_200),
     },
     LoadGroup {
-        loads: &[Load::CatchUp, Load::Compact(1, 256), Load::Compact(50, 2)],
+        loads: &[
+            Load::CatchUp,
+            Load::Probe,
+            Load::Compact(1, 256),
+            Load::Compact(50, 2),
+        ],
         warm_up: None,
-        run: QUICK,
     },
 ];
-const QUICK: RunTime = RunTime::from_ms(200, 1_000);
+
+/// Each produce load, and the disk limit that bounds it.
+const DISK_BOUND: [(Load, &str); 3] = [
+    (Load::Produce("none", 64, 16), disk::LARGE_SYNCS),
+    (Load::Produce("none", 1024, 16), disk::LARGE_SYNCS),
+    (Load::Produce("none", 64, 1), disk::SMALL_SYNCS),
+];
 
 /// Measures the summary and returns it as Markdown.
 pub(super) fn measure(args: &Args) -> Result<String> {
@@ -79,10 +86,10 @@ pub(super) fn measure(args: &Args) -> Result<String> {
         for one in all.iter_mut().rev().filter(|_| !args.quick) {
             warm(one, &mut java, group, &loads)?;
         }
-        let span = if args.quick { QUICK } else { group.run };
+        let span = RunTime::from_ms(300, args.seconds() * 1_000);
         for _ in 0..args.runs {
-            if number == 1 {
-                limits.push(disk::limits(dir, span.time / 2)?);
+            if number == 1 && !loads.is_empty() {
+                limits.push(disk::limits(dir, span.time)?);
             }
             for &load in &loads {
                 for one in all.iter_mut().filter(|one| takes_part(one, load)) {
@@ -99,11 +106,12 @@ pub(super) fn measure(args: &Args) -> Result<String> {
         }
     }
     let report = format!(
-        "{}\n{}\n{}\n{}",
+        "{}\n{}\n{}\n{}\n{}",
         machine::describe(dir)?,
         results.tables(&loads, &args.subjects),
         peak_memory(&mut all)?,
-        limits_table(&limits)
+        limits_table(&limits),
+        disk_ratios(&results, &limits)
     );
     if args.write {
         write_into_docs(&report)?;
@@ -131,7 +139,7 @@ fn warm(one: &mut BenchBroker, java: &mut Driver, group: &LoadGroup, loads: &[Lo
     warm_up(is_cold, |_| {
         let mut sum = 0.0;
         for &load in &loads {
-            let span = group.warm_up.unwrap_or(group.run);
+            let span = group.warm_up.unwrap_or(RunTime::from_ms(0, 1_000));
             sum += one.run(load, java, span)?.rate.ln();
         }
         Ok(f64::exp(sum / loads.len() as f64))
@@ -154,6 +162,20 @@ fn limits_table(runs: &[Vec<(&str, f64)>]) -> String {
         vec![(*name).to_owned(), cell(&values)]
     });
     table(&["The disk alone", "Rate"].map(str::to_owned), rows)
+}
+
+/// Compares each produce run with the disk's rate in the same round.
+fn disk_ratios(results: &Results, runs: &[Vec<(&str, f64)>]) -> String {
+    let rows = DISK_BOUND.into_iter().filter_map(|(load, limit)| {
+        let rates = results.values(load, Subject::Fencepost, |sample| Some(sample.rate));
+        let disk = runs.iter().flatten().filter(|one| one.0 == limit);
+        let ratios: Vec<f64> = rates.iter().zip(disk).map(|(a, b)| a / b.1).collect();
+        (!ratios.is_empty()).then(|| vec![load.name(), limit.to_owned(), cell(&ratios)])
+    });
+    table(
+        &["Load", "Disk limit", "Fencepost ÷ disk"].map(str::to_owned),
+        rows,
+    )
 }
 
 /// Replaces the table in `docs/performance.md`.

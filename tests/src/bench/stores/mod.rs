@@ -46,7 +46,7 @@ pub(super) fn measure(args: &Args, only: Option<&str>, no_broker: bool) -> Resul
                 runs,
                 table: &mut table,
             };
-            brokers.single_broker()?;
+            brokers.single_broker(args.seconds())?;
             brokers.takeover(100)?;
             brokers.takeover(1000)?;
         }
@@ -80,7 +80,16 @@ impl Brokers<'_> {
         })
     }
 
-    fn single_broker(&mut self) -> Result<()> {
+    /// Keeps PostgreSQL's deferred work for one load out of the next one.
+    fn settle(&self) -> Result<()> {
+        if self.server.product == Product::Postgres {
+            self.server.sql("TRUNCATE raw")?;
+            self.server.sql("CHECKPOINT")?;
+        }
+        Ok(())
+    }
+
+    fn single_broker(&mut self, seconds: u64) -> Result<()> {
         let (name, runs) = (self.name, self.runs);
         let mut broker = Gateway::start(&self.dir.join(name), &self.options("lone")?)?;
         let address = broker.address();
@@ -91,13 +100,17 @@ impl Brokers<'_> {
         for (ids, records) in [(1, 1), (16, 10), (64, 1)] {
             let words = format!(
                 "transact --ids {ids} --connections {ids} --transaction-records {records} \
-                 --seconds 3 --warmup-seconds 1"
+                 --seconds {seconds} --warmup-seconds 1"
             );
             let label = format!("{name}: transactions per second, {ids} x {records}");
             self.table
                 .measure(&label, runs, || Ok(load(&words)?.requests_per_second()))?;
         }
-        let (before, bytes) = (broker.counter(REQUESTS)?, 10 * DATA_BYTES);
+        let (runtime, bytes) = (tokio::runtime::Runtime::new()?, 10 * DATA_BYTES);
+        self.settle()?;
+        let plain = runtime.block_on(ratios::plain_rate(&self.server, bytes))?;
+        self.settle()?;
+        let before = broker.counter(REQUESTS)?;
         let produce = "produce --topic large --connections 4 --batches-per-request 16";
         let produced = load(&format!("{produce} --bytes {bytes}"))?;
         pause(Duration::from_secs(10));
@@ -108,7 +121,9 @@ impl Brokers<'_> {
         pause(Duration::from_mins(1));
         let per_gb = |requests: u64| requests as f64 * 1e9 / bytes as f64;
         for (label, value) in [
+            ("plain writes of 2.5 GiB, MB/s", plain),
             ("produce 2.5 GiB, MB/s", produced.mb_per_second),
+            ("produce, ratio to plain", produced.mb_per_second / plain),
             ("fetch it, MB/s", fetched.mb_per_second),
             ("peak memory, MiB", peak),
             ("requests per GB produced", per_gb(after - before)),

@@ -179,6 +179,20 @@ async fn read_all(store: &dyn LogStore, logs: u32) -> Result<()> {
     Ok(())
 }
 
+/// The MB/s of plain INSERTs or PUTs of `bytes`.
+pub(super) async fn plain_rate(server: &Server, bytes: u64) -> Result<f64> {
+    let raw = Raw::connect(server).await?;
+    let batch = batch_of(1, BATCH_BYTES as usize, 0, 1);
+    let writes = (bytes / u64::from(BATCH_BYTES * WRITE_BATCHES)).cast_signed();
+    let began = now();
+    // `measure` uses the positive keys.
+    for write in -writes..0 {
+        raw.write(write, batch.bytes(), WRITE_BATCHES as usize)
+            .await?;
+    }
+    Ok(bytes as f64 / 1e6 / (now() - began).as_secs_f64())
+}
+
 /// The first run only warms up.
 pub(super) async fn measure(server: &Arc<Server>, runs: usize) -> Result<Vec<(String, Vec<f64>)>> {
     let raw = Raw::connect(server).await?;

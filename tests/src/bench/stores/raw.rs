@@ -33,7 +33,7 @@ impl Raw {
         let url = format!("postgres://{USER}:{PASSWORD}@127.0.0.1:{port}/postgres");
         let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
         tokio::spawn(connection);
-        let table = "CREATE TABLE raw (write bigint, n bigint, bytes bytea, \
+        let table = "CREATE TABLE IF NOT EXISTS raw (write bigint, n bigint, bytes bytea, \
                      PRIMARY KEY (write, n)); \
                      ALTER TABLE raw ALTER bytes SET STORAGE EXTERNAL; SET enable_seqscan = off";
         client.batch_execute(table).await?;
