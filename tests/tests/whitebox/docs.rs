@@ -151,6 +151,75 @@ fn unsupported_apis_are_listed() {
     assert_eq!(unsupported, listed);
 }
 
+/// A row of the README, its load in the benchmark, and its target ÷ Kafka (0 if it has none).
+const README_LOADS: &[(&str, &str, f64)] = &[
+    ("Transactions, 1 producer", "transactions, 1 x 1", 1.5),
+    ("Transactions, 16 producers", "transactions, 16 x 10", 1.5),
+    (
+        "The same, with offsets",
+        "transactions, 16 x 10 with offsets",
+        1.5,
+    ),
+    ("Transactions, 64 producers", "transactions, 64 x 1", 1.1),
+    ("Produce", "produce, 64 KiB batches", 0.0),
+    ("Produce, lz4", "produce, 64 KiB lz4 batches", 1.0),
+    ("Fetch", "fetch from the page cache", 0.0),
+    ("Cold read", "cold read of 1 partition in 16", 0.9),
+    ("Offset commits", "offset commits, 64 groups", 0.8),
+    ("Compaction", "compaction, 256 records per batch", 1.0),
+    (
+        "Compaction, small batches",
+        "compaction, 2 records per batch, 50 partitions",
+        1.0,
+    ),
+];
+
+/// The text before, between and after the benchmark's markers in a page.
+fn split_at_bench_markers(path: &str) -> [String; 3] {
+    let page = fs::read_to_string(tests::process::repository().join(path)).unwrap();
+    let begin = "<!-- bench:begin -->\n";
+    let from = page.find(begin).unwrap() + begin.len();
+    let to = page.find("<!-- bench:end -->").unwrap();
+    [&page[..from], &page[from..to], &page[to..]].map(str::to_owned)
+}
+
+#[test]
+fn readme_figures() {
+    let [_, report, _] = split_at_bench_markers("docs/performance.md");
+    assert!(report.contains("| Load | Fencepost | ÷ Kafka | ÷ Kafka with fsync |"));
+    // The first number in a field of the first line that has the prefix.
+    let number = |prefix: &str, field: usize| -> f64 {
+        let line = report.lines().find_map(|line| line.strip_prefix(prefix));
+        let cell = line.expect(prefix).split(['|', ',']).nth(field).unwrap();
+        cell.split(' ').find_map(|word| word.parse().ok()).unwrap()
+    };
+    let [mut text, _, after] = split_at_bench_markers("README.md");
+    text.push_str("| Load | Fencepost ÷ Kafka |\n|---|---|\n");
+    let (mut least, mut most) = (f64::MAX, f64::MIN);
+    for &(label, load, target) in README_LOADS {
+        let row = format!("| {load} |");
+        let ratio = number(&row, 1);
+        write!(text, "| {label} | {ratio:.2}").unwrap();
+        if ratio < target {
+            write!(text, " (target {target:.1} missed)").unwrap();
+        }
+        text.push_str(" |\n");
+        if load.starts_with("transactions") {
+            let synced = number(&row, 2);
+            (least, most) = (least.min(synced), most.max(synced));
+        }
+    }
+    let memory = number("Peak resident", 0) / number("Peak resident", 1);
+    write!(
+        text,
+        "| Peak memory (lower is better; Kafka has a 1 GiB heap) | {memory:.2} |\n\n\
+         When Kafka also fsyncs, Fencepost commits {least:.1} to {most:.1} times as many \
+         transactions.\n{after}"
+    )
+    .unwrap();
+    assert_golden("README.md", &text);
+}
+
 #[test]
 fn openapi() {
     assert_golden("docs/openapi.json", &admin_api::document().unwrap());
