@@ -187,6 +187,11 @@ pub trait Volume: Send + Sync + Debug + 'static {
     fn sync_dir<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()>;
     /// Free and total disk space.
     fn space(&self) -> VolumeFuture<'_, Space>;
+    /// Whether the volume is known to be on a local disk, where no lookup or listing is stale.
+    fn is_local(&self) -> bool {
+        false
+    }
+
     /// The additional guarantees of a volume in a database.
     #[doc(hidden)]
     fn database(&self) -> Option<&dyn Database> {
@@ -199,6 +204,12 @@ pub trait VolumeFile: Send + Sync + Debug {
     /// Writes all `parts` consecutively from `offset`. After an error, any prefix may have been
     /// written.
     fn write_at<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()>;
+    /// Like [`VolumeFile::write_at`], for a caller that syncs next. The disk may start on the first
+    /// bytes while the rest is copied. Nothing is durable before that sync.
+    fn write_for_sync<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
+        self.write_at(offset, parts)
+    }
+
     /// Reads up to `len` bytes from `offset`; fewer only at the end of the file.
     fn read_at(&self, offset: u64, len: usize) -> VolumeFuture<'_, Bytes>;
     /// Makes earlier writes durable (fdatasync). After a failure, everything written since the last

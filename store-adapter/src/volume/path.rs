@@ -16,7 +16,8 @@ impl VolumePath {
     /// Appends one component. To prevent path traversal, `/`, `\0` and the dots of `.` and `..` are
     /// percent-encoded. An empty name becomes `%`.
     pub fn join(&self, name: &str) -> Self {
-        let mut path = self.0.clone();
+        let mut path = String::with_capacity(self.0.len() + 1 + name.len());
+        path.push_str(&self.0);
         if !path.is_empty() {
             path.push('/');
         }

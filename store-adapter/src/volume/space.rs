@@ -383,6 +383,10 @@ impl Volume for WatchedVolume {
     fn space(&self) -> VolumeFuture<'_, Space> {
         self.inner().space()
     }
+    fn is_local(&self) -> bool {
+        self.inner().is_local()
+    }
+
     fn database(&self) -> Option<&dyn Database> {
         self.inner().database()
     }
@@ -399,6 +403,11 @@ impl VolumeFile for WatchedFile {
         self.watch
             .observe_future(self.inner.write_at(offset, parts))
     }
+    fn write_for_sync<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
+        self.watch
+            .observe_future(self.inner.write_for_sync(offset, parts))
+    }
+
     fn read_at(&self, offset: u64, len: usize) -> VolumeFuture<'_, Bytes> {
         self.inner.read_at(offset, len)
     }

@@ -1,6 +1,7 @@
 //! System calls that differ between Linux and macOS, with fallbacks for file systems that lack
 //! them.
 
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 
 use rustix::io::{Errno, Result, retry_on_intr};
@@ -11,6 +12,30 @@ pub(super) fn sync_data(fd: &OwnedFd) -> Result<()> {
     return retry_on_intr(|| rustix::fs::fdatasync(fd));
     #[cfg(target_vendor = "apple")]
     sync_all(fd)
+}
+
+/// Starts writing a range to the disk. It must not wait for the result: that would consume an I/O
+/// error, which the next sync has to report.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "rustix does not wrap sync_file_range")]
+pub(super) fn start_writeback(fd: &OwnedFd, range: Range<u64>) -> Result<()> {
+    let fd = std::os::fd::AsRawFd::as_raw_fd(fd);
+    let (start, end) = (range.start.cast_signed(), range.end.cast_signed());
+    // SAFETY: `fd` is open, and the call takes only integers.
+    if unsafe { libc::sync_file_range(fd, start, end - start, libc::SYNC_FILE_RANGE_WRITE) } == 0 {
+        return Ok(());
+    }
+    match Errno::from_io_error(&std::io::Error::last_os_error()) {
+        // Interrupted, or rejected by the kernel or a seccomp filter. The sync writes the range.
+        Some(Errno::INTR | Errno::NOSYS | Errno::PERM | Errno::INVAL | Errno::OPNOTSUPP) => Ok(()),
+        errno => Err(errno.unwrap_or(Errno::IO)),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+#[allow(clippy::unnecessary_wraps, reason = "as on Linux")]
+pub(super) fn start_writeback(_: &OwnedFd, _: Range<u64>) -> Result<()> {
+    Ok(())
 }
 
 /// Makes a file or a directory durable.

@@ -26,6 +26,8 @@ pub struct Claim {
     pub(super) files: OwnedFiles,
     area: Area,
     owner: CurrentOwner,
+    /// The path of `current.json`, and its content while this epoch is the owner.
+    current: (VolumePath, Option<Bytes>),
     /// Targets whose mark is durable.
     pub(super) marked_targets: Mutex<BTreeSet<VolumePath>>,
     /// Names of targets that must never be used again, because an unlink may still be in flight.
@@ -66,6 +68,7 @@ impl Claim {
             files,
             area,
             owner,
+            current: (super::current_path(area), owner.encode(area).ok()),
             marked_targets: Mutex::default(),
             condemned_names: Mutex::default(),
             uncertain_removals: Mutex::default(),
@@ -100,13 +103,18 @@ impl Claim {
     /// `Stale` if another epoch owns it, `NotApplied` if the file cannot be read, `Damaged` if it
     /// is corrupt or missing.
     pub async fn check(&self) -> Result<(), OwnedError> {
-        match self.files.current_owner(self.area).await? {
+        let (path, expected) = &self.current;
+        let read = self.volume().read(path, super::CURRENT_MAX).await;
+        if matches!((&read, expected), (Ok(found), Some(expected)) if found == expected) {
+            return Ok(());
+        }
+        match super::parse_owner(path, read)? {
             Some(owner) if (owner.epoch, owner.broker) == (self.epoch(), self.owner.broker) => {
                 Ok(())
             }
             Some(_) => Err(OwnedError::Stale),
             None => Err(OwnedError::Damaged {
-                path: super::current_path(self.area).to_string(),
+                path: path.to_string(),
                 why: "the ownership file disappeared after the takeover".to_owned(),
             }),
         }
@@ -285,6 +293,11 @@ impl Claim {
             if self.volume().database().is_some() {
                 // The caller's failed lookup cannot have been stale.
                 return self.volume().create_dir_all(dir).await.map(|()| false);
+            }
+            if self.volume().is_local()
+                && let Ok(names) = self.volume().list(dir).await
+            {
+                return Ok(names.iter().any(|entry| entry.name == name));
             }
             // Named like a temp file, so that a takeover sweeps a probe left in an area by a crash.
             let probe = dir.join(&self.temp_file_name());

@@ -17,9 +17,10 @@ impl Claim {
     pub(super) async fn is_marked(&self, target: &VolumePath) -> Result<bool, OwnedError> {
         let dir = self.area().dir();
         let name = mark_name(target).name;
+        let is_fresh = self.volume().is_local() || self.volume().database().is_some();
         match self.volume().open(&dir.join(&name)).await {
             Ok(_) => Ok(true),
-            Err(error) if error.is_not_found() && self.volume().database().is_some() => Ok(false),
+            Err(error) if error.is_not_found() && is_fresh => Ok(false),
             Err(error) if error.is_not_found() => self.is_listed(&dir, &name).await,
             Err(error) => Err(OwnedError::NotApplied(error)),
         }

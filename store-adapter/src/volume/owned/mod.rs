@@ -122,18 +122,26 @@ impl OwnedFiles {
     /// `NotApplied` if `current.json` cannot be read, `Damaged` if it is corrupt.
     pub async fn current_owner(&self, area: Area) -> Result<Option<CurrentOwner>, OwnedError> {
         let path = current_path(area);
-        let bytes = match self.volume.read(&path, CURRENT_MAX).await {
-            Ok(bytes) => bytes,
-            Err(VolumeError::NotFound { .. }) => return Ok(None),
-            Err(error) => return Err(OwnedError::NotApplied(error)),
-        };
-        CurrentOwner::decode(&bytes)
-            .map(Some)
-            .map_err(|reason| OwnedError::Damaged {
-                path: path.to_string(),
-                why: reason,
-            })
+        parse_owner(&path, self.volume.read(&path, CURRENT_MAX).await)
     }
+}
+
+/// The owner according to a read of `current.json` at `path`.
+fn parse_owner(
+    path: &VolumePath,
+    read: Result<bytes::Bytes, VolumeError>,
+) -> Result<Option<CurrentOwner>, OwnedError> {
+    let bytes = match read {
+        Ok(bytes) => bytes,
+        Err(VolumeError::NotFound { .. }) => return Ok(None),
+        Err(error) => return Err(OwnedError::NotApplied(error)),
+    };
+    CurrentOwner::decode(&bytes)
+        .map(Some)
+        .map_err(|reason| OwnedError::Damaged {
+            path: path.to_string(),
+            why: reason,
+        })
 }
 
 fn current_path(area: Area) -> VolumePath {

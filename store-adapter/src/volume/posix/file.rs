@@ -65,7 +65,14 @@ impl PosixFile {
         Ok(Bytes::from(buffer))
     }
 
-    fn write_all(&self, mut offset: u64, parts: &[Bytes]) -> Result<(), VolumeError> {
+    /// With `will_sync`, each write call but the last is followed by the start of its writeback.
+    fn write_all(
+        &self,
+        mut offset: u64,
+        parts: &[Bytes],
+        will_sync: bool,
+    ) -> Result<(), VolumeError> {
+        let mut previous = offset;
         // The next byte to write: the index of its part, and its position in that part.
         let (mut part, mut position) = (0, 0);
         loop {
@@ -75,7 +82,14 @@ impl PosixFile {
             if part == parts.len() {
                 return Ok(());
             }
-            let slices = next_call(&parts[part..], position);
+            if will_sync && previous < offset {
+                system::start_writeback(&self.file.fd, previous..offset)
+                    .map_err(|errno| error(&self.path, "write", errno))?;
+                previous = offset;
+            }
+            // Ending at an aligned position keeps the next call out of pages under writeback.
+            let unaligned = usize::try_from(offset % WRITE_CALL_BYTES as u64).unwrap_or(0);
+            let slices = next_call(&parts[part..], position, WRITE_CALL_BYTES - unaligned);
             let mut written = match rustix::io::pwritev(&self.file.fd, &slices, offset) {
                 Ok(0) => return Err(error(&self.path, "write", Errno::IO)),
                 Ok(written) => written,
@@ -94,10 +108,13 @@ impl PosixFile {
     }
 }
 
-/// The buffers for the next write call, starting at byte `position` of the first part.
-fn next_call(parts: &[Bytes], mut position: usize) -> SmallVec<[IoSlice<'_>; 64]> {
+/// Up to `budget` bytes for the next write call, starting at byte `position` of the first part.
+fn next_call(
+    parts: &[Bytes],
+    mut position: usize,
+    mut budget: usize,
+) -> SmallVec<[IoSlice<'_>; 64]> {
     let mut slices = SmallVec::new();
-    let mut budget = WRITE_CALL_BYTES;
     for bytes in parts {
         if budget == 0 || slices.len() == WRITE_CALL_PARTS {
             break;
@@ -114,7 +131,11 @@ fn next_call(parts: &[Bytes], mut position: usize) -> SmallVec<[IoSlice<'_>; 64]
 
 impl VolumeFile for PosixFile {
     fn write_at<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
-        blocking(move || self.write_all(offset, parts))
+        blocking(move || self.write_all(offset, parts, false))
+    }
+
+    fn write_for_sync<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
+        blocking(move || self.write_all(offset, parts, true))
     }
 
     fn read_at(&self, offset: u64, len: usize) -> VolumeFuture<'_, Bytes> {
@@ -171,13 +192,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn early_writeback_keeps_every_byte_in_place() {
+        use crate::volume::{PosixVolume, Volume as _, block_on};
+        let dir = tempfile::tempdir().unwrap();
+        let volume = PosixVolume::open(dir.path()).unwrap();
+        let file = block_on(volume.create_new(&VolumePath::root().join("f"))).unwrap();
+        let parts = [(1, 262_000), (2, 0), (3, 600_000), (4, 7)]
+            .map(|(byte, len)| Bytes::from(vec![byte; len]));
+        block_on(file.write_for_sync(144, &parts)).unwrap();
+        block_on(file.sync_data()).unwrap();
+        assert!(block_on(file.read_at(144, 1 << 20)).unwrap() == parts.concat());
+    }
+
+    #[test]
     fn write_call_is_limited_in_bytes_and_buffers() {
         let large = vec![Bytes::from(vec![0; 200_000]); 3];
         let lens = |slices: &[IoSlice<'_>]| slices.iter().map(|s| s.len()).collect::<Vec<_>>();
-        assert_eq!(lens(&next_call(&large, 0)), [200_000, 62_144]);
-        assert_eq!(lens(&next_call(&large, 199_999)), [1, 200_000, 62_143]);
+        assert_eq!(
+            lens(&next_call(&large, 0, WRITE_CALL_BYTES)),
+            [200_000, 62_144]
+        );
+        assert_eq!(
+            lens(&next_call(&large, 199_999, WRITE_CALL_BYTES)),
+            [1, 200_000, 62_143]
+        );
         let many = vec![Bytes::from_static(b"x"); 5000];
-        assert_eq!(next_call(&many, 0).len(), WRITE_CALL_PARTS);
-        assert!(next_call(&[], 0).is_empty());
+        assert_eq!(
+            next_call(&many, 0, WRITE_CALL_BYTES).len(),
+            WRITE_CALL_PARTS
+        );
+        assert!(next_call(&[], 0, WRITE_CALL_BYTES).is_empty());
     }
 }

@@ -341,6 +341,11 @@ impl Volume for PosixVolume {
         blocking(move || self.fsync_dir(dir))
     }
 
+    #[cfg(target_os = "linux")]
+    fn is_local(&self) -> bool {
+        self.reuses_files
+    }
+
     fn space(&self) -> VolumeFuture<'_, Space> {
         blocking(move || {
             let root = VolumePath::root();

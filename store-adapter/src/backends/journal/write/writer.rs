@@ -230,8 +230,11 @@ impl Writer {
             .await
             .map_err(Failure::NotWritten)?;
         let file = &self.active.file;
-        let written = file.write_at(self.active.position, &commit.buffers).await;
-        written.map_err(Failure::InDoubt)?;
+        let written = match self.deps.config.flush {
+            FlushPolicy::Fsync => file.write_for_sync(self.active.position, &commit.buffers),
+            FlushPolicy::Os => file.write_at(self.active.position, &commit.buffers),
+        };
+        written.await.map_err(Failure::InDoubt)?;
         let counters = &self.deps.config.counters;
         counters.rounds.fetch_add(1, Ordering::Relaxed);
         counters.bytes.fetch_add(commit.len, Ordering::Relaxed);
