@@ -91,34 +91,32 @@ fn describe_unrouted(work: &PendingWork) -> String {
 impl Txns {
     /// IDs whose open transaction has timed out at `now_ms` (milliseconds since the Unix epoch).
     pub fn timed_out_ids(&self, now_ms: i64) -> Vec<Arc<str>> {
-        self.select(|entry| txn::is_timed_out(entry, now_ms))
+        self.select_active(|entry| txn::is_timed_out(entry, now_ms))
     }
 
     /// IDs whose transaction is in `PrepareCommit` or `PrepareAbort`.
     pub fn prepared_ids(&self) -> Vec<Arc<str>> {
-        self.select(|entry| entry.state.prepared().is_some())
+        self.select_active(|entry| entry.state.prepared().is_some())
     }
 
     /// IDs with markers or offset decisions that other brokers have not confirmed yet.
     pub fn ids_with_pending_markers(&self) -> Vec<Arc<str>> {
-        self.select(TxnEntry::has_pending_work)
+        self.select_active(TxnEntry::has_pending_work)
     }
 
     /// IDs that have been unused for `transactional.id.expiration.ms`.
     pub fn expired_ids(&self, now_ms: i64) -> Vec<Arc<str>> {
         let expiration_ms = self.shared.config.expiration_ms;
-        self.select(|entry| txn::is_expired(entry, now_ms, expiration_ms))
+        let mut ids = Vec::new();
+        self.visit(&mut |id, entry| {
+            ids.extend(txn::is_expired(entry, now_ms, expiration_ms).then(|| id.clone()));
+        });
+        ids
     }
 
-    fn select(&self, predicate: impl Fn(&TxnEntry) -> bool) -> Vec<Arc<str>> {
+    fn select_active(&self, predicate: impl Fn(&TxnEntry) -> bool) -> Vec<Arc<str>> {
         let mut ids = Vec::new();
-        for slot in self.shared.slots.values() {
-            let slot = slot.lock();
-            if slot.check_ready().is_ok() {
-                let entries = slot.entries().filter(|(_, entry)| predicate(entry));
-                ids.extend(entries.map(|(id, _)| id.clone()));
-            }
-        }
+        self.visit_active(&mut |id, entry| ids.extend(predicate(entry).then(|| id.clone())));
         ids
     }
 

@@ -12,6 +12,9 @@ use store_adapter::ids::ProducerEpoch;
 use crate::machine::txn::{Session, TxnEntry, TxnState};
 use crate::volume::format::{Extra, FormatError, SlotText, TxnEntryFile, TxnSlotFile};
 
+/// The most spaces after a field.
+const PADDING_MAX: usize = 512;
+
 #[derive(Debug)]
 struct IdState {
     entry: TxnEntry,
@@ -124,11 +127,17 @@ impl Ids {
     }
 
     /// Serializes `entry` as the ID's field in the file, keeping any unrecognized fields.
+    /// Trailing spaces keep a field that shrinks at its old length, so that no other field moves.
     pub(super) fn encode_field(&self, id: &str, entry: &TxnEntry) -> Result<Vec<u8>, FormatError> {
         let state = self.by_id.get(id).map(|record| &record.state);
         let empty = Extra::new();
         let extra = state.and_then(|state| state.extra.as_deref());
-        TxnEntryFile::of(entry, extra.unwrap_or(&empty)).field(id)
+        let mut field = TxnEntryFile::of(entry, extra.unwrap_or(&empty)).field(id)?;
+        let old_len = self.field_len(id);
+        if (field.len()..=field.len() + PADDING_MAX).contains(&old_len) {
+            field.resize(old_len, b' ');
+        }
+        Ok(field)
     }
 
     /// Serialized length of the ID's current entry.

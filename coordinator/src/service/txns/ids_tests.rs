@@ -1,4 +1,4 @@
-//! Checks that an incrementally edited slot file equals one serialized from scratch.
+//! An incrementally edited slot file equals one serialized from scratch, but for padding.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -74,6 +74,22 @@ fn idle_id_state_stays_small() {
     assert!(size_of::<IdRecord>() <= 16);
 }
 
+#[test]
+fn a_field_keeps_its_length_unless_it_shrinks_a_lot() {
+    let mut ids = Ids::from_file(decode(FIRST.as_bytes()).unwrap(), 7).unwrap();
+    let lens = [600, 88, 300, 87, 90].map(|len| {
+        let mut next = entry(1);
+        next.client.as_mut().unwrap().id = "c".repeat(len).into();
+        let field = ids.encode_field("z", &next).unwrap();
+        ids.put_unsaved("z", next, field);
+        let len = ids.begin_write(std::iter::empty()).bytes().len();
+        ids.on_written([]);
+        assert_eq!(ids.bytes(), len);
+        len
+    });
+    assert_eq!(lens.map(|len| lens[0] - len), [0, 0, 0, 513, 510]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
@@ -111,7 +127,8 @@ proptest! {
                         fields.insert(id, field.unwrap_or_default());
                     }
                     let text = ids.begin_write(fields.iter().map(|(id, field)| (*id, &**field)));
-                    prop_assert_eq!(text.bytes(), &file(&expected));
+                    let read: TxnSlotFile = decode(text.bytes()).unwrap();
+                    prop_assert_eq!(with_checksum(&encode(&read).unwrap()), file(&expected));
                     writing = Some(changes);
                 }
                 Step::End(done) => {
@@ -132,7 +149,8 @@ proptest! {
             let known: Vec<_> = ids.entries().collect();
             let expected = current.iter().map(|(id, (entry, _))| (id, entry));
             prop_assert_eq!(known, expected.collect::<Vec<_>>());
-            prop_assert_eq!(ids.bytes(), file(&current).len());
+            let padding = 0..=PADDING_MAX * current.len();
+            prop_assert!(padding.contains(&(ids.bytes() - file(&current).len())));
             for (id, (entry, _)) in &current {
                 prop_assert_eq!(ids.field_len(id), ids.encode_field(id, entry).unwrap().len());
             }

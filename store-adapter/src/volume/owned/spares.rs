@@ -6,16 +6,22 @@
 //! overwritten only after the directory sync that made its replacement durable, and only if no
 //! reader can still see it. After any failure it is unlinked, so a retry never reuses its name.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::claim::TempFile;
 use super::{Claim, OwnedError};
-use crate::volume::{VolumeFile, VolumePath};
+use crate::volume::{VolumeError, VolumeFile, VolumePath};
 
 /// Maximum number of spares per [`Claim`], a broker's handle to a set of files that it owns.
 const SPARES_MAX: usize = 16;
+/// A smaller file is overwritten whole, which costs no more than comparing it.
+const COMPARED_MIN: usize = 32 << 10;
+/// Bytes per read of a spare, few enough to stay in the processor's cache.
+const READ_BYTES: usize = 128 << 10;
+const BLOCK_BYTES: usize = 4 << 10;
 
 impl Claim {
     /// Like [`Claim::replace`], but faster where the file system can reuse files. It may leave the
@@ -34,7 +40,7 @@ impl Claim {
         // First unlink any temp file that an earlier, failed write left.
         self.remove_leftover().await?;
         let (temp, file) = self.temp_file_for(target, bytes.len() as u64).await?;
-        let published = match self.check_and_write(file, bytes).await {
+        let published = match self.check_and_overwrite(file, bytes).await {
             Ok(()) => self.publish(&temp, target).await,
             Err(error) => Err(error),
         };
@@ -48,6 +54,22 @@ impl Claim {
         }
         // Record that the target exists, so that its loss is detected.
         self.mark(target, OwnedError::MaybeApplied).await
+    }
+
+    /// Like [`Claim::check_and_write`], but leaves the unchanged blocks of a large spare alone.
+    async fn check_and_overwrite(
+        &self,
+        file: Arc<dyn VolumeFile>,
+        bytes: Bytes,
+    ) -> Result<(), OwnedError> {
+        if bytes.len() < COMPARED_MIN {
+            return self.check_and_write(file, bytes).await;
+        }
+        self.check().await?;
+        write_changes(&*file, &bytes)
+            .await
+            .map_err(OwnedError::NotApplied)?;
+        file.sync_data().await.map_err(OwnedError::NotApplied)
     }
 
     /// The target's spare if it can be overwritten with `len` bytes, or else a new temp file.
@@ -97,4 +119,33 @@ impl Claim {
             self.discard(&oldest).await;
         }
     }
+}
+
+/// Gives a file that is no longer than `bytes` that content, by writing the blocks that differ.
+async fn write_changes(file: &dyn VolumeFile, bytes: &Bytes) -> Result<(), VolumeError> {
+    let mut changes: Vec<Range<usize>> = Vec::new();
+    let mut start = 0;
+    for new in bytes.chunks(READ_BYTES) {
+        // An unreadable part is overwritten.
+        let old = file
+            .read_at(start as u64, new.len())
+            .await
+            .unwrap_or_default();
+        let mut old = old.chunks(BLOCK_BYTES);
+        for block in new.chunks(BLOCK_BYTES) {
+            let end = start + block.len();
+            if old.next() != Some(block) {
+                match changes.last_mut() {
+                    Some(last) if last.end == start => last.end = end,
+                    _ => changes.push(start..end),
+                }
+            }
+            start = end;
+        }
+    }
+    for range in changes {
+        file.write_at(range.start as u64, &[bytes.slice(range)])
+            .await?;
+    }
+    Ok(())
 }

@@ -52,6 +52,55 @@ fn an_open_file_keeps_its_content() {
     });
 }
 
+/// Grows, shrinks or keeps the length, and changes a few bytes.
+fn edit(random: &mut fastrand::Rng, content: &mut Vec<u8>) {
+    if content.is_empty() || random.u8(..4) == 0 {
+        content.resize(random.usize(20_000..300_000), random.u8(..2));
+    }
+    for _ in 0..random.u8(..4) {
+        let at = random.usize(..content.len());
+        content[at] ^= 4;
+    }
+}
+
+#[test]
+fn a_large_spare_gets_every_change() {
+    on_each_volume(async |volume| {
+        let (claim, target) = (take_over(&volume, 1).await, path(TARGET));
+        let (mut random, mut content) = (fastrand::Rng::with_seed(1), Vec::new());
+        for round in 0..40 {
+            edit(&mut random, &mut content);
+            claim
+                .replace_reusing(&target, content.clone().into())
+                .await
+                .unwrap();
+            assert!(
+                volume.read(&target, 1 << 20).await.unwrap() == content,
+                "{round}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_partly_overwritten_spare_survives_a_power_cut() {
+    for seed in 0..20 {
+        let memory = Arc::new(MemoryVolume::new());
+        let volume: Arc<dyn Volume> = memory.clone();
+        let (claim, target) = (block_on(take_over(&volume, 1)), path(TARGET));
+        let (mut random, mut content) = (fastrand::Rng::with_seed(seed), Vec::new());
+        for _ in 0..4 {
+            edit(&mut random, &mut content);
+            block_on(claim.replace_reusing(&target, content.clone().into())).unwrap();
+        }
+        memory.power_cut(seed);
+        assert!(
+            block_on(volume.read(&target, 1 << 20)).unwrap() == content,
+            "{seed}"
+        );
+    }
+}
+
 #[test]
 fn a_takeover_removes_spares_and_fences_their_owner() {
     on_each_volume(async |volume| {
