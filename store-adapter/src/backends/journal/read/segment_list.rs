@@ -21,6 +21,8 @@ struct Block {
     /// All segments but the last. Each is a bit mask of the fields that differ from the prediction
     /// ([`successor`]), followed by the differences as varints.
     encoded: Vec<u8>,
+    /// The prediction for `last`, so that appending needs no decoding.
+    predicted: Fields,
     /// Not encoded, so that blocks can be binary-searched.
     last: Segment,
     len: usize,
@@ -78,25 +80,34 @@ fn successor(mut fields: Fields) -> Fields {
 impl Block {
     /// `None` for no segments.
     fn of(segments: &[Segment]) -> Option<Self> {
-        let (last, others) = segments.split_last()?;
-        let (mut encoded, mut predicted) = (Vec::new(), Fields::default());
-        for fields in others.iter().map(fields) {
-            let mask_index = encoded.len();
-            encoded.push(0);
-            for (bit, (field, predicted)) in fields.into_iter().zip(predicted).enumerate() {
+        let (first, others) = segments.split_first()?;
+        let mut block = Self {
+            encoded: Vec::new(),
+            predicted: Fields::default(),
+            last: *first,
+            len: 1,
+        };
+        block.extend(others);
+        Some(block)
+    }
+
+    fn extend(&mut self, segments: &[Segment]) {
+        let mut added = Vec::new();
+        for segment in segments {
+            let fields = fields(&std::mem::replace(&mut self.last, *segment));
+            let mask_index = added.len();
+            added.push(0);
+            for (bit, (field, predicted)) in fields.into_iter().zip(self.predicted).enumerate() {
                 if field != predicted {
-                    encoded[mask_index] |= 1 << bit;
-                    put_varlong(field.wrapping_sub(predicted), &mut encoded);
+                    added[mask_index] |= 1 << bit;
+                    put_varlong(field.wrapping_sub(predicted), &mut added);
                 }
             }
-            predicted = successor(fields);
+            self.predicted = successor(fields);
         }
-        Some(Self {
-            // A copy has no spare capacity.
-            encoded: encoded.clone(),
-            last: *last,
-            len: segments.len(),
-        })
+        // A copy has no spare capacity.
+        self.encoded = [&self.encoded[..], &added].concat();
+        self.len += segments.len();
     }
 
     fn iter(&self) -> impl Iterator<Item = Segment> {
@@ -142,8 +153,8 @@ impl Segments {
     }
 
     pub(crate) fn push(&mut self, segment: Segment) {
-        if self.0.last().is_some_and(|block| block.len < BLOCK_LEN) {
-            self.edit_block(self.0.len() - 1, |all| all.push(segment));
+        if let Some(block) = self.0.last_mut().filter(|block| block.len < BLOCK_LEN) {
+            block.extend(&[segment]);
         } else {
             self.0.reserve_exact(1);
             self.0.extend(Block::of(&[segment]));
