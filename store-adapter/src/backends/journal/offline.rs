@@ -147,6 +147,7 @@ impl OfflineShard {
                 damaged: entry.corruption.clone(),
             };
             let log = Log {
+                verified_ahead_from: (-1).into(),
                 id,
                 name: entry.name,
                 shard: Arc::clone(&stub_shard),

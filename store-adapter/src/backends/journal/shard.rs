@@ -2,6 +2,7 @@
 //! shares with other tasks: its request queues, and each log's committed offsets and index.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 
 use parking_lot::RwLock;
 use tokio::sync::watch;
@@ -66,6 +67,8 @@ pub(crate) struct Log {
     pub(crate) name: Arc<str>,
     /// Its shard.
     pub(crate) shard: Arc<Shard>,
+    /// The first offset of the latest range that was queued for verification ahead of its fetch.
+    pub(crate) verified_ahead_from: AtomicI64,
     /// Log start offset and durable end offset.
     pub(crate) bounds: watch::Sender<Bounds>,
     /// Where its batches are stored.

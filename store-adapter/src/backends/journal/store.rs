@@ -16,6 +16,7 @@ use super::format::file_header::FileId;
 use super::read::bulk;
 use super::read::bulk::FileDemand;
 use super::read::errors::ReadFailures;
+use super::read::prefetch::range_to_verify;
 use super::read::reader::{self, ReadRange};
 use super::recovery::local_index::IndexStore;
 use super::shard::{Log, LogRegistry, Shard};
@@ -106,10 +107,29 @@ impl JournalStore {
         if range.from >= range.upto.min(bounds.end) {
             return Ok(Vec::new());
         }
-        if let Some(batches) = reader::try_zero_copy(&self.files, &log, range) {
-            return Ok(batches);
+        let verifier = &self.readers[id.partition as usize % READERS];
+        let batches = if let Some(batches) = reader::try_zero_copy(&self.files, &log, range) {
+            batches
+        } else {
+            // Queue behind a verification of this range, instead of repeating it on another task.
+            let is_expected = log.verified_ahead_from.load(Ordering::Relaxed) == range.from;
+            let jobs = if is_expected {
+                verifier
+            } else {
+                self.reader()?
+            };
+            reader::request(jobs, |reply| {
+                reader::Job::Read(Arc::clone(&log), range, reply)
+            })
+            .await?
+        };
+        if let Some(next) = range_to_verify(&self.files, &log, range, &batches)
+            && let Ok(permit) = verifier.try_reserve()
+        {
+            log.verified_ahead_from.store(next.from, Ordering::Relaxed);
+            permit.send(reader::Job::Verify(log, next));
         }
-        reader::request(self.reader()?, |reply| reader::Job::Read(log, range, reply)).await
+        Ok(batches)
     }
 
     async fn read_all(&self, id: LogId, range: ReadRange) -> Result<Vec<StoredBatch>, StoreError> {

@@ -4,7 +4,7 @@ pub(super) mod bulk;
 pub(super) mod errors;
 mod extract_batches;
 mod offset_ranges;
-mod prefetch;
+pub(super) mod prefetch;
 pub(super) mod reader;
 pub(super) mod segment_list;
 mod time_lookup;

@@ -7,10 +7,12 @@
 use std::ops::Range;
 
 use super::extract_batches::ReadState;
-use super::reader::GAP_MAX;
+use super::reader::{GAP_MAX, ReadRange, try_zero_copy};
+use super::zero_copy::{ZERO_COPY_BATCH_MIN, ZERO_COPY_RUN_MIN};
 use crate::backends::journal::files::JournalFiles;
 use crate::backends::journal::format::extents::{Extent, from_offset};
 use crate::backends::journal::shard::Log;
+use crate::store::FetchedBatch;
 use crate::volume::{FileRange, VolumeFile};
 
 /// Limit on the bytes of one prefetch.
@@ -19,6 +21,8 @@ const BYTES_MAX: u64 = 8 << 20;
 const EXTENTS_MAX: usize = 256;
 /// Number of further reads of the same size to prefetch.
 const READS_AHEAD: u64 = 3;
+/// Limit on the bytes that are verified ahead of one fetch.
+const VERIFIED_BYTES_MAX: usize = 4 << 20;
 
 /// Prefetches the part of `extents` that this read needs, unless that has been done already.
 pub(super) fn read_ahead(file: &dyn VolumeFile, extents: &[Extent], state: &mut ReadState) {
@@ -27,25 +31,60 @@ pub(super) fn read_ahead(file: &dyn VolumeFile, extents: &[Extent], state: &mut 
     }
 }
 
-/// Prefetches the batches after offset `last` from a closed file, while the client is busy. Does
-/// nothing, and returns `None`, unless the file's index and handle are cached.
-pub(super) fn prefetch_next(
+/// Prefetches the batches after offset `last` from closed files, while the client is busy. Does
+/// nothing, and returns `None`, unless the first file's index is cached.
+pub(super) async fn prefetch_next(
     files: &JournalFiles,
     log: &Log,
     last: Option<i64>,
     max_bytes: usize,
 ) -> Option<()> {
-    let next = last?.saturating_add(1);
-    let segment = log.index.read().segments.at_offset(next).next()?;
-    let index = files.cached_index(segment.file)?;
-    let handle = files.cached_handle(segment.file).ok()?;
-    let extents = from_offset(index.logs.get(&log.id)?, next);
-    prefetch(
-        &*handle.file,
-        extents,
-        READS_AHEAD.saturating_mul(max_bytes as u64),
-    );
+    let mut next = last?.saturating_add(1);
+    let mut wanted = READS_AHEAD.saturating_mul(max_bytes as u64).min(BYTES_MAX);
+    for is_first in [true, false] {
+        let file = log.index.read().segments.at_offset(next).next()?.file;
+        let index = if is_first {
+            files.cached_index(file)?
+        } else {
+            files.index(file).await.ok()?
+        };
+        let handle = files.open_file(file).await.ok()?;
+        let extents = from_offset(index.logs.get(&log.id)?, next);
+        next = prefetch(&*handle.file, extents, wanted);
+        // Continue in the next file only at the end of this one, and where prefetching works.
+        handle
+            .file
+            .range(0, 0)
+            .filter(|_| from_offset(extents, next).is_empty())?;
+        wanted = wanted.checked_sub(extents.iter().map(|it| u64::from(it.bytes)).sum())?;
+    }
     Some(())
+}
+
+/// The range that a consumer of `batches` will fetch next, if verifying it now lets that fetch use
+/// zero-copy. Reading and checking then overlap with the sending of `batches`.
+pub(crate) fn range_to_verify(
+    files: &JournalFiles,
+    log: &Log,
+    range: ReadRange,
+    batches: &[FetchedBatch],
+) -> Option<ReadRange> {
+    range.zero_copy?;
+    let lens = batches.iter().map(|batch| match batch {
+        FetchedBatch::Read(batch) => batch.bytes.len(),
+        FetchedBatch::File { range, .. } => range.len(),
+    });
+    let bytes: Option<usize> = lens
+        .map(|len| (len >= ZERO_COPY_BATCH_MIN).then_some(len))
+        .sum();
+    bytes.filter(|bytes| *bytes >= ZERO_COPY_RUN_MIN)?;
+    let next = ReadRange {
+        from: batches.last()?.last_offset().saturating_add(1),
+        max_bytes: range.max_bytes.min(VERIFIED_BYTES_MAX),
+        ..range
+    };
+    log.index.read().segments.at_offset(next.from).next()?;
+    try_zero_copy(files, log, next).is_none().then_some(next)
 }
 
 /// Prefetches the first `target_bytes` unless their end is cached. Returns the offset after them.

@@ -61,6 +61,8 @@ pub(crate) struct ReadRange {
 pub(crate) enum Job {
     /// Reads the batches in a range.
     Read(Arc<Log>, ReadRange, Reply<Vec<FetchedBatch>>),
+    /// Reads and discards a range, so that its fetch needs no read.
+    Verify(Arc<Log>, ReadRange),
     /// Finds the first batch, from an offset on, that reaches a timestamp.
     FindTime(Arc<Log>, i64, i64, Reply<Option<StoredBatch>>),
     /// Lists offset ranges from an offset on, until they total the given number of bytes.
@@ -74,14 +76,15 @@ pub(crate) async fn run(files: Arc<JournalFiles>, mut jobs: mpsc::Receiver<Job>)
             Job::Read(log, range, reply) => {
                 if !reply.is_closed() {
                     let read = read(&files, &log, range).await;
-                    let last = read
-                        .iter()
-                        .flatten()
-                        .next_back()
-                        .map(FetchedBatch::last_offset);
+                    let last = read.as_deref().ok().and_then(last_read_offset);
                     respond(reply, read);
-                    prefetch_next(&files, &log, last, range.max_bytes);
+                    prefetch_next(&files, &log, last, range.max_bytes).await;
                 }
+            }
+            Job::Verify(log, range) => {
+                // The fetch itself reports any error.
+                let last = last_read_offset(&read(&files, &log, range).await.unwrap_or_default());
+                prefetch_next(&files, &log, last, range.max_bytes).await;
             }
             Job::FindTime(log, from, time, reply) => {
                 if !reply.is_closed() {
@@ -95,6 +98,14 @@ pub(crate) async fn run(files: Arc<JournalFiles>, mut jobs: mpsc::Receiver<Job>)
             }
         }
     }
+}
+
+/// The last offset of `batches`, if they end with one that had to be read.
+fn last_read_offset(batches: &[FetchedBatch]) -> Option<i64> {
+    let last = batches
+        .last()
+        .filter(|it| matches!(it, FetchedBatch::Read(_)));
+    last.map(FetchedBatch::last_offset)
 }
 
 /// Sends a job and waits for its outcome.

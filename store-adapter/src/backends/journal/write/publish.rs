@@ -169,6 +169,7 @@ pub(super) fn new_log(id: LogId, entry: &LogEntry, shard: &Arc<Shard>) -> Arc<Lo
         name: Arc::clone(&entry.name),
         shard: Arc::clone(shard),
         bounds: watch::Sender::new(entry.bounds),
+        verified_ahead_from: (-1).into(),
         index: RwLock::default(),
         corruption: entry.corruption.clone(),
     })
