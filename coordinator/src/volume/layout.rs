@@ -256,6 +256,12 @@ pub fn owners_dir() -> VolumePath {
     cluster_dir().join(OWNERS_DIR)
 }
 
+/// The combined snapshots of a shard's partitions.
+pub(crate) fn shard_snapshot_path(shard: ShardId) -> VolumePath {
+    let name = format!("shard-{}{JSON}", shard.0);
+    cluster_dir().join("shard_snapshots").join(&name)
+}
+
 /// The key with which brokers authenticate each other.
 pub(crate) fn secret_path() -> VolumePath {
     cluster_dir().join("secret.json")

@@ -18,6 +18,7 @@ mod peers;
 mod placement;
 mod repair;
 mod retention;
+mod shard_snapshots;
 pub(crate) mod shares;
 mod shutdown;
 pub mod txns;
@@ -239,6 +240,7 @@ impl Broker {
         broker.start_catalogue_sync();
         broker.start_producer_expiry();
         broker.start_retention();
+        broker.start_shard_snapshots();
         broker.start_compaction();
         broker.start_repair();
         broker

@@ -62,6 +62,7 @@ impl Broker {
                 recoveries.push(recovery);
             }
         }
+        self.apply_shard_snapshots(&local, &mut recoveries).await;
         self.replay_together(&local, &mut recoveries).await;
         let mut recoveries = recoveries.into_iter();
         for chunk in local.chunks(CONCURRENT_OPENS_MAX) {

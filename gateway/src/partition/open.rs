@@ -208,6 +208,22 @@ impl Partition {
         })
     }
 
+    /// Continues a recovery from an entry of the shard snapshot, if that is further ahead and its last
+    /// batch is still in the log (`INV-P4`).
+    pub(crate) async fn skip_replay(&self, recovery: &mut Recovery, entry: RestoredState) {
+        let (end, bounds) = (entry.image.log_end_offset, recovery.bounds);
+        if end > recovery.next_offset
+            && entry.proofs.iter().all(|it| it.base_offset >= bounds.start)
+            && snapshot_matches_log(&*self.deps.store, self.id, &entry, bounds).await == Ok(true)
+        {
+            recovery.producers = ProducerStates::restore(entry.image, self.producer_expiration_ms);
+            recovery.producers.trim(bounds.start);
+            // The partition is still ahead of its own snapshot, by at least a byte per offset.
+            recovery.replayed_bytes += end.abs_diff(recovery.next_offset);
+            recovery.next_offset = end;
+        }
+    }
+
     /// Reports a snapshot that does not match the log. A snapshot covers only durable batches, so
     /// if it extends past the log end, records were lost. A power cut can cause that with
     /// `flush.policy=os`.

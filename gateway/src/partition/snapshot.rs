@@ -12,18 +12,20 @@ use coordinator::machine::producer::Image;
 use coordinator::volume::format::RestoredState;
 use store_adapter::ids::{LeaderEpoch, LogId};
 use store_adapter::runtime::BoxFuture;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
-use super::{Partition, State, VisibleOffsets};
+use super::{Partition, State, Status, VisibleOffsets};
 
 /// A snapshot is due once a partition has this many durable bytes since its last one.
 const SNAPSHOT_BYTES: u64 = 64 << 20;
 /// Broker-wide limit on the bytes that no snapshot covers. Above it, every partition with
-/// [`SNAPSHOT_BYTES_MIN`] of them is due for a snapshot. Recovery after a crash replays all these
-/// bytes, which takes two seconds at 1 GB/s.
+/// [`SNAPSHOT_BYTES_MIN`] of them is due for a snapshot. Without a shard snapshot, recovery
+/// replays all these bytes, which takes two seconds at 1 GB/s.
 const BROKER_UNSAVED_MAX: u64 = 2 << 30;
 /// The fewest bytes that justify a snapshot, which costs about six fsyncs.
 const SNAPSHOT_BYTES_MIN: u64 = 2 << 20;
+/// Shard snapshots are due each time the broker has appended or replayed this many bytes.
+const SHARD_SNAPSHOT_BYTES: u64 = 1 << 30;
 /// Maximum number of concurrent background snapshot writes.
 const CONCURRENT_WRITES_MAX: usize = 4;
 
@@ -33,12 +35,18 @@ pub struct SnapshotScheduler {
     /// Durable bytes of all partitions that no snapshot covers.
     unsaved_bytes: AtomicU64,
     write_permits: Semaphore,
+    /// Bytes that were appended or replayed since startup.
+    total_bytes: AtomicU64,
+    /// Notified when shard snapshots are due.
+    pub(crate) shards_due: Notify,
 }
 
 impl Default for SnapshotScheduler {
     fn default() -> Self {
         Self {
             unsaved_bytes: AtomicU64::new(0),
+            total_bytes: AtomicU64::new(0),
+            shards_due: Notify::new(),
             write_permits: Semaphore::new(CONCURRENT_WRITES_MAX),
         }
     }
@@ -64,6 +72,13 @@ impl UnsavedBytes {
         self.scheduler
             .unsaved_bytes
             .fetch_add(bytes, Ordering::Relaxed);
+        let before = self
+            .scheduler
+            .total_bytes
+            .fetch_add(bytes, Ordering::Relaxed);
+        if before % SHARD_SNAPSHOT_BYTES + bytes >= SHARD_SNAPSHOT_BYTES {
+            self.scheduler.shards_due.notify_one();
+        }
     }
 
     /// Resets the count for a new snapshot. Returns whether it was above zero.
@@ -120,7 +135,17 @@ impl State {
 impl Partition {
     /// Captures the current durable state.
     pub fn snapshot(&self) -> PartitionSnapshot {
+        self.snapshot_of(&self.state.lock())
+    }
+
+    /// Captures the state of an open partition that is ahead of its own snapshot.
+    pub(crate) fn unsaved_snapshot(&self) -> Option<PartitionSnapshot> {
         let state = self.state.lock();
+        (state.status == Status::Open && state.unsaved_bytes.bytes > 0)
+            .then(|| self.snapshot_of(&state))
+    }
+
+    fn snapshot_of(&self, state: &State) -> PartitionSnapshot {
         PartitionSnapshot {
             log: self.id,
             epoch: self.epoch(),
@@ -168,6 +193,18 @@ impl Partition {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shard_snapshots_are_due_once_per_gib() {
+        let scheduler: Arc<SnapshotScheduler> = Arc::default();
+        let due = [(); 8].map(|()| {
+            UnsavedBytes::new(Arc::clone(&scheduler)).add(300 << 20);
+            u8::from(
+                futures_util::FutureExt::now_or_never(scheduler.shards_due.notified()).is_some(),
+            )
+        });
+        assert_eq!(due, [0, 0, 0, 1, 0, 0, 1, 0]);
+    }
 
     #[test]
     fn snapshot_is_due_by_partition_or_broker_unsaved_bytes() {

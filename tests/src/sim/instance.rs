@@ -298,6 +298,9 @@ impl Cluster {
                 }
             }
         }
+        if booting.number.is_multiple_of(2) {
+            snapshot_shards_often(&booting.env, &running);
+        }
         let instance = running.node.instance();
         // The claim-order check only works for shards that are owned from startup.
         if self.plan.trio.is_none() {
@@ -355,6 +358,21 @@ impl Cluster {
             self.world.note(&format!("late: {outcome:?}"));
         }
     }
+}
+
+/// No simulation appends enough bytes for a shard snapshot to become due.
+fn snapshot_shards_often(env: &Env, running: &RunningBroker) {
+    let (clock, broker) = (env.clock.clone(), Arc::downgrade(&running.broker));
+    let task = Box::pin(async move {
+        loop {
+            clock.sleep(Duration::from_millis(400)).await;
+            let Some(broker) = broker.upgrade() else {
+                return;
+            };
+            broker.write_shard_snapshots().await;
+        }
+    });
+    drop(env.runtime.spawn("shard-snapshots", task));
 }
 
 fn copy_index(from: &MemoryIndex, change: impl Fn(&mut Vec<u8>)) -> Arc<MemoryIndex> {

@@ -10,6 +10,7 @@ mod power_cuts;
 mod released_api;
 mod repair;
 mod servers;
+mod shard_snapshots;
 mod simulation;
 mod store_command;
 mod transactions;

@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store_adapter::ids::{LogId, OwnerEpoch};
+use store_adapter::ids::{LogId, OwnerEpoch, ShardId};
 use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError};
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
 use super::controller::Controller;
 use super::error::{NodeError, StartError, TopicError};
-use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore};
+use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore, read_shard};
 use super::identity;
 use super::membership::Roster;
 use super::node_state::{self, NodeStatus, Writer};
@@ -21,7 +21,7 @@ use super::topic_limits::NewTopic;
 use super::watcher::{Shared, WatcherCommand};
 use crate::service::metadata::settings::{Configs, Levels};
 use crate::service::metadata::view::Topic;
-use crate::volume::format::Health;
+use crate::volume::format::{Health, RestoredState, ShardSnapshot};
 
 /// Commands that may share one write of the assignment.
 const BATCH_MAX: usize = 64;
@@ -40,6 +40,8 @@ pub(super) enum Command {
     Security(SecurityChange, Reply<Result<(), NodeError>>),
     ReadPartition(LogId, Reply<Result<PartitionContent, NodeError>>),
     WritePartition(LogId, Box<PartitionFile>, Reply<Result<(), NodeError>>),
+    ReadShard(ShardId, Reply<Vec<(LogId, RestoredState)>>),
+    WriteShard(ShardId, ShardSnapshot, Reply<Result<(), NodeError>>),
     /// The file's path, and what is wrong with it.
     ReportCorrupt(String, String, Reply<()>),
     /// Announces that this broker is shutting down.
@@ -344,6 +346,10 @@ impl Node {
             }
             Command::WritePartition(log, file, reply) => {
                 respond(reply, self.partitions.write(files, &view, log, *file).await);
+            }
+            Command::ReadShard(shard, reply) => respond(reply, read_shard(files, shard).await),
+            Command::WriteShard(shard, file, reply) => {
+                respond(reply, self.partitions.write_shard(&view, shard, file).await);
             }
             Command::ReportCorrupt(path, reason, reply) => {
                 files.report_corrupt_store_file(&path, reason).await;

@@ -16,6 +16,7 @@ mod manifest;
 mod marker_queue;
 mod roster;
 mod security;
+mod shard_snapshot;
 mod sharing;
 mod slot_text;
 mod snapshot;
@@ -42,6 +43,7 @@ pub use manifest::Manifest;
 pub use marker_queue::MarkerQueueFile;
 pub use security::Credential;
 pub(crate) use security::SecurityFile;
+pub(crate) use shard_snapshot::ShardSnapshot;
 pub(crate) use sharing::{Catalog, CatalogTopic, MemberInfo, SHARED_VERSION, SecretFile};
 pub use slot_text::{SlotEdit, SlotText};
 pub use snapshot::{

@@ -15,7 +15,9 @@ use uuid::Uuid;
 use super::Files;
 use crate::service::cluster::error::NodeError;
 use crate::service::metadata::view::ClusterView;
-use crate::volume::format::{Format, Manifest, ProducerSnapshot, TxnIndexSnapshot};
+use crate::volume::format::{
+    Format, Manifest, ProducerSnapshot, RestoredState, ShardSnapshot, TxnIndexSnapshot, decode,
+};
 use crate::volume::layout::{self, StateFile};
 
 /// A partition's manifest and snapshots. A field is `None` if its file was never written, is
@@ -80,19 +82,24 @@ impl PartitionStore {
     fn local_partition(&self, view: &ClusterView, log: LogId) -> Result<LocalPartition, NodeError> {
         let topic = view.topics.by_id(log.topic).ok_or(NodeError::NotLeader)?;
         let shard = topic.shard(log.partition).ok_or(NodeError::NotLeader)?;
-        let owner = view.assignment.shard(shard).ok_or(NodeError::NotLeader)?;
-        if owner.broker != self.broker {
-            return Err(NodeError::NotLeader);
-        }
         Ok(LocalPartition {
             dir: view.topics.dirs.dir(&topic.name).to_owned(),
             topic_id: topic.id,
             partition: log.partition,
             shard,
-            epoch: OwnerEpoch {
-                assignment: owner.epoch,
-                instance: self.instance,
-            },
+            epoch: self.epoch(view, shard)?,
+        })
+    }
+
+    /// The epoch with which this broker owns a shard.
+    fn epoch(&self, view: &ClusterView, shard: ShardId) -> Result<OwnerEpoch, NodeError> {
+        let owner = view
+            .assignment
+            .shard(shard)
+            .filter(|owner| owner.broker == self.broker);
+        Ok(OwnerEpoch {
+            assignment: owner.ok_or(NodeError::NotLeader)?.epoch,
+            instance: self.instance,
         })
     }
 
@@ -154,6 +161,20 @@ impl PartitionStore {
         })
     }
 
+    /// Replaces a shard's snapshot. The file is optional, so its loss is not detected.
+    pub(in crate::service::cluster) async fn write_shard(
+        &mut self,
+        view: &ClusterView,
+        shard: ShardId,
+        snapshot: ShardSnapshot,
+    ) -> Result<(), NodeError> {
+        let claim = self.claim(shard, self.epoch(view, shard)?).await?;
+        let path = layout::shard_snapshot_path(shard);
+        let created = claim.volume().create_dir_all(&path.parent()).await;
+        created.map_err(OwnedError::NotApplied)?;
+        Ok(claim.put(&path, super::encode(&path, &snapshot)?).await?)
+    }
+
     /// Writes one file of a partition; durable when it returns.
     pub(in crate::service::cluster) async fn write(
         &mut self,
@@ -198,6 +219,24 @@ impl PartitionStore {
         }
         Ok(())
     }
+}
+
+/// The entries of a shard's snapshot; none if it is missing or unusable.
+pub(in crate::service::cluster) async fn read_shard(
+    files: &Files,
+    shard: ShardId,
+) -> Vec<(LogId, RestoredState)> {
+    let path = layout::shard_snapshot_path(shard);
+    let error = match files.volume.read(&path, ShardSnapshot::LEN_MAX).await {
+        Ok(bytes) => match decode::<ShardSnapshot>(&bytes) {
+            Ok(snapshot) => return snapshot.restore(),
+            Err(error) => error.to_string(),
+        },
+        Err(error) if error.is_not_found() => return Vec::new(),
+        Err(error) => error.to_string(),
+    };
+    tracing::warn!(%path, error, "failed to read a shard snapshot; replaying more of the log");
+    Vec::new()
 }
 
 struct PartitionPaths {

@@ -34,8 +34,10 @@ use super::node_state::{NodeState, NodeStatus};
 use super::owners::OwnerReader;
 use super::topic_limits::{self, NewTopic};
 use super::watcher::WatcherCommand;
+use crate::machine::producer::Image;
 use crate::service::metadata::settings::{Configs, Levels};
 use crate::service::metadata::view::{ClusterView, Ownership, Topic};
+use crate::volume::format::{RestoredState, ShardSnapshot};
 
 /// Capacity of the I/O task's command queue. Callers wait when it is full.
 const COMMANDS_MAX: usize = 256;
@@ -319,6 +321,25 @@ impl ClusterNode {
     pub async fn write_partition(&self, log: LogId, file: PartitionFile) -> Result<(), NodeError> {
         let file = Box::new(file);
         let result = self.request(|reply| Command::WritePartition(log, file, reply));
+        result.await.unwrap_or(Err(NodeError::Stopped))
+    }
+
+    /// The partitions in a shard's snapshot. Check each against its log before use (`INV-P4`).
+    #[doc(hidden)] // Public only for the gateway crate.
+    pub async fn read_shard_snapshot(&self, shard: ShardId) -> Vec<(LogId, RestoredState)> {
+        let result = self.request(|reply| Command::ReadShard(shard, reply));
+        result.await.unwrap_or_default()
+    }
+
+    /// Replaces the snapshot of a shard that this broker owns.
+    #[doc(hidden)] // Public only for the gateway crate.
+    pub async fn write_shard_snapshot(
+        &self,
+        shard: ShardId,
+        images: Vec<(LogId, LeaderEpoch, Image)>,
+    ) -> Result<(), NodeError> {
+        let file = ShardSnapshot::of(images);
+        let result = self.request(|reply| Command::WriteShard(shard, file, reply));
         result.await.unwrap_or(Err(NodeError::Stopped))
     }
 
