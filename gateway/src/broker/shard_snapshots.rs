@@ -14,6 +14,8 @@ use crate::partition::{Partition, Recovery};
 
 /// Limit on the estimated size of a broker's shard snapshots. Partitions beyond it are left out.
 const BYTES_MAX: usize = 64 << 20;
+/// The same in a database, where other changes of state queue behind the write.
+const DATABASE_BYTES_MAX: usize = 4 << 20;
 /// Maximum entries that are checked against their logs concurrently.
 const CONCURRENT_CHECKS_MAX: usize = 24;
 
@@ -39,7 +41,11 @@ impl Broker {
     #[doc(hidden)] // Public only for the simulation.
     pub async fn write_shard_snapshots(&self) {
         let Some(node) = self.node() else { return };
-        let (mut by_shard, mut budget) = (BTreeMap::<_, Vec<_>>::new(), BYTES_MAX);
+        let mut budget = node
+            .volume()
+            .database()
+            .map_or(BYTES_MAX, |_| DATABASE_BYTES_MAX);
+        let mut by_shard = BTreeMap::<_, Vec<_>>::new();
         for topic in self.topics() {
             for (partition, shard) in topic.partitions.iter().zip(&topic.shards) {
                 if let Some(it) = partition.unsaved_snapshot()
@@ -79,8 +85,12 @@ impl Broker {
         }
         for shard in shards {
             let mut checks = Vec::new();
-            for (log, state) in node.read_shard_snapshot(shard).await {
-                if let Some((partition, recovery)) = unfinished.remove(&log) {
+            for (log, state, wrote_own) in node.read_shard_snapshot(shard).await {
+                // Compaction outdates an entry by writing the partition's own snapshot. If that is
+                // lost, the entry may name transactions whose markers are gone.
+                if let Some((partition, recovery)) = unfinished.remove(&log)
+                    && (recovery.has_snapshot || !wrote_own)
+                {
                     checks.push(partition.skip_replay(recovery, state));
                 }
                 if checks.len() == CONCURRENT_CHECKS_MAX {

@@ -42,6 +42,8 @@ pub struct Recovery {
     next_offset: i64,
     /// Bytes that were replayed.
     replayed_bytes: u64,
+    /// Whether it starts from the partition's own snapshot.
+    pub(crate) has_snapshot: bool,
 }
 
 impl Recovery {
@@ -193,6 +195,7 @@ impl Partition {
             }
             None => Image::default(),
         };
+        let has_snapshot = image.log_end_offset > 0;
         let mut producers = ProducerStates::restore(image, self.producer_expiration_ms);
         producers.trim(log.bounds.start);
         let next = if planted(Fault::WindowNotReplayed) {
@@ -205,6 +208,7 @@ impl Partition {
             bounds: log.bounds,
             next_offset: next,
             replayed_bytes: 0,
+            has_snapshot,
         })
     }
 

@@ -42,6 +42,10 @@ async fn send(client: &mut RawClient, sequence: i32) -> (i16, i64) {
 /// Takes a shard snapshot after three of four batches, edits it, and restarts. Checks that all four
 /// are deduplicated, and returns how many were replayed.
 async fn replayed_after(edit: impl FnOnce(String) -> String) -> u64 {
+    replayed(false, edit).await
+}
+
+async fn replayed(wrote_own: bool, edit: impl FnOnce(String) -> String) -> u64 {
     let dir = tempfile::tempdir().unwrap();
     let (gateway, mut client) = start(dir.path()).await;
     ops::create_topic(&mut client, "t", 1, &[]).await.unwrap();
@@ -52,7 +56,11 @@ async fn replayed_after(edit: impl FnOnce(String) -> String) -> u64 {
         }
     }
     gateway.shutdown().await;
-    fs::write(dir.path().join("t/0/producer-state.snapshot"), "").unwrap();
+    fs::remove_file(dir.path().join("t/0/producer-state.snapshot")).unwrap();
+    if !wrote_own {
+        let mark = "__cluster/owners/shard-0/w-t%2F0%2Fproducer-state.snapshot";
+        fs::remove_file(dir.path().join(mark)).unwrap();
+    }
     let path = dir.path().join("__cluster/shard_snapshots/shard-0.json");
     fs::write(&path, edit(fs::read_to_string(&path).unwrap())).unwrap();
 
@@ -126,4 +134,9 @@ async fn a_corrupt_file_is_ignored() {
     let changed = |text: String| text.replace("\"producer_id\":7", "\"producer_id\":8");
     assert_eq!(replayed_after(changed).await, 4);
     assert_eq!(replayed_after(|_| String::new()).await, 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_entry_does_not_replace_a_lost_snapshot() {
+    assert_eq!(replayed(true, |text| text).await, 4);
 }

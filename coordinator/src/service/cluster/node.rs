@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::controller::Controller;
 use super::error::{NodeError, StartError, TopicError};
-use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore, read_shard};
+use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore, ShardEntry};
 use super::identity;
 use super::membership::Roster;
 use super::node_state::{self, NodeStatus, Writer};
@@ -21,7 +21,7 @@ use super::topic_limits::NewTopic;
 use super::watcher::{Shared, WatcherCommand};
 use crate::service::metadata::settings::{Configs, Levels};
 use crate::service::metadata::view::Topic;
-use crate::volume::format::{Health, RestoredState, ShardSnapshot};
+use crate::volume::format::{Health, ShardSnapshot};
 
 /// Commands that may share one write of the assignment.
 const BATCH_MAX: usize = 64;
@@ -40,7 +40,7 @@ pub(super) enum Command {
     Security(SecurityChange, Reply<Result<(), NodeError>>),
     ReadPartition(LogId, Reply<Result<PartitionContent, NodeError>>),
     WritePartition(LogId, Box<PartitionFile>, Reply<Result<(), NodeError>>),
-    ReadShard(ShardId, Reply<Vec<(LogId, RestoredState)>>),
+    ReadShard(ShardId, Reply<Result<Vec<ShardEntry>, NodeError>>),
     WriteShard(ShardId, ShardSnapshot, Reply<Result<(), NodeError>>),
     /// The file's path, and what is wrong with it.
     ReportCorrupt(String, String, Reply<()>),
@@ -347,7 +347,9 @@ impl Node {
             Command::WritePartition(log, file, reply) => {
                 respond(reply, self.partitions.write(files, &view, log, *file).await);
             }
-            Command::ReadShard(shard, reply) => respond(reply, read_shard(files, shard).await),
+            Command::ReadShard(shard, reply) => {
+                respond(reply, self.partitions.read_shard(files, &view, shard).await);
+            }
             Command::WriteShard(shard, file, reply) => {
                 respond(reply, self.partitions.write_shard(&view, shard, file).await);
             }

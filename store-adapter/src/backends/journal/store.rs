@@ -37,6 +37,8 @@ use crate::volume::owned::OwnedFiles;
 
 /// Number of reader tasks.
 const READERS: usize = 2;
+/// A reader with this many queued jobs verifies nothing ahead, which would delay other reads.
+const VERIFY_BACKLOG_MAX: usize = 4;
 
 /// The log store that keeps one journal per shard on a volume.
 #[derive(Debug)]
@@ -107,7 +109,8 @@ impl JournalStore {
         if range.from >= range.upto.min(bounds.end) {
             return Ok(Vec::new());
         }
-        let verifier = &self.readers[id.partition as usize % READERS];
+        let spread = usize::from(id.topic.as_bytes()[15]) + id.partition as usize;
+        let verifier = &self.readers[spread % READERS];
         let batches = if let Some(batches) = reader::try_zero_copy(&self.files, &log, range) {
             batches
         } else {
@@ -123,7 +126,8 @@ impl JournalStore {
             })
             .await?
         };
-        if let Some(next) = range_to_verify(&self.files, &log, range, &batches)
+        if reader::JOBS_MAX - verifier.capacity() < VERIFY_BACKLOG_MAX
+            && let Some(next) = range_to_verify(&self.files, &log, range, &batches)
             && let Ok(permit) = verifier.try_reserve()
         {
             log.verified_ahead_from.store(next.from, Ordering::Relaxed);

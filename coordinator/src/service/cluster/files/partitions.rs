@@ -5,7 +5,7 @@
 //! no files, this module does. A corrupt file is quarantined, reported and treated as missing,
 //! which is safe because it can be rebuilt from the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use store_adapter::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
 use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
@@ -31,6 +31,9 @@ pub struct PartitionContent {
     /// Open and aborted transactions.
     pub txn_index: Option<TxnIndexSnapshot>,
 }
+
+/// A partition's state in a shard snapshot, and whether it has ever written its own snapshot.
+pub(in crate::service::cluster) type ShardEntry = (LogId, RestoredState, bool);
 
 /// A partition file to write. The topic ID is filled in automatically.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -161,6 +164,26 @@ impl PartitionStore {
         })
     }
 
+    /// Reads the entries of a shard's snapshot.
+    pub(in crate::service::cluster) async fn read_shard(
+        &mut self,
+        files: &Files,
+        view: &ClusterView,
+        shard: ShardId,
+    ) -> Result<Vec<ShardEntry>, NodeError> {
+        let entries = shard_entries(files, shard).await;
+        if entries.is_empty() {
+            return Ok(Vec::new());
+        }
+        let claim = self.claim(shard, self.epoch(view, shard)?).await?;
+        let written = BTreeSet::from_iter(claim.written_targets().await?);
+        let entries = entries.into_iter().filter_map(|(log, state)| {
+            let paths = PartitionPaths::of(&self.local_partition(view, log).ok()?);
+            Some((log, state, written.contains(&paths.producer_state)))
+        });
+        Ok(entries.collect())
+    }
+
     /// Replaces a shard's snapshot. The file is optional, so its loss is not detected.
     pub(in crate::service::cluster) async fn write_shard(
         &mut self,
@@ -222,10 +245,7 @@ impl PartitionStore {
 }
 
 /// The entries of a shard's snapshot; none if it is missing or unusable.
-pub(in crate::service::cluster) async fn read_shard(
-    files: &Files,
-    shard: ShardId,
-) -> Vec<(LogId, RestoredState)> {
+async fn shard_entries(files: &Files, shard: ShardId) -> Vec<(LogId, RestoredState)> {
     let path = layout::shard_snapshot_path(shard);
     let error = match files.volume.read(&path, ShardSnapshot::LEN_MAX).await {
         Ok(bytes) => match decode::<ShardSnapshot>(&bytes) {

@@ -325,10 +325,11 @@ impl ClusterNode {
     }
 
     /// The partitions in a shard's snapshot. Check each against its log before use (`INV-P4`).
+    /// The flag says whether the partition has ever written a snapshot of its own.
     #[doc(hidden)] // Public only for the gateway crate.
-    pub async fn read_shard_snapshot(&self, shard: ShardId) -> Vec<(LogId, RestoredState)> {
+    pub async fn read_shard_snapshot(&self, shard: ShardId) -> Vec<(LogId, RestoredState, bool)> {
         let result = self.request(|reply| Command::ReadShard(shard, reply));
-        result.await.unwrap_or_default()
+        result.await.and_then(Result::ok).unwrap_or_default()
     }
 
     /// Replaces the snapshot of a shard that this broker owns.
