@@ -212,8 +212,8 @@ impl Partition {
         })
     }
 
-    /// Continues a recovery from an entry of the shard snapshot, if that is further ahead and its last
-    /// batch is still in the log (`INV-P4`).
+    /// Continues a recovery from an entry of the shard snapshot, if that is further ahead and its
+    /// last batch is still in the log (`INV-P4`).
     pub(crate) async fn skip_replay(&self, recovery: &mut Recovery, entry: RestoredState) {
         let (end, bounds) = (entry.image.log_end_offset, recovery.bounds);
         if end > recovery.next_offset

@@ -241,7 +241,10 @@ fn things_appear_only_where_they_may() {
         (
             "unsafe code",
             &["unsafe_code"],
-            &["store-adapter/src/volume/posix/reuse.rs"],
+            &[
+                "store-adapter/src/volume/posix/reuse.rs",
+                "store-adapter/src/volume/system.rs",
+            ],
         ),
     ];
     let mut wrong = Vec::new();
