@@ -357,17 +357,18 @@ impl Node {
                 files.report_corrupt_store_file(&path, reason).await;
                 respond(reply, ());
             }
-            Command::Drain(reply) => {
-                self.watcher_commands
-                    .send(WatcherCommand::Drain)
-                    .unwrap_or_default();
-                let outcome = self.announce(Health::Draining).await;
-                respond(reply, outcome.map_err(NodeError::from));
-            }
+            Command::Drain(reply) => respond(reply, self.drain().await),
             // Handled by `run_batch`.
             Command::Stop(_) => {}
         }
         None
+    }
+
+    async fn drain(&mut self) -> Result<(), NodeError> {
+        self.watcher_commands
+            .send(WatcherCommand::Drain)
+            .unwrap_or_default();
+        Ok(self.announce(Health::Draining).await?)
     }
 
     /// Writes this broker's health into the assignment, if it is the controller.
