@@ -25,6 +25,12 @@ use crate::fault::{Fault, planted};
 use crate::volume::{DirEntry, VolumeError, VolumePath};
 
 impl Claim {
+    /// Whether [`Claim::is_condemned`] may be true for any target.
+    pub fn has_condemned(&self) -> bool {
+        // In this order, because a name is condemned before it stops being uncertain.
+        !self.uncertain_removals.lock().is_empty() || !self.condemned_names.lock().is_empty()
+    }
+
     /// Whether `target` is permanently unusable, because an unlink of it may still be in flight.
     ///
     /// # Errors

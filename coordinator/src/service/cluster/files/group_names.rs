@@ -41,10 +41,11 @@ impl GroupNames {
     /// [`OFFSETS_CASE_NAME`] for the hashed one.
     pub(super) fn choose(&mut self, group: &str) -> u32 {
         let key_of = |number| key(layout::offsets_path(group, number).file_name());
-        let (plain, hashed) = (key_of(0), key_of(OFFSETS_CASE_NAME));
+        let plain = key_of(0);
         if self.names.contains(&plain) {
             return 0;
         }
+        let hashed = key_of(OFFSETS_CASE_NAME);
         let next = self.names.range((plain.0.clone(), String::new())..).next();
         let collides = next.is_some_and(|(lower, _)| *lower == plain.0);
         if collides || self.names.contains(&hashed) {

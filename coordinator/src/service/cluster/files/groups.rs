@@ -90,7 +90,9 @@ impl VolumeGroupFiles {
         };
         // The first name has a plain form and a hashed one, for an ID that differs only in case
         // from another group's. Either may be condemned.
-        if !is_condemned(0).await? && !is_condemned(layout::OFFSETS_CASE_NAME).await? {
+        if !claim.has_condemned()
+            || (!is_condemned(0).await? && !is_condemned(layout::OFFSETS_CASE_NAME).await?)
+        {
             let first = self.names.lock().choose(group);
             return Ok((layout::offsets_path(group, first), 0));
         }
