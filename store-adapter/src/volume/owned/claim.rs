@@ -108,7 +108,12 @@ impl Claim {
         if matches!((&read, expected), (Ok(found), Some(expected)) if found == expected) {
             return Ok(());
         }
-        match super::parse_owner(path, read)? {
+        let owner = super::parse_owner(path, read);
+        if matches!(owner, Ok(None) | Err(OwnedError::Damaged { .. })) {
+            // A write without a spare reports the corruption too, which causes a new takeover.
+            self.spares.lock().clear();
+        }
+        match owner? {
             Some(owner) if (owner.epoch, owner.broker) == (self.epoch(), self.owner.broker) => {
                 Ok(())
             }

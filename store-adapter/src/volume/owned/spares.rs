@@ -1,10 +1,13 @@
 //! A faster atomic replace for a shared file that changes often. The temp file is exchanged with
 //! its target, and the replaced file is kept as a *spare*: the temp file of the next write.
 //!
-//! Overwriting a file costs half as much as creating one and freeing another. A spare is fenced
-//! like any temp file: it exists before the ownership check, and a new owner unlinks it. It is
-//! overwritten only after the directory sync that made its replacement durable, and only if no
-//! reader can still see it. After any failure it is unlinked, so a retry never reuses its name.
+//! Overwriting a file costs half as much as creating one and freeing another. A spare needs no new
+//! ownership check: its name has existed since before the check of its first write, so a new owner
+//! unlinks it, and the exchange then fails (`INV-V1`).
+//!
+//! A spare is overwritten only after the directory sync that made its replacement durable, and only
+//! if no reader can still see it. After any failure it is unlinked, so a retry never reuses its
+//! name.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -39,8 +42,17 @@ impl Claim {
         }
         // First unlink any temp file that an earlier, failed write left.
         self.remove_leftover().await?;
-        let (temp, file) = self.temp_file_for(target, bytes.len() as u64).await?;
-        let published = match self.check_and_overwrite(file, bytes).await {
+        let spare = self.open_spare(target, bytes.len() as u64).await;
+        let (temp, written) = if let Some((spare, file)) = spare {
+            (
+                spare,
+                overwrite(file, bytes).await.map_err(OwnedError::NotApplied),
+            )
+        } else {
+            let (temp, file) = self.new_temp_file(false).await?;
+            (temp, self.check_and_write(file, bytes).await)
+        };
+        let published = match written {
             Ok(()) => self.publish(&temp, target).await,
             Err(error) => Err(error),
         };
@@ -56,35 +68,18 @@ impl Claim {
         self.mark(target, OwnedError::MaybeApplied).await
     }
 
-    /// Like [`Claim::check_and_write`], but leaves the unchanged blocks of a large spare alone.
-    async fn check_and_overwrite(
-        &self,
-        file: Arc<dyn VolumeFile>,
-        bytes: Bytes,
-    ) -> Result<(), OwnedError> {
-        if bytes.len() < COMPARED_MIN {
-            return self.check_and_write(file, bytes).await;
-        }
-        self.check().await?;
-        write_changes(&*file, &bytes)
-            .await
-            .map_err(OwnedError::NotApplied)?;
-        file.sync_data().await.map_err(OwnedError::NotApplied)
-    }
-
-    /// The target's spare if it can be overwritten with `len` bytes, or else a new temp file.
-    async fn temp_file_for(
+    /// The target's spare, if it can be overwritten with `len` bytes.
+    async fn open_spare(
         &self,
         target: &VolumePath,
         len: u64,
-    ) -> Result<(TempFile, Arc<dyn VolumeFile>), OwnedError> {
-        if let Some(spare) = self.take_spare(target) {
-            match self.volume().recycle(&spare.path, len).await {
-                Ok(Some(file)) => return Ok((spare, file)),
-                Ok(None) | Err(_) => self.discard(&spare).await,
-            }
+    ) -> Option<(TempFile, Arc<dyn VolumeFile>)> {
+        let spare = self.take_spare(target)?;
+        if let Ok(Some(file)) = self.volume().recycle(&spare.path, len).await {
+            return Some((spare, file));
         }
-        self.new_temp_file(false).await
+        self.discard(&spare).await;
+        None
     }
 
     /// Makes the temp file the target, durably. Returns whether its name now holds the replaced
@@ -119,6 +114,16 @@ impl Claim {
             self.discard(&oldest).await;
         }
     }
+}
+
+/// Writes, syncs and closes a spare.
+async fn overwrite(file: Arc<dyn VolumeFile>, bytes: Bytes) -> Result<(), VolumeError> {
+    if bytes.len() < COMPARED_MIN {
+        file.write_at(0, &[bytes]).await?;
+    } else {
+        write_changes(&*file, &bytes).await?;
+    }
+    file.sync_data().await
 }
 
 /// Gives a file that is no longer than `bytes` that content, by writing the blocks that differ.

@@ -8,7 +8,8 @@ use rustix::fs::{CWD, FileType, FsWord, RenameFlags, Stat};
 use rustix::io::{Errno, Result, retry_on_intr};
 
 /// ext4 and XFS. They are local, so a lease sees every reader and no exchange is retransmitted, and
-/// they overwrite in place, so reuse saves work.
+/// they overwrite in place, so reuse saves work. An exchange leaves both directory entries where
+/// they are, so a new owner's concurrent listing cannot miss the temp file (`INV-V1`).
 const FILE_SYSTEMS: [FsWord; 2] = [0xef53, 0x5846_5342];
 /// From `asm-generic/fcntl.h`; `libc` lacks it for glibc.
 const F_SETSIG: libc::c_int = 10;

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::{counter, on_each_volume, path};
 use crate::ids::{BrokerId, OwnerEpoch};
+use crate::runtime::BoxFuture;
+use crate::volume::memory::{Step, StepHook, StepOp, StepOutcome};
 use crate::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use crate::volume::{MemoryVolume, Volume, block_on};
 
@@ -82,6 +85,36 @@ fn a_large_spare_gets_every_change() {
     });
 }
 
+#[derive(Debug, Default)]
+struct Recorder(Mutex<Vec<StepOp>>);
+
+impl StepHook for Recorder {
+    fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
+        self.0.lock().push(step.op);
+        Box::pin(std::future::ready(StepOutcome::Proceed))
+    }
+}
+
+#[test]
+fn a_large_spare_gets_only_its_changed_blocks() {
+    let steps = Arc::new(Recorder::default());
+    let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new().mount(steps.clone(), None));
+    let claim = block_on(take_over(&volume, 1));
+    let writes = [0, 0, 0, 1].map(|byte| {
+        let mut content = vec![0; 100_000];
+        (content[0], content[50_000]) = (byte, byte);
+        steps.0.lock().clear();
+        block_on(claim.replace_reusing(&path(TARGET), content.into())).unwrap();
+        steps
+            .0
+            .lock()
+            .iter()
+            .filter(|op| **op == StepOp::WriteAt)
+            .count()
+    });
+    assert_eq!(writes, [1, 1, 0, 2]);
+}
+
 #[test]
 fn a_partly_overwritten_spare_survives_a_power_cut() {
     for seed in 0..20 {
@@ -111,6 +144,21 @@ fn a_takeover_removes_spares_and_fences_their_owner() {
         assert_eq!(late, Err(OwnedError::Stale));
         assert_eq!(volume.read(&path(TARGET), 100).await.unwrap(), "x");
         assert_eq!(spares(&volume).await, 0);
+    });
+}
+
+#[test]
+fn writes_fail_once_a_check_has_found_the_owner_record_lost() {
+    on_each_volume(async |volume| {
+        let claim = take_over(&volume, 1).await;
+        rewrite(&claim).await;
+        volume
+            .remove(&AREA.dir().join("current.json"))
+            .await
+            .unwrap();
+        claim.check().await.unwrap_err();
+        let next = claim.replace_reusing(&path(TARGET), "next".into()).await;
+        assert!(matches!(next, Err(OwnedError::Damaged { .. })), "{next:?}");
     });
 }
 

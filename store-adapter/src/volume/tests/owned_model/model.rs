@@ -351,7 +351,7 @@ impl Model {
             Phase::Recycle if self.temps & (1 << self.temp(index)) != 0 => {
                 owner.known |= bit(index, bounds.writes - owner.writes_left);
                 self.content[self.temp(index)] = owner.known;
-                Phase::Check
+                Phase::RenameTarget
             }
             Phase::Recycle => Phase::DropSpare,
             Phase::DropSpare => Phase::WriteTemp,
