@@ -1,7 +1,7 @@
 //! The state of the transactional IDs that hash to one slot, and the cached bytes of their file.
 //!
 //! A file may hold many IDs, of which one write changes few. Each ID is one JSON field, so a write
-//! copies the unchanged fields from the cache and serializes only the changed ones.
+//! serializes only the changed ones. If they keep their lengths, it edits the cache in place.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -47,10 +47,11 @@ struct UnsavedField {
 
 /// The in-flight write.
 #[derive(Debug)]
-struct InFlightWrite {
-    text: SlotText,
-    /// The new lengths of the fields that this write changes.
-    lens: Vec<(Arc<str>, usize)>,
+enum InFlightWrite {
+    /// The cached file was edited. Holds the replaced fields and their positions.
+    InPlace(Vec<(usize, Vec<u8>)>),
+    /// The new file, and the lengths of its changed fields.
+    Copied(SlotText, Vec<(Arc<str>, usize)>),
 }
 
 /// The transactional IDs of one slot.
@@ -58,8 +59,10 @@ struct InFlightWrite {
 pub(super) struct Ids {
     by_id: BTreeMap<Arc<str>, IdRecord>,
     unsaved_fields: BTreeMap<Arc<str>, UnsavedField>,
-    /// The file as last read or written. Its fields are in the same order as `by_id`.
+    /// The file as last read or written, plus any in-place edit. Fields are ordered as in `by_id`.
     text: SlotText,
+    /// The positions in `text` of the fields that were edited in place.
+    starts: BTreeMap<Arc<str>, usize>,
     in_flight_write: Option<InFlightWrite>,
 }
 
@@ -174,6 +177,19 @@ impl Ids {
         for (id, field) in changed {
             fields.insert(id, field);
         }
+        let keeps_len = |(id, field): (&&Arc<str>, &&[u8])| {
+            self.by_id.get(*id).map(IdRecord::len) == Some(field.len())
+        };
+        if !fields.is_empty() && fields.iter().all(keeps_len) {
+            let edits = fields
+                .into_iter()
+                .map(|(id, field)| (start_of(id, &self.by_id, &mut self.starts), field.to_vec()));
+            let mut edits: Vec<_> = edits.collect();
+            self.text.exchange(&mut edits);
+            self.in_flight_write = Some(InFlightWrite::InPlace(edits));
+            return self.text.clone();
+        }
+        self.starts.clear();
         let added = fields.values().map(|field| field.len()).sum();
         let mut edit = self.text.edit(added);
         let mut lens = Vec::with_capacity(fields.len());
@@ -190,7 +206,7 @@ impl Ids {
         }
         let text = edit.finish();
         let new_text = text.clone();
-        self.in_flight_write = Some(InFlightWrite { text, lens });
+        self.in_flight_write = Some(InFlightWrite::Copied(text, lens));
         new_text
     }
 
@@ -216,9 +232,9 @@ impl Ids {
                 None => drop(self.by_id.insert(id, IdRecord::new(entry, Extra::new(), 0))),
             }
         }
-        if let Some(write) = self.in_flight_write.take() {
-            self.text = write.text;
-            for (id, len) in write.lens {
+        if let Some(InFlightWrite::Copied(text, lens)) = self.in_flight_write.take() {
+            self.text = text;
+            for (id, len) in lens {
                 if let Some(record) = self.by_id.get_mut(&id) {
                     record.set_len(len);
                 }
@@ -228,11 +244,29 @@ impl Ids {
 
     /// Abandons the in-flight write. Unsaved entries are included in the next one.
     pub(super) fn on_write_failed(&mut self) {
-        self.in_flight_write = None;
+        if let Some(InFlightWrite::InPlace(mut replaced)) = self.in_flight_write.take() {
+            self.text.exchange(&mut replaced);
+        }
         for unsaved in self.unsaved_fields.values_mut() {
             unsaved.in_flight = false;
         }
     }
+}
+
+/// The position of an ID's field, counted from the nearest earlier position that is known.
+fn start_of(
+    id: &Arc<str>,
+    by_id: &BTreeMap<Arc<str>, IdRecord>,
+    starts: &mut BTreeMap<Arc<str>, usize>,
+) -> usize {
+    let known = starts.range::<Arc<str>, _>(..=id).next_back();
+    let (from, start) = known.map_or((Bound::Unbounded, 0), |(id, start)| {
+        (Bound::Included(id), *start)
+    });
+    let between = by_id.range::<Arc<str>, _>((from, Bound::Excluded(id)));
+    let start = start + between.map(|(_, record)| record.len()).sum::<usize>();
+    starts.insert(id.clone(), start);
+    start
 }
 
 fn is_active(entry: &TxnEntry) -> bool {

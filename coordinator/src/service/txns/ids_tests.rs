@@ -90,6 +90,19 @@ fn a_field_keeps_its_length_unless_it_shrinks_a_lot() {
     assert_eq!(lens.map(|len| lens[0] - len), [0, 0, 0, 513, 510]);
 }
 
+#[test]
+fn fields_that_keep_their_length_are_edited_in_place() {
+    let mut ids = Ids::from_file(decode(FIRST.as_bytes()).unwrap(), 7).unwrap();
+    let addresses = [200, 100, 150].map(|version| {
+        let field = ids.encode_field("z", &entry(version)).unwrap();
+        ids.put_unsaved("z", entry(version), field);
+        let address = ids.begin_write(std::iter::empty()).bytes().as_ptr();
+        ids.on_written([]);
+        address
+    });
+    assert_eq!(addresses, [addresses[0]; 3]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 

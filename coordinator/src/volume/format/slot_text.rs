@@ -30,6 +30,19 @@ impl SlotText {
         &self.bytes
     }
 
+    /// Exchanges each field with as many bytes at its position. A second call undoes the first.
+    /// The file is copied only if a clone still shares it.
+    pub(crate) fn exchange(&mut self, fields: &mut [(usize, Vec<u8>)]) {
+        let mut text = Vec::from(std::mem::take(&mut self.bytes));
+        for (start, field) in fields {
+            // Leave the comma or opening brace.
+            text[*start..][1..field.len()].swap_with_slice(&mut field[1..]);
+        }
+        text.truncate(text.len() - CHECKSUM_LEN);
+        append_checksum(&mut text);
+        self.bytes = text.into();
+    }
+
     /// Starts the next version. `added` is the total length of the fields that will be added.
     pub fn edit(&self, added: usize) -> SlotEdit<'_> {
         let old_fields = &self.bytes[..self.fields_len];
