@@ -12,7 +12,9 @@ use uuid::Uuid;
 
 use super::controller::Controller;
 use super::error::{NodeError, StartError, TopicError};
-use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore, ShardEntry};
+use super::files::partitions::{
+    PartitionContent, PartitionFile, PartitionStore, ShardEntry, ShardImage,
+};
 use super::identity;
 use super::membership::Roster;
 use super::node_state::{self, NodeStatus, Writer};
@@ -21,7 +23,7 @@ use super::topic_limits::NewTopic;
 use super::watcher::{Shared, WatcherCommand};
 use crate::service::metadata::settings::{Configs, Levels};
 use crate::service::metadata::view::Topic;
-use crate::volume::format::{Health, ShardSnapshot};
+use crate::volume::format::Health;
 
 /// Commands that may share one write of the assignment.
 const BATCH_MAX: usize = 64;
@@ -41,7 +43,7 @@ pub(super) enum Command {
     ReadPartition(LogId, Reply<Result<PartitionContent, NodeError>>),
     WritePartition(LogId, Box<PartitionFile>, Reply<Result<(), NodeError>>),
     ReadShard(ShardId, Reply<Result<Vec<ShardEntry>, NodeError>>),
-    WriteShard(ShardId, ShardSnapshot, Reply<Result<(), NodeError>>),
+    WriteShard(ShardId, Vec<ShardImage>, Reply<Result<(), NodeError>>),
     /// The file's path, and what is wrong with it.
     ReportCorrupt(String, String, Reply<()>),
     /// Announces that this broker is shutting down.
@@ -350,8 +352,8 @@ impl Node {
             Command::ReadShard(shard, reply) => {
                 respond(reply, self.partitions.read_shard(files, &view, shard).await);
             }
-            Command::WriteShard(shard, file, reply) => {
-                respond(reply, self.partitions.write_shard(&view, shard, file).await);
+            Command::WriteShard(shard, all, reply) => {
+                respond(reply, self.partitions.write_shard(&view, shard, all).await);
             }
             Command::ReportCorrupt(path, reason, reply) => {
                 files.report_corrupt_store_file(&path, reason).await;

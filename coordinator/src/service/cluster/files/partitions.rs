@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use store_adapter::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
+use store_adapter::ids::{BrokerId, LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use store_adapter::volume::{VolumeError, VolumePath};
 use uuid::Uuid;
 
 use super::Files;
+use crate::machine::producer::Image;
 use crate::service::cluster::error::NodeError;
 use crate::service::metadata::view::ClusterView;
 use crate::volume::format::{
@@ -34,6 +35,8 @@ pub struct PartitionContent {
 
 /// A partition's state in a shard snapshot, and whether it has ever written its own snapshot.
 pub(in crate::service::cluster) type ShardEntry = (LogId, RestoredState, bool);
+/// A partition's state to write to a shard snapshot.
+pub(in crate::service::cluster) type ShardImage = (LogId, LeaderEpoch, Image);
 
 /// A partition file to write. The topic ID is filled in automatically.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -189,12 +192,13 @@ impl PartitionStore {
         &mut self,
         view: &ClusterView,
         shard: ShardId,
-        snapshot: ShardSnapshot,
+        images: Vec<ShardImage>,
     ) -> Result<(), NodeError> {
         let claim = self.claim(shard, self.epoch(view, shard)?).await?;
         let path = layout::shard_snapshot_path(shard);
         let created = claim.volume().create_dir_all(&path.parent()).await;
         created.map_err(OwnedError::NotApplied)?;
+        let snapshot = ShardSnapshot::of(images);
         Ok(claim.put(&path, super::encode(&path, &snapshot)?).await?)
     }
 

@@ -37,7 +37,7 @@ use super::watcher::WatcherCommand;
 use crate::machine::producer::Image;
 use crate::service::metadata::settings::{Configs, Levels};
 use crate::service::metadata::view::{ClusterView, Ownership, Topic};
-use crate::volume::format::{RestoredState, ShardSnapshot};
+use crate::volume::format::RestoredState;
 
 /// Capacity of the I/O task's command queue. Callers wait when it is full.
 const COMMANDS_MAX: usize = 256;
@@ -329,7 +329,13 @@ impl ClusterNode {
     #[doc(hidden)] // Public only for the gateway crate.
     pub async fn read_shard_snapshot(&self, shard: ShardId) -> Vec<(LogId, RestoredState, bool)> {
         let result = self.request(|reply| Command::ReadShard(shard, reply));
-        result.await.and_then(Result::ok).unwrap_or_default()
+        result
+            .await
+            .unwrap_or(Err(NodeError::Stopped))
+            .unwrap_or_else(|error| {
+                tracing::warn!(shard = shard.0, %error, "failed to read a shard snapshot");
+                Vec::new()
+            })
     }
 
     /// Replaces the snapshot of a shard that this broker owns.
@@ -339,8 +345,7 @@ impl ClusterNode {
         shard: ShardId,
         images: Vec<(LogId, LeaderEpoch, Image)>,
     ) -> Result<(), NodeError> {
-        let file = ShardSnapshot::of(images);
-        let result = self.request(|reply| Command::WriteShard(shard, file, reply));
+        let result = self.request(|reply| Command::WriteShard(shard, images, reply));
         result.await.unwrap_or(Err(NodeError::Stopped))
     }
 
