@@ -107,7 +107,11 @@ impl Pipeline {
 impl ReadyCounter {
     /// Records that the next response, in request order, is ready.
     pub fn add(&self) {
-        self.0.send_modify(|ready| *ready += 1);
+        self.add_many(1);
+    }
+
+    pub(super) fn add_many(&self, count: usize) {
+        self.0.send_modify(|ready| *ready += count as u64);
     }
 }
 

@@ -133,11 +133,13 @@ pub(crate) struct Turn {
 impl Turn {
     /// Locks `keys`, which must be free.
     pub(crate) fn lock(connection: &Arc<ConnectionContext>, keys: Keys) -> Self {
-        connection.turns.locked.send_modify(|locked| {
+        connection.turns.locked.send_if_modified(|locked| {
             for key in &keys {
                 let fresh = locked.insert(key.clone());
                 debug_assert!(fresh, "{key:?} is already locked");
             }
+            // No request waits for a key to become locked.
+            false
         });
         Self {
             connection: connection.clone(),
@@ -191,10 +193,13 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.connection.turns.locked.send_modify(|locked| {
+        let sender = &self.connection.turns.locked;
+        sender.send_if_modified(|locked| {
             for key in &self.keys {
                 locked.remove(key);
             }
+            // A request that subscribes later reads the keys before it waits.
+            sender.receiver_count() > 0
         });
     }
 }

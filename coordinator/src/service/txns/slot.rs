@@ -407,7 +407,10 @@ impl Slot {
     }
 
     fn notify(&self) {
-        self.changes.send_modify(|count| *count += 1);
+        // Requests subscribe under the slot's lock, so none can be missed.
+        if self.changes.receiver_count() > 0 {
+            self.changes.send_modify(|count| *count += 1);
+        }
     }
 }
 

@@ -318,7 +318,6 @@ impl Writer {
                 },
             };
             first.wait_ready().await;
-            self.ready_counter.add();
             let mut keep_open = self.encode(first);
             while keep_open
                 && self.batch.bytes < WRITE_TARGET
@@ -332,9 +331,9 @@ impl Writer {
                     not_ready = Some(next);
                     break;
                 }
-                self.ready_counter.add();
                 keep_open = self.encode(next);
             }
+            self.ready_counter.add_many(self.batch.responses);
             self.write().await?;
             if !keep_open {
                 return self.shutdown().await;

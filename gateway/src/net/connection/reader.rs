@@ -89,10 +89,13 @@ impl Reader {
         }
         tokio::select! {
             biased;
+            // First, so that a frame that has arrived need not register with the tokens.
+            frame = self.frames.next() => {
+                Ok(Some(frame?).filter(|_| !self.activity.kill.is_cancelled()))
+            }
             () = self.activity.kill.cancelled() => Ok(None),
             // A partly received request has not started, so shutdown may discard it.
             () = self.shared.drain.cancelled() => Ok(None),
-            frame = self.frames.next() => frame.map(Some),
         }
     }
 
