@@ -113,20 +113,23 @@ impl Activity {
         contended: Contended,
     ) -> Option<Eviction> {
         let since = |at: &AtomicU64| ms(now).saturating_sub(at.load(Ordering::Relaxed));
-        let blocked = self.blocked_since_ms.load(Ordering::Relaxed) != 0;
+        // Load each start only once: the writer may clear it at any moment.
+        let has_lasted = |start: &AtomicU64, time| {
+            let start = start.load(Ordering::Relaxed);
+            start != 0 && ms(now).saturating_sub(start) >= ms(time)
+        };
         let held = contended.requests.flags().into_iter().zip(&self.held_bytes);
         let mut held = held.filter(|(is_contended, _)| *is_contended);
         let holds_contended =
             held.any(|(_, bytes)| bytes.load(Ordering::Relaxed) >= HELD_BYTES_MIN);
         let is_contended = contended.answers || holds_contended;
-        let slow = is_contended && self.slow_since_ms.load(Ordering::Relaxed) != 0;
         let awaits_response = self.pending_responses.load(Ordering::Relaxed) > 0;
         let awaits_response = awaits_response && !self.read_ended.load(Ordering::Relaxed);
         let idle_ms =
             since(&self.last_ms).min(ms(now).saturating_sub(self.read_progress.last_received_ms()));
-        let eviction = if blocked && since(&self.blocked_since_ms) >= ms(stall_timeout) {
+        let eviction = if has_lasted(&self.blocked_since_ms, stall_timeout) {
             Eviction::Stuck
-        } else if slow && since(&self.slow_since_ms) >= ms(PROGRESS_TIME) {
+        } else if is_contended && has_lasted(&self.slow_since_ms, PROGRESS_TIME) {
             Eviction::Hoarding
         } else if self.read_progress.is_slow(now, contended.requests) {
             Eviction::Dribbling
@@ -189,6 +192,27 @@ mod tests {
         activity.touch(at(1200));
         assert_eq!(evicted(1799), None);
         assert_eq!(evicted(1800), Some(Eviction::Idle));
+    }
+
+    #[test]
+    fn a_write_that_ends_during_a_sweep_is_not_stalled() {
+        let (now, limit) = (Duration::from_hours(1), Duration::from_mins(1));
+        let activity = Activity::new(now, CancellationToken::new());
+        let contended = Contended {
+            answers: true,
+            ..Contended::default()
+        };
+        std::thread::scope(|scope| {
+            let sweeper = scope
+                .spawn(|| (0..500_000).find_map(|_| activity.sweep(now, limit, limit, contended)));
+            while !sweeper.is_finished() {
+                for since in [Some(now), None] {
+                    activity.set_blocked_since(since);
+                    activity.set_slow_since(since);
+                }
+            }
+            assert_eq!(sweeper.join().unwrap(), None);
+        });
     }
 
     #[test]
