@@ -132,7 +132,8 @@ pub(crate) struct JournalFiles {
     counters: Arc<JournalCounters>,
     closed: Mutex<BTreeMap<FileId, FileEntry>>,
     handles: Mutex<Lru<Arc<OpenFile>>>,
-    indexes: Mutex<Lru<Arc<FileIndex>>>,
+    /// Each index with its number of extents.
+    indexes: Mutex<Lru<(Arc<FileIndex>, usize)>>,
     /// State for logging failed reads. `None` if the caller reports them itself.
     pub(crate) failures: Option<ReadFailures>,
 }
@@ -426,19 +427,18 @@ impl JournalFiles {
     /// The index of a closed file, if it is cached.
     pub(crate) fn cached_index(&self, id: FileId) -> Option<Arc<FileIndex>> {
         let version = (id, self.version(id).0);
-        self.indexes.lock().get(version)
+        self.indexes.lock().get(version).map(|(index, _)| index)
     }
 
     fn cache_index(&self, id: Version, index: Arc<FileIndex>) {
+        let extents = index.extent_count();
         let mut indexes = self.indexes.lock();
-        indexes.put(id, index);
-        let extents = |indexes: &Lru<Arc<FileIndex>>| {
-            let cached = indexes.items.values();
-            cached.map(|(_, index)| index.extent_count()).sum::<usize>()
-        };
-        let mut total = extents(&indexes);
-        while total > EXTENTS_MAX && indexes.evict_one(id) {
-            total = extents(&indexes);
+        indexes.put(id, (index, extents));
+        loop {
+            let total: usize = indexes.items.values().map(|(_, (_, count))| count).sum();
+            if total <= EXTENTS_MAX || !indexes.evict_one(id) {
+                break;
+            }
         }
     }
 }
