@@ -169,6 +169,8 @@ impl BenchBroker {
             }),
             Load::Fetch => {
                 self.fill("warm", 500)?;
+                // Since the last round, the pages may have left the cache.
+                self.fetch("warm", &format!("--partitions {PARTITIONS}"))?;
                 let all = format!("--partitions {PARTITIONS} --connections 4 --repeat {span}");
                 self.fetch("warm", &all).map(|(sample, _)| sample)
             }

@@ -151,6 +151,17 @@ impl Running {
         self.data.path()
     }
 
+    /// Names the broker, and adds the end of Fencepost's log, which is deleted with its data.
+    pub(super) fn explain(&self, error: &anyhow::Error) -> anyhow::Error {
+        let log = match &self.broker {
+            Broker::Kafka(_) => String::new(),
+            Broker::Gateway(gateway) => gateway.log().unwrap_or_default(),
+        };
+        let lines: Vec<_> = log.lines().collect();
+        let end = lines[lines.len().saturating_sub(10)..].join("\n");
+        anyhow::anyhow!("{}: {error:#}\n{end}", self.subject.label())
+    }
+
     /// The resources that the broker has used since startup.
     pub(super) fn usage(&mut self) -> Result<Cost> {
         let syncs = match &self.broker {
