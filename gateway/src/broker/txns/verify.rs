@@ -189,7 +189,7 @@ impl VerifyRequest {
             if reason.is_retriable() {
                 // The producer's later in-flight batches must not overtake the retry.
                 batch.partition.record_rejection(&batch.header);
-            } else if guard.matches_aborted() {
+            } else if reason == VerifyError::NotInTxn && guard.matches_aborted() {
                 // No later transaction includes the partition, so the batch is a duplicate.
                 guard.mark_duplicate();
                 return Verification::Passed(guard);

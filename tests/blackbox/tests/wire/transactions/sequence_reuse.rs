@@ -79,6 +79,20 @@ async fn aborted_batch_is_a_duplicate_until_its_partition_is_added_again() {
 }
 
 #[tokio::test]
+async fn aborted_batch_is_no_duplicate_if_the_coordinator_rejects_its_producer() {
+    if skipped_on_kafka() {
+        return;
+    }
+    let (target, topic) = (Target::shared(), "reused-by-another");
+    let producer = Producer::after_abort(&target, topic).await;
+    let id = "reused-by-another-id";
+    let mut client = connect(&target, id).await;
+    txn_apis::new_session(&mut client, id).await;
+    let reusing = P(producer.session.0, producer.session.1, 1, 2);
+    assert_eq!(send(&mut client, id, topic, reusing, TV1).await, (49, -1));
+}
+
+#[tokio::test]
 async fn a_late_copy_of_an_aborted_batch_does_not_disturb_the_next_transaction() {
     if skipped_on_kafka() {
         return;
