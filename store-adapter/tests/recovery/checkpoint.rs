@@ -120,14 +120,16 @@ async fn incomplete_checkpoint_falls_back_to_earlier_files() {
         store.create(log(partition), &name, SHARD).await.unwrap();
     }
     std::mem::forget(store);
+    // Copy the first file now: the second owner rewrites it in the background.
+    let mut found = files(&volume).await;
     let store = large();
     open(&store, 2).await.unwrap();
     store.acquire(log(0), EPOCH).await.unwrap();
     submit_sized(&store, 0, 1, 1, 300).await.unwrap();
     std::mem::forget(store);
-    let found = files(&volume).await;
     let second_owner = |(path, _): &(VolumePath, _)| path.as_str().ends_with("/1.2-0.log");
-    let at = found.iter().position(second_owner).unwrap();
+    let at = found.len();
+    found.extend(files(&volume).await.into_iter().find(second_owner));
     let file = &found[at].1;
     let (first, first_end) = commit_frames(file, HEADER);
     let (second, _) = commit_frames(file, first_end);
