@@ -148,6 +148,11 @@ impl BenchBroker {
 
     /// Runs a load once, and leaves no work for the disk that would slow the next broker down.
     pub(super) fn run(&mut self, load: Load, java: &mut Driver, span: RunTime) -> Result<Sample> {
+        let sample = self.sample(load, java, span);
+        sample.map_err(|error| self.broker.explain(&error.context(load.name())))
+    }
+
+    fn sample(&mut self, load: Load, java: &mut Driver, span: RunTime) -> Result<Sample> {
         self.runs += 1;
         let sample = match load {
             Load::Transact(producers, records, offsets) => self.on_topic(|one, topic| {

@@ -94,8 +94,7 @@ pub(super) fn measure(args: &Args) -> Result<String> {
             for &load in &loads {
                 for one in all.iter_mut().filter(|one| takes_part(one, load)) {
                     let (subject, name) = (one.broker.subject, load.name());
-                    let sample = one.run(load, &mut java, span).context(name.clone());
-                    let sample = sample.map_err(|error| one.broker.explain(&error))?;
+                    let sample = one.run(load, &mut java, span)?;
                     ensure!(
                         sample.rate > 0.0,
                         "{}: {name}: nothing finished during the run",
