@@ -112,7 +112,6 @@ impl Activity {
         stall_timeout: Duration,
         contended: Contended,
     ) -> Option<Eviction> {
-        let since = |at: &AtomicU64| ms(now).saturating_sub(at.load(Ordering::Relaxed));
         // Load each start only once: the writer may clear it at any moment.
         let has_lasted = |start: &AtomicU64, time| {
             let start = start.load(Ordering::Relaxed);
@@ -125,8 +124,8 @@ impl Activity {
         let is_contended = contended.answers || holds_contended;
         let awaits_response = self.pending_responses.load(Ordering::Relaxed) > 0;
         let awaits_response = awaits_response && !self.read_ended.load(Ordering::Relaxed);
-        let idle_ms =
-            since(&self.last_ms).min(ms(now).saturating_sub(self.read_progress.last_received_ms()));
+        let last_ms = self.last_ms.load(Ordering::Relaxed);
+        let idle_ms = ms(now).saturating_sub(last_ms.max(self.read_progress.last_received_ms()));
         let eviction = if has_lasted(&self.blocked_since_ms, stall_timeout) {
             Eviction::Stuck
         } else if is_contended && has_lasted(&self.slow_since_ms, PROGRESS_TIME) {
