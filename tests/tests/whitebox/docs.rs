@@ -203,6 +203,11 @@ fn readme_figures() {
         if ratio < target {
             write!(text, " (target {target:.1} missed)").unwrap();
         }
+        if label == "Produce" {
+            let of_disk = number(&format!("{row} MB/s, 8 MiB per fsync |"), 0);
+            let result = if of_disk < 0.9 { "missed" } else { "met" };
+            write!(text, " ({of_disk:.2} of the disk; target 0.9 {result})").unwrap();
+        }
         text.push_str(" |\n");
         if load.starts_with("transactions") {
             let synced = number(&row, 2);
