@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::JournalCounters;
+use super::cache::{Cache, Version};
 use super::format::extents::{FileIndex, TRAILER_LEN, footer_position};
 use super::format::file_header::FileId;
 use super::format::frame::{self, Check, FRAME_HEADER_LEN, Frame, Kind};
@@ -43,9 +44,6 @@ pub(crate) struct ClosedFile {
     pub(crate) has_footer: bool,
 }
 
-/// A file and the number of times it was rewritten since it was registered.
-pub(crate) type Version = (FileId, u32);
-
 /// Whether a rewritten copy is about to replace a file (a *swap*).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Swap {
@@ -63,7 +61,8 @@ struct FileEntry {
     meta: ClosedFile,
     /// Number of times it was rewritten.
     version: u32,
-    /// A handle of the registered version, pinned during a replacement.
+    /// A handle of the registered version, pinned during a replacement. Once its file is replaced,
+    /// closing it is slow, and must not happen under the registry's lock.
     pinned: Option<Arc<OpenFile>>,
     /// Whether a replacement had an unknown outcome. The handle then stays pinned until a later
     /// replacement succeeds.
@@ -80,50 +79,6 @@ impl FileEntry {
     }
 }
 
-/// An LRU cache. The caller enforces the size limit.
-#[derive(Debug)]
-struct Lru<T> {
-    clock: u64,
-    items: BTreeMap<Version, (u64, T)>,
-}
-
-impl<T: Clone> Lru<T> {
-    fn new() -> Self {
-        Self {
-            clock: 0,
-            items: BTreeMap::new(),
-        }
-    }
-
-    fn get(&mut self, id: Version) -> Option<T> {
-        self.clock += 1;
-        let (used, value) = self.items.get_mut(&id)?;
-        *used = self.clock;
-        Some(value.clone())
-    }
-
-    fn put(&mut self, id: Version, value: T) {
-        self.clock += 1;
-        self.items.insert(id, (self.clock, value));
-    }
-
-    /// Evicts the least recently used entry other than `keep`. Returns false if there is none.
-    fn evict_one(&mut self, keep: Version) -> bool {
-        let oldest = self
-            .items
-            .iter()
-            .filter(|(id, _)| **id != keep)
-            .min_by_key(|(_, (used, _))| *used)
-            .map(|(id, _)| *id);
-        oldest.is_some_and(|id| self.items.remove(&id).is_some())
-    }
-
-    /// Evicts every version of a file.
-    fn remove(&mut self, id: FileId) {
-        self.items.retain(|(file, _), _| *file != id);
-    }
-}
-
 /// The files of all open shards. Each shard has its own journal.
 #[derive(Debug)]
 pub(crate) struct JournalFiles {
@@ -131,9 +86,8 @@ pub(crate) struct JournalFiles {
     local_index: Arc<dyn IndexStore>,
     counters: Arc<JournalCounters>,
     closed: Mutex<BTreeMap<FileId, FileEntry>>,
-    handles: Mutex<Lru<Arc<OpenFile>>>,
-    /// Each index with its number of extents.
-    indexes: Mutex<Lru<(Arc<FileIndex>, usize)>>,
+    handles: Cache<OpenFile>,
+    indexes: Cache<FileIndex>,
     /// State for logging failed reads. `None` if the caller reports them itself.
     pub(crate) failures: Option<ReadFailures>,
 }
@@ -150,8 +104,8 @@ impl JournalFiles {
             local_index: index,
             counters,
             closed: Mutex::default(),
-            handles: Mutex::new(Lru::new()),
-            indexes: Mutex::new(Lru::new()),
+            handles: Cache::new(OPEN_MAX),
+            indexes: Cache::new(EXTENTS_MAX),
             failures: None,
         }
     }
@@ -240,20 +194,19 @@ impl JournalFiles {
 
     /// Ends a successful replacement. Returns whether the file must now be deleted.
     pub(crate) fn swap_done(&self, id: FileId, closed: ClosedFile, index: FileIndex) -> bool {
-        let (version, must_delete) = {
+        let (version, must_delete, replaced) = {
             let mut entries = self.closed.lock();
             let Some(entry) = entries.get_mut(&id) else {
                 return false;
             };
             entry.meta = closed;
             entry.version = entry.version.saturating_add(1);
-            entry.pinned = None;
             entry.in_doubt = false;
-            (entry.version, entry.end_swap())
+            (entry.version, entry.end_swap(), entry.pinned.take())
         };
-        self.handles.lock().remove(id);
-        self.indexes.lock().remove(id);
+        self.evict(|file| file == id);
         self.cache_index((id, version), Arc::new(index));
+        drop(replaced);
         must_delete
     }
 
@@ -287,20 +240,19 @@ impl JournalFiles {
 
     /// Caches the handle of a file that is already open.
     pub(crate) fn add_handle(&self, id: FileId, file: Arc<dyn VolumeFile>) {
-        self.cache_handle((id, self.version(id).0), Arc::new(OpenFile::new(file)));
+        let handle = Arc::new(OpenFile::new(file));
+        self.handles.put((id, self.version(id).0), handle, 1);
     }
 
-    fn cache_handle(&self, version: Version, handle: Arc<OpenFile>) {
-        let mut handles = self.handles.lock();
-        handles.put(version, handle);
-        if handles.items.len() > OPEN_MAX {
-            handles.evict_one(version);
-        }
+    /// Evicts the handles and indexes of the matching files.
+    fn evict(&self, matches: impl Fn(FileId) -> bool) {
+        self.handles.remove(&matches);
+        self.indexes.remove(&matches);
     }
 
     /// Makes the next read reopen the file. On NFS, a handle can stay stale permanently.
     pub(crate) fn drop_handle(&self, id: FileId) {
-        self.handles.lock().remove(id);
+        self.handles.remove(|file| file == id);
     }
 
     /// Whether `id` is a registered closed file.
@@ -319,30 +271,28 @@ impl JournalFiles {
     /// Returns `None` during a replacement, whose rename would recreate the file; the rewriter then
     /// has it deleted.
     pub(crate) fn unregister(&self, id: FileId) -> Option<u64> {
-        let len = {
+        let removed = {
             let mut closed = self.closed.lock();
             match closed.get_mut(&id) {
                 Some(entry) if entry.swap != Swap::Idle => {
                     entry.swap = Swap::ThenDelete;
                     return None;
                 }
-                _ => {
-                    let entry = closed.remove(&id).filter(|entry| !entry.freed_counted);
-                    entry.map_or(0, |entry| entry.meta.len)
-                }
+                _ => closed.remove(&id),
             }
         };
-        self.handles.lock().remove(id);
-        self.indexes.lock().remove(id);
-        Some(len)
+        self.evict(|file| file == id);
+        let uncounted = removed.filter(|entry| !entry.freed_counted);
+        Some(uncounted.map_or(0, |entry| entry.meta.len))
     }
 
     /// Unregisters the files of a closed shard.
     pub(crate) fn remove_shard(&self, shard: ShardId) {
-        self.closed.lock().retain(|id, _| id.shard != shard);
-        let other = |id: &Version| id.0.shard != shard;
-        self.handles.lock().items.retain(|id, _| other(id));
-        self.indexes.lock().items.retain(|id, _| other(id));
+        let mut closed = self.closed.lock();
+        let removed: Vec<_> = closed.extract_if(.., |id, _| id.shard == shard).collect();
+        drop(closed);
+        drop(removed);
+        self.evict(|id| id.shard == shard);
     }
 
     /// A handle for reading.
@@ -357,7 +307,7 @@ impl JournalFiles {
             Err(version) => version,
         };
         let handle = Arc::new(OpenFile::new(self.volume.open(&path(id)).await?));
-        self.cache_handle(version, Arc::clone(&handle));
+        self.handles.put(version, Arc::clone(&handle), 1);
         Ok(handle)
     }
 
@@ -371,15 +321,14 @@ impl JournalFiles {
             }
             (id, entry.map_or(0, |entry| entry.version))
         };
-        self.handles.lock().get(version).ok_or(version)
+        self.handles.get(version).ok_or(version)
     }
 
     /// Marks newly committed frames of the active file as verified at `now`, so that they can be
     /// sent without being read back (INV-S4).
     pub(crate) fn mark_written(&self, id: FileId, frames: &[(Frame, u64)], now: Duration) {
         let version = (id, self.version(id).0);
-        let handle = self.handles.lock().get(version);
-        if let Some(handle) = handle {
+        if let Some(handle) = self.handles.get(version) {
             let verified = frames.iter();
             let verified =
                 verified.filter_map(|(frame, at)| Some((*at, VerifiedFrame::of(frame, now)?)));
@@ -390,8 +339,7 @@ impl JournalFiles {
     /// Discards the active file's record of verified frames, after a failed write or sync.
     pub(crate) fn clear_verified(&self, id: FileId) {
         let version = (id, self.version(id).0);
-        let handle = self.handles.lock().get(version);
-        if let Some(handle) = handle {
+        if let Some(handle) = self.handles.get(version) {
             handle.clear_verified();
         }
     }
@@ -427,19 +375,12 @@ impl JournalFiles {
     /// The index of a closed file, if it is cached.
     pub(crate) fn cached_index(&self, id: FileId) -> Option<Arc<FileIndex>> {
         let version = (id, self.version(id).0);
-        self.indexes.lock().get(version).map(|(index, _)| index)
+        self.indexes.get(version)
     }
 
     fn cache_index(&self, id: Version, index: Arc<FileIndex>) {
         let extents = index.extent_count();
-        let mut indexes = self.indexes.lock();
-        indexes.put(id, (index, extents));
-        loop {
-            let total: usize = indexes.items.values().map(|(_, (_, count))| count).sum();
-            if total <= EXTENTS_MAX || !indexes.evict_one(id) {
-                break;
-            }
-        }
+        self.indexes.put(id, index, extents);
     }
 }
 

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `store`, `offline` | entry points: the running store, and read-only inspection |
 //! | `shard`, `shard_task`, `catalogue` | a shard's shared state, its task and its table of logs |
-//! | `files` | the registry of closed files, with cached handles and indexes |
+//! | `files`, `cache` | the registry of closed files, with cached handles and indexes |
 //! | `format` | the on-disk format |
 //! | `write` | the writer and its group commits |
 //! | `read` | reads, prefetching and zero-copy sends |
@@ -20,6 +20,7 @@
 //!
 //! The writer's queue and the other parts shared with the kv store are in `backends/embedded`.
 
+mod cache;
 mod catalogue;
 mod files;
 pub(super) mod format;
