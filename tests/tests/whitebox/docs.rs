@@ -161,9 +161,9 @@ const README_LOADS: &[(&str, &str, f64)] = &[
         1.5,
     ),
     ("Transactions, 64 producers", "transactions, 64 x 1", 1.1),
-    ("Produce", "produce, 64 KiB batches", 0.0),
+    ("Produce, 64 KiB batches", "produce, 64 KiB batches", 0.0),
     ("Produce, lz4", "produce, 64 KiB lz4 batches", 1.0),
-    ("Fetch", "fetch from the page cache", 0.0),
+    ("Fetch, cached", "fetch from the page cache", 0.0),
     ("Cold read", "cold read of 1 partition in 16", 0.9),
     ("Offset commits", "offset commits, 64 groups", 0.8),
     ("Compaction", "compaction, 256 records per batch", 1.0),
@@ -203,10 +203,10 @@ fn readme_figures() {
         if ratio < target {
             write!(text, " (target {target:.1} missed)").unwrap();
         }
-        if label == "Produce" {
+        if load == "produce, 64 KiB batches" {
             let of_disk = number(&format!("{row} MB/s, 8 MiB per fsync |"), 0);
             let result = if of_disk < 0.9 { "missed" } else { "met" };
-            write!(text, " ({of_disk:.2} of the disk; target 0.9 {result})").unwrap();
+            write!(text, " (÷ disk: {of_disk:.2}, target 0.9 {result})").unwrap();
         }
         text.push_str(" |\n");
         if load.starts_with("transactions") {
