@@ -4,6 +4,7 @@
 #   scripts/test.sh quick                 the same without anything that needs set-up
 #   scripts/test.sh full [STAGE...]       the long stages: all of them, or the named ones
 #   scripts/test.sh all                   the default tier, then every long stage
+#   scripts/test.sh list                  prints the names of the long stages
 #   scripts/test.sh only TARGET [ARG...]  one test program; ARG goes to it, such as a name filter
 #
 # STAGE: stores simulation space full-disks power-cuts kafka clients frameworks cluster upgrade
@@ -105,6 +106,7 @@ case "${1:-default}:$#" in
         [[ " ${targets[*]} " == *" $2 "* ]] || unknown target "$2" "${targets[@]}"
         stages=(only) only=("${@:2}")
         ;;
+    list:1) echo "${full[*]}"; exit ;;
     -h:1 | --help:1) usage; exit ;;
     *) usage >&2; exit 2 ;;
 esac

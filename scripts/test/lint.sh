@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Lints shell, Python, Go and JavaScript files, except those in lint-exempt.txt. A linter is
-# installed only when there is a file for it.
+# Lints workflows, and shell, Python, Go and JavaScript files except those in lint-exempt.txt. A
+# linter is installed only when there is a file for it.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 linters=${FENCEPOST_CACHE:-$PWD/.cache}/linters
@@ -20,7 +20,8 @@ while read -r file; do
 done < <(find . \( -name .git -o -name target -o -name .cache -o -name node_modules \
     -o -path ./data \) -prune -o -type f -printf '%P\n' | grep -vxFf scripts/test/lint-exempt.txt)
 
-scripts/setup-clients.sh shellcheck
+scripts/setup-clients.sh shellcheck actionlint
+PATH=$linters/bin:$PATH actionlint .github/workflows/*.yml
 shellcheck --external-sources "${shell[@]}"
 if ((${#python[@]})); then
     scripts/setup-clients.sh python-linters

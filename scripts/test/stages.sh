@@ -97,7 +97,19 @@ stage_setup() {
     scripts/setup-clients.sh packages python java flights
 }
 
+# Fails if a dependency of the binary names a license that is not among these permissive ones.
+check_licenses() {
+    local crates known='MIT|Apache-2.0|LLVM-exception|BSD-[23]-Clause|0BSD|ISC|Zlib|BSL-1.0'
+    known+='|Unicode-3.0|Unlicense'
+    crates=$(cargo tree --locked -p gateway --edges normal --prefix none --format '{l}: {p}')
+    if grep -vE "^($known|AND|OR|WITH|[ /()])+: " <<<"$crates"; then
+        echo "review the licenses above, and add acceptable ones to check_licenses" >&2
+        return 1
+    fi
+}
+
 stage_lint() {
+    check_licenses
     cargo fmt --all --check
     cargo clippy "${workspace[@]}" --all-targets -- -D warnings
     # The gateway as users build it, without the features of tests.

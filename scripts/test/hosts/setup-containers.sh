@@ -31,19 +31,9 @@ once() {
 }
 
 # conda_programs FILE SHA256 PROGRAM...
-conda_programs() (
-    cd "$(mktemp -dp "$scratch")"
-    curl -fsSLO "https://conda.anaconda.org/conda-forge/linux-64/$1"
-    sha256sum --check --quiet <<<"$2  $1"
-    if [[ $1 == *.conda ]]; then
-        python3 -m zipfile -e "$1" .
-        tar --zstd -xf pkg-*.tar.zst
-    else
-        python3 -m tarfile -e "$1" .
-    fi
-    cd bin
-    install -D -t "$cache/bin" "${@:3}"
-)
+conda_programs() {
+    scripts/test/conda.sh "$cache/bin" "$@"
+}
 
 # Podman on the cache's images. Its mounts end with the command.
 store() {

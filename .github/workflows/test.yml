@@ -1,0 +1,69 @@
+name: Test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  # A change gets the default tier. A scheduled or manual run adds one job for each long stage.
+  plan:
+    runs-on: ubuntu-24.04
+    outputs:
+      stages: ${{ steps.list.outputs.stages }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: |
+          stages=default
+          case $GITHUB_EVENT_NAME in
+            schedule | workflow_dispatch) stages+=" $(scripts/test.sh list)" ;;
+          esac
+          echo "stages=$(jq -Rc 'split(" ")' <<<"$stages")" >>"$GITHUB_OUTPUT"
+
+  test:
+    needs: plan
+    name: ${{ matrix.stage }}
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: ${{ fromJSON(needs.plan.outputs.stages) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # Several stages are skipped without root on Debian 12, namespaces and loop devices, or if the
+    # cache or /tmp is on overlayfs.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+      volumes:
+        - cache:/cache
+        - tmp:/tmp
+        - /dev:/dev
+    env:
+      CARGO_INCREMENTAL: "0"
+      FENCEPOST_CACHE: /cache
+      STAGE: ${{ matrix.stage }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # Stage `upgrade` builds the last release from the history.
+          fetch-depth: 0
+          persist-credentials: false
+      # The checkout belongs to the runner's user.
+      - run: git config --system --add safe.directory '*'
+      - if: matrix.stage == 'default'
+        run: scripts/test.sh
+      - if: matrix.stage != 'default'
+        run: scripts/test.sh full "$STAGE"
