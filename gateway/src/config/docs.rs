@@ -75,6 +75,7 @@ or `num.partitions` above the limit, and a positive `queued.max.request.bytes` b
 | `--index-dir` | `index.dir` |
 | `--broker-id` | `node.id` |
 | `--store` | `store` |
+| `--state` | `state` |
 | `--admin-listen` | `admin.listen` |
 | `--admin-token-file` | `admin.token.file` |
 | `--add-scram-file` | `add.scram.file` |
@@ -112,7 +113,7 @@ kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --en
   --add-config log.retention.ms=86400000
 ```
 
-The change is stored in the data directory and applies when the command returns. A value set for one
+The change is stored on the volume and applies when the command returns. A value set for one
 broker overrides a cluster-wide value. Use `--delete-config` to remove a value.
 
 Listener, TLS and SASL keys are rejected. An unknown key counts as a secret, and only its name is

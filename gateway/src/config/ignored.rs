@@ -62,7 +62,7 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ),
     (
         "controller.",
-        "the controller keeps its state in the data directory and needs no configuration",
+        "the controller keeps its state on the volume and needs no configuration",
     ),
     (
         "metadata.",
@@ -70,7 +70,7 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ),
     (
         "quorum.",
-        "brokers coordinate through the data directory, not a quorum",
+        "brokers coordinate through the volume, not a quorum",
     ),
     ("zookeeper.", "there is no ZooKeeper"),
     ("replica.", NO_REPLICATION),
@@ -100,11 +100,11 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("kafka.metrics.", "metrics are served on the admin port"),
     (
         "broker.heartbeat.",
-        "broker liveness is tracked in the data directory",
+        "broker liveness is tracked on the volume",
     ),
     (
         "broker.session.",
-        "broker liveness is tracked in the data directory",
+        "broker liveness is tracked on the volume",
     ),
     (
         "early.start.",
@@ -117,7 +117,7 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("eligible.", NO_REPLICATION),
     (
         "initial.broker.",
-        "broker liveness is tracked in the data directory",
+        "broker liveness is tracked on the volume",
     ),
     ("fetch.purgatory.", "Fencepost has no request purgatory"),
     ("producer.purgatory.", "Fencepost has no request purgatory"),

@@ -146,7 +146,7 @@ const KEYS: &[Key] = &[
         "cluster.id",
         Kind::Text,
         "",
-        "The ID of a new cluster; random if not set. An existing data directory keeps its ID. The \
+        "The ID of a new cluster; random if not set. An existing cluster keeps its ID. The \
          `CLUSTER_ID` environment variable also sets this key.",
     ),
     used(
@@ -227,9 +227,9 @@ const KEYS: &[Key] = &[
             "log.dirs",
             Kind::Text,
             "data",
-            "The data directory, also called the volume. It holds records and coordinator state. \
-             If several directories are listed, only the first is used. Kafka's default is \
-             /tmp/kafka-logs.",
+            "The data directory, also called the volume. It holds records and coordinator state, \
+             unless `store` or `state` names a server. If several directories are listed, only the \
+             first is used. Kafka's default is /tmp/kafka-logs.",
         )
     },
     used(

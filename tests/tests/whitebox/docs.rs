@@ -88,6 +88,7 @@ const DIFFERENCES_SECTIONS: &[(&str, &str)] = &[
     ("compressed-records-corrupt", "Produce"),
     ("negative-byte-limits", "Fetch and consumer offsets"),
     ("repeated-static-join", "The consumer protocol"),
+    ("share-markers", "Share groups"),
     ("auto-creation-at-once", "Topics and configs"),
     ("window-after-a-crash", "Crash recovery"),
     ("newer-schemas", "Connections and request parsing"),

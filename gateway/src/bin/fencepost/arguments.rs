@@ -73,9 +73,9 @@ pub(super) enum Command {
     Doctor(Doctor),
     /// Run an application under faults, and check that its output stays exactly-once
     Drill(Drill),
-    /// Inject faults into the requests of a broker started with --enable-faults
+    /// Inject faults into the requests of a broker or proxy started with --enable-faults
     Fault(Fault),
-    /// Manage consumer groups and their offsets
+    /// Manage consumer groups, share groups and their offsets
     Group(Group),
     /// Check a broker's liveness or readiness, for example in a container health check
     Health(Health),
@@ -85,7 +85,7 @@ pub(super) enum Command {
     Produce(Produce),
     /// Relay clients to any Kafka cluster, to list what they do and to inject faults
     Proxy(Proxy),
-    /// Inspect a stopped broker's data directory; only `recover --execute` modifies it
+    /// Inspect a stopped broker's store and state; only `recover --execute` modifies them
     Store(Store),
     /// Move records between PostgreSQL tables and topics, exactly once
     #[cfg(feature = "postgres")]

@@ -13,10 +13,11 @@ const HEADER: &str = "# Command line
 `fencepost` runs the broker (`serve`, the default command) and includes tools to operate it.
 `fencepost COMMAND --help` prints the same descriptions as this page.
 
-- `topic`, `produce`, `consume`, `group`, `txn` and `doctor` are Kafka clients. They work with any
-  Kafka cluster, also [with TLS and SASL](security.md#client-commands).
+- `topic`, `produce`, `consume`, `group`, `txn`, `acl`, `user`, `table`, `console`, `proxy` and
+  `doctor` are Kafka clients. They work with any Kafka cluster, also
+  [with TLS and SASL](security.md#client-commands).
 - `assess`, `mirror`, `verify` and `drill` [test and perform a migration](migration.md).
-- `health` and `fault` use the admin API of a Fencepost broker.
+- `health` and `fault` use the admin API of a Fencepost broker; `fault` also that of a proxy.
 - `check-config` and `config` read the same file, environment and options as `serve`, without
   starting a broker. `check-config` also reports invalid values.
 - `store` reads a volume; only `store recover --execute` modifies it. With `layout=kv` it
@@ -27,7 +28,8 @@ const HEADER: &str = "# Command line
 | Code | `serve` | Other commands |
 |---|---|---|
 | 0 | Clean shutdown | Success |
-| 1 | Startup failed, another process took over, or a second signal cut the shutdown short | \
+| 1 | Startup failed, another process took over, the state in PostgreSQL was rolled back, \
+or a second signal cut the shutdown short | \
 The operation was rejected or failed, or a check found a problem |
 | 2 | Invalid argument or configuration | Invalid argument or configuration |
 | 3 | | The broker is unreachable, or the connection was lost |
@@ -51,8 +53,9 @@ Commands that list or describe something accept `--format`:
 | `yaml` | YAML |
 | `help` | A list of the output fields; the command itself does not run |
 
-The `--format` of `consume` takes `json` or a format string instead. `store dump` and `store export`
-always print one JSON object per line.
+The `--format` of `consume` takes `json` or a format string instead. That of `assess`, `verify` and
+`drill` takes `text`, `json`, `junit` or `html`. `store dump` and `store export` always print one
+JSON object per line.
 
 ## Options shared with kcat
 
@@ -121,7 +124,7 @@ fn write_section(command: &Command, name: &str, page: &mut String) {
         writeln!(
             page,
             "| {} | {help}{} |",
-            usage(argument),
+            usage(argument).replace('|', "\\|"),
             value_hints(argument)
         )
         .unwrap();

@@ -63,7 +63,7 @@ pub(super) const KEYS: &[Key] = &[
         "transaction.poll.interval.ms",
         MILLIS,
         "2000",
-        "Interval between checks of the data directory for transaction markers queued by other \
+        "Interval between checks of the volume for transaction markers queued by other \
          brokers and for producer epochs that they have fenced. Specific to Fencepost.",
     ),
 ];

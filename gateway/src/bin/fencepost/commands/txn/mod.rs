@@ -39,8 +39,9 @@ enum Verb {
     /// Find transactions that are open on a partition but that no coordinator will complete. Exits
     /// with code 1 if there are any
     FindHanging(FindHanging),
-    /// Abort a hanging transaction on one partition; with Fencepost, run it on the broker's host.
-    /// If --start-offset names an ongoing transaction, this acts like force-terminate
+    /// Abort a hanging transaction on one partition; with Fencepost and no authorizer, run it on
+    /// the broker's host. If --start-offset names an ongoing transaction, this acts like
+    /// force-terminate
     Abort(Abort),
     /// Abort the open transaction of a transactional ID and fence its producer
     ForceTerminate(ForceTerminate),
