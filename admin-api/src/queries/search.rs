@@ -24,21 +24,24 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    /// The number of matching partitions in the cluster, and of those that this broker leads.
-    /// Comparing the totals shows how many partitions no broker searched.
-    pub(super) fn count_partitions(&self, app: &App) -> (usize, usize) {
-        let (data, mut total, mut local) = (app.gateway.data(), 0, 0);
-        for name in data.topic_names() {
-            let count = data.topic(&name).map_or(0, |it| it.partition_count);
-            total += (0..count)
-                .filter(|n| self.matches_partition(&name, *n))
-                .count();
-            let partitions = data.led(&name).into_iter();
-            local += partitions
-                .filter(|it| self.matches_partition(&name, it.partition))
-                .count();
-        }
-        (total, local)
+    /// The number of matching partitions in the cluster.
+    pub(super) fn count_partitions(&self, app: &App) -> usize {
+        let data = app.gateway.data();
+        let count = |name: &str| {
+            let all = 0..data.topic(name).map_or(0, |it| it.partition_count);
+            all.filter(|n| self.matches_partition(name, *n)).count()
+        };
+        data.topic_names().iter().map(|name| count(name)).sum()
+    }
+
+    /// The number of matching partitions that this broker leads.
+    pub(super) fn count_led_partitions(&self, app: &App) -> usize {
+        let data = app.gateway.data();
+        let count = |name: &str| {
+            let led = data.led(name).into_iter().map(|it| it.partition);
+            led.filter(|n| self.matches_partition(name, *n)).count()
+        };
+        data.topic_names().iter().map(|name| count(name)).sum()
     }
 
     pub(super) fn matches_partition(&self, topic: &str, partition: i32) -> bool {

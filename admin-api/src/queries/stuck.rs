@@ -286,7 +286,7 @@ pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, P
             findings,
             missing_slots: gaps.into_iter().map(Into::into).collect(),
             hanging,
-            searched: Some(search.count_partitions(app).1),
+            searched: Some(search.count_led_partitions(app)),
         }
     })
     .await
@@ -392,7 +392,7 @@ pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Prob
     // Count the cluster's matching partitions, to report how many no broker searched. Do it first,
     // so that a topic that is created meanwhile does not seem to be offline.
     let scope = search.clone();
-    let (expected_count, _) = app
+    let expected_count = app
         .run_blocking(move |app| scope.count_partitions(app))
         .await?;
     let peer_query = app.query_peers::<BrokerFindings>(Query::Stuck(search.clone()));
