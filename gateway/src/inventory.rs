@@ -124,14 +124,18 @@ impl Inventory {
     /// Records even a request of the connection's setup, for a client that gets no further.
     pub(crate) fn record_any(&self, cached: &mut CachedEntry, seen: &Sighting<'_>) {
         let now_ms = self.clock.wall_ms();
-        cached.0.take_if(|it| {
-            let entry = it.lock();
-            entry.is_evicted || entry.client.identity.client_id != seen.client_id()
-        });
-        let mut entry = cached
-            .0
-            .get_or_insert_with(|| self.register(seen, now_ms))
-            .lock();
+        if let Some(entry) = &cached.0 {
+            let mut entry = entry.lock();
+            if !entry.is_evicted && entry.client.identity.client_id == seen.client_id() {
+                self.update(&mut entry, seen, now_ms);
+                return;
+            }
+        }
+        let entry = cached.0.insert(self.register(seen, now_ms));
+        self.update(&mut entry.lock(), seen, now_ms);
+    }
+
+    fn update(&self, entry: &mut Entry, seen: &Sighting<'_>, now_ms: i64) {
         let client = &mut entry.client;
         (client.last_seen_ms, client.requests) = (now_ms, client.requests + 1);
         if client.apis.len() < APIS_MAX {
@@ -139,7 +143,7 @@ impl Inventory {
         }
         if let Some(request) = seen.request {
             record_settings(client, request);
-            let entry = RefCell::new(&mut *entry);
+            let entry = RefCell::new(entry);
             let add =
                 |names: Names, name: &str| self.add_name(&mut entry.borrow_mut(), names, name);
             visit_names(request, seen.topic_names, &add);
