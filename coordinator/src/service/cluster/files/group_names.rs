@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use store_adapter::volume::VolumePath;
+
 use crate::volume::layout::{self, OFFSETS_CASE_NAME};
 
 /// The group file names in use.
@@ -37,22 +39,22 @@ impl GroupNames {
         self.names.retain(|(_, name)| keep(name));
     }
 
-    /// Reserves the group's initial file name, and returns its number: 0 for the plain name, or
-    /// [`OFFSETS_CASE_NAME`] for the hashed one.
-    pub(super) fn choose(&mut self, group: &str) -> u32 {
-        let key_of = |number| key(layout::offsets_path(group, number).file_name());
-        let plain = key_of(0);
+    /// Reserves the group's initial file name, plain or hashed, and returns its path.
+    pub(super) fn choose(&mut self, group: &str) -> VolumePath {
+        let plain_path = layout::offsets_path(group, 0);
+        let plain = key(plain_path.file_name());
         if self.names.contains(&plain) {
-            return 0;
+            return plain_path;
         }
-        let hashed = key_of(OFFSETS_CASE_NAME);
+        let hashed_path = layout::offsets_path(group, OFFSETS_CASE_NAME);
+        let hashed = key(hashed_path.file_name());
         let next = self.names.range((plain.0.clone(), String::new())..).next();
         let collides = next.is_some_and(|(lower, _)| *lower == plain.0);
         if collides || self.names.contains(&hashed) {
             self.names.insert(hashed);
-            return OFFSETS_CASE_NAME;
+            return hashed_path;
         }
         self.names.insert(plain);
-        0
+        plain_path
     }
 }

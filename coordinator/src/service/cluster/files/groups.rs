@@ -93,8 +93,7 @@ impl VolumeGroupFiles {
         if !claim.has_condemned()
             || (!is_condemned(0).await? && !is_condemned(layout::OFFSETS_CASE_NAME).await?)
         {
-            let first = self.names.lock().choose(group);
-            return Ok((layout::offsets_path(group, first), 0));
+            return Ok((self.names.lock().choose(group), 0));
         }
         for number in 1..layout::OFFSETS_NAMES {
             if !is_condemned(number).await? {
