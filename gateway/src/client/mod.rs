@@ -9,6 +9,7 @@ pub mod acls;
 pub mod admin;
 pub mod batch_builder;
 pub mod batches;
+pub(crate) mod compact;
 pub mod configs;
 pub(crate) mod connection;
 pub mod cursor;

@@ -8,6 +8,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use crate::client::batches::{self, FetchedRecord, ReadOptions};
+use crate::client::compact;
 
 /// Sets the start of a transaction, -1 for none. It also stands in for the transaction's number.
 pub(super) fn set_start(entry: &mut TxnEntry, start_ms: i64) {
@@ -34,26 +35,19 @@ pub(super) fn visit(
     })
 }
 
-fn varint(bytes: &mut &[u8]) -> Option<usize> {
-    let len = bytes.iter().take(4).position(|byte| byte & 0x80 == 0)? + 1;
-    let digits = bytes.split_off(..len)?.iter().rev();
-    Some(digits.fold(0, |value, byte| value << 7 | usize::from(byte & 0x7f)))
-}
-
 /// The length of an array; 0 for null.
 fn count(bytes: &mut &[u8], is_flexible: bool) -> Option<usize> {
     if is_flexible {
-        return Some(varint(bytes)?.saturating_sub(1));
+        return compact::count(bytes);
     }
     Some(usize::try_from(bytes.try_get_i32().ok()?).unwrap_or(0))
 }
 
 fn string<'a>(bytes: &mut &'a [u8], is_flexible: bool) -> Option<&'a str> {
-    let len = if is_flexible {
-        count(bytes, true)?
-    } else {
-        bytes.try_get_u16().ok()?.into()
-    };
+    if is_flexible {
+        return compact::string(bytes);
+    }
+    let len = usize::from(bytes.try_get_u16().ok()?);
     std::str::from_utf8(bytes.split_off(..len)?).ok()
 }
 
@@ -86,9 +80,8 @@ pub(super) fn txn_value(mut bytes: &[u8]) -> Option<TxnEntry> {
         entry
             .partitions
             .insert(topic.into(), numbers.collect::<Option<_>>()?);
-        for _ in 0..if is_flexible { varint(bytes)? } else { 0 } {
-            let (_tag, len) = (varint(bytes)?, varint(bytes)?);
-            bytes.split_off(..len)?;
+        if is_flexible {
+            compact::skip_tagged_fields(bytes)?;
         }
     }
     entry.last_update_ms = bytes.try_get_i64().ok()?;
