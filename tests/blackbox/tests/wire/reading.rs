@@ -5,7 +5,6 @@ use std::time::Duration;
 use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, decode_response, encode_request, ops};
 use bytes::Bytes;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest};
@@ -18,26 +17,7 @@ const VERSION: i16 = 12;
 
 /// A sessionless, non-waiting Fetch of the given (partition, offset) pairs.
 pub(crate) fn fetch_request(topic: &str, partitions: &[(i32, i64)]) -> FetchRequest {
-    let wanted = partitions.iter().map(|(partition, offset)| {
-        FetchPartition::default()
-            .with_partition(*partition)
-            .with_current_leader_epoch(-1)
-            .with_fetch_offset(*offset)
-            .with_last_fetched_epoch(-1)
-            .with_log_start_offset(-1)
-            .with_partition_max_bytes(1 << 20)
-    });
-    let topic = FetchTopic::default()
-        .with_topic(ops::topic_name(topic))
-        .with_partitions(wanted.collect());
-    FetchRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_max_wait_ms(0)
-        .with_min_bytes(1)
-        .with_max_bytes(50 << 20)
-        .with_session_id(0)
-        .with_session_epoch(-1)
-        .with_topics(vec![topic])
+    blackbox::raw::fetch::request(topic, partitions, 0, 1 << 20)
 }
 
 /// Every partition's response, in order.

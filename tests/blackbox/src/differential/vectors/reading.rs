@@ -2,7 +2,6 @@
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -20,26 +19,7 @@ const VERSION: i16 = 12;
 
 /// A full Fetch without session that does not wait: partitions with their offsets.
 pub(super) fn fetch(topic: &str, partitions: &[(i32, i64)]) -> FetchRequest {
-    let wanted = partitions.iter().map(|(partition, offset)| {
-        FetchPartition::default()
-            .with_partition(*partition)
-            .with_current_leader_epoch(-1)
-            .with_fetch_offset(*offset)
-            .with_last_fetched_epoch(-1)
-            .with_log_start_offset(-1)
-            .with_partition_max_bytes(1 << 20)
-    });
-    let topic = FetchTopic::default()
-        .with_topic(ops::topic_name(topic))
-        .with_partitions(wanted.collect());
-    FetchRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_max_wait_ms(0)
-        .with_min_bytes(1)
-        .with_max_bytes(50 << 20)
-        .with_session_id(0)
-        .with_session_epoch(-1)
-        .with_topics(vec![topic])
+    crate::raw::fetch::request(topic, partitions, 0, 1 << 20)
 }
 
 fn list(topic: &str, partitions: &[(i32, i64)], epoch: i32) -> ListOffsetsRequest {

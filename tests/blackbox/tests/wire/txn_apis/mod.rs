@@ -13,14 +13,14 @@ mod txn_offset_commit;
 
 use std::time::Duration;
 
+pub(crate) use blackbox::raw::txn::end_request;
 use blackbox::raw::{RawClient, ops};
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest,
-    EndTxnResponse, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, ProducerId,
-    TransactionalId,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnResponse,
+    FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, ProducerId, TransactionalId,
 };
 
 use crate::groups::group_id;
@@ -205,14 +205,6 @@ pub(crate) async fn add_group_once(
         .with_producer_epoch(session.1)
         .with_group_id(group_id(group));
     client.call(&request, v).await.unwrap().error_code
-}
-
-pub(crate) fn end_request(id: &str, session: Session, commit: bool) -> EndTxnRequest {
-    EndTxnRequest::default()
-        .with_transactional_id(id_of(id))
-        .with_producer_id(ProducerId(session.0))
-        .with_producer_epoch(session.1)
-        .with_committed(commit)
 }
 
 /// Sends EndTxn with retries. Returns the error code, producer ID and epoch.
