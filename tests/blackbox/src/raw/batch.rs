@@ -4,6 +4,7 @@
 //! epoch, magic, CRC-32C over everything from the attributes on, attributes, last offset delta, two
 //! timestamps, producer id, producer epoch, base sequence, record count, records.
 
+use anyhow::{Context as _, Result};
 use bytes::{BufMut, Bytes, BytesMut};
 
 /// Length of a batch's header: everything before its first record, in bytes.
@@ -88,6 +89,33 @@ impl BatchSpec {
         seal(&mut batch);
         batch.freeze()
     }
+}
+
+/// A batch whose records have timestamps of their own, as deltas to the base.
+pub fn with_timestamps(base: i64, deltas: &[i64]) -> Result<Bytes> {
+    let spec = BatchSpec {
+        timestamp_ms: base,
+        ..BatchSpec::default()
+    };
+    let mut batch = BytesMut::from(&spec.build()[..]);
+    for (offset_delta, delta) in (0..).zip(deltas) {
+        let mut body = BytesMut::from(&[0_u8][..]);
+        put_varint(&mut body, *delta);
+        put_varint(&mut body, offset_delta);
+        put_varint(&mut body, -1);
+        put_varint(&mut body, 1);
+        body.extend_from_slice(b"v");
+        put_varint(&mut body, 0);
+        put_varint(&mut batch, i64::try_from(body.len())?);
+        batch.extend_from_slice(&body);
+    }
+    let count = i32::try_from(deltas.len())?;
+    let largest = base + deltas.iter().max().context("no records")?;
+    batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
+    batch[35..43].copy_from_slice(&largest.to_be_bytes());
+    batch[57..61].copy_from_slice(&count.to_be_bytes());
+    seal(&mut batch);
+    Ok(batch.freeze())
 }
 
 /// A codec that batches can be built with.

@@ -1,7 +1,7 @@
 //! Idempotent produce: the deduplication window, record validation and timestamps.
 
 use blackbox::raw::RawClient;
-use blackbox::raw::batch::{Record, put_varint, seal};
+use blackbox::raw::batch::{Record, seal, with_timestamps};
 use blackbox::raw::ops;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::ProduceRequest;
@@ -278,36 +278,11 @@ async fn invalid_batches_are_rejected() {
     assert_eq!(end_offset(&mut client, "refused").await, 0);
 }
 
-/// A batch whose records have their own timestamps, as deltas to the base.
-fn with_timestamps(base: i64, deltas: &[i64]) -> Bytes {
-    let mut spec = P(-1, -1, -1, 0).spec();
-    spec.timestamp_ms = base;
-    let mut batch = BytesMut::from(&spec.build()[..]);
-    for (offset_delta, delta) in (0..).zip(deltas) {
-        let mut body = BytesMut::from(&[0_u8][..]);
-        put_varint(&mut body, *delta);
-        put_varint(&mut body, offset_delta);
-        put_varint(&mut body, -1);
-        put_varint(&mut body, 1);
-        body.extend_from_slice(b"v");
-        put_varint(&mut body, 0);
-        put_varint(&mut batch, i64::try_from(body.len()).unwrap());
-        batch.extend_from_slice(&body);
-    }
-    let count = i32::try_from(deltas.len()).unwrap();
-    let largest = base + deltas.iter().max().unwrap();
-    batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-    batch[35..43].copy_from_slice(&largest.to_be_bytes());
-    batch[57..61].copy_from_slice(&count.to_be_bytes());
-    seal(&mut batch);
-    batch.freeze()
-}
-
 #[tokio::test]
 async fn one_future_timestamp_rejects_the_batch() {
     let target = Target::shared();
     let mut client = target.with_topic("future", 1).await;
-    let batch = with_timestamps(now_ms(), &[0, 2 * 3_600_000, 0]);
+    let batch = with_timestamps(now_ms(), &[0, 2 * 3_600_000, 0]).unwrap();
     let request = produce_request("future", &[(0, Some(batch))]);
     let response = client.call(&request, 9).await.unwrap();
     let partition = &partition_responses(&response)[0];
@@ -321,7 +296,7 @@ async fn one_future_timestamp_rejects_the_batch() {
     assert!(partition.error_message.is_some());
     assert_eq!(end_offset(&mut client, "future").await, 0);
     // Old timestamps, and those less than an hour ahead, are accepted.
-    let batch = with_timestamps(now_ms(), &[-9_000_000_000, 1_800_000, 0]);
+    let batch = with_timestamps(now_ms(), &[-9_000_000_000, 1_800_000, 0]).unwrap();
     assert_eq!(produce(&mut client, "future", batch).await, (0, 0));
 }
 

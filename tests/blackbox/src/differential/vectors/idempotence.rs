@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::super::play::{P, Play, batch_timestamp, now_ms, only, plain};
 use super::reading::fetch;
-use crate::raw::batch::{Record, put_varint, seal};
+use crate::raw::batch::{Record, seal, with_timestamps};
 use crate::raw::{ops, txn};
 
 /// Longer than `producer.id.expiration.ms`.
@@ -158,31 +158,6 @@ pub(super) async fn wrong_last_offset_delta(play: &mut Play) -> Result<()> {
     play.create(1, &[]).await?;
     let batch = patched(&P(7, 0, 0, 2).batch(), 23, &2_i32.to_be_bytes())?;
     expect_rejected(play, batch, 9, 87).await
-}
-
-/// A batch whose records have timestamps of their own, as deltas to the base.
-fn with_timestamps(base: i64, deltas: &[i64]) -> Result<Bytes> {
-    let mut spec = P(-1, -1, -1, 0).spec();
-    spec.timestamp_ms = base;
-    let mut batch = BytesMut::from(&spec.build()[..]);
-    for (offset_delta, delta) in (0..).zip(deltas) {
-        let mut body = BytesMut::from(&[0_u8][..]);
-        put_varint(&mut body, *delta);
-        put_varint(&mut body, offset_delta);
-        put_varint(&mut body, -1);
-        put_varint(&mut body, 1);
-        body.extend_from_slice(b"v");
-        put_varint(&mut body, 0);
-        put_varint(&mut batch, i64::try_from(body.len())?);
-        batch.extend_from_slice(&body);
-    }
-    let count = i32::try_from(deltas.len())?;
-    let largest = base + deltas.iter().max().context("no records")?;
-    batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-    batch[35..43].copy_from_slice(&largest.to_be_bytes());
-    batch[57..61].copy_from_slice(&count.to_be_bytes());
-    seal(&mut batch);
-    Ok(batch.freeze())
 }
 
 pub(super) async fn timestamp_in_the_future(play: &mut Play) -> Result<()> {
