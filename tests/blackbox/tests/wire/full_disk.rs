@@ -14,7 +14,7 @@ use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, ops};
 
 use crate::compaction::{NO_PRODUCER, keyed, set_config};
-use crate::kit::{P, end_offset, get, produce_request, skipped_on_kafka};
+use crate::kit::{P, end_offset, get, skipped_on_kafka};
 use crate::reading::fetch_batch;
 use crate::trimming;
 use crate::txn_apis::{self, Session, await_state};
@@ -511,12 +511,9 @@ async fn open_transaction(client: &mut RawClient) -> Session {
     let partitions = [("kept", &[0][..])];
     let added = txn_apis::add(client, "tx", session, &partitions, 3).await;
     assert_eq!(added, [0]);
-    let mut spec = P(session.0, session.1, 0, 1).spec();
-    spec.attributes = 0x10;
-    let mut request = produce_request("kept", &[(0, Some(spec.build()))]);
-    request.transactional_id = Some(txn_apis::id_of("tx"));
-    let sent = txn_apis::produce(client, &request, 9).await;
-    assert_eq!(sent[0].error_code, 0);
+    let producer = P(session.0, session.1, 0, 1);
+    let sent = crate::transactions::send(client, "tx", "kept", producer, 9).await;
+    assert_eq!(sent.0, 0);
     session
 }
 

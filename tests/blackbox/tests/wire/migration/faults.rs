@@ -1,9 +1,9 @@
 use blackbox::migration::{expect, expect_text};
-use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::{RawClient, fetch, group, ops, txn};
 
 use super::Node;
 use crate::kit::{self, P};
+use crate::transactions::send;
 use crate::txn_apis::{self, Session};
 
 impl Node {
@@ -18,15 +18,8 @@ impl Node {
     async fn open_txn(&self, id: &str) -> (RawClient, Session) {
         let mut client = self.connect().await;
         let session = txn_apis::new_session(&mut client, id).await;
-        let batch = BatchSpec {
-            attributes: txn::TRANSACTIONAL,
-            ..P(session.0, session.1, 0, 1).spec()
-        };
-        let request = txn::produce_request(id, "t", 0, batch.build());
-        assert_eq!(
-            txn_apis::produce(&mut client, &request, 12).await[0].error_code,
-            0
-        );
+        let producer = P(session.0, session.1, 0, 1);
+        assert_eq!(send(&mut client, id, "t", producer, 12).await.0, 0);
         (client, session)
     }
 }

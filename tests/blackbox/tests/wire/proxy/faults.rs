@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use blackbox::migration::{expect, expect_text};
 use blackbox::proxy::Proxy;
-use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::{fetch, ops, txn};
 use kafka_protocol::messages::ProduceRequest;
 
 use crate::kit::{self, P, Target};
+use crate::transactions::send;
 use crate::txn_apis::{self, Session};
 
 async fn start(faults: &[&str]) -> (Target, Proxy) {
@@ -24,15 +24,8 @@ async fn start(faults: &[&str]) -> (Target, Proxy) {
 async fn open_txn(proxy: &Proxy, id: &str) -> Session {
     let client = &mut proxy.connect().await;
     let session = txn_apis::new_session(client, id).await;
-    let batch = BatchSpec {
-        attributes: txn::TRANSACTIONAL,
-        ..P(session.0, session.1, 0, 1).spec()
-    };
-    let request = txn::produce_request(id, "t", 0, batch.build());
-    assert_eq!(
-        txn_apis::produce(client, &request, 12).await[0].error_code,
-        0
-    );
+    let producer = P(session.0, session.1, 0, 1);
+    assert_eq!(send(client, id, "t", producer, 12).await.0, 0);
     session
 }
 

@@ -1,10 +1,11 @@
 //! The initial offset, transactions, compaction and retention.
 
-use blackbox::raw::{ops, txn};
+use blackbox::raw::ops;
 
 use super::{ACCEPT, Group, RELEASE, RESET, assigned, create, n, shared, wait_until};
 use crate::compaction::{EAGER_COMPACTION, NO_PRODUCER, await_compacted, keyed, set_config};
 use crate::kit::{P, Target, differs, end_offset, now_ms, produce};
+use crate::transactions::send;
 use crate::txn_apis::{self, Session};
 
 impl Group {
@@ -18,13 +19,8 @@ impl Group {
     pub(super) async fn begin(&self, target: &Target, id: &str) -> Session {
         let client = &mut txn_apis::connect(target, id).await;
         let session = txn_apis::new_session(client, id).await;
-        let mut batch = P(session.0, session.1, 0, 2).spec();
-        batch.attributes = txn::TRANSACTIONAL;
-        let request = txn::produce_request(id, self.name, 0, batch.build());
-        assert_eq!(
-            txn_apis::produce(client, &request, 12).await[0].error_code,
-            0
-        );
+        let producer = P(session.0, session.1, 0, 2);
+        assert_eq!(send(client, id, self.name, producer, 12).await.0, 0);
         session
     }
 

@@ -29,7 +29,7 @@ fn batch(producer: P) -> Bytes {
 
 /// Produces a transactional batch to partition 0, retrying on retriable errors. Returns the error
 /// code and base offset.
-async fn send(
+pub(crate) async fn send(
     client: &mut RawClient,
     id: &str,
     topic: &str,

@@ -12,7 +12,8 @@ use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, ProducerId, WriteTx
 use tokio::net::TcpSocket;
 
 use super::{Session, add, await_state, connect, describe, end, new_session};
-use crate::kit::{P, Target, differs, on_kafka, produce_request, skipped_on_kafka};
+use crate::kit::{P, Target, differs, on_kafka, skipped_on_kafka};
+use crate::transactions::send;
 
 /// Sends ABORT markers to partitions of one topic, and returns their error codes.
 pub(crate) async fn abort(
@@ -148,12 +149,8 @@ async fn tv2_marker_must_bump_the_epoch() {
     assert_eq!(epoch, 2);
     let to_add = [("t41", &[0][..])];
     assert_eq!(add(&mut client, "t41", (pid, 2), &to_add, 3).await, [0]);
-    let mut spec = P(pid, 2, 0, 1).spec();
-    spec.attributes = 0x10;
-    let mut request = produce_request("t41", &[(0, Some(spec.build()))]);
-    request.transactional_id = Some(super::id_of("t41"));
-    let sent = super::produce(&mut client, &request, 9).await;
-    assert_eq!(sent[0].error_code, 0);
+    let sent = send(&mut client, "t41", "t41", P(pid, 2, 0, 1), 9).await;
+    assert_eq!(sent.0, 0);
     for commit in [false, true] {
         let mut other = target.connect().await;
         let bytes = tv2_marker_request("t41", (pid, 2), commit);
@@ -246,11 +243,7 @@ async fn rejected_marker_leaves_a_hanging_transaction_that_can_be_aborted() {
 
 /// Sends a transactional batch to partition 0 with Produce v9, and returns the error code.
 async fn produce(client: &mut RawClient, id: &str, topic: &str, (pid, epoch): Session) -> i16 {
-    let mut spec = P(pid, epoch, 0, 1).spec();
-    spec.attributes = 0x10;
-    let mut request = produce_request(topic, &[(0, Some(spec.build()))]);
-    request.transactional_id = Some(super::id_of(id));
-    super::produce(client, &request, 9).await[0].error_code
+    send(client, id, topic, P(pid, epoch, 0, 1), 9).await.0
 }
 
 /// The last stable offset of partition 0.

@@ -25,8 +25,9 @@ use tokio::net::TcpListener;
 use super::{
     Session, add, await_state, connect, describe, id_of, init_request, init_with, new_session,
 };
-use crate::kit::{P, Target, produce_request, skipped_on_kafka, text};
+use crate::kit::{P, Target, skipped_on_kafka, text};
 use crate::tools::tool;
+use crate::transactions::send;
 
 /// The table that Kafka's tool prints.
 async fn kafka_tool_rows(target: &Target, args: &str) -> Vec<Line> {
@@ -86,11 +87,7 @@ fn assert_rows_agree(
 
 /// Sends a transactional batch to partition 0 with Produce v9, and returns the error code.
 async fn produce(client: &mut RawClient, id: &str, topic: &str, (pid, epoch): Session) -> i16 {
-    let mut spec = P(pid, epoch, 0, 3).spec();
-    spec.attributes = 0x10;
-    let mut request = produce_request(topic, &[(0, Some(spec.build()))]);
-    request.transactional_id = Some(id_of(id));
-    super::produce(client, &request, 9).await[0].error_code
+    send(client, id, topic, P(pid, epoch, 0, 3), 9).await.0
 }
 
 #[tokio::test]
