@@ -2,7 +2,7 @@
 
 mod crashes;
 mod held_markers;
-mod reading;
+pub(crate) mod reading;
 mod sequence_reuse;
 mod verification;
 

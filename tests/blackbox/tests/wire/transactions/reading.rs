@@ -63,7 +63,7 @@ pub(super) fn aborted(partition: &PartitionData) -> Option<Vec<(i64, i64)>> {
     Some(listed)
 }
 
-pub(super) async fn latest_offset(client: &mut RawClient, topic: &str, isolation: i8) -> i64 {
+pub(crate) async fn latest_offset(client: &mut RawClient, topic: &str, isolation: i8) -> i64 {
     let partition = ListOffsetsPartition::default()
         .with_current_leader_epoch(-1)
         .with_timestamp(ops::LATEST);

@@ -4,15 +4,15 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use blackbox::raw::{RawClient, decode_response, ops};
 use blackbox::txn_tools::run_fencepost_tool;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
-use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, ProducerId, WriteTxnMarkersRequest};
+use kafka_protocol::messages::{ProducerId, WriteTxnMarkersRequest};
 use tokio::net::TcpSocket;
 
 use super::{Session, add, await_state, connect, describe, end, new_session};
 use crate::kit::{P, Target, differs, on_kafka, skipped_on_kafka};
+use crate::transactions::reading::latest_offset;
 use crate::transactions::send;
 
 /// Sends ABORT markers to partitions of one topic, and returns their error codes.
@@ -248,18 +248,5 @@ async fn produce(client: &mut RawClient, id: &str, topic: &str, (pid, epoch): Se
 
 /// The last stable offset of partition 0.
 async fn last_stable_offset(client: &mut RawClient, topic: &str) -> i64 {
-    let partition = ListOffsetsPartition::default()
-        .with_partition_index(0)
-        .with_current_leader_epoch(-1)
-        .with_timestamp(-1);
-    let topic = ListOffsetsTopic::default()
-        .with_name(ops::topic_name(topic))
-        .with_partitions(vec![partition]);
-    let request = ListOffsetsRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_isolation_level(1)
-        .with_topics(vec![topic]);
-    let response = client.call(&request, 7).await.unwrap();
-    assert_eq!(response.topics[0].partitions[0].error_code, 0);
-    response.topics[0].partitions[0].offset
+    latest_offset(client, topic, 1).await
 }
