@@ -1,11 +1,21 @@
 //! Real time, for code that measures it or watches other processes. Tests do not assert on it.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Now, by the monotonic clock.
 #[allow(clippy::disallowed_methods, reason = "the kit measures real time")]
 pub fn now() -> Instant {
     Instant::now()
+}
+
+/// The time, in ms since the epoch.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "records need timestamps that a broker believes"
+)]
+pub fn now_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(0))
 }
 
 /// Calls `ready` periodically until it returns true, or returns false on timeout. For conditions

@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 use std::sync::OnceLock;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use kafka_protocol::protocol::Request;
 use super::fields::{Line, Normalizer};
 use crate::raw::batch::{BatchSpec, Record as Message};
 use crate::raw::{RawClient, ops};
+use crate::wallclock::now_ms;
 
 /// Timestamps this close to the current time count as "now", to allow for the script's run time.
 const NOW_TOLERANCE_MS: i64 = 120_000;
@@ -50,16 +51,6 @@ pub struct Play {
     transcript: Transcript,
     /// Values that the script keeps across the kill.
     pub(super) saved: Vec<i64>,
-}
-
-/// The time, in ms since the epoch.
-#[allow(
-    clippy::disallowed_methods,
-    reason = "records need timestamps that a broker believes"
-)]
-pub(super) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(0))
 }
 
 /// The timestamp of batches: the same for both brokers.

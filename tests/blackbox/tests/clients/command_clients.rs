@@ -11,6 +11,7 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::txn::{self, Dialect};
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::now_ms;
 
 /// Partitions per topic. The producer distributes the keys over them.
 const PARTITIONS: &str = "3";
@@ -361,14 +362,12 @@ async fn abort_one(address: &str, topic: &str) {
     let session = txn::init_producer_ids(&mut client, &ids, 600_000)
         .await
         .unwrap()[0];
-    let now = std::time::SystemTime::now();
-    let now = now.duration_since(std::time::UNIX_EPOCH).unwrap();
     let batch = BatchSpec {
         producer_id: session.0,
         producer_epoch: session.1,
         base_sequence: 0,
         attributes: txn::TRANSACTIONAL,
-        timestamp_ms: i64::try_from(now.as_millis()).unwrap(),
+        timestamp_ms: now_ms(),
         records: vec![Record::value("never seen")],
     };
     let batch = batch.build();

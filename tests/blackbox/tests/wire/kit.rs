@@ -9,6 +9,7 @@ use blackbox::oracle::{KafkaNode, OracleOptions};
 use blackbox::process::Process;
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::{RawClient, ops};
+pub(crate) use blackbox::wallclock::now_ms;
 use bytes::Bytes;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
@@ -231,17 +232,6 @@ impl Target {
 /// The response to a GET.
 pub(crate) fn get(address: &str, path: &str) -> Response {
     http::get(address, path).unwrap()
-}
-
-/// The time, in milliseconds since the epoch.
-#[allow(
-    clippy::disallowed_methods,
-    reason = "records need timestamps that a broker believes"
-)]
-pub(crate) fn now_ms() -> i64 {
-    let now = std::time::SystemTime::now();
-    let since = now.duration_since(std::time::UNIX_EPOCH).unwrap();
-    i64::try_from(since.as_millis()).unwrap()
 }
 
 /// Producer id, epoch, base sequence, record count.

@@ -166,9 +166,7 @@ async fn retention_ms_uses_the_largest_timestamp_of_a_segment() {
     let target = Target::start(&FAST_RETENTION);
     let configs = [("segment.bytes", MEBIBYTE)];
     let mut client = target.with_configs("by-time", 1, &configs).await;
-    let now = std::time::SystemTime::now();
-    let now = now.duration_since(std::time::UNIX_EPOCH).unwrap();
-    let now = i64::try_from(now.as_millis()).unwrap();
+    let now = now_ms();
     for (n, age) in (0..).zip([90_000_000, 90_000_000, 0, 90_000_000]) {
         let sent = produce(&mut client, "by-time", record(600_000, now - age)).await;
         assert_eq!(sent, (0, n));

@@ -9,10 +9,11 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-use super::super::play::{P, Play, batch_timestamp, now_ms, only, plain};
+use super::super::play::{P, Play, batch_timestamp, only, plain};
 use super::reading::fetch;
 use crate::raw::batch::{Record, seal, with_timestamps};
 use crate::raw::{ops, txn};
+use crate::wallclock::now_ms;
 
 /// Longer than `producer.id.expiration.ms`.
 const A_DAY: i64 = 25 * 3_600_000;

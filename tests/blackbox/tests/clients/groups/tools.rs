@@ -11,6 +11,7 @@ use blackbox::oracle::{KAFKA_VERSION, KafkaNode, OracleOptions};
 use blackbox::process::cache_dir;
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::{RawClient, group, ops};
+use blackbox::wallclock::now_ms;
 use kafka_protocol::messages::JoinGroupResponse;
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -31,16 +32,6 @@ struct Fixture {
     address: String,
     runtime: Runtime,
     now_ms: i64,
-}
-
-#[allow(
-    clippy::disallowed_methods,
-    reason = "records need timestamps that strategies find"
-)]
-fn now_ms() -> i64 {
-    let now = std::time::SystemTime::now();
-    let since = now.duration_since(std::time::UNIX_EPOCH).unwrap();
-    i64::try_from(since.as_millis()).unwrap()
 }
 
 impl Fixture {

@@ -1,13 +1,12 @@
 //! A transactional producer that can leave a transaction hanging.
 
-use std::time::UNIX_EPOCH;
-
 use blackbox::loadgen::{Router, TxnProducer};
 use blackbox::migration::spec;
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::ops;
 use blackbox::raw::route::Role;
 use blackbox::raw::txn::{self, Dialect};
+use blackbox::wallclock::now_ms;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -19,15 +18,6 @@ use super::block_on;
 
 /// Since Kafka 3.6, a broker otherwise rejects the write of [`Producer::hanging`].
 pub(super) const VERIFICATION: &str = "transaction.partition.verification.enable";
-
-pub(super) fn now_ms() -> i64 {
-    UNIX_EPOCH
-        .elapsed()
-        .unwrap()
-        .as_millis()
-        .try_into()
-        .unwrap()
-}
 
 /// Writes to partition 0 of one topic.
 pub(super) struct Producer {
