@@ -1,16 +1,14 @@
 //! Partitions and shards reopen automatically after a storage error. The real services run on an
 //! in-memory volume with injected faults.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gateway::admitted::RequestMemory;
-use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
+use gateway::api::ApiRequest;
 use gateway::boot::{BootConfig, BootDeps, RunningBroker};
 use gateway::broker::{Broker, NewTopic, NoPeers};
-use gateway::turns::Turns;
 use store_adapter::journal::MemoryIndex;
 use store_adapter::local::{MemoryIdentity, ProcHost};
 use store_adapter::runtime::{BoxFuture, Env};
@@ -19,6 +17,8 @@ use store_adapter::volume::{MemoryVolume, Volume as _, VolumePath};
 use tests::lone;
 use tests::raw::batch::{BatchSpec, Record};
 use tests::raw::ops;
+
+use crate::admin_http::kit::{context, produce_result};
 
 /// Fails steps on journal files.
 #[derive(Debug, Default)]
@@ -87,31 +87,9 @@ async fn produce(broker: &Arc<Broker>, topic: &str, sequence: i32) -> (i16, i64)
         ..BatchSpec::default()
     };
     let request = ops::produce_request(topic, 0, spec.build());
-    let context = RequestContext {
-        connection: Arc::new(ConnectionContext {
-            id: 1,
-            peer: None,
-            local: None,
-            listener: 0,
-            software: OnceLock::new(),
-            turns: Turns::default(),
-        }),
-        version: 9,
-        client_id: None,
-        received: Duration::ZERO,
-        admitted: RequestMemory::default(),
-    };
-    let staged = broker
-        .call(&context, ApiRequest::Produce(Box::new(request)))
-        .await;
-    let Staged::Later(pending) = staged else {
-        panic!("{staged:?}");
-    };
-    let ApiResponse::Produce(response) = pending.await else {
-        panic!("unexpected response");
-    };
-    let partition = &response.responses[0].partition_responses[0];
-    (partition.error_code, partition.base_offset)
+    let request = ApiRequest::Produce(Box::new(request));
+    let context = context(9);
+    produce_result(broker.call(&context, request).await).await
 }
 
 /// Retries until the batch is accepted. Every error must be retriable.

@@ -2,8 +2,8 @@
 //! in-memory volume that survives kill -9 and power cuts. Tests call the coordinator as handlers
 //! do.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,12 +13,10 @@ use coordinator::machine::txn::{
 use coordinator::volume::format::{Extra, MarkerQueueFile, TopicPartitionsEntry, encode};
 use coordinator::volume::layout::StateFile;
 use futures_util::FutureExt;
-use gateway::admitted::RequestMemory;
-use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
+use gateway::api::{ApiRequest, ApiResponse, RequestContext, Staged};
 use gateway::boot::{BootConfig, BootDeps, RunningBroker};
 use gateway::broker::{BrokerConfig, NewTopic, NoPeers};
 use gateway::partition::{Isolation, Partition};
-use gateway::turns::Turns;
 use kafka_protocol::messages::{EndTxnRequest, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 use store_adapter::control::EndTxnMarker;
@@ -33,6 +31,8 @@ use tests::lone;
 use tests::raw::batch::{BatchSpec, Record};
 use tests::raw::ops;
 use tokio::sync::{Notify, watch};
+
+use crate::admin_http::kit::{context, produce_result};
 
 /// Faults injected into the volume of one process.
 #[derive(Debug, Default)]
@@ -400,35 +400,6 @@ async fn with_retries<T>(request: impl AsyncFn() -> Result<T, TxnError>) -> Resu
         }
     }
     panic!("the coordinator still asks for a retry");
-}
-
-/// The error code and base offset of the request's only batch.
-async fn produce_result(staged: Staged<ApiResponse>) -> (i16, i64) {
-    let Staged::Later(pending) = staged else {
-        panic!("{staged:?}");
-    };
-    let ApiResponse::Produce(response) = pending.await else {
-        panic!("unexpected response");
-    };
-    let partition = &response.responses[0].partition_responses[0];
-    (partition.error_code, partition.base_offset)
-}
-
-fn context(version: i16) -> RequestContext {
-    RequestContext {
-        connection: Arc::new(ConnectionContext {
-            id: 1,
-            peer: None,
-            local: None,
-            listener: 0,
-            software: OnceLock::new(),
-            turns: Turns::default(),
-        }),
-        version,
-        client_id: None,
-        received: Duration::ZERO,
-        admitted: RequestMemory::default(),
-    }
 }
 
 fn session(pid: i64, epoch: i16) -> Session {

@@ -155,28 +155,37 @@ impl TestBroker {
         let mut request = ops::produce_request(topic, 0, spec.build());
         let id = StrBytes::from_string(id.to_owned());
         request.transactional_id = Some(id.into());
-        let context = RequestContext {
-            connection: Arc::new(ConnectionContext {
-                id: 1,
-                peer: None,
-                local: None,
-                listener: 0,
-                software: OnceLock::new(),
-                turns: Turns::default(),
-            }),
-            version: 9,
-            client_id: None,
-            received: Duration::ZERO,
-            admitted: RequestMemory::default(),
-        };
         let request = ApiRequest::Produce(Box::new(request));
-        let staged = broker.call(&context, request).await;
-        let Staged::Later(pending) = staged else {
-            panic!("{staged:?}");
-        };
-        let ApiResponse::Produce(response) = pending.await else {
-            panic!("unexpected response");
-        };
-        response.responses[0].partition_responses[0].error_code
+        let context = context(9);
+        produce_result(broker.call(&context, request).await).await.0
     }
+}
+
+pub(crate) fn context(version: i16) -> RequestContext {
+    RequestContext {
+        connection: Arc::new(ConnectionContext {
+            id: 1,
+            peer: None,
+            local: None,
+            listener: 0,
+            software: OnceLock::new(),
+            turns: Turns::default(),
+        }),
+        version,
+        client_id: None,
+        received: Duration::ZERO,
+        admitted: RequestMemory::default(),
+    }
+}
+
+/// The error code and base offset of the request's only batch.
+pub(crate) async fn produce_result(staged: Staged<ApiResponse>) -> (i16, i64) {
+    let Staged::Later(pending) = staged else {
+        panic!("{staged:?}");
+    };
+    let ApiResponse::Produce(response) = pending.await else {
+        panic!("unexpected response");
+    };
+    let partition = &response.responses[0].partition_responses[0];
+    (partition.error_code, partition.base_offset)
 }
