@@ -16,7 +16,8 @@ use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, Ste
 use crate::compaction::{both, is_empty};
 use crate::rewrite::{HoldFirstRename, StopAt};
 use crate::support::{
-    EPOCH, add_log, config, files, log, open, read_all, report, store_on, submit_sized, until,
+    EPOCH, add_log, config, crash_at_every_step, files, log, open, read_all, report, store_on,
+    submit_sized, until,
 };
 
 /// Closed files before merging.
@@ -190,20 +191,7 @@ async fn crash_at(steps: u64, after_step: bool, seed: u64) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crash_during_a_merge_loses_nothing() {
-    let mut crashes = 0;
-    for steps in 0.. {
-        let runs = (0..3).flat_map(|seed| [true, false].map(|after_step| (seed, after_step)));
-        let runs = runs.map(|(seed, after_step)| tokio::spawn(crash_at(steps, after_step, seed)));
-        let mut any_crashed = false;
-        for run in runs.collect::<Vec<_>>() {
-            let crashed = run.await.unwrap();
-            crashes += u32::from(crashed);
-            any_crashed |= crashed;
-        }
-        if !any_crashed {
-            break;
-        }
-    }
+    let crashes = crash_at_every_step(crash_at).await;
     report(&format!("{crashes} crashes while files were joined"));
     assert!(crashes > 40, "{crashes}");
 }

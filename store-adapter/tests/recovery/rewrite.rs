@@ -15,7 +15,8 @@ use store_adapter::volume::{Reserve, Volume, VolumePath};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::support::{
-    EPOCH, add_log, config, files, io, log, open, read_all, report, store_on, submit_sized,
+    EPOCH, add_log, config, crash_at_every_step, files, io, journal_bytes, log, open, read_all,
+    report, store_on, submit_sized,
 };
 
 /// Batches of the log that is trimmed; a file holds about a dozen.
@@ -66,14 +67,6 @@ async fn both(store: &JournalStore) -> [Vec<StoredBatch>; 2] {
         read_all(store, 0).await.unwrap(),
         read_all(store, 1).await.unwrap(),
     ]
-}
-
-async fn journal_bytes(volume: &MemoryVolume) -> usize {
-    let files = files(volume).await;
-    let logs = files
-        .iter()
-        .filter(|(path, _)| path.as_str().ends_with(".log"));
-    logs.map(|(_, bytes)| bytes.len()).sum()
 }
 
 async fn await_rewrites(counters: &JournalCounters, count: u64) {
@@ -241,20 +234,7 @@ async fn crash_at(steps: u64, after_step: bool, seed: u64) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crash_at_any_rewrite_step_loses_nothing() {
-    let mut crashes = 0;
-    for steps in 0.. {
-        let runs = (0..3).flat_map(|seed| [true, false].map(|after_step| (seed, after_step)));
-        let runs = runs.map(|(seed, after_step)| tokio::spawn(crash_at(steps, after_step, seed)));
-        let mut any_crashed = false;
-        for run in runs.collect::<Vec<_>>() {
-            let crashed = run.await.unwrap();
-            crashes += u32::from(crashed);
-            any_crashed |= crashed;
-        }
-        if !any_crashed {
-            break;
-        }
-    }
+    let crashes = crash_at_every_step(crash_at).await;
     report(&format!("{crashes} crashes while files were rewritten"));
     assert!(crashes > 40, "{crashes}");
 }

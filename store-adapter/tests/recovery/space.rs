@@ -6,15 +6,9 @@ use store_adapter::journal::MemoryIndex;
 use store_adapter::store::{LogStore, Op};
 use store_adapter::volume::memory::MemoryVolume;
 
-use crate::support::{EPOCH, SHARD, add_log, files, log, open, read_all, store_on, submit_sized};
-
-async fn journal_bytes(volume: &MemoryVolume) -> usize {
-    let files = files(volume).await;
-    let logs = files
-        .iter()
-        .filter(|(path, _)| path.as_str().ends_with(".log"));
-    logs.map(|(_, bytes)| bytes.len()).sum()
-}
+use crate::support::{
+    EPOCH, SHARD, add_log, journal_bytes, log, open, read_all, store_on, submit_sized,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_of_trimmed_and_deleted_logs_are_reclaimed() {

@@ -158,6 +158,14 @@ pub(crate) async fn volume_from(files: &[(VolumePath, Vec<u8>)]) -> MemoryVolume
     .await
 }
 
+pub(crate) async fn journal_bytes(volume: &MemoryVolume) -> usize {
+    let files = files(volume).await;
+    let logs = files
+        .iter()
+        .filter(|(path, _)| path.as_str().ends_with(".log"));
+    logs.map(|(_, bytes)| bytes.len()).sum()
+}
+
 /// Index of the largest journal file.
 pub(crate) fn largest_journal_file(files: &[(VolumePath, Vec<u8>)]) -> usize {
     let logs = files.iter().enumerate();
@@ -175,4 +183,27 @@ pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
         }
     }
     panic!("never: {what}");
+}
+
+/// Runs `crash_at(steps, after_step, seed)` with more steps until no run crashes. Returns the
+/// number of crashes.
+pub(crate) async fn crash_at_every_step<F>(crash_at: impl Fn(u64, bool, u64) -> F) -> u32
+where
+    F: Future<Output = bool> + Send + 'static,
+{
+    let mut crashes = 0;
+    for steps in 0.. {
+        let runs = (0..3).flat_map(|seed| [true, false].map(|after_step| (seed, after_step)));
+        let runs = runs.map(|(seed, after_step)| tokio::spawn(crash_at(steps, after_step, seed)));
+        let mut any_crashed = false;
+        for run in runs.collect::<Vec<_>>() {
+            let crashed = run.await.unwrap();
+            crashes += u32::from(crashed);
+            any_crashed |= crashed;
+        }
+        if !any_crashed {
+            break;
+        }
+    }
+    crashes
 }
