@@ -265,7 +265,7 @@ const KEYS: &[Key] = &[
         },
         "134217728",
         "The size at which the journal rolls to a new file. If `journal.reserved.bytes` is -1, the \
-         size is capped at 1/16 of the file system.",
+         size is capped at 1/16 of the file system. On a shared volume, the default is 32 MiB.",
     ),
     used(
         "num.partitions",
