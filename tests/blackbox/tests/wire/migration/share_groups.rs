@@ -127,6 +127,16 @@ async fn start_offsets_move_to_the_target_and_back() {
     );
     assert_eq!(position(from, "s")[0], 5);
     expect(0, &verify);
+
+    source.run(
+        "group reset-offsets c --topic t --to-earliest --execute",
+        "",
+    );
+    std::fs::write(&file, "s,t,0,0\nc,t,0,1\n").unwrap();
+    let reset = format!("group reset-offsets -b {from} --all-groups --share --from-file {file}");
+    let reason = "group c is not a share group; omit --share";
+    expect_text(1, &format!("{reset} --execute"), &[reason]);
+    assert_eq!(position(from, "s")[0], 5);
 }
 
 #[tokio::test]

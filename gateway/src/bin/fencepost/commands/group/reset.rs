@@ -196,9 +196,10 @@ impl Reset {
         groups: &mut Vec<String>,
     ) -> Result<(), Failure> {
         if self.groups.all_groups {
-            // The file may have rows for both consumer groups and share groups.
+            // The file may have rows for both consumer groups and share groups. With `--share`,
+            // `require_inactive` rejects the former.
             let listed = groups::list(client, &[], &[]).await?.into_iter();
-            let is_missing = |it: &groups::GroupListing| it.is_share() && !self.groups.share;
+            let is_missing = |it: &groups::GroupListing| it.is_share() != self.groups.share;
             groups.extend(listed.filter(is_missing).map(|it| it.group));
             if let Some(group) = plan.groups().find(|group| !groups.contains(group)) {
                 return Err(Failure::Rejected(format!(
@@ -352,7 +353,7 @@ async fn require_inactive(client: &mut Client, group: &str, share: bool) -> Resu
     let described = groups::describe(client, group).await?;
     match described.group_state.as_str() {
         "Dead" => Ok(share),
-        "Empty" if share && !groups::is_share(&described) => Err(Failure::Rejected(format!(
+        _ if share && !groups::is_share(&described) => Err(Failure::Rejected(format!(
             "group {group} is not a share group; omit --share"
         ))),
         "Empty" => Ok(groups::is_share(&described)),
