@@ -461,6 +461,29 @@ fn rewrite(path: &Path, from: &str, to: &str, with_sum: bool) {
 }
 
 #[tokio::test]
+async fn check_detects_a_corrupt_shard_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut gateway, data_dir) = filled(dir.path()).await;
+    gateway.stop().unwrap();
+    let name = "__cluster/shard_snapshots/shard-0.json";
+    let path = data_dir.join(name);
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    let valid = include_bytes!("../../fixtures/shard-snapshot-1/shard-0.json");
+    std::fs::write(&path, valid).unwrap();
+    assert!(store(&data_dir, &["check"]).status.success());
+
+    rewrite(&path, "\"producer_id\":7", "\"producer_id\":8", false);
+    let checked = store(&data_dir, &["check"]);
+    assert_eq!(checked.status.code(), Some(1));
+    let stderr = text(&checked.stderr);
+    for expected in ["problems found: 1", name, "checksum", "delete this file"] {
+        assert!(stderr.contains(expected), "{stderr}");
+    }
+    std::fs::remove_file(&path).unwrap();
+    assert!(store(&data_dir, &["check"]).status.success());
+}
+
+#[tokio::test]
 async fn check_detects_a_corrupt_or_inconsistent_manifest() {
     for kv in [false, true] {
         let dir = tempfile::tempdir().unwrap();

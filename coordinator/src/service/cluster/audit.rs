@@ -16,6 +16,7 @@ use store_adapter::volume::{Overlay, Volume, VolumeError};
 use super::config::NodeConfig;
 use super::corruption::CorruptFile;
 use super::error::StartError;
+use super::files::partitions::shard_snapshot;
 use super::handle::ClusterNode;
 use super::inspect::SharedFiles;
 use crate::service::fences::{FenceFileError, FenceFiles};
@@ -155,8 +156,8 @@ impl Reader<'_> {
         self.errors.push(AuditError::Unread(error.to_string()));
     }
 
-    /// Checks the files that earlier owners recorded as written in the directory of each shard (a
-    /// journal that many partitions share).
+    /// Checks the snapshot of each shard (a journal that many partitions share), and the files that
+    /// earlier owners recorded as written in its directory.
     async fn check_shards(&mut self) {
         for (shard, epoch) in self.node.shards() {
             let owner = CurrentOwner {
@@ -176,6 +177,11 @@ impl Reader<'_> {
     }
 
     async fn check_shard(&self, shard: ShardId, claim: &Claim) -> Result<(), OwnedError> {
+        if let Err(reason) = shard_snapshot(&**claim.volume(), shard).await {
+            let path = layout::shard_snapshot_path(shard);
+            let reason = format!("{reason}; delete this file, which only shortens recovery");
+            self.node.report_corruption(path.as_str(), &reason).await;
+        }
         let dir = layout::shard_dir(shard);
         for path in claim.written_targets().await? {
             if path.parent() != dir {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use store_adapter::ids::{BrokerId, LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
-use store_adapter::volume::{VolumeError, VolumePath};
+use store_adapter::volume::{Volume, VolumeError, VolumePath};
 use uuid::Uuid;
 
 use super::Files;
@@ -248,19 +248,33 @@ impl PartitionStore {
     }
 }
 
+/// Reads a shard's snapshot, if it has one. The error says why the file is unusable.
+pub(in crate::service::cluster) async fn shard_snapshot(
+    volume: &dyn Volume,
+    shard: ShardId,
+) -> Result<Option<ShardSnapshot>, String> {
+    let path = layout::shard_snapshot_path(shard);
+    match volume.read(&path, ShardSnapshot::LEN_MAX).await {
+        Ok(bytes) => decode(&bytes).map(Some).map_err(|error| error.to_string()),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
 /// The entries of a shard's snapshot; none if it is missing or unusable.
 async fn shard_entries(files: &Files, shard: ShardId) -> Vec<(LogId, RestoredState)> {
-    let path = layout::shard_snapshot_path(shard);
-    let error = match files.volume.read(&path, ShardSnapshot::LEN_MAX).await {
-        Ok(bytes) => match decode::<ShardSnapshot>(&bytes) {
-            Ok(snapshot) => return snapshot.restore(),
-            Err(error) => error.to_string(),
-        },
-        Err(error) if error.is_not_found() => return Vec::new(),
-        Err(error) => error.to_string(),
-    };
-    tracing::warn!(%path, error, "failed to read a shard snapshot; replaying more of the log");
-    Vec::new()
+    match shard_snapshot(&*files.volume, shard).await {
+        Ok(snapshot) => snapshot.map(ShardSnapshot::restore).unwrap_or_default(),
+        Err(error) => {
+            let path = layout::shard_snapshot_path(shard);
+            tracing::warn!(
+                %path,
+                error,
+                "failed to read a shard snapshot; replaying more of the log"
+            );
+            Vec::new()
+        }
+    }
 }
 
 struct PartitionPaths {
