@@ -59,7 +59,7 @@ pub(crate) struct Store {
     #[arg(id = "store-url", long = "store", value_name = "URL", global = true)]
     url: Option<String>,
     /// Read the store even if its broker is running. Results may be inconsistent, and files may be
-    /// deleted during the read. Not supported with layout=kv
+    /// deleted during the read. Not supported with layout=kv, or by recover
     #[arg(long, global = true)]
     live: bool,
     #[command(subcommand)]
