@@ -2,13 +2,14 @@
 //! `FENCEPOST_FLIGHTS_BROKER=kafka` runs this against Apache Kafka.
 
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use blackbox::flights::broker::{Broker, Kind};
 use blackbox::flights::child::require_file;
 use blackbox::flights::deadline::Deadline;
 use blackbox::process::cache_dir;
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::now_ms;
 
 const WEEK: [(&str, &str); 1] = [("retention.ms", "604800000")];
 const EARLIEST: i64 = -2;
@@ -39,8 +40,7 @@ async fn kafka_go_and_sarama_record_timestamps_drive_lookup_and_retention() {
         Broker::start_with(Kind::from_env().unwrap(), dir.path(), &fast_retention).unwrap();
     let address = broker.address().to_string();
     let mut client = RawClient::connect(&address).await.unwrap();
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis();
-    let now = i64::try_from(now).unwrap();
+    let now = now_ms();
     let old = now - 8 * 86_400_000;
     let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for library in ["kafka-go", "sarama"] {

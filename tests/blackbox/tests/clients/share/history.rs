@@ -12,15 +12,15 @@ struct Events {
     /// Without a confirmation, the broker may or may not have applied the acknowledgement.
     is_accepted: bool,
     /// A lower bound on the time of each delivery.
-    delivered: Vec<u128>,
-    confirmed: Vec<u128>,
+    delivered: Vec<i64>,
+    confirmed: Vec<i64>,
 }
 
 /// Returns a summary if the guarantees hold.
 ///
 /// A paused broker sends its prepared responses when it resumes. A record that was confirmed
 /// within `pause` may therefore arrive again, but it must not be confirmed again.
-pub(super) fn check(lines: &str, pause: &Range<u128>) -> Result<String> {
+pub(super) fn check(lines: &str, pause: &Range<i64>) -> Result<String> {
     let mut records = BTreeMap::<&str, Events>::new();
     for line in lines.lines() {
         let fields: Vec<&str> = line.split('\t').collect();

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use blackbox::flights::broker::{Broker, Kind};
@@ -14,6 +14,7 @@ use blackbox::flights::deadline::{Deadline, pause};
 use blackbox::process::{cache_dir, repository};
 use blackbox::raw::route::{self, Role};
 use blackbox::servers::Product;
+use blackbox::wallclock::now_ms;
 use kafka_protocol::messages::describe_share_group_offsets_request as describe;
 use kafka_protocol::messages::{DescribeShareGroupOffsetsRequest, GroupId};
 
@@ -117,7 +118,7 @@ impl Program {
             _ => (with_args(python, ["produce"]), &*partitions),
         };
         command.args([&broker.address().to_string(), TOPIC, last]);
-        let output = dir.join(format!("{name}-{}.out", now_ms()?));
+        let output = dir.join(format!("{name}-{}.out", now_ms()));
         let streams = Streams::StdinPipedStdoutToFile(output.clone());
         Ok(Self {
             name: name.to_owned(),
@@ -154,7 +155,7 @@ struct Run<'a> {
     broker: Broker,
     /// The output of the programs that have ended.
     lines: String,
-    pause: Range<u128>,
+    pause: Range<i64>,
     dir: &'a Path,
 }
 
@@ -162,12 +163,12 @@ impl Run<'_> {
     fn play(mut self, faults: &[Fault]) -> Result<String> {
         self.await_progress()?;
         for &fault in faults {
-            let began = now_ms()?;
+            let began = now_ms();
             println!("{fault:?} at {began}");
             self.inject(fault)?;
             self.await_progress()?;
             if let Fault::Pause(_) = fault {
-                self.pause = began..now_ms()?;
+                self.pause = began..now_ms();
             }
         }
         self.drain()?;
@@ -257,8 +258,4 @@ impl Run<'_> {
             Ok(())
         })
     }
-}
-
-fn now_ms() -> Result<u128> {
-    Ok(UNIX_EPOCH.elapsed()?.as_millis())
 }
