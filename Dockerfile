@@ -2,6 +2,7 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --locked --profile dist -p gateway
+RUN bash scripts/notices.sh > THIRD-PARTY-NOTICES
 
 FROM debian:bookworm-slim AS runtime
 # Existing volumes belong to 999. A new volume takes the directory's mode, which admits any user.
@@ -10,6 +11,7 @@ RUN groupadd --system --gid 999 fencepost \
     && install -d -o fencepost -g fencepost -m 1777 /var/lib/fencepost /var/lib/kafka/data
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /src/target/dist/fencepost /usr/local/bin/fencepost
+COPY --from=build /src/LICENSE /src/THIRD-PARTY-NOTICES /usr/local/share/doc/fencepost/
 VOLUME /var/lib/fencepost
 WORKDIR /var/lib/fencepost
 EXPOSE 9092

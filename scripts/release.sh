@@ -23,6 +23,7 @@ root=$scratch/$name
 umask 022
 install -D "$built/fencepost" "$root/bin/fencepost"
 install -D -m 644 LICENSE "$root/share/doc/fencepost/LICENSE"
+scripts/notices.sh >"$root/share/doc/fencepost/THIRD-PARTY-NOTICES"
 install -D -m 644 -t "$root/share/fencepost" monitoring/*
 install -D -m 644 packaging/fencepost.service "$root/lib/systemd/system/fencepost.service"
 for entry in bash:bash-completion/completions/fencepost zsh:zsh/site-functions/_fencepost \

@@ -13,7 +13,8 @@ out=$(realpath -m "$2")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 scripts/setup-clients.sh maturin
 scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
+trap 'rm -rf "$scratch" THIRD-PARTY-NOTICES' EXIT
+scripts/notices.sh >THIRD-PARTY-NOTICES
 
 # maturin has no option for a finished binary. It runs $CARGO and packages the artifact that this
 # reports, so it gets a script that reports a copy of ours.

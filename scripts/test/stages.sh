@@ -307,7 +307,7 @@ stage_install() {
     archive=$(scripts/release.sh "$scratch")
     mkdir "$scratch/archive"
     tar -xzf "$archive" -C "$scratch/archive" --strip-components 1
-    (cd "$scratch/archive" && ls share/doc/fencepost/LICENSE \
+    (cd "$scratch/archive" && ls share/doc/fencepost/{LICENSE,THIRD-PARTY-NOTICES} \
         lib/systemd/system/fencepost.service \
         share/bash-completion/completions/fencepost share/zsh/site-functions/_fencepost \
         share/fish/vendor_completions.d/fencepost.fish)

@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
-from importlib.metadata import version
+from importlib.metadata import distribution, version
 from pathlib import Path
 
 import pytest
@@ -154,3 +154,13 @@ def test_only_failures_show_the_log(pytester):
     result = pytester.runpytest_subprocess("-rP", timeout=300)
     result.assert_outcomes(passed=1, failed=3, errors=1)
     assert len(re.findall(r"- Fencepost log .*\n.*level=", result.stdout.str())) == 3
+
+
+def test_a_prebuilt_wheel_has_the_licenses_of_its_dependencies():
+    package = distribution("fencepost")
+    if '"dir_info"' in package.read_text("direct_url.json"):
+        pytest.skip("pip compiled this checkout")
+    notices = package.read_text("licenses/THIRD-PARTY-NOTICES")
+    # A crate, and a C library that a crate bundles.
+    assert "Copyright (c) Tokio Contributors" in notices
+    assert "Yann Collet" in notices

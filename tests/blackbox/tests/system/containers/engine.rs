@@ -11,10 +11,12 @@ use tempfile::TempDir;
 
 const TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Copies the container files, with the binary under test in place of the compiler's output.
+/// Copies the container files, with the binary under test in place of the compiler's output. The
+/// steps that need Cargo run on the host.
 const PREPARE: &str = r#"
-    cp -r "$REPOSITORY"/{docker,docker-compose.yml} .
-    sed '/^RUN cargo /d' "$REPOSITORY/Dockerfile" > Dockerfile
+    cp -r "$REPOSITORY"/{docker,docker-compose.yml,LICENSE} .
+    sed '/^RUN cargo /d; /^RUN bash scripts/d' "$REPOSITORY/Dockerfile" > Dockerfile
+    "$REPOSITORY/scripts/notices.sh" > THIRD-PARTY-NOTICES
     install -D --strip "$BINARY" target/dist/fencepost"#;
 
 /// Saves the engine's environment, and keeps the engine alive until standard input closes. Only

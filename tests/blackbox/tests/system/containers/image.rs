@@ -20,6 +20,11 @@ fn the_manuals_commands_serve_the_host_and_other_containers() {
     assert!(topics.contains("greetings"), "{topics}");
     let check = "docker exec fencepost fencepost store check --live --data-dir .";
     engine.run(quoted(PAGE, check));
+    let licenses = quoted(PAGE, "/usr/local/share/doc/fencepost");
+    let notices = engine.run(&format!(
+        "docker exec --workdir {licenses} fencepost cat LICENSE THIRD-PARTY-NOTICES"
+    ));
+    assert!(notices.contains("Copyright (c) Tokio Contributors"));
     engine.run(quoted(PAGE, "docker rm -f fencepost"));
 
     let heading = "Reach it from other containers, and open the admin port";
