@@ -7,8 +7,9 @@
 #   scripts/test.sh list                  prints the names of the long stages
 #   scripts/test.sh only TARGET [ARG...]  one test program; ARG goes to it, such as a name filter
 #
-# STAGE: stores simulation space full-disks power-cuts kafka clients frameworks cluster upgrade
-#        suites share tables inspect rehearsal install containers kubernetes nfs hosts fresh
+# STAGE: stores wire-stores simulation space full-disks power-cuts kafka clients frameworks cluster
+#        upgrade suites share tables inspect rehearsal install install-source package containers
+#        kubernetes nfs hosts fresh-run fresh
 # TARGET: wire system clients whitebox integration amplification conformance recovery unit
 #
 # Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
@@ -17,8 +18,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 default=(setup lint scripts build tests exactly-once security servers stateless console wheel
     container)
-full=(stores simulation space full-disks power-cuts kafka clients frameworks cluster upgrade suites
-    share tables inspect rehearsal install containers kubernetes nfs hosts fresh)
+full=(stores wire-stores simulation space full-disks power-cuts kafka clients frameworks cluster
+    upgrade suites share tables inspect rehearsal install install-source package containers
+    kubernetes nfs hosts fresh-run fresh)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
 
 FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")
@@ -73,7 +75,7 @@ run_stage() {
     # A lint, a build or a crashed test program fails without a failed test.
     ((status == 0 || bad > 0)) || bad=1
     passed=$((passed + ok)) failed=$((failed + bad)) skipped=$((skipped + skips))
-    summary+=("$(printf '%-13s %5d s  %s' "$name" $((SECONDS - began)) \
+    summary+=("$(printf '%-14s %5d s  %s' "$name" $((SECONDS - began)) \
         "$( ((bad == 0)) && echo ok || echo FAILED) (passed $ok, failed $bad, skipped $skips)")")
     printf '== %s\n' "${summary[-1]}"
 }
@@ -86,7 +88,7 @@ count_left_out() {
         [[ " ${stages[*]} " != *" $name "* ]] || continue
         count=$(grep -c "^$name " <<<"$marked") || true
         skipped=$((skipped + count))
-        summary+=("$(printf '%-13s          not run (skipped %d)' "$name" "$count")")
+        summary+=("$(printf '%-14s          not run (skipped %d)' "$name" "$count")")
     done
 }
 

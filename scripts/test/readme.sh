@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
-# Follows the README in a new clone: runs the broker, commits a transaction, and runs the tests.
-# Ports 9092 and 9644 must be free.
+# Follows the README in a new clone.
+#
+# Usage: readme.sh run     runs the broker and commits a transaction; needs ports 9092 and 9644
+#        readme.sh test    runs the tests
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -33,14 +35,19 @@ run_broker() {
     wait "$broker" && return "$status"
 }
 
-run=$(block 1)
-test=$(block 2)
-transact=$(block 3)
-log=$(mktemp)
-trap 'rm -f "$log"' EXIT
-status=0
-TIMEFORMAT="$run, from download to first commit: %0R s wall, %0U s user, %0S s system"
-time { run_broker || status=1; }
-bash -ec "$test" || exit
-((status == 0)) || echo "FAILED: '$run' or its transaction; see the start of this log" >&2
-exit "$status"
+case ${1:-} in
+    run)
+        run=$(block 1)
+        transact=$(block 3)
+        log=$(mktemp)
+        trap 'rm -f "$log"' EXIT
+        TIMEFORMAT="$run, from download to first commit: %0R s wall, %0U s user, %0S s system"
+        time run_broker || exit
+        echo "PASSED readme-run"
+        ;;
+    test)
+        test=$(block 2)
+        bash -ec "$test"
+        ;;
+    *) echo "usage: readme.sh run|test" >&2; exit 2 ;;
+esac

@@ -51,6 +51,12 @@ use_release_broker() {
     export FENCEPOST_BIN=$CARGO_TARGET_DIR/release/fencepost
 }
 
+# Sets `scratch` to a directory that is removed when the stage ends.
+make_scratch() {
+    scratch=$(mktemp -d)
+    trap 'rm -rf "$scratch"' EXIT
+}
+
 can_mount() {
     local dir status=0
     dir=$(mktemp -d)
@@ -162,7 +168,7 @@ stage_stateless() {
 }
 
 # The wire tests that depend on the store or on transaction.version, with the other choices.
-stage_stores() {
+stage_wire-stores() {
     local status=0 store
     FENCEPOST_WIRE_TXN_VERSION=1 wire txn_apis:: transactions:: || status=1
     FENCEPOST_WIRE_STORE='sled:?layout=kv' wire compaction:: retention:: trimming:: \
@@ -185,6 +191,13 @@ stage_stores() {
         transactions:: idempotence:: share:: --skip an_incompatible_broker \
         --skip every_broker_routes_and_forwards --skip second_process_on_the_same_data_dir \
         --skip partition_that_blocks_a_commit_after_restart_is_reported || status=1
+    return "$status"
+}
+
+# The slow tests of the stores: failover, outages, rollbacks, and exhaustive corruption.
+stage_stores() {
+    local status=0
+    scripts/setup-clients.sh packages servers
     run_filtered conformance --include-ignored sled_layout_kv || status=1
     run_marked stores 1 || status=1
     return "$status"
@@ -298,11 +311,10 @@ stage_rehearsal() {
     run_marked rehearsal 2
 }
 
-# Installs in each documented way, then commits and reads a transaction with each binary.
+# The release archive, its systemd unit and its wheel. Each commits and reads a transaction.
 stage_install() {
-    local archive binary
-    scratch=$(mktemp -d)
-    trap 'rm -rf "$scratch"' EXIT
+    local archive
+    make_scratch
     scripts/setup-clients.sh packages
     archive=$(scripts/release.sh "$scratch")
     mkdir "$scratch/archive"
@@ -317,33 +329,55 @@ stage_install() {
     else
         echo "NOT RUN systemd: needs root on Debian 12 for x86_64"
     fi
+    FENCEPOST_BIN=$scratch/archive/bin/fencepost run_filtered system install::
+    scripts/test/wheel.sh "$scratch"/fencepost-*.whl
+}
+
+# The same for the documented ways to install from source.
+stage_install-source() {
+    local binary
+    make_scratch
+    scripts/setup-clients.sh packages
     cargo install --locked --path gateway --root "$scratch/path"
     # This installs the last commit. In the shared directory cargo would take the working tree's
     # build for it.
     cargo install --locked --git "file://$PWD" gateway --root "$scratch/git" \
         --target-dir "$scratch/target"
-    for binary in "$scratch"/{archive,path,git}/bin/fencepost; do
+    for binary in "$scratch"/{path,git}/bin/fencepost; do
         FENCEPOST_BIN=$binary run_filtered system install::
     done
-    scripts/test/wheel.sh "$scratch"/fencepost-*.whl
     scripts/test/wheel.sh .
+}
+
+# Each crate builds from the files that it packages.
+stage_package() {
+    make_scratch
     # In a new directory: cargo would reuse the packages of an earlier run, which have this version.
     cargo package "${workspace[@]}" --allow-dirty --target-dir "$scratch/target"
+    echo "PASSED package"
 }
 
 # The Python package, around the broker that stage `build` made.
 stage_wheel() {
     local wheel
-    scratch=$(mktemp -d)
-    trap 'rm -rf "$scratch"' EXIT
+    make_scratch
     wheel=$(scripts/wheel.sh "$CARGO_TARGET_DIR/debug/fencepost" "$scratch")
     scripts/test/wheel.sh "$wheel"
 }
 
-# The README's commands on the last commit, on a Debian that has only Rust and a C compiler.
+# follow_readme run|test
+# Runs a README command on the last commit, on a Debian that has only Rust and a C compiler.
+follow_readme() {
+    can_mount || { echo "NOT RUN readme-$1: needs root for a chroot"; return; }
+    scripts/test/hosts/fresh.sh scripts/test/readme.sh "$1"
+}
+
+stage_fresh-run() {
+    follow_readme run
+}
+
 stage_fresh() {
-    can_mount || { echo "NOT RUN fresh: needs root for a chroot"; return; }
-    scripts/test/hosts/fresh.sh scripts/test/readme.sh
+    follow_readme test
 }
 
 # Succeeds if this host can run containers. Otherwise reports the stage's tests as skipped.

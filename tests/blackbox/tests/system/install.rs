@@ -1,4 +1,4 @@
-//! The binary as users install it. The `install` stage runs these with each installed copy.
+//! The binary as users install it. The install stages run these with each installed copy.
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 
