@@ -481,6 +481,12 @@ async fn check_detects_a_corrupt_shard_snapshot() {
     }
     std::fs::remove_file(&path).unwrap();
     assert!(store(&data_dir, &["check"]).status.success());
+
+    // A read error says nothing about the content.
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    let stderr = text(&store(&data_dir, &["check"]).stderr);
+    assert!(stderr.contains(name), "{stderr}");
+    assert!(!stderr.contains("delete this file"), "{stderr}");
 }
 
 #[tokio::test]

@@ -177,11 +177,6 @@ impl Reader<'_> {
     }
 
     async fn check_shard(&self, shard: ShardId, claim: &Claim) -> Result<(), OwnedError> {
-        if let Err(reason) = shard_snapshot(&**claim.volume(), shard).await {
-            let path = layout::shard_snapshot_path(shard);
-            let reason = format!("{reason}; delete this file, which only shortens recovery");
-            self.node.report_corruption(path.as_str(), &reason).await;
-        }
         let dir = layout::shard_dir(shard);
         for path in claim.written_targets().await? {
             if path.parent() != dir {
@@ -195,7 +190,14 @@ impl Reader<'_> {
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        match shard_snapshot(&**claim.volume(), shard).await {
+            Err(OwnedError::Damaged { path, why: reason }) => {
+                let reason = format!("{reason}; delete this file, which only shortens recovery");
+                self.node.report_corruption(&path, &reason).await;
+                Ok(())
+            }
+            read => read.map(drop),
+        }
     }
 
     async fn check_partitions(&mut self) {

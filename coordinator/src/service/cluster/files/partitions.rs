@@ -248,16 +248,21 @@ impl PartitionStore {
     }
 }
 
-/// Reads a shard's snapshot, if it has one. The error says why the file is unusable.
+/// Reads a shard's snapshot, if it has one. A corrupt file is not quarantined.
 pub(in crate::service::cluster) async fn shard_snapshot(
     volume: &dyn Volume,
     shard: ShardId,
-) -> Result<Option<ShardSnapshot>, String> {
+) -> Result<Option<ShardSnapshot>, OwnedError> {
     let path = layout::shard_snapshot_path(shard);
     match volume.read(&path, ShardSnapshot::LEN_MAX).await {
-        Ok(bytes) => decode(&bytes).map(Some).map_err(|error| error.to_string()),
+        Ok(bytes) => decode(&bytes)
+            .map(Some)
+            .map_err(|error| OwnedError::Damaged {
+                path: path.to_string(),
+                why: error.to_string(),
+            }),
         Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(OwnedError::NotApplied(error)),
     }
 }
 
@@ -266,12 +271,7 @@ async fn shard_entries(files: &Files, shard: ShardId) -> Vec<(LogId, RestoredSta
     match shard_snapshot(&*files.volume, shard).await {
         Ok(snapshot) => snapshot.map(ShardSnapshot::restore).unwrap_or_default(),
         Err(error) => {
-            let path = layout::shard_snapshot_path(shard);
-            tracing::warn!(
-                %path,
-                error,
-                "failed to read a shard snapshot; replaying more of the log"
-            );
+            tracing::warn!(%error, "failed to read a shard snapshot; replaying more of the log");
             Vec::new()
         }
     }
