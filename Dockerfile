@@ -10,6 +10,7 @@ RUN groupadd --system --gid 999 fencepost \
     && useradd --system --uid 999 --gid 999 --home-dir /var/lib/fencepost fencepost \
     && install -d -o fencepost -g fencepost -m 1777 /var/lib/fencepost /var/lib/kafka/data
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /usr/share/doc/ca-certificates/copyright /usr/share/doc/ca-certificates/
 COPY --from=build /src/target/dist/fencepost /usr/local/bin/fencepost
 COPY --from=build /src/LICENSE /src/THIRD-PARTY-NOTICES /usr/local/share/doc/fencepost/
 VOLUME /var/lib/fencepost

@@ -64,7 +64,8 @@ stand_in_debian() {
 
 # Tests replace the compiler's output, so only the CA certificates matter.
 stand_in_rust() {
-    tar -chf "$scratch/rust.tar" -C / etc/ssl/certs/ca-certificates.crt
+    tar -chf "$scratch/rust.tar" -C / etc/ssl/certs/ca-certificates.crt \
+        usr/share/doc/ca-certificates/copyright
     import rust "$1"
 }
 
