@@ -43,13 +43,14 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     # Several stages are skipped without root on Debian 12, namespaces and loop devices, or if the
-    # cache or /tmp is on overlayfs.
+    # cache or a temporary directory is on overlayfs.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init
+      options: --privileged --init --ulimit nofile=65536
       volumes:
         - cache:/cache
         - tmp:/tmp
+        - var-tmp:/var/tmp
         - /dev:/dev
     env:
       CARGO_INCREMENTAL: "0"
