@@ -103,6 +103,16 @@ impl Target {
         Arc::new(Self::start(&[]))
     }
 
+    /// A broker for a test that expects a failed partition verification. Kafka batches concurrent
+    /// verifications, and the version of a batch's first request picks `INVALID_TXN_STATE (48)` or
+    /// `TRANSACTION_ABORTABLE (120)` for all of them, so it must be private.
+    pub(crate) fn for_failed_verification() -> Arc<Self> {
+        if on_kafka() {
+            return Arc::new(Self::start(&[]));
+        }
+        Self::shared()
+    }
+
     /// Starts a private broker with additional settings.
     pub(crate) fn start(settings: &[(&str, &str)]) -> Self {
         let settings: Vec<(String, String)> = SETTINGS

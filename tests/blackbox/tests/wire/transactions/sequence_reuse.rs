@@ -56,7 +56,7 @@ impl Producer {
 
 #[tokio::test]
 async fn aborted_batch_is_a_duplicate_until_its_partition_is_added_again() {
-    let target = Target::shared();
+    let target = Target::for_failed_verification();
     let mut producer = Producer::after_abort(&target, "reused").await;
     let duplicate = differs(REUSED, (48, -1), (0, 2));
     assert_eq!(producer.send(1, 2).await, duplicate);

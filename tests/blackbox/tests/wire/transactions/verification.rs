@@ -11,7 +11,7 @@ use crate::txn_apis::{self, PRODUCE_RETRIABLE, add, connect, end, id_of, new_ses
 
 #[tokio::test]
 async fn a_first_batch_is_verified() {
-    let target = Target::shared();
+    let target = Target::for_failed_verification();
     target.with_topic("verified-first", 2).await;
     let mut client = connect(&target, "verified-first").await;
     let (pid, epoch) = new_session(&mut client, "verified-first").await;
@@ -77,7 +77,7 @@ async fn a_first_batch_is_verified() {
 
 #[tokio::test]
 async fn partitions_of_one_request_are_verified_independently() {
-    let target = Target::shared();
+    let target = Target::for_failed_verification();
     target.with_topic("apart", 3).await;
     let mut client = connect(&target, "apart").await;
     let (pid, epoch) = new_session(&mut client, "apart").await;

@@ -306,9 +306,7 @@ async fn add_offsets_without_a_commit_creates_no_group() {
 
 #[tokio::test]
 async fn txn_offset_commit_verifies_the_transaction_first() {
-    // Use a dedicated broker: Kafka batches concurrent verifications, and picks the error code by
-    // the newest request version among them.
-    let target = Target::start(&[]);
+    let target = Target::for_failed_verification();
     target.with_topic("t61", 1).await;
     let (mut client, session) = connect_and_init(&target, "t61", "g61").await;
     let mut stage = async |id: &str, session: Session, v: i16| {
