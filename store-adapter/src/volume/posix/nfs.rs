@@ -61,8 +61,8 @@ impl Directories {
         let dir = if let Some(dir) = cached {
             dir
         } else {
-            let dir = rustix::fs::openat(&self.root, parent.as_str(), DIRECTORY, Mode::empty());
-            let dir = Arc::new(dir?);
+            // Not from the root: polls of a directory that does not exist get here every time.
+            let dir = Arc::new(self.resolve(&parent, open_directory)?);
             self.open_dirs.lock().insert(parent.clone(), dir.clone());
             dir
         };
@@ -74,6 +74,10 @@ impl Directories {
             }
         })
     }
+}
+
+fn open_directory(dir: BorrowedFd<'_>, name: &Path) -> Result<OwnedFd> {
+    rustix::fs::openat(dir, name, DIRECTORY, Mode::empty())
 }
 
 /// Opens a file without a delegation, which would block other hosts for a whole lease if this one
