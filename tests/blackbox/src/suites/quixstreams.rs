@@ -15,7 +15,7 @@ use crate::flights::child::{ChildProcess, Streams};
 use crate::flights::deadline::{Deadline, pause};
 use crate::process::repository;
 use crate::raw::batch::{BatchSpec, Record};
-use crate::raw::{RawClient, ops};
+use crate::raw::{RawClient, group, ops};
 
 /// Integers that go in.
 const COUNT: usize = 20_000;
@@ -77,7 +77,9 @@ fn scenario(harness: &Harness, variant: &str) -> anyhow::Result<()> {
         // so progress is measured by the high watermark.
         loop {
             let done = if last {
-                output(&address, "read_committed")?.len() >= COUNT
+                // kcat does not reach the end of a topic while the program writes to it.
+                consumed(&address)? >= i64::try_from(COUNT)?
+                    && output(&address, "read_committed")?.len() >= COUNT
             } else {
                 written(&address)? >= before + RECORDS_BEFORE_KILL
             };
@@ -118,17 +120,23 @@ fn start(dir: &Path, address: &str, variant: &str, attempt: usize) -> anyhow::Re
     ChildProcess::start(&name, command, Streams::StdoutToFile(out), dir)
 }
 
-/// Makes the topics and writes the integers, each key to one partition.
-fn feed(address: &str) -> anyhow::Result<()> {
+fn with_client<T>(
+    address: &str,
+    requests: impl AsyncFnOnce(&mut RawClient) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    runtime.block_on(async {
-        let mut client = RawClient::connect(address).await?;
+    runtime.block_on(async { requests(&mut RawClient::connect(address).await?).await })
+}
+
+/// Makes the topics and writes the integers, each key to one partition.
+fn feed(address: &str) -> anyhow::Result<()> {
+    with_client(address, async |client| {
         // The program creates its compacted changelog topic itself.
         for topic in ["in", "out"] {
             let partitions = i32::try_from(PARTITIONS)?;
-            ops::create_topic(&mut client, topic, partitions, &[]).await?;
+            ops::create_topic(client, topic, partitions, &[]).await?;
         }
         for partition in 0..PARTITIONS {
             let numbers: Vec<usize> = (0..COUNT).filter(|n| n % PARTITIONS == partition).collect();
@@ -142,7 +150,7 @@ fn feed(address: &str) -> anyhow::Result<()> {
                     ..BatchSpec::default()
                 };
                 let index = i32::try_from(partition)?;
-                let response = ops::produce(&mut client, "in", index, spec.build()).await?;
+                let response = ops::produce(client, "in", index, spec.build()).await?;
                 ops::check(response.error_code, "Produce")?;
             }
         }
@@ -152,14 +160,18 @@ fn feed(address: &str) -> anyhow::Result<()> {
 
 /// End of the output, over all partitions.
 fn written(address: &str) -> anyhow::Result<i64> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(async {
-        let mut client = RawClient::connect(address).await?;
+    with_client(address, async |client| {
         let partitions = i32::try_from(PARTITIONS)?;
-        let ends = ops::list_offsets(&mut client, "out", partitions, ops::LATEST).await?;
+        let ends = ops::list_offsets(client, "out", partitions, ops::LATEST).await?;
         Ok(ends.iter().sum())
+    })
+}
+
+/// The sum of the program's committed offsets.
+fn consumed(address: &str) -> anyhow::Result<i64> {
+    with_client(address, async |client| {
+        let offsets = group::committed(client, "quix", "in", i32::try_from(PARTITIONS)?).await?;
+        Ok(offsets.iter().sum())
     })
 }
 
