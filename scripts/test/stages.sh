@@ -283,7 +283,8 @@ stage_suites() {
     scripts/setup-clients.sh packages toolchains platformatic java go librdkafka suites-python \
         suites-rust
     use_release_broker
-    run_marked suites 5
+    # One at a time: each runs several clients, whose own time limits cannot be raised.
+    run_marked suites 1
 }
 
 # Share groups: real clients under kills, Kafka's tools, and the suites of the clients' makers.
