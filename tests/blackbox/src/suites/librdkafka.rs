@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use super::run::{Harness, ProgramOutput, in_parallel, installed};
 use super::{ALLOW_EVERYONE, AUTHORIZER, Outcome, Suite};
+use crate::gatewayproc::binary;
 use crate::oracle::class_path;
+use crate::process::output;
 
 /// Version in `scripts/setup-clients.sh`.
 const VERSION: &str = "2.15.1";
@@ -28,7 +30,7 @@ pub const SUITE: Suite = Suite {
     settings: &["num.partitions=4", "group.initial.rebalance.delay.ms=0"],
     note: "Test 0103 also uses `virtual.replicas=3`. Tests 0102, 0113 and 0118 use\n\
               `group.initial.rebalance.delay.ms=3000`. Tests 0109, 0115, 0119 and the ACL\n\
-              tests of 0081 use an authorizer",
+              tests of 0081 use an authorizer. In 0115, Metadata responses are delayed by 200 ms",
     tests: || CASES.iter().map(|case| case.name).collect(),
     skipped: SKIPPED,
     run: || in_parallel(PARALLELISM, CASES, |case| run(case, "classic")),
@@ -283,6 +285,22 @@ const SKIPPED: &[(&str, &str)] = &[
     ("0127", "depends on timing; also fails on Kafka under load"),
 ];
 
+/// Test 0115 expects `produce()` to enqueue a record before the Metadata request that the same call
+/// triggers is rejected. On loopback, the response can arrive first.
+fn start_with_slow_metadata(name: &str, settings: &[&str]) -> anyhow::Result<Harness> {
+    // With an authorizer, the admin port accepts actions only with a token.
+    let token = tempfile::NamedTempFile::new()?;
+    std::fs::write(&token, "token-of-the-librdkafka-suite")?;
+    let token_file = format!("admin.token.file={}", token.path().display());
+    let settings = [settings, &["enable.faults=true", &token_file]].concat();
+    let harness = Harness::start(name, &settings)?;
+    let mut add = Command::new(binary()?);
+    add.args(["fault", "add", "delay", "--ms=200", "--api=Metadata"]);
+    add.args(["--admin", &harness.gateway.admin_address()]);
+    output(add.arg("--admin-token-file").arg(token.path()))?;
+    Ok(harness)
+}
+
 fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
     let runner = installed(RUNNER, "librdkafka")?;
     let (settings, kafka_version, protocol) = match protocol {
@@ -290,10 +308,14 @@ fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
         _ => (SUITE.settings, "4.1.0", protocol),
     };
     let settings = [settings, case.settings].concat();
-    let harness = Harness::start_as(case.name, &settings, case.is_clustered)?;
+    let harness = if case.name == "0115" {
+        start_with_slow_metadata(case.name, &settings)?
+    } else {
+        Harness::start_as(case.name, &settings, case.is_clustered)?
+    };
     let conf = harness.dir().join("test.conf");
     let address = harness.gateway.address();
-    // `kafka-acls.sh` starts a JVM, which can take half a minute while all suites run.
+    // `kafka-acls.sh` starts a JVM, which can take half a minute on a busy machine.
     let multiplier = if case.settings == ACLS { 4 } else { 2 };
     let text = format!("metadata.broker.list={address}\ntest.timeout.multiplier={multiplier}\n");
     std::fs::write(&conf, text)?;
