@@ -33,7 +33,7 @@ pub const SUITE: Suite = Suite {
               tests of 0081 use an authorizer. In 0115, Metadata responses are delayed by 200 ms",
     tests: || CASES.iter().map(|case| case.name).collect(),
     skipped: SKIPPED,
-    run: || in_parallel(PARALLELISM, CASES, |case| run(case, "classic")),
+    run: || run_all(CASES, "classic"),
 };
 
 /// The tests of consumers again, with `group.protocol=consumer`.
@@ -57,7 +57,7 @@ pub const CONSUMER_SUITE: Suite = Suite {
             "is marked as local, and the runner leaves such tests out",
         ),
     ],
-    run: || in_parallel(PARALLELISM, CONSUMER_CASES, |case| run(case, "consumer")),
+    run: || run_all(CONSUMER_CASES, "consumer"),
     ..SUITE
 };
 
@@ -89,6 +89,8 @@ struct Case {
     emulated: bool,
     /// Whether it runs on three brokers.
     is_clustered: bool,
+    /// Whether it runs before the others, with no test beside it.
+    is_alone: bool,
 }
 
 const fn case(name: &'static str, passes: usize) -> Case {
@@ -102,6 +104,7 @@ const fn with(name: &'static str, passes: usize, settings: &'static [&'static st
         settings,
         emulated: false,
         is_clustered: false,
+        is_alone: false,
     }
 }
 
@@ -122,16 +125,21 @@ const fn clustered(name: &'static str, passes: usize) -> Case {
 }
 
 const ACLS: &[&str] = &[AUTHORIZER, ALLOW_EVERYONE];
-const VIRTUAL: &[&str] = &["virtual.replicas=3"];
 /// Kafka's default. These tests count on members that join one generation together.
 const DELAY: &[&str] = &["group.initial.rebalance.delay.ms=3000"];
+
+/// Needs an idle core: `do_test_misuse_txn` gives librdkafka's main thread 1 ms to reject a call.
+const TRANSACTIONS: Case = Case {
+    is_alone: true,
+    ..with("0103", 13, &["virtual.replicas=3"])
+};
 
 /// The longest first.
 const CASES: &[Case] = &[
     with("0113 subscription_variation: 0", 2, DELAY),
     with("0113 subscription_variation: 1", 2, DELAY),
     with("0113 subscription_variation: 2", 2, DELAY),
-    with("0103", 13, VIRTUAL),
+    TRANSACTIONS,
     case("0045", 4),
     with("0115", 0, ACLS),
     with("0102", 2, DELAY),
@@ -208,7 +216,7 @@ const CONSUMER_CASES: &[Case] = &[
     case("0113 subscription_variation: 0", 2),
     case("0113 subscription_variation: 1", 2),
     case("0113 subscription_variation: 2", 2),
-    with("0103", 13, VIRTUAL),
+    TRANSACTIONS,
     case("0045 do_test_regex", 1),
     case("0045 do_test_subscribe_many_updates", 2),
     case("0102", 1),
@@ -299,6 +307,14 @@ fn start_with_slow_metadata(name: &str, settings: &[&str]) -> anyhow::Result<Har
     add.args(["--admin", &harness.gateway.admin_address()]);
     output(add.arg("--admin-token-file").arg(token.path()))?;
     Ok(harness)
+}
+
+fn run_all(cases: &[Case], protocol: &str) -> anyhow::Result<Outcome> {
+    let (alone, others): (Vec<_>, Vec<_>) = cases.iter().partition(|case| case.is_alone);
+    let mut outcome = in_parallel(1, &alone, |case| run(case, protocol))?;
+    let others = in_parallel(PARALLELISM, &others, |case| run(case, protocol))?;
+    outcome.add(others);
+    Ok(outcome)
 }
 
 fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
