@@ -110,7 +110,10 @@ const SKIPPED: &[(&str, &str)] = &[
 fn run(program: &str) -> anyhow::Result<Outcome> {
     let path = installed(&format!("clients/suites-rust/bin/{program}"), "suites-rust")?;
     let harness = Harness::start(program, SUITE.settings)?;
-    let mut command = Command::new(path);
+    // A test of the non-empty callback expects librdkafka to queue its start barrier before the
+    // thread that called `assign` resumes. SCHED_BATCH keeps that thread from preempting it.
+    let mut command = Command::new("chrt");
+    command.args(["--batch", "0"]).arg(path);
     command.args(["--test-threads=1", "--exact"]);
     for (name, _) in SKIPPED {
         if let Some((of, test)) = name.split_once("::")
