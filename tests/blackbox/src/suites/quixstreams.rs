@@ -36,7 +36,8 @@ pub const SUITE: Suite = Suite {
     version: "3.28.1",
     description: "stateful exactly-once aggregation of 20,000 records, killed twice",
     settings: &["group.initial.rebalance.delay.ms=0", "log.retention.ms=-1"],
-    note: "",
+    note: "With a random transactional ID, the last restart waits for open transactions to time\n\
+           out. Before that, quixstreams may fail with `InvalidStoreChangelogOffset`",
     tests: || VARIANTS.to_vec(),
     skipped: &[],
     run: || in_parallel(VARIANTS.len(), &VARIANTS, |variant| run(variant)),
@@ -71,6 +72,12 @@ fn scenario(harness: &Harness, variant: &str) -> anyhow::Result<()> {
     let deadline = Deadline::after(LIMIT);
     for attempt in 0..=KILLS {
         let last = attempt == KILLS;
+        // quixstreams rejects a state store that is ahead of its changelog's last stable offset.
+        // The second life can commit past the first one's transaction, which it did not fence.
+        while last && variant.starts_with("random") && has_open_transaction(&address)? {
+            deadline.check("the timeout of the killed programs' transactions")?;
+            pause(POLL_INTERVAL);
+        }
         let before = written(&address)?;
         let mut program = start(harness.dir(), &address, variant, attempt)?;
         // The killed program's open transaction holds back the last stable offset for ten seconds,
@@ -165,6 +172,13 @@ fn written(address: &str) -> anyhow::Result<i64> {
         let ends = ops::list_offsets(client, "out", partitions, ops::LATEST).await?;
         Ok(ends.iter().sum())
     })
+}
+
+fn has_open_transaction(address: &str) -> anyhow::Result<bool> {
+    let stable = with_client(address, async |client| {
+        ops::stable_offsets(client, "out", i32::try_from(PARTITIONS)?).await
+    })?;
+    Ok(stable.iter().sum::<i64>() < written(address)?)
 }
 
 /// The sum of the program's committed offsets.
