@@ -16,8 +16,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-default=(setup lint scripts build tests exactly-once security servers stateless console wheel
-    container)
+default=(setup scripts build tests exactly-once security servers stateless console wheel container
+    lint)
 full=(stores wire-stores simulation space full-disks power-cuts kafka clients frameworks cluster
     upgrade suites share tables inspect rehearsal install install-source package containers
     kubernetes nfs hosts fresh-run fresh)
@@ -56,7 +56,19 @@ claim_build_directory() {
     for profile in dev soak release dist; do
         cargo clean --quiet --locked --workspace --profile "$profile"
     done
+    cargo clean --quiet --locked --workspace --target-dir "$CARGO_TARGET_DIR/lint"
     echo "$PWD" >"$stamp"
+}
+
+# Tests leave the cores idle for minutes. This fills cargo's cache for stage `lint` in that time;
+# the stage repeats the checks, and reports their result.
+prepare_lint() {
+    # With job control, the job gets a process group that includes its compilers.
+    set -m
+    (renice -n 19 "$BASHPID" && check_rust) </dev/null &>/dev/null 8>&- &
+    lint_job=$!
+    set +m
+    trap '[[ -z $(jobs -pr) ]] || kill -- "-$lint_job"' EXIT
 }
 
 passed=0 failed=0 skipped=0 summary=()
@@ -98,9 +110,11 @@ case "${1:-default}:$#" in
     quick:1) stages=(lint build tests) ;;
     full:1) stages=(build "${full[@]}") ;;
     full:*)
-        stages=(build "${@:2}")
+        stages=("${@:2}")
         for stage in "${@:2}"; do
             [[ " ${full[*]} " == *" $stage "* ]] || unknown stage "$stage" "${full[@]}"
+            # The fresh stages build in their own system.
+            [[ $stage == fresh* ]] || stages=(build "${@:2}")
         done
         ;;
     only:1) usage >&2; exit 2 ;;
@@ -114,7 +128,10 @@ case "${1:-default}:$#" in
 esac
 
 command -v cargo >/dev/null || { echo "cargo is missing: install Rust with rustup" >&2; exit 1; }
+# Incremental compilation slows a first build, and pays only in the edit loop.
+[[ ${1:-} == only || ${1:-} == quick ]] || export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 claim_build_directory
+[[ ${stages[0]} != setup ]] || prepare_lint
 for stage in "${stages[@]}"; do
     before=$failed
     run_stage "$stage"

@@ -53,7 +53,6 @@ jobs:
         - var-tmp:/var/tmp
         - /dev:/dev
     env:
-      CARGO_INCREMENTAL: "0"
       FENCEPOST_CACHE: /cache
       STAGE: ${{ matrix.stage }}
     steps:
