@@ -65,7 +65,7 @@ claim_build_directory() {
 prepare_lint() {
     # With job control, the job gets a process group that includes its compilers.
     set -m
-    (renice -n 19 "$BASHPID" && check_rust) </dev/null &>/dev/null 8>&- &
+    (chrt --idle --pid 0 "$BASHPID" && check_rust) </dev/null &>/dev/null 8>&- &
     lint_job=$!
     set +m
     trap '[[ -z $(jobs -pr) ]] || kill -- "-$lint_job"' EXIT
