@@ -24,6 +24,7 @@ install_debian() {
     echo "installing Debian $suite into $root"
     http_proxy=$proxy debootstrap --variant=minbase --include=gcc,libc6-dev "$suite" "$root" \
         ${mirror:+"$mirror"} >"$root.log" 2>&1 || { tail -n 20 "$root.log" >&2; return 1; }
+    echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/disposable"
     # A service would listen on this machine's network.
     printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$root/usr/sbin/policy-rc.d"
 }
