@@ -2,6 +2,7 @@
 # Usage:
 #   scripts/test.sh                       the default tier, with all set-up; CI runs this
 #   scripts/test.sh quick                 the same without anything that needs set-up
+#   scripts/test.sh lint | no-lint        the default tier's linters, or all of its other stages
 #   scripts/test.sh full [STAGE...]       the long stages: all of them, or the named ones
 #   scripts/test.sh all                   the default tier, then every long stage
 #   scripts/test.sh list                  prints the names of the long stages
@@ -9,18 +10,18 @@
 #
 # STAGE: stores wire-stores simulation space full-disks power-cuts kafka clients frameworks cluster
 #        upgrade suites share tables inspect rehearsal install install-source package containers
-#        kubernetes nfs hosts fresh-run fresh
+#        kubernetes nfs hosts fresh-run fresh-lint fresh
 # TARGET: wire system clients whitebox integration amplification conformance recovery unit
 #
 # Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-default=(setup scripts build tests exactly-once security servers stateless console wheel container
-    lint)
+testing=(build tests exactly-once security servers stateless console wheel container)
+default=(setup scripts "${testing[@]}" lint)
 full=(stores wire-stores simulation space full-disks power-cuts kafka clients frameworks cluster
     upgrade suites share tables inspect rehearsal install install-source package containers
-    kubernetes nfs hosts fresh-run fresh)
+    kubernetes nfs hosts fresh-run fresh-lint fresh)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
 
 FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")
@@ -107,6 +108,8 @@ count_left_out() {
 case "${1:-default}:$#" in
     default:0) stages=("${default[@]}") ;;
     all:1) stages=("${default[@]}" "${full[@]}") ;;
+    lint:1) stages=(setup scripts lint) ;;
+    no-lint:1) stages=(setup "${testing[@]}") ;;
     quick:1) stages=(lint build tests) ;;
     full:1) stages=(build "${full[@]}") ;;
     full:*)
@@ -131,7 +134,7 @@ command -v cargo >/dev/null || { echo "cargo is missing: install Rust with rustu
 # Incremental compilation slows a first build, and pays only in the edit loop.
 [[ ${1:-} == only || ${1:-} == quick ]] || export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 claim_build_directory
-[[ ${stages[0]} != setup ]] || prepare_lint
+[[ ${stages[*]} != setup*\ lint* ]] || prepare_lint
 for stage in "${stages[@]}"; do
     before=$failed
     run_stage "$stage"
@@ -139,9 +142,10 @@ for stage in "${stages[@]}"; do
     [[ $failed == "$before" || ($stage != setup && $stage != build) ]] || break
 done
 # Listing the tests needs a build. Whoever picks tests or stages knows what is left out.
-[[ $stage != "${stages[-1]}" || ${1:-} == only || ${1:-} == full ]] || count_left_out
+[[ $stage != "${stages[-1]}" || ${1:-} =~ ^(only|full|lint)$ ]] || count_left_out
 printf '\n== summary (%d s)\n' "$SECONDS"
 printf '%s\n' "${summary[@]}"
 echo "$passed passed, $failed failed, $skipped skipped"
 ((failed == 0)) || exit 1
+[[ ${1:-} != lint ]] || exit 0
 ((passed + skipped > 0)) || { echo "no test ran; a test of a stage needs --ignored" >&2; exit 1; }

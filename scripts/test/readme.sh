@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Follows the README in a new clone.
 #
-# Usage: readme.sh run     runs the broker and commits a transaction; needs ports 9092 and 9644
-#        readme.sh test    runs the tests
+# Usage: readme.sh run        runs the broker and commits a transaction; needs ports 9092 and 9644
+#        readme.sh lint       runs the linters of the test command
+#        readme.sh no-lint    runs the rest of the test command
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -45,9 +46,10 @@ case ${1:-} in
         time run_broker || exit
         echo "PASSED readme-run"
         ;;
-    test)
+    lint | no-lint)
         test=$(block 2)
-        bash -ec "$test"
+        bash -ec "$test $1"
+        echo "PASSED readme-$1"
         ;;
-    *) echo "usage: readme.sh run|test" >&2; exit 2 ;;
+    *) echo "usage: readme.sh run|lint|no-lint" >&2; exit 2 ;;
 esac

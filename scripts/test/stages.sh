@@ -374,7 +374,7 @@ stage_wheel() {
     scripts/test/wheel.sh "$wheel"
 }
 
-# follow_readme run|test
+# follow_readme run|lint|no-lint
 # Runs a README command on the last commit, on a Debian that has only Rust and a C compiler.
 follow_readme() {
     can_mount || { echo "NOT RUN readme-$1: needs root for a chroot"; return; }
@@ -385,8 +385,12 @@ stage_fresh-run() {
     follow_readme run
 }
 
+stage_fresh-lint() {
+    follow_readme lint
+}
+
 stage_fresh() {
-    follow_readme test
+    follow_readme no-lint
 }
 
 # Succeeds if this host can run containers. Otherwise reports the stage's tests as skipped.
