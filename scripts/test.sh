@@ -105,12 +105,15 @@ count_left_out() {
     done
 }
 
+# Incremental compilation slows a first build, and pays only in the edit loop. Whoever picks tests
+# or stages knows what is left out, and gets no count of it.
+edit_loop=false background_lint=false count_skipped=false
 case "${1:-default}:$#" in
-    default:0) stages=("${default[@]}") ;;
-    all:1) stages=("${default[@]}" "${full[@]}") ;;
-    lint:1) stages=(setup scripts lint) ;;
-    no-lint:1) stages=(setup "${testing[@]}") ;;
-    quick:1) stages=(lint build tests) ;;
+    default:0) stages=("${default[@]}") background_lint=true count_skipped=true ;;
+    all:1) stages=("${default[@]}" "${full[@]}") background_lint=true ;;
+    lint:1) stages=(setup scripts lint) background_lint=true ;;
+    no-lint:1) stages=(setup "${testing[@]}") count_skipped=true ;;
+    quick:1) stages=(lint build tests) edit_loop=true count_skipped=true ;;
     full:1) stages=(build "${full[@]}") ;;
     full:*)
         stages=("${@:2}")
@@ -123,7 +126,7 @@ case "${1:-default}:$#" in
     only:1) usage >&2; exit 2 ;;
     only:*)
         [[ " ${targets[*]} " == *" $2 "* ]] || unknown target "$2" "${targets[@]}"
-        stages=(only) only=("${@:2}")
+        stages=(only) only=("${@:2}") edit_loop=true
         ;;
     list:1) echo "${full[*]}"; exit ;;
     -h:1 | --help:1) usage; exit ;;
@@ -131,21 +134,19 @@ case "${1:-default}:$#" in
 esac
 
 command -v cargo >/dev/null || { echo "cargo is missing: install Rust with rustup" >&2; exit 1; }
-# Incremental compilation slows a first build, and pays only in the edit loop.
-[[ ${1:-} == only || ${1:-} == quick ]] || export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+$edit_loop || export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 claim_build_directory
-[[ ${stages[*]} != setup*\ lint* ]] || prepare_lint
+if $background_lint; then prepare_lint; fi
 for stage in "${stages[@]}"; do
     before=$failed
     run_stage "$stage"
     # Nothing can run without these.
     [[ $failed == "$before" || ($stage != setup && $stage != build) ]] || break
 done
-# Listing the tests needs a build. Whoever picks tests or stages knows what is left out.
-[[ $stage != "${stages[-1]}" || ${1:-} =~ ^(only|full|lint)$ ]] || count_left_out
+# Listing the tests needs a build.
+if $count_skipped && [[ $stage == "${stages[-1]}" ]]; then count_left_out; fi
 printf '\n== summary (%d s)\n' "$SECONDS"
 printf '%s\n' "${summary[@]}"
 echo "$passed passed, $failed failed, $skipped skipped"
 ((failed == 0)) || exit 1
-[[ ${1:-} != lint ]] || exit 0
 ((passed + skipped > 0)) || { echo "no test ran; a test of a stage needs --ignored" >&2; exit 1; }

@@ -49,7 +49,6 @@ case ${1:-} in
     lint | no-lint)
         test=$(block 2)
         bash -ec "$test $1"
-        echo "PASSED readme-$1"
         ;;
     *) echo "usage: readme.sh run|lint|no-lint" >&2; exit 2 ;;
 esac

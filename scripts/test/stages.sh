@@ -128,6 +128,7 @@ stage_lint() {
     check_licenses
     cargo fmt --all --check
     check_rust
+    echo "PASSED lint"
 }
 
 stage_scripts() {
