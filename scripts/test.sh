@@ -2,7 +2,7 @@
 # Usage:
 #   scripts/test.sh                       the default tier, with all set-up; CI runs this
 #   scripts/test.sh quick                 the same without anything that needs set-up
-#   scripts/test.sh lint | no-lint        the default tier's linters, or all of its other stages
+#   scripts/test.sh lint | tests | e2e    one of the three parts of the default tier
 #   scripts/test.sh full [STAGE...]       the long stages: all of them, or the named ones
 #   scripts/test.sh all                   the default tier, then every long stage
 #   scripts/test.sh list                  prints the names of the long stages
@@ -10,18 +10,18 @@
 #
 # STAGE: stores wire-stores simulation space full-disks power-cuts kafka clients frameworks cluster
 #        upgrade suites share tables inspect rehearsal install install-source package containers
-#        kubernetes nfs hosts fresh-run fresh-lint fresh
+#        kubernetes nfs hosts fresh-run fresh-lint fresh-tests fresh-e2e
 # TARGET: wire system clients whitebox integration amplification conformance recovery unit
 #
 # Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-testing=(build tests exactly-once security servers stateless console wheel container)
-default=(setup scripts "${testing[@]}" lint)
+e2e=(exactly-once security servers stateless console wheel container)
+default=(setup scripts build tests "${e2e[@]}" lint)
 full=(stores wire-stores simulation space full-disks power-cuts kafka clients frameworks cluster
     upgrade suites share tables inspect rehearsal install install-source package containers
-    kubernetes nfs hosts fresh-run fresh-lint fresh)
+    kubernetes nfs hosts fresh-run fresh-lint fresh-tests fresh-e2e)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
 
 FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")
@@ -112,7 +112,8 @@ case "${1:-default}:$#" in
     default:0) stages=("${default[@]}") background_lint=true count_skipped=true ;;
     all:1) stages=("${default[@]}" "${full[@]}") background_lint=true ;;
     lint:1) stages=(setup scripts lint) background_lint=true ;;
-    no-lint:1) stages=(setup "${testing[@]}") count_skipped=true ;;
+    tests:1) stages=(setup build tests) ;;
+    e2e:1) stages=(setup build "${e2e[@]}") ;;
     quick:1) stages=(lint build tests) edit_loop=true count_skipped=true ;;
     full:1) stages=(build "${full[@]}") ;;
     full:*)

@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
 # Follows the README in a new clone.
 #
-# Usage: readme.sh run        runs the broker and commits a transaction; needs ports 9092 and 9644
-#        readme.sh lint       runs the linters of the test command
-#        readme.sh no-lint    runs the rest of the test command
+# Usage: readme.sh run     runs the broker and commits a transaction; needs ports 9092 and 9644
+#        readme.sh PART    runs one part of the test command: lint, tests or e2e
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -46,9 +45,9 @@ case ${1:-} in
         time run_broker || exit
         echo "PASSED readme-run"
         ;;
-    lint | no-lint)
+    lint | tests | e2e)
         test=$(block 2)
         bash -ec "$test $1"
         ;;
-    *) echo "usage: readme.sh run|lint|no-lint" >&2; exit 2 ;;
+    *) echo "usage: readme.sh run|lint|tests|e2e" >&2; exit 2 ;;
 esac

@@ -375,7 +375,7 @@ stage_wheel() {
     scripts/test/wheel.sh "$wheel"
 }
 
-# follow_readme run|lint|no-lint
+# follow_readme run|lint|tests|e2e
 # Runs a README command on the last commit, on a Debian that has only Rust and a C compiler.
 follow_readme() {
     can_mount || { echo "NOT RUN readme-$1: needs root for a chroot"; return; }
@@ -390,8 +390,12 @@ stage_fresh-lint() {
     follow_readme lint
 }
 
-stage_fresh() {
-    follow_readme no-lint
+stage_fresh-tests() {
+    follow_readme tests
+}
+
+stage_fresh-e2e() {
+    follow_readme e2e
 }
 
 # Succeeds if this host can run containers. Otherwise reports the stage's tests as skipped.
