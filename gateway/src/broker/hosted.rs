@@ -244,7 +244,11 @@ impl Broker {
         };
         match self.create_topic(new, false).await {
             Ok(_) => Ok(()),
-            Err(TopicError::Exists(_)) if self.topic_by_name(name).is_some() => Ok(()),
+            Err(error @ TopicError::Exists(_)) => {
+                // The other request holds the lock until it has opened the topic.
+                drop(self.registry.change_lock.lock().await);
+                self.topic_by_name(name).map(drop).ok_or(error)
+            }
             Err(error) => Err(error),
         }
     }

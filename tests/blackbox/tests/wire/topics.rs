@@ -220,6 +220,25 @@ async fn metadata_auto_creates_a_topic() {
 }
 
 #[tokio::test]
+async fn metadata_waits_for_a_topic_that_another_request_is_creating() {
+    // Many partitions take a while to open after the topic's name is taken.
+    let target = Target::start(&[("num.partitions", "200")]);
+    let (mut first, mut second) = (target.connect().await, target.connect().await);
+    for name in ["a", "b", "c", "d", "e"] {
+        let request = by_names(&[name], true);
+        let probe = CreateTopicsRequest::default()
+            .with_topics(vec![creatable(name, 1)])
+            .with_validate_only(true);
+        let late = async {
+            while second.call(&probe, 7).await.unwrap().topics[0].error_code == 0 {}
+            topic(&mut second, &request, 12).await
+        };
+        let (_, late) = tokio::join!(topic(&mut first, &request, 12), late);
+        assert_eq!((late.error_code, late.partitions.len()), (0, 200), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn auto_creation_can_be_disabled() {
     let target = Target::start(&[("auto.create.topics.enable", "false")]);
     let mut client = target.connect().await;
