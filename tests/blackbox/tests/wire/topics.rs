@@ -1,6 +1,7 @@
 //! Metadata, CreateTopics, DeleteTopics.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use blackbox::raw::{RawClient, ops};
 use kafka_protocol::messages::create_topics_request::{
@@ -233,7 +234,9 @@ async fn metadata_waits_for_a_topic_that_another_request_is_creating() {
             while second.call(&probe, 7).await.unwrap().topics[0].error_code == 0 {}
             topic(&mut second, &request, 12).await
         };
+        let late = tokio::time::timeout(Duration::from_mins(2), late);
         let (_, late) = tokio::join!(topic(&mut first, &request, 12), late);
+        let late = late.expect("the topic was not created");
         assert_eq!((late.error_code, late.partitions.len()), (0, 200), "{name}");
     }
 }
