@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Lints workflows, and shell, Python, Go and JavaScript files except those in lint-exempt.txt. A
-# linter is installed only when there is a file for it.
+# Lints workflows, the C of the test hosts, and shell, Python, Go and JavaScript files except those
+# in lint-exempt.txt. A linter is installed only when there is a file for it.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 linters=${FENCEPOST_CACHE:-$PWD/.cache}/linters
@@ -23,6 +23,7 @@ done < <(find . \( -name .git -o -name target -o -name .cache -o -name node_modu
 scripts/setup-clients.sh shellcheck actionlint
 PATH=$linters/bin:$PATH actionlint .github/workflows/*.yml
 shellcheck --external-sources "${shell[@]}"
+cc -fsyntax-only -Wall -Wextra -Werror scripts/test/hosts/*.c
 if ((${#python[@]})); then
     scripts/setup-clients.sh python-linters
     "$linters/python/bin/ruff" check --no-cache "${python[@]}"

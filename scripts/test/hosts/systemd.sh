@@ -15,9 +15,7 @@ cp "${1:?usage: systemd.sh ARCHIVE}" "$run/root/fencepost.tar.gz"
 cp "$here/systemd-guest.sh" "$here/../../../tests/containers/transaction.sh" "$run/root/usr/bin"
 mkfs.ext4 -q -d "$run/root" "$run/disk" 4G
 
-# The guest signals its whole process group when it stops, so only its console counts. Its timer is
-# periodic for the reason given in with-nfs.sh.
-TMPDIR=/dev/shm setsid --wait unshare --net timeout 600 linux.uml mem=512M "ubd0=$run/disk" \
-    root=/dev/ubda rw "uml_dir=$run" con=null con0=null,fd:1 systemd.run=systemd-guest.sh \
-    nohz=off highres=off </dev/null >"$run/console" 2>&1 || true
+# The guest's exit status does not reflect the test, so only its console counts.
+setsid --wait "$here/uml.sh" "$run" 600 mem=512M root=/dev/ubda rw systemd.run=systemd-guest.sh \
+    >"$run/console" 2>&1 || true
 grep -a 'the service works' "$run/console" || { tail -n 80 "$run/console" >&2; exit 1; }

@@ -30,11 +30,9 @@ cp "$here/nfs-guest.sh" "$run/init"
 
 # The guest's system calls are cheaper on one core: the one that this shell is running on.
 core=$(awk '{ print $39 }' "/proc/$$/stat")
-# Its timer is periodic. On a busy host a one-shot timer can stop for good, and every sleep with it.
-TMPDIR=/dev/shm setsid taskset -c "$core" unshare --net timeout "${GUEST_TIMEOUT:-1200}" \
-    linux.uml "mem=${GUEST_MEMORY:-1500M}" root=/dev/root rootfstype=hostfs ro "init=$run/init" \
-    "ubd0=$run/disk" "uml_dir=$run" con=null con0=null,fd:1 "run=$run" nohz=off highres=off \
-    </dev/null >"$run/console" 2>&1 &
+setsid taskset -c "$core" "$here/uml.sh" "$run" "${GUEST_TIMEOUT:-1200}" \
+    "mem=${GUEST_MEMORY:-1500M}" root=/dev/root rootfstype=hostfs ro "init=$run/init" "run=$run" \
+    >"$run/console" 2>&1 &
 guest=$!
 tail -f -s 0.2 --pid "$guest" -n +1 "$run/out" &
 wait
