@@ -276,9 +276,15 @@ stage_frameworks() {
 }
 
 stage_cluster() {
-    scripts/setup-clients.sh packages toolchains python java go flights browser servers
+    scripts/setup-clients.sh packages toolchains python java go flights browser
     use_release_broker
     run_marked cluster 2
+}
+
+stage_cluster-stores() {
+    scripts/setup-clients.sh packages toolchains python java go flights servers
+    use_release_broker
+    run_marked cluster-stores 2
 }
 
 # Brokers of the last release are upgraded one by one under an exactly-once load.

@@ -170,7 +170,7 @@ fn librdkafka_on_postgres() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "stage cluster: takes ten minutes"]
+#[ignore = "stage cluster-stores: takes ten minutes"]
 fn three_brokers_on_postgres_for_ten_minutes() -> anyhow::Result<()> {
     three_brokers_on(Product::Postgres)
 }
@@ -182,7 +182,7 @@ fn librdkafka_on_s3() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "stage cluster: takes ten minutes"]
+#[ignore = "stage cluster-stores: takes ten minutes"]
 fn three_brokers_on_s3_for_ten_minutes() -> anyhow::Result<()> {
     three_brokers_on(Product::Minio)
 }

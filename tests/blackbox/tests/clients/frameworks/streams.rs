@@ -112,13 +112,13 @@ fn streams_count_exactly_once() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "stage cluster: takes ten minutes"]
+#[ignore = "stage frameworks: takes ten minutes"]
 fn three_brokers_for_ten_minutes_with_version_1() -> anyhow::Result<()> {
     count(Kind::Cluster, "1", Duration::from_mins(10))
 }
 
 #[test]
-#[ignore = "stage cluster: takes ten minutes"]
+#[ignore = "stage frameworks: takes ten minutes"]
 fn three_brokers_for_ten_minutes_with_version_2() -> anyhow::Result<()> {
     count(Kind::Cluster, "2", Duration::from_mins(10))
 }
