@@ -38,7 +38,7 @@ struct Shard {
 
 /// The mutex stands in for a database's transactions.
 #[derive(Debug, Clone, Default)]
-struct InMemory(Arc<Mutex<BTreeMap<ShardId, Shard>>>);
+pub struct InMemory(Arc<Mutex<BTreeMap<ShardId, Shard>>>);
 
 impl InMemory {
     fn with<T: Send + 'static>(

@@ -108,6 +108,8 @@ pub enum Flaw {
     ShareAckBeforeDurable,
     /// A broker delivers records to a share group without confirming that it is still the leader.
     ShareLeaderUnconfirmed,
+    /// After an outage of the store, the first broker to reconnect takes over from the others.
+    CoversBeforeRecovery,
 }
 
 impl Flaw {
@@ -116,6 +118,7 @@ impl Flaw {
         Flaw::ReuseAcknowledged,
         Flaw::ShareAckBeforeDurable,
         Flaw::ShareLeaderUnconfirmed,
+        Flaw::CoversBeforeRecovery,
     ];
 }
 

@@ -24,6 +24,10 @@
 //!
 //! A store knows bytes and offsets. It knows nothing of transactions or groups.
 
+// For the imports of `conformance::example`.
+#[cfg(any(test, feature = "conformance"))]
+extern crate self as store_adapter;
+
 mod backends;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;

@@ -204,10 +204,13 @@ impl RunningBroker {
             config.journal_segment_bytes = cluster.segment_bytes.unwrap_or(configured);
         }
         let is_remote = store.is_none() && matches!(config.store, StoreKind::Remote(_));
-        let store = match store {
-            Some(store) => store::attach(store, &node).await?,
-            None => store::open(&env, &config, &node, index).await?,
-        };
+        let store = store::report_if_slow(&env, &node, async {
+            match store {
+                Some(store) => store::attach(store, &node).await,
+                None => store::open(&env, &config, &node, index).await,
+            }
+        });
+        let store = Box::pin(store).await?;
         let link = cluster.map(|cluster| PeerLink::new(&env, &node, cluster.transport));
         let peers = link.clone().map_or(peers, |link| Arc::new(link));
         let open = match open_shards(&node, &*store).await {
@@ -297,6 +300,9 @@ impl RunningBroker {
             holds,
         };
         running.follow_slots();
+        let (broker, node) = (running.broker.clone(), running.node.clone());
+        let watch = async move { broker.watch_store_access(&node).await };
+        drop(txns::spawn(&running.broker, "store-access", watch));
         running
     }
 

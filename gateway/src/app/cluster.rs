@@ -17,8 +17,9 @@ use super::gateway::StartError;
 use super::sockets::{bind_endpoint, host_and_port};
 use crate::broker::PeerTransport;
 use crate::broker::link::message::Hint;
+use crate::config::security::SecurityConfig;
 use crate::config::{ClusterConfig, Config, Endpoint, StoreKind, hostname};
-use crate::net::peer::{self, PeerClient};
+use crate::net::peer::{self, Encryption, PeerClient};
 use crate::net::server::Listener;
 
 /// The default size of a journal file in a cluster. A takeover scans the active file.
@@ -58,7 +59,7 @@ impl ClusterParams {
         env: &Env,
         config: &Config,
         cluster: &ClusterConfig,
-        is_encrypted: bool,
+        security: &SecurityConfig,
     ) -> io::Result<Self> {
         // Becomes the cluster's shared secret if this broker is the one to create it.
         let mut secret = [0; 32];
@@ -88,6 +89,12 @@ impl ClusterParams {
         membership.session_timeout = cluster.session_timeout;
         membership.rebalance = cluster.rebalance;
         membership.polls_sparingly = !config.broker.settings.get("state").value.is_empty();
+        membership.lacks_tls = security.peer_tls.is_none();
+        let encryption = match (security.encrypts_peers, security.selects_peer_protocol) {
+            (false, _) => Encryption::Never,
+            (true, false) => Encryption::IfOffered,
+            (true, true) => Encryption::Always,
+        };
         // Brokers may share the index directory, but not an index.
         let index = config
             .index_dir
@@ -100,7 +107,7 @@ impl ClusterParams {
         Ok(Self {
             index: Some(Arc::new(SledIndex::new(env.clone(), index))),
             segment_bytes: is_default.then_some(SHARED_SEGMENT_BYTES),
-            ..Self::new(membership, Arc::new(PeerClient::new(env, is_encrypted)))
+            ..Self::new(membership, Arc::new(PeerClient::new(env, encryption)))
         })
     }
 

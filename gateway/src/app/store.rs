@@ -2,9 +2,12 @@
 //! (the volume): topics would seem to have lost their records, or offsets and producer IDs would be
 //! used twice.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator::service::cluster::{ClusterNode, StartError};
+use coordinator::volume::format::StoreReport;
 use store_adapter::ids::LogId;
 use store_adapter::journal::{IndexStore, JournalConfig, JournalStore};
 use store_adapter::kv::{KvConfig, KvStore};
@@ -21,6 +24,26 @@ use super::boot::{BootConfig, BootError, StoreKind};
 /// The empty marker file `__store/remote-LABEL` records that the volume is used with a remote store
 /// (PostgreSQL or S3).
 const MARKER_PREFIX: &str = "remote-";
+/// Shorter than the controller's wait before it moves work to a new broker.
+const SLOW_START: Duration = Duration::from_secs(2);
+
+/// Keeps work away from a broker that has joined the cluster, but is still waiting for its store.
+pub(super) async fn report_if_slow<T>(
+    env: &Env,
+    node: &ClusterNode,
+    opening: impl Future<Output = Result<T, BootError>>,
+) -> Result<T, BootError> {
+    let mut opening = pin!(opening);
+    tokio::select! {
+        biased;
+        opened = &mut opening => return opened,
+        () = env.clock.sleep(SLOW_START) => {}
+    }
+    let mut report = StoreReport::default();
+    report.error = Some("the broker is still connecting".to_owned());
+    node.report_store(report);
+    (opening.await).inspect(|_| node.report_store(StoreReport::default()))
+}
 
 /// The configured store, attached to its cluster. Only the journal uses the broker-local `index`.
 pub(super) async fn open(

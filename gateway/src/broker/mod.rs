@@ -21,6 +21,7 @@ mod retention;
 mod shard_snapshots;
 pub(crate) mod shares;
 mod shutdown;
+mod store_access;
 pub mod txns;
 
 use std::collections::BTreeMap;
@@ -49,7 +50,7 @@ pub use link::{PeerError, PeerTransport};
 pub use node::{NodeCatalogue, NodeSnapshots};
 pub(crate) use ownership::OwnershipChecks;
 pub use peers::{Coordinators, NoPeers, Peers};
-pub(crate) use placement::Routing;
+pub(crate) use placement::{LeaderError, Routing};
 pub use repair::{StorageHealth, log_shard_recovery};
 
 use self::alter::TopicDefaults;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use coordinator::service::cluster::{ClusterNode, ClusterView};
-use coordinator::volume::format::{BrokerEntry, Health};
+use coordinator::volume::format::{BrokerEntry, Health, Listener};
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 
@@ -16,6 +16,15 @@ use crate::partition::Partition;
 
 /// Live brokers among a partition's reported replicas.
 const LIVE_REPLICAS_MAX: usize = 3;
+
+/// Why metadata names no leader for a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LeaderError {
+    /// The partition's storage is offline.
+    Offline,
+    /// The leader lacks the client's listener.
+    NoListener,
+}
 
 /// A snapshot of the cluster's metadata.
 #[derive(Debug)]
@@ -64,12 +73,36 @@ impl Routing<'_> {
         if id == self.local_id() {
             return Some(self.broker.address(listener));
         }
-        let name = &self.entry(self.local_id())?.listeners.get(listener)?.name;
-        let remote = self.entry(id)?.listeners.iter().find(|l| l.name == *name)?;
+        let remote = self.remote_listener(id, listener)?;
         Some((
             StrBytes::from_string(remote.host.clone()),
             remote.port.into(),
         ))
+    }
+
+    fn remote_listener(&self, id: BrokerId, listener: usize) -> Option<&Listener> {
+        let name = &self.entry(self.local_id())?.listeners.get(listener)?.name;
+        self.entry(id)?.listeners.iter().find(|l| l.name == *name)
+    }
+
+    /// Brokers have different listeners during a rolling restart that adds or removes one.
+    fn lacks_listener(&self, id: BrokerId, listener: usize) -> bool {
+        id != self.local_id() && self.remote_listener(id, listener).is_none()
+    }
+
+    /// Why a client of `listener` cannot use `leader` for this partition.
+    pub(crate) fn leader_error(
+        &self,
+        partition: &Partition,
+        leader: BrokerId,
+        listener: usize,
+    ) -> Option<LeaderError> {
+        if self.lacks_listener(leader, listener) {
+            return Some(LeaderError::NoListener);
+        }
+        // A former leader keeps its error until it has closed the shard.
+        let is_offline = leader == self.local_id() && partition.storage_error().is_some();
+        is_offline.then_some(LeaderError::Offline)
     }
 
     /// The live brokers with their addresses.
@@ -88,10 +121,12 @@ impl Routing<'_> {
         })
     }
 
-    /// The broker that clients should send topic and config changes to. Any live one will do.
-    pub(crate) fn admin_target(&self) -> BrokerId {
+    /// The broker that clients should send topic and config changes to. Any live one with their
+    /// listener will do.
+    pub(crate) fn admin_target(&self, listener: usize) -> BrokerId {
         let preferred = [self.controller(), self.local_id(), self.live_ids[0]];
-        let live = preferred.into_iter().find(|id| self.live_ids.contains(id));
+        let is_usable = |id: &_| self.live_ids.contains(id) && !self.lacks_listener(*id, listener);
+        let live = preferred.into_iter().find(is_usable);
         live.unwrap_or(self.local_id())
     }
 

@@ -65,7 +65,7 @@ fn describe(
     response.endpoint_type = BROKERS;
     response.cluster_id = broker.cluster_id();
     // The controller if it is live, or else another broker: any one accepts admin requests.
-    response.controller_id = routing.admin_target();
+    response.controller_id = routing.admin_target(context.connection.listener);
     if request.include_cluster_authorized_operations {
         // All operations. The authorization layer removes those that the client's ACLs deny.
         response.cluster_authorized_operations = operations::CLUSTER;

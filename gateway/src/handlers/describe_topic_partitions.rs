@@ -20,7 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::shared::operations;
 use super::stage_within_budget;
-use crate::broker::{Broker, HostedTopic};
+use crate::broker::{Broker, HostedTopic, LeaderError};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 use crate::security::Access;
@@ -33,11 +33,11 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: DescribeTopicPartitionsRequest,
 ) -> Staged<ApiResponse> {
-    let access = broker.access(context);
+    let (access, listener) = (broker.access(context), context.connection.listener);
     // A large response is dropped, and built again once the memory budget has space for it.
     stage_within_budget(broker, context, move |broker| {
         let response = match plan(broker, &request) {
-            Ok(plan) => page(broker, &plan, &access),
+            Ok(plan) => page(broker, &plan, &access, listener),
             Err(code) => error_response(&request, code),
         };
         ApiResponse::DescribeTopicPartitions(Box::new(response.into()))
@@ -111,7 +111,12 @@ fn error_response(
     response
 }
 
-fn page(broker: &Broker, plan: &PagePlan, access: &Access) -> DescribeTopicPartitionsResponse {
+fn page(
+    broker: &Broker,
+    plan: &PagePlan,
+    access: &Access,
+    listener: usize,
+) -> DescribeTopicPartitionsResponse {
     let mut response = DescribeTopicPartitionsResponse::default();
     response.next_cursor = None;
     let mut remaining = plan.limit;
@@ -136,7 +141,7 @@ fn page(broker: &Broker, plan: &PagePlan, access: &Access) -> DescribeTopicParti
             Some((first, partition)) if first == name => *partition,
             _ => 0,
         };
-        let described = describe(broker, &topic, from, remaining);
+        let described = describe(broker, &topic, from, remaining, listener);
         let next = from + described.partitions.len();
         remaining -= described.partitions.len();
         response.topics.push(described);
@@ -186,6 +191,7 @@ fn describe(
     hosted_topic: &HostedTopic,
     from: usize,
     limit: usize,
+    listener: usize,
 ) -> DescribeTopicPartitionsResponseTopic {
     let mut topic = DescribeTopicPartitionsResponseTopic::default();
     topic.name = Some(TopicName(hosted_topic.name.clone()));
@@ -205,13 +211,19 @@ fn describe(
         // No replica can lag, so there are no eligible leader replicas outside the ISR.
         partition.eligible_leader_replicas = Some(Vec::new());
         partition.last_known_elr = Some(Vec::new());
-        if log.storage_error().is_none() {
-            (partition.leader_id, partition.leader_epoch) = leader;
-        } else {
-            partition.error_code = error_code::NO_LEADER.code();
-            partition.leader_id = BrokerId(-1);
-            partition.isr_nodes = Vec::new();
-            partition.offline_replicas = replicas;
+        match routing.leader_error(log, leader.0, listener) {
+            None => (partition.leader_id, partition.leader_epoch) = leader,
+            Some(LeaderError::NoListener) => {
+                // As in Kafka, this API returns no error code for it.
+                (partition.leader_id, partition.leader_epoch) = (BrokerId(-1), leader.1);
+                partition.offline_replicas = vec![leader.0];
+            }
+            Some(LeaderError::Offline) => {
+                partition.error_code = error_code::NO_LEADER.code();
+                partition.leader_id = BrokerId(-1);
+                partition.isr_nodes = Vec::new();
+                partition.offline_replicas = replicas;
+            }
         }
         topic.partitions.push(partition);
     }

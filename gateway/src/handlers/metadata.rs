@@ -23,13 +23,15 @@ use uuid::Uuid;
 
 use super::shared::operations;
 use super::{build_within_budget, forward, stage_within_budget};
-use crate::broker::{Broker, HostedTopic, Routing, TopicLookupError};
+use crate::broker::{Broker, HostedTopic, LeaderError, Routing, TopicLookupError};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 use crate::security::Access;
 
 /// First version that can request a topic by ID, and whose responses may have a null name.
 const BY_ID: i16 = 12;
+/// First version whose clients know `LISTENER_NOT_FOUND (72)`.
+const LISTENER_ERRORS: i16 = 6;
 const DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
 /// The parsed request.
@@ -152,7 +154,7 @@ fn build_response(broker: &Broker, query: &Query) -> ApiResponse {
     }));
     response.cluster_id = Some(broker.cluster_id());
     // The controller if it is live, or else another broker: any one accepts admin requests.
-    response.controller_id = routing.admin_target();
+    response.controller_id = routing.admin_target(query.listener);
     response.cluster_authorized_operations = operations::OMITTED;
     if query.include_cluster_operations {
         response.cluster_authorized_operations =
@@ -162,7 +164,7 @@ fn build_response(broker: &Broker, query: &Query) -> ApiResponse {
         None => {
             let mut topics = broker.topics();
             topics.retain(|topic| query.access.allows(Describe, Resource::Topic, &topic.name));
-            let topics = topics.iter().map(|topic| describe(&routing, topic));
+            let topics = topics.iter().map(|topic| describe(&routing, topic, query));
             topics.collect()
         }
         Some(topics) => {
@@ -222,7 +224,7 @@ fn topic_metadata(
     if !requested.topic_id.is_nil() {
         return match broker.topic_by_id(requested.topic_id) {
             Some(topic) if is_denied(&topic.name) => topic_error(None, topic.id, DENIED, version),
-            Some(topic) => describe(routing, &topic),
+            Some(topic) => describe(routing, &topic, query),
             None => topic_error(
                 None,
                 requested.topic_id,
@@ -236,7 +238,7 @@ fn topic_metadata(
     };
     let code = match broker.find_topic(name) {
         _ if is_denied(name) => DENIED,
-        Ok(topic) => return describe(routing, &topic),
+        Ok(topic) => return describe(routing, &topic, query),
         Err(TopicLookupError::Unknown) if query.auto_create && !access.authorize_create(name) => {
             DENIED
         }
@@ -261,7 +263,11 @@ fn topic_error(
     topic
 }
 
-fn describe(routing: &Routing<'_>, hosted_topic: &HostedTopic) -> MetadataResponseTopic {
+fn describe(
+    routing: &Routing<'_>,
+    hosted_topic: &HostedTopic,
+    query: &Query,
+) -> MetadataResponseTopic {
     let mut topic = MetadataResponseTopic::default();
     topic.name = Some(TopicName(hosted_topic.name.clone()));
     topic.topic_id = hosted_topic.id;
@@ -274,13 +280,22 @@ fn describe(routing: &Routing<'_>, hosted_topic: &HostedTopic) -> MetadataRespon
         let replicas = routing.replicas(leader.0);
         partition.replica_nodes.clone_from(&replicas);
         partition.isr_nodes.clone_from(&replicas);
-        if log.storage_error().is_none() {
-            (partition.leader_id, partition.leader_epoch) = leader;
-        } else {
-            partition.error_code = error_code::NO_LEADER.code();
-            partition.leader_id = BrokerId(-1);
-            partition.isr_nodes = Vec::new();
-            partition.offline_replicas = replicas;
+        match routing.leader_error(log, leader.0, query.listener) {
+            None => (partition.leader_id, partition.leader_epoch) = leader,
+            Some(LeaderError::NoListener) => {
+                partition.error_code = match query.version {
+                    ..LISTENER_ERRORS => error_code::NO_LEADER.code(),
+                    _ => ResponseError::ListenerNotFound.code(),
+                };
+                (partition.leader_id, partition.leader_epoch) = (BrokerId(-1), leader.1);
+                partition.offline_replicas = vec![leader.0];
+            }
+            Some(LeaderError::Offline) => {
+                partition.error_code = error_code::NO_LEADER.code();
+                partition.leader_id = BrokerId(-1);
+                partition.isr_nodes = Vec::new();
+                partition.offline_replicas = replicas;
+            }
         }
         topic.partitions.push(partition);
     }

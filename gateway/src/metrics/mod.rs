@@ -77,6 +77,7 @@ pub struct Metrics {
     pub answer_bytes: Gauge,
     /// Storage health.
     pub condition: StorageGauges,
+    pub(crate) store_impaired: Gauge,
     journal: Option<JournalMetrics>,
     offsets: OffsetMetrics,
     history: HistoryMetrics,
@@ -285,6 +286,12 @@ impl Metrics {
                 Some(Unit::Bytes),
             ),
             condition: StorageGauges::new(r),
+            store_impaired: gauge(
+                r,
+                "store_access_impaired",
+                "1 while this broker gets no new work because it failed to use the store",
+                None,
+            ),
             journal: JournalMetrics::new(sources.journal.as_ref(), r),
             offsets: OffsetMetrics::new(&sources.offsets, r),
             history: HistoryMetrics::new(&sources.history, r),

@@ -16,6 +16,11 @@
 
 pub mod append;
 pub mod crash;
+// Internal: the simulation uses the example's engine as its server.
+#[doc(hidden)]
+#[allow(dead_code, reason = "only the example runs `main`")]
+#[path = "../../examples/engine.rs"]
+pub mod example;
 pub mod fencing;
 mod fixture;
 pub mod gaps;

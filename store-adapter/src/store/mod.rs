@@ -428,6 +428,13 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// Subscribes to changes of [`LogStore::bounds`].
     fn watch(&self, id: LogId) -> Option<watch::Receiver<Bounds>>;
 
+    /// Checks within a few seconds that this broker can use the store's server. It needs no open
+    /// shard. Other brokers take over from one whose probes fail while theirs succeed.
+    fn probe(&self, probe: Probe) -> StoreFuture<'_, ()> {
+        let _ = probe;
+        Box::pin(std::future::ready(Err(StoreError::Unsupported("probes"))))
+    }
+
     /// Request metrics, if the store is on a server.
     fn requests(&self) -> Option<&Requests> {
         None
@@ -435,4 +442,14 @@ pub trait LogStore: Send + Sync + Debug + 'static {
 
     /// Commits what is queued, then closes every shard in order.
     fn close(&self) -> StoreFuture<'_, ()>;
+}
+
+/// What [`LogStore::probe`] checks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Probe {
+    /// The server lets this broker read.
+    Read,
+    /// The server lets this broker read and write.
+    Write,
 }

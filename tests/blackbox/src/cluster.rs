@@ -102,6 +102,23 @@ impl Cluster {
         })
     }
 
+    /// Waits until a running broker reports that the others have taken over its work.
+    pub fn await_idle(&self, id: usize) -> Result<()> {
+        let checks = || self.brokers[id].get("/readyz?verbose");
+        let is_idle = || {
+            self.status()
+                .is_ok_and(|it| count(&it["members"][id], "shards") == 0)
+                && checks().is_ok_and(|it| it.contains("have taken over"))
+        };
+        let pace = Duration::from_millis(50);
+        ensure!(
+            poll_until(TIMEOUT, pace, is_idle),
+            "broker {id} keeps its work: {:?}",
+            checks()
+        );
+        Ok(())
+    }
+
     /// Waits until all three brokers have their share of slots and shards.
     pub fn await_balance(&self) -> Result<()> {
         self.await_all("balancing", |_, member| {

@@ -14,6 +14,7 @@ use store_adapter::journal::{
 };
 use store_adapter::local::{FixedHost, MemoryIdentity};
 use store_adapter::memory::MemoryStore;
+use store_adapter::remote::RemoteStore;
 use store_adapter::runtime::Env;
 use store_adapter::store::LogStore;
 use store_adapter::volume::memory::Staleness;
@@ -29,6 +30,7 @@ use super::http;
 use super::net::{Network, Server};
 use super::peers::OtherBroker;
 use super::plan::{Mode, Plan};
+use super::server::{Route, StoreServer};
 use super::shares::{self, ShareLedger};
 use super::store::SlowStore;
 use super::transport::Transport;
@@ -50,6 +52,7 @@ pub(crate) struct Cluster {
     pub(crate) shares: Arc<Mutex<ShareLedger>>,
     pub(crate) volume: MemoryVolume,
     records: MemoryStore,
+    pub(crate) server: Arc<StoreServer>,
     identity: Arc<MemoryIdentity>,
     /// The local index of the newest instance, and an older copy of it.
     index: Mutex<(Arc<MemoryIndex>, Arc<MemoryIndex>)>,
@@ -124,6 +127,7 @@ impl Cluster {
             shares: Arc::default(),
             volume: MemoryVolume::new(),
             records: MemoryStore::new(),
+            server: Arc::default(),
             identity: Arc::default(),
             index: Mutex::default(),
             nodes: Mutex::default(),
@@ -208,6 +212,7 @@ impl Cluster {
         let (heartbeat_ms, timeout_ms) = match role {
             Role::Standalone => (1_000, 2_000),
             Role::Member(_) => return None,
+            Role::Peer(_) if self.plan.mode == Mode::Server => (1_000, 3_500),
             // Shorter than the clients' request timeout, so they get responses from a resumed
             // broker.
             Role::Peer(_) => (200, 700),
@@ -234,6 +239,14 @@ impl Cluster {
             Mode::Memory => {
                 let handle = self.records.another_handle();
                 Arc::new(SlowStore::start(env, handle, disk.clone()))
+            }
+            Mode::Server => {
+                let route = Route {
+                    env: env.clone(),
+                    broker: role.broker(),
+                    server: self.server.clone(),
+                };
+                Arc::new(RemoteStore::new(env.clone(), route).with_commit_counts(volume))
             }
             Mode::Journal => {
                 let config = JournalConfig {

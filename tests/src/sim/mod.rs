@@ -10,6 +10,7 @@
 //! two go through `peers`, and markers through the marker queue on the volume. The seeds in
 //! [`scenario::TRIO_SEEDS`] run three brokers with the real controller (`scenario::trio`).
 //! Those in [`scenario::SHARE_SEEDS`] run a share group (`shares`) on one broker or on three.
+//! Those in [`scenario::OUTAGE_SEEDS`] cut brokers off from the store's `server`.
 
 mod admin;
 mod check;
@@ -28,6 +29,7 @@ mod producer;
 mod reader;
 pub mod scenario;
 mod script;
+mod server;
 mod shares;
 mod store;
 mod transport;

@@ -4,8 +4,9 @@ use gateway::partition::{CompactionRules, RetentionRules};
 
 use super::disk::DiskRates;
 use super::net::NetRates;
-use super::scenario::{SHARE_SEEDS, TRIO_SEEDS};
-use super::script::Script;
+use super::scenario::{OUTAGE_SEEDS, SHARE_SEEDS, TRIO_SEEDS};
+use super::script::{Move, Script};
+use super::server::Cut;
 
 /// Where records are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +15,8 @@ pub(crate) enum Mode {
     Memory,
     /// The journal on the in-memory volume.
     Journal,
+    /// A store on a simulated server.
+    Server,
 }
 
 /// One action of the director on a single broker.
@@ -199,6 +202,9 @@ impl Plan {
         if TRIO_SEEDS.contains(&seed) {
             return Self::for_trio(seed);
         }
+        if OUTAGE_SEEDS.contains(&seed) {
+            return Self::for_outage(seed);
+        }
         if SHARE_SEEDS.contains(&seed) {
             return Self::for_shares(seed);
         }
@@ -228,6 +234,44 @@ impl Plan {
             poll_ms: [100, 500][rng.usize(0..2)],
             trio: Some(Script::random(&mut rng)),
             ..plan
+        }
+    }
+
+    /// Three brokers under a slow load. Only the routes to the store give a reason to move work.
+    fn for_outage(seed: u64) -> Self {
+        let number = usize::try_from(seed - OUTAGE_SEEDS.start).unwrap_or(0);
+        let cuts = [
+            Cut::RequestsLost,
+            Cut::ResponsesLost,
+            Cut::Rejected,
+            Cut::WritesRejected,
+        ];
+        let moves = vec![
+            Move::Work(3_000),
+            Move::CutStore(1 + number % 3, cuts[number % 4]),
+        ];
+        Self {
+            mode: Mode::Server,
+            disk: DiskRates {
+                latency_us: 100,
+                ..DiskRates::default()
+            },
+            stale: false,
+            kill_starts: 0,
+            think_ms: 1_000,
+            readers: 0,
+            churn: 0,
+            committers: 0,
+            members: 0,
+            consumers: 0,
+            txn_timeout_ms: 5_000,
+            poll_ms: 500,
+            clean_ms: 5_000,
+            trio: Some(Script {
+                moves,
+                ..Script::default()
+            }),
+            ..Self::for_trio(seed)
         }
     }
 

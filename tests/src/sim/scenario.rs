@@ -32,6 +32,8 @@ mod trio;
 pub const TRIO_SEEDS: Range<u64> = 1_000_000..2_000_000;
 /// The seeds that run a share group. Every fifth has three brokers.
 pub const SHARE_SEEDS: Range<u64> = 2_000_000..3_000_000;
+/// The seeds that cut one, two or all three brokers off from the store.
+pub const OUTAGE_SEEDS: Range<u64> = 4_000_000..5_000_000;
 /// Maximum scheduling steps per run.
 const STEPS_MAX: u64 = 5_000_000;
 /// Maximum consecutive failed startups.

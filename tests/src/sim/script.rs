@@ -3,6 +3,7 @@
 use store_adapter::volume::memory::StepOp;
 
 use super::disk::{StepPattern, Trap};
+use super::server::Cut;
 
 /// Which running broker a move is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub(crate) enum Move {
     PowerCut,
     /// Makes a broker's reads of the assignment fail, or succeed again.
     FailAssignmentReads(Selector, bool),
+    /// Cuts this many brokers off from the store for a while.
+    CutStore(usize, Cut),
 }
 
 /// The moves of a run, and how the brokers reach each other.

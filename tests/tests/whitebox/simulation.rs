@@ -11,6 +11,8 @@ const LOG_SEEDS: u64 = 200;
 const TRIO_SEEDS: usize = 30;
 /// Seeds with a share group in the long run.
 const SHARE_SEEDS: usize = 40;
+/// Seeds with an outage of the store in the long run.
+const OUTAGE_SEEDS: usize = 24;
 /// The seeds are split among this many tests, so that they run in parallel.
 const PARTS: u64 = 4;
 
@@ -32,6 +34,7 @@ fn run_part(part: u64) {
         None => {
             let seeds = (0..SEEDS).chain(scenario::TRIO_SEEDS.take(TRIO_SEEDS));
             let seeds = seeds.chain(scenario::SHARE_SEEDS.take(SHARE_SEEDS));
+            let seeds = seeds.chain(scenario::OUTAGE_SEEDS.take(OUTAGE_SEEDS));
             seeds.filter(|seed| seed % PARTS == part).collect()
         }
     };
@@ -78,6 +81,15 @@ fn first_seeds_pass_and_two_are_deterministic() {
 #[ignore = "stage simulation: takes minutes"]
 fn first_seeds_pass_and_are_deterministic() {
     run_first_seeds(&[0, 1, 2, 3, 4], |_| true);
+}
+
+#[test]
+fn work_moves_only_if_another_broker_reaches_the_store() {
+    // One broker is cut off, and then all three.
+    for seed in [0, 2].map(|number| scenario::OUTAGE_SEEDS.start + number) {
+        let report = scenario::run(seed);
+        assert!(report.violations.is_empty(), "{report}");
+    }
 }
 
 fn run_first_seeds(share_kinds: &[u64], runs_twice: fn(u64) -> bool) {
@@ -173,6 +185,13 @@ mod planted {
         let takeovers = scenario::SHARE_SEEDS.filter(|seed| seed % 5 == 1);
         let seeds = takeovers.take(2 * SHARE_SEEDS);
         assert_causes(Flaw::ShareLeaderUnconfirmed, "deliver", seeds);
+    }
+
+    #[test]
+    #[ignore = "stage simulation: takes minutes"]
+    fn covers_before_recovery() {
+        let seeds = scenario::OUTAGE_SEEDS.take(super::OUTAGE_SEEDS);
+        assert_causes(Flaw::CoversBeforeRecovery, "moved needlessly", seeds);
     }
 
     #[test]

@@ -187,6 +187,8 @@ pub(super) mod tests {
             listeners: Vec::new(),
             peer: None,
             version: String::new(),
+            lacks_tls: false,
+            store: crate::volume::format::StoreReport::default(),
             peer_version: 1,
             shards: 2,
             incompatibility: None,

@@ -8,13 +8,17 @@ use std::time::Duration;
 use store_adapter::ids::BrokerId;
 
 use super::config::{HEARTBEAT_INTERVAL, NodeConfig};
-use crate::volume::format::{Health, Listener, MemberInfo, Registration};
+use crate::volume::format::{Health, Listener, MemberInfo, Registration, StoreReport};
 
 /// The version of the protocol between brokers.
 pub const PEER_VERSION: u16 = 1;
 /// The highest version that this broker supports. Later versions only add requests and files, so
 /// the handshake keeps [`PEER_VERSION`], which older brokers require.
-const PEER_VERSION_MAX: u16 = 2;
+const PEER_VERSION_MAX: u16 = 3;
+/// The first version whose brokers read a [`StoreReport`].
+pub(super) const STORE_REPORTS: u16 = 3;
+/// The first version whose brokers accept a member with other listener names.
+const UNEQUAL_LISTENERS: u16 = 3;
 
 /// The key with which the brokers of a cluster authenticate each other.
 #[derive(Clone, PartialEq, Eq)]
@@ -60,6 +64,9 @@ pub struct Membership {
     pub polls_sparingly: bool,
     /// Becomes the cluster's secret if this broker is the one to create it.
     pub new_secret: Secret,
+    /// Internal: this broker has no certificate for its peer port.
+    #[doc(hidden)]
+    pub lacks_tls: bool,
 }
 
 impl Membership {
@@ -74,6 +81,7 @@ impl Membership {
             rebalance: true,
             polls_sparingly: false,
             new_secret,
+            lacks_tls: false,
         }
     }
 
@@ -90,6 +98,8 @@ impl Membership {
             peer_versions: (PEER_VERSION..=PEER_VERSION_MAX).collect(),
             peer: None,
             draining: false,
+            lacks_tls: self.lacks_tls,
+            store_report: StoreReport::default(),
         }
     }
 }
@@ -110,6 +120,12 @@ pub struct Member {
     pub peer: Option<String>,
     /// The version of its software.
     pub version: String,
+    /// Internal: it has no certificate for its peer port.
+    #[doc(hidden)]
+    pub lacks_tls: bool,
+    /// Internal: its access to the store.
+    #[doc(hidden)]
+    pub store: StoreReport,
     /// The highest peer protocol version that it supports.
     pub(super) peer_version: u16,
     /// Its [`NodeConfig::shards`].
@@ -140,6 +156,13 @@ pub(super) fn incompatibility(
     };
     let (own_names, their_names) = (names(listeners), names(&other.listeners));
     let is_common = |version| theirs.peer_versions.contains(version);
+    let is_shared = |own: &Listener| other.listeners.iter().any(|it| it.name == own.name);
+    let listener_remedy = if theirs.peer_versions.contains(&UNEQUAL_LISTENERS) {
+        let remedy = "add a new listener to all brokers before you remove the old one";
+        (!listeners.iter().any(is_shared)).then_some(remedy)
+    } else {
+        Some("upgrade all brokers before you add or remove a listener")
+    };
     Some(if let Some(setting) = &own.exclusive {
         format!("this broker uses {setting}, which allows only one broker on a data directory")
     } else if let Some(setting) = &theirs.exclusive {
@@ -149,11 +172,14 @@ pub(super) fn incompatibility(
         format!("its store is {theirs}, but this broker's is {own}; use the same --store")
     } else if own.retention != theirs.retention {
         let (own, theirs) = (&own.retention, &theirs.retention);
-        format!("it has {theirs}, but this broker has {own}; use the same values on all brokers")
-    } else if own_names != their_names {
         format!(
-            "its listeners are named {their_names}, but this broker's are named {own_names}; use \
-             the same listener names on all brokers"
+            "it has {theirs}, but this broker has {own}; use the same values on all brokers, and \
+             change them with `kafka-configs.sh --entity-type brokers --entity-default`"
+        )
+    } else if let Some(remedy) = listener_remedy.filter(|_| own_names != their_names) {
+        format!(
+            "its listeners are named {their_names}, but this broker's are named {own_names}; \
+             {remedy}"
         )
     } else if !own.peer_versions.iter().any(is_common) {
         let version = &other.version;

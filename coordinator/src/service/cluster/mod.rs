@@ -34,6 +34,7 @@
 //! | `features` | changes to feature levels and dynamic broker configs |
 //! | `controller` | the controller's state and topic changes |
 //! | `placement` | computation of the next assignment |
+//! | `candidates` | the brokers that may own areas |
 //! | `balance` | sticky placement of areas |
 //! | `liveness` | failure detection and controller election |
 //! | `context` | the dependencies that the tasks share |
@@ -47,6 +48,7 @@
 mod audit;
 mod balance;
 mod boot;
+mod candidates;
 mod config;
 mod context;
 mod controller;

@@ -1,6 +1,6 @@
 //! Computes the next assignment from the previous one, as a pure function.
 //!
-//! [`balance`] picks an owner for each slot (a hash bucket of group IDs or transactional IDs) and
+//! [`Candidates`] picks an owner for each slot (a hash bucket of group IDs or transactional IDs) and
 //! each shard (a journal that partitions share). A slot's owner coordinates its IDs, and a shard's
 //! owner leads its partitions. Every change of owner increments the epoch, which never decreases.
 
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use store_adapter::ids::{BrokerId, ShardId};
 
-use super::balance;
+use super::candidates::Candidates;
 use super::membership::Member;
 use crate::service::metadata::view::TopicIndex;
 use crate::volume::format::{
@@ -52,7 +52,7 @@ pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> Assignm
     let timestamp = rfc3339(inputs.now_ms);
     let brokers = brokers(old.map_or(&[], |old| &old.brokers), inputs, &timestamp);
     let alive = brokers.iter().filter(|entry| entry.health == Health::Alive);
-    let alive: Vec<BrokerId> = alive.map(|entry| entry.id).collect();
+    let candidates = Candidates::new(alive.map(|entry| entry.id).collect(), inputs.members);
     let assign = |old: Option<&Vec<SlotEntry>>, count: u32, are_shards: bool| {
         let old = old.map_or(&[][..], Vec::as_slice);
         let count = old.len().max(usize::try_from(count).unwrap_or(0));
@@ -63,7 +63,7 @@ pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> Assignm
             (Vec::new(), count)
         };
         let moves = if inputs.balance { moves } else { 0 };
-        balance::assign_owners(&mut owners, &weights, &alive, moves);
+        candidates.assign(&mut owners, &weights, moves);
         next_slots(old, &owners, inputs.controller)
     };
     let slots = |old, count| assign(old, count, false);

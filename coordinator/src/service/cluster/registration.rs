@@ -301,8 +301,8 @@ impl Heartbeat {
     pub(super) fn edit(&mut self, edit: impl FnOnce(&mut MemberInfo)) {
         if let Some(mut member) = self.registration.member() {
             edit(&mut member);
+            self.has_edits |= self.registration.member().as_ref() != Some(&member);
             self.registration.set_member(Some(&member));
-            self.has_edits = true;
         }
     }
 

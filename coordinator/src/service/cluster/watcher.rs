@@ -23,7 +23,7 @@ use super::registration::{self, Heartbeat};
 use super::security::SecurityFollower;
 use super::sharing;
 use crate::service::metadata::view::ClusterView;
-use crate::volume::format::{self, AssignmentFile, Format, Health, Registration};
+use crate::volume::format::{self, AssignmentFile, Format, Health, Registration, StoreReport};
 use crate::volume::layout::{self, StateFile};
 
 /// How many times per heartbeat interval a clustered broker polls the other brokers' files.
@@ -40,6 +40,8 @@ pub(super) enum WatcherCommand {
     FollowSecurity(oneshot::Sender<Result<(), String>>),
     /// Publish the address at which other brokers can connect.
     SetPeerAddress(String),
+    /// Publish whether this broker can use the store.
+    ReportStore(StoreReport),
     /// Publish that this broker is about to stop.
     Drain,
     Stop(oneshot::Sender<Result<(), OwnedError>>),
@@ -123,6 +125,9 @@ impl Watcher {
                     }
                     WatcherCommand::SetPeerAddress(address) => {
                         self.heartbeat.edit(|own| own.peer = Some(address));
+                    }
+                    WatcherCommand::ReportStore(report) => {
+                        self.heartbeat.edit(|own| own.store_report = report);
                     }
                     WatcherCommand::Drain if self.is_clustered() => {
                         self.heartbeat.edit(|own| own.draining = true);
@@ -351,6 +356,8 @@ impl Watcher {
                 version: registration.version.clone(),
                 peer_version: peer_versions.copied().max().unwrap_or(0),
                 shards: theirs.as_ref().map_or(context.config.shards, |m| m.shards),
+                lacks_tls: theirs.as_ref().is_some_and(|it| it.lacks_tls),
+                store: (theirs.as_ref().map(|it| it.store_report.clone())).unwrap_or_default(),
                 peer: theirs.and_then(|theirs| theirs.peer),
                 incompatibility: conflict,
             }

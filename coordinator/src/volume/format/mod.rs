@@ -44,6 +44,8 @@ pub use marker_queue::MarkerQueueFile;
 pub use security::Credential;
 pub(crate) use security::SecurityFile;
 pub(crate) use shard_snapshot::ShardSnapshot;
+#[doc(hidden)]
+pub use sharing::StoreReport;
 pub(crate) use sharing::{Catalog, CatalogTopic, MemberInfo, SHARED_VERSION, SecretFile};
 pub use slot_text::{SlotEdit, SlotText};
 pub use snapshot::{

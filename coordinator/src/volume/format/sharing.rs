@@ -40,6 +40,36 @@ pub(crate) struct MemberInfo {
     pub(crate) peer: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) draining: bool,
+    /// The broker has no certificate for its peer port.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_tls: bool,
+    #[serde(default, skip_serializing_if = "StoreReport::is_empty")]
+    pub(crate) store_report: StoreReport,
+}
+
+/// Whether a broker can use the store's server. Internal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StoreReport {
+    /// Why the broker fails to use it.
+    pub error: Option<String>,
+    /// Others have taken over from the broker, and its access is not yet reliable again.
+    pub recovering: bool,
+    /// The IDs, in order, of the brokers that have kept failing while this one could write.
+    pub covers: Vec<i32>,
+}
+
+impl StoreReport {
+    /// Whether there is nothing to report.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether the broker should be given more work.
+    pub fn takes_work(&self) -> bool {
+        self.error.is_none() && !self.recovering
+    }
 }
 
 /// The cluster metadata that other brokers need in addition to the assignment. It is a copy of the

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use admin_api::{Check, Dependencies, Token, Views};
 use coordinator::service::cluster::{ClusterNode, NodeStatus};
+use coordinator::volume::format::StoreReport;
 use store_adapter::journal::JournalCounters;
 use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::volume::SpaceWatch;
@@ -159,6 +160,15 @@ fn storage_checks(health: &StorageHealth) -> [Check; 2] {
     [shards, Check::degraded("partitions", reason)]
 }
 
+/// Replaces the check of the shards from a takeover until this broker takes work again.
+fn check_store_access(report: StoreReport) -> Option<Check> {
+    let reason = "other brokers have taken over, because this broker failed to use the store";
+    report.recovering.then(|| match report.error {
+        Some(error) => Check::new("shards", Err(format!("{reason}: {error}"))),
+        None => Check::degraded("shards", Some(format!("{reason}; it is recovering"))),
+    })
+}
+
 /// Not ready if this broker has lost contact with the cluster, because it then serves nothing. Only
 /// degraded if it cannot reach another broker, which causes retriable errors.
 fn check_cluster(link: &PeerLink) -> Check {
@@ -225,7 +235,7 @@ impl Views for Health {
             Check::new("workers", self.check_workers()),
             Check::new("listeners", self.check_accepting()),
             Check::new("owner", self.check_ownership()),
-            shards,
+            check_store_access(self.deps.broker.store_report()).unwrap_or(shards),
             partitions,
             // `refused` describes a stored broker or topic config that is invalid.
             Check::degraded("configs", health.refused),
@@ -253,6 +263,8 @@ impl Views for Health {
         gauges.shards_offline.set(gauge(health.closed.len()));
         gauges.damaged_files.set(gauge(self.corrupt_files().len()));
         gauges.disk_full.set(i64::from(self.deps.space.is_full()));
+        let is_impaired = !self.deps.broker.store_report().takes_work();
+        metrics.store_impaired.set(i64::from(is_impaired));
         metrics.encode().map_err(|error| error.to_string())
     }
 }

@@ -86,6 +86,8 @@ pub(crate) struct SecurityConfig {
     /// TLS for the inter-broker port, and whether this broker connects to others with TLS.
     pub(crate) peer_tls: Option<Arc<Tls>>,
     pub(crate) encrypts_peers: bool,
+    /// Whether the configuration names the inter-broker listener or protocol.
+    pub(crate) selects_peer_protocol: bool,
     pub(crate) admin_tls: Option<Arc<Tls>>,
     /// Admin API tokens that permit only reads.
     pub(crate) read_tokens: Vec<Token>,
@@ -146,6 +148,7 @@ impl SecurityConfig {
             encrypts_peers: peer_scope.is_some()
                 && !is_plain(protocol(&peer_listener))
                 && !is_plain(&peer_protocol),
+            selects_peer_protocol: !peer_listener.is_empty() || !peer_protocol.is_empty(),
             admin_tls: admin_scope.map(tls).transpose()?,
             read_tokens: read_tokens(settings)?,
         })

@@ -35,19 +35,46 @@ struct Connection {
     calls: mpsc::Sender<Call>,
 }
 
+/// When a connection to another broker uses TLS.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Encryption {
+    Never,
+    /// Unless that broker has no certificate, as during the rolling restart that adds TLS. It
+    /// declares this on the volume, so the network cannot cause a downgrade.
+    IfOffered,
+    Always,
+}
+
+impl Encryption {
+    fn applies_to(self, member: &Member) -> bool {
+        match self {
+            Self::Never => false,
+            Self::IfOffered if member.lacks_tls => {
+                let broker = member.id.0;
+                tracing::warn!(
+                    broker,
+                    "connecting in plaintext to a broker without a TLS listener"
+                );
+                false
+            }
+            Self::IfOffered | Self::Always => true,
+        }
+    }
+}
+
 /// The TCP implementation of [`PeerTransport`].
 #[derive(Debug)]
 pub(crate) struct PeerClient {
     env: Env,
-    is_encrypted: bool,
+    encryption: Encryption,
     connections: Mutex<BTreeMap<BrokerId, Connection>>,
 }
 
 impl PeerClient {
-    pub(crate) fn new(env: &Env, is_encrypted: bool) -> Self {
+    pub(crate) fn new(env: &Env, encryption: Encryption) -> Self {
         Self {
             env: env.clone(),
-            is_encrypted,
+            encryption,
             connections: Mutex::default(),
         }
     }
@@ -68,7 +95,7 @@ impl PeerClient {
             let (calls, queue) = mpsc::channel(QUEUE_MAX);
             let task = run(
                 self.env.clone(),
-                (Identity::of(from)?, self.is_encrypted),
+                (Identity::of(from)?, self.encryption.applies_to(member)),
                 (member.id, endpoint.0.clone()),
                 queue,
             );

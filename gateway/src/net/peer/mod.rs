@@ -15,7 +15,7 @@ use bytes::Bytes;
 use store_adapter::runtime::Clock;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-pub(crate) use self::client::PeerClient;
+pub(crate) use self::client::{Encryption, PeerClient};
 pub(crate) use self::server::serve;
 
 /// The largest body of a frame.

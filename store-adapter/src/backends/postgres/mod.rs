@@ -29,7 +29,7 @@ pub use self::{
 };
 use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, GroupCommit, Logs, Row, RowSpan};
-use crate::store::{BatchRange, StoreError, StoreFuture};
+use crate::store::{BatchRange, Probe, StoreError, StoreFuture};
 
 /// Rows that one statement of [`sweep`] deletes, and logs that one call visits.
 const SWEEP_ROWS: u64 = 500;
@@ -200,6 +200,16 @@ impl Engine for Postgres {
             sweep(session, shard.0.into()).await.map_err(store_error)
         };
         Box::pin(self.pool.with_session(Purpose::Sweep, work))
+    }
+
+    /// The statement needs a writable server, but changes no row. It waits neither for a standby nor
+    /// for this broker's commits, so a stall of the server affects busy and idle brokers alike.
+    fn probe(&self, _: Probe) -> StoreFuture<'_, ()> {
+        let sql = "UPDATE shards SET round = round WHERE false";
+        let work = async move |session: &mut Session| {
+            session.batch_execute(sql).await.map_err(store_error)
+        };
+        Box::pin(self.pool.with_session(Purpose::Read, work))
     }
 
     /// Idle sessions expire only when the pool is used, which stops with the last shard's sweeps.

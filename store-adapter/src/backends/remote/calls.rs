@@ -13,9 +13,10 @@ use super::{Claim, Engine, GroupCommit, Logs, Row, RowSpan};
 use crate::ids::{LogId, ShardId};
 use crate::runtime::Env;
 use crate::store::registry::Registry;
-use crate::store::{BatchRange, Requests, StoreError};
+use crate::store::{BatchRange, Probe, Requests, StoreError};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long startup retries transient errors: once for attaching, and again for opening shards.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_MIN: Duration = Duration::from_millis(100);
@@ -195,6 +196,27 @@ impl Core {
         match self.counts.get() {
             Some(counts) => counts.commit(shard, number).await,
             None => Ok(()),
+        }
+    }
+
+    /// A probe that times out while commits succeed shows load, and is not a failure.
+    pub(super) async fn probe(&self, probe: Probe) -> Result<(), StoreError> {
+        let commits = || {
+            let totals = self.call_metrics.totals();
+            totals.get("commit").map_or(0, |it| it.count - it.failures)
+        };
+        let (before, timeout) = (commits(), self.env.clock.sleep(PROBE_TIMEOUT));
+        let call = |engine: Arc<dyn Engine>| async move {
+            tokio::select! {
+                biased;
+                outcome = engine.probe(probe) => outcome,
+                () = timeout => Err(StoreError::Uncertain { fenced: false }),
+            }
+        };
+        match self.attempt(("probe", |(): &_| 0), call).await {
+            Err(StoreError::Uncertain { .. }) if commits() > before => Ok(()),
+            Err(StoreError::Uncertain { .. }) => Err(no_response()),
+            outcome => outcome,
         }
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
-use crate::store::{BatchRange, Bounds, Requests, StoreError, StoreFuture};
+use crate::store::{BatchRange, Bounds, Probe, Requests, StoreError, StoreFuture};
 
 /// A broker's right to write one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,6 +186,13 @@ pub trait Engine: Send + Sync + Debug + 'static {
         Box::pin(std::future::ready(Err(StoreError::Unsupported(
             "inspection",
         ))))
+    }
+
+    /// Sends a cheap request that needs no claim and changes no log. Without it, a broker that
+    /// cannot use the server keeps its shards.
+    fn probe(&self, probe: Probe) -> StoreFuture<'_, ()> {
+        let _ = probe;
+        Box::pin(std::future::ready(Err(StoreError::Unsupported("probes"))))
     }
 
     /// Frees the memory that is held for a claim that has ended.

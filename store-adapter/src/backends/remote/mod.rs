@@ -39,7 +39,7 @@ use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
     AtomicScope, BatchRange, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op,
-    ReadParams, Requests, Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture,
+    Probe, ReadParams, Requests, Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture,
     StoredBatch,
 };
 use crate::volume::Volume;
@@ -376,6 +376,10 @@ impl LogStore for RemoteStore {
 
     fn watch(&self, id: LogId) -> Option<watch::Receiver<Bounds>> {
         Some(self.core.log(id).ok()?.watch())
+    }
+
+    fn probe(&self, probe: Probe) -> StoreFuture<'_, ()> {
+        Box::pin(self.core.probe(probe))
     }
 
     fn requests(&self) -> Option<&Requests> {

@@ -36,9 +36,11 @@ use self::shard::Shard;
 use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, GroupCommit, Logs, Row, RowSpan, check_identity, not_found};
 use crate::runtime::Env;
-use crate::store::{Requests, StoreError, StoreFuture};
+use crate::store::{Probe, Requests, StoreError, StoreFuture};
 
 const IDENTITY: &str = "format.json";
+/// An empty object. Creating it again changes nothing, but needs the right to write.
+const WRITE_PROBE: &str = "probe/write";
 /// How often a broker checks that the server responds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent garbage collections. Each may hold two copies of a merged object in
@@ -141,7 +143,7 @@ impl S3 {
     }
 
     /// Tries every kind of request that the store needs.
-    async fn probe(&self) -> Result<(), StoreError> {
+    async fn check_server(&self) -> Result<(), StoreError> {
         let id = self.env.uuid().to_string();
         let name = format!("probe/{id}");
         self.objects.store(name.clone(), "probe".into()).await?;
@@ -173,9 +175,9 @@ impl Engine for S3 {
             let found = self.identity().await?;
             if found.is_some() || self.must_exist {
                 self.check(found, cluster_id)?;
-                return self.probe().await;
+                return self.check_server().await;
             }
-            self.probe().await?;
+            self.check_server().await?;
             let identity = Identity {
                 version: FORMAT,
                 cluster_id: cluster_id.to_owned(),
@@ -219,6 +221,20 @@ impl Engine for S3 {
         Box::pin(self.load(claim.shard, Some(claim)))
     }
 
+    fn probe(&self, probe: Probe) -> StoreFuture<'_, ()> {
+        Box::pin(async move {
+            let found = self.identity().await?;
+            found.ok_or_else(|| not_found(&self.config))?;
+            *self.next_probe.lock() = self.env.clock.monotonic() + PROBE_INTERVAL;
+            if probe == Probe::Write {
+                self.objects
+                    .create(WRITE_PROBE.to_owned(), "".into())
+                    .await?;
+            }
+            Ok(())
+        })
+    }
+
     fn release(&self, claim: Claim) {
         self.shards.lock().remove(&claim.shard);
     }
@@ -244,10 +260,7 @@ impl Engine for S3 {
             shard.failure.lock().clone().map_or(Ok(()), Err)?;
             let is_due = now >= *self.next_probe.lock();
             if is_due {
-                self.identity()
-                    .await?
-                    .ok_or_else(|| not_found(&self.config))?;
-                *self.next_probe.lock() = now + PROBE_INTERVAL;
+                self.probe(Probe::Read).await?;
             }
             let _permit = self.sweeps.acquire().await;
             shard.sweep().await

@@ -102,6 +102,9 @@ impl Partition {
             cluster.await_takeover()?;
             vec![(id, "[-]".to_owned())]
         } else {
+            if self == Self::StoreBothWays {
+                cluster.await_idle(id)?;
+            }
             self.symptoms(id)
         };
         for (witness, symptom) in symptoms {

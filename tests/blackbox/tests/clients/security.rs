@@ -2,6 +2,7 @@
 
 mod certificates;
 mod managed;
+mod rolling;
 mod settings;
 mod trust;
 

@@ -1,6 +1,8 @@
 //! Three brokers on one volume, as in production: they elect their controller, watch each other's
 //! heartbeats, and take areas over without a restart. A [`Script`] lists the failures.
 
+mod outages;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -246,6 +248,7 @@ impl Director {
                 }
                 self.start_peers(trio, 3).await?;
             }
+            Move::CutStore(count, cut) => self.cut_store(trio, count, cut).await?,
             Move::PowerCut => self.cluster.power_cut(&self.env).await,
         }
         Ok(true)

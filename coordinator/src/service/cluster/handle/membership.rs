@@ -8,8 +8,9 @@ use tokio::sync::{oneshot, watch};
 
 use super::ClusterNode;
 use crate::service::cluster::error::NodeError;
-use crate::service::cluster::membership::{Roster, Secret};
+use crate::service::cluster::membership::{Roster, STORE_REPORTS, Secret};
 use crate::service::cluster::watcher::WatcherCommand;
+use crate::volume::format::StoreReport;
 
 impl ClusterNode {
     /// Subscribes to changes of the registered brokers.
@@ -53,6 +54,15 @@ impl ClusterNode {
         // A stopped broker needs no address.
         self.watcher_commands
             .send(WatcherCommand::SetPeerAddress(address))
+            .unwrap_or_default();
+    }
+
+    /// Internal: publishes whether this broker can use the store, if all brokers understand that.
+    #[doc(hidden)]
+    pub fn report_store(&self, report: StoreReport) {
+        let report = Some(report).filter(|_| self.broker_older_than(STORE_REPORTS).is_none());
+        self.watcher_commands
+            .send(WatcherCommand::ReportStore(report.unwrap_or_default()))
             .unwrap_or_default();
     }
 

@@ -1,0 +1,67 @@
+//! One of three brokers loses its route to S3, and nothing else.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use blackbox::cluster::Cluster;
+use blackbox::gatewayproc::GatewayOptions;
+use blackbox::http;
+use blackbox::servers::proxy::http::{Action, HttpProxy};
+use blackbox::servers::{Product, credentials};
+
+use crate::servers::Setup;
+
+#[test]
+#[ignore = "stage servers: needs MinIO"]
+fn the_others_take_over_from_a_broker_that_cannot_reach_the_store() {
+    let (setup, is_cut) = (Setup::new(Product::Minio), Arc::new(AtomicBool::new(false)));
+    let flag = Arc::clone(&is_cut);
+    let route = HttpProxy::start(setup.server.port(), move |_| {
+        if flag.load(Ordering::SeqCst) {
+            Action::Ignore
+        } else {
+            Action::Forward
+        }
+    })
+    .unwrap();
+    let options = |id| {
+        let port = if id == 0 {
+            route.port
+        } else {
+            setup.server.port()
+        };
+        GatewayOptions {
+            args: vec!["--store".to_owned(), setup.server.url_at(port, &setup.name)],
+            env: credentials(),
+            ..GatewayOptions::default()
+        }
+    };
+    let cluster = Cluster::start(&setup.dir.path().join("data"), options).unwrap();
+    // It is the controller, and the clients' only bootstrap server.
+    let victim = &cluster.brokers[0];
+    victim.command("topic create t -p 6", "").unwrap();
+    let records = |round: &str| {
+        (0..30)
+            .map(|n| format!("k{n}:{round}{n}\n"))
+            .collect::<Vec<_>>()
+            .concat()
+    };
+    victim.command("produce t -K :", &records("a")).unwrap();
+    is_cut.store(true, Ordering::SeqCst);
+    victim.command("produce t -K :", &records("b")).unwrap();
+    assert_eq!(
+        victim.command("consume t -e", "").unwrap().lines().count(),
+        60
+    );
+    cluster.await_idle(0).unwrap();
+    let ready = http::get(&victim.admin_address(), "/readyz?verbose").unwrap();
+    assert_eq!(ready.status, 503, "{}", ready.body);
+    let impaired = cluster
+        .running()
+        .map(|it| it.counter("fencepost_store_access_impaired").unwrap());
+    assert_eq!(impaired.collect::<Vec<_>>(), [1, 0, 0]);
+    victim.command("topic create u -p 6", "").unwrap();
+    victim
+        .command("produce u -K : --txn x", &records("c"))
+        .unwrap();
+}
