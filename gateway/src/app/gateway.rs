@@ -224,7 +224,7 @@ impl Gateway {
         let guards = (Some(&running.broker), FaultLayer(faults.clone()));
         let stack = stack::compose_with_security(service, &metrics, &env.clock, guards);
         security::start_reloading(&running.broker, &security, stop_admin.clone());
-        let (stack, limits) = ((&stack, Some(security)), config.limits.clone());
+        let (stack, limits) = ((&stack, Some(&running.broker)), config.limits.clone());
         let server = Server::start_secured(sockets, stack, &env, shared, limits);
         Ok(Self {
             config,

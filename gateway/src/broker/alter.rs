@@ -2,6 +2,7 @@
 //! requests. Each change is stored in the cluster metadata (the catalogue) before this broker
 //! applies it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use coordinator::service::cluster::{BrokerConfigs, CONFIGS_LEN_MAX, Configs, Levels};
@@ -9,9 +10,11 @@ use store_adapter::compression::Compression;
 use uuid::Uuid;
 
 use super::{Broker, BrokerConfig, CatalogueTopic, TopicError};
+use crate::config::connections::LimitOverrides;
+use crate::config::keys::ranges::PARTITION_VERIFICATION;
 use crate::config::topic_config::keys::{find, find_dynamic};
 use crate::config::topic_config::{self, ResolvedRules};
-use crate::config::{groups, mirror};
+use crate::config::{Limits, groups, mirror};
 use crate::partition::validate::TopicRules;
 use crate::protocol::features::{
     Features, GROUP_VERSION, SHARE_VERSION, level, transaction_version,
@@ -27,6 +30,7 @@ pub(super) struct TopicDefaults {
     pub(super) configs: Arc<BrokerConfigs>,
     /// Those of them that apply to this broker.
     pub(super) local_configs: Configs,
+    connections: LimitOverrides,
 }
 
 impl TopicDefaults {
@@ -36,10 +40,12 @@ impl TopicDefaults {
             rules,
             refused: config_errors,
         } = resolve_defaults(config, id, &configs);
+        let local_configs = configs_for_broker(id, &configs);
         Self {
             rules,
             config_errors,
-            local_configs: configs_for_broker(id, &configs),
+            connections: LimitOverrides::new(&config.settings, &local_configs),
+            local_configs,
             configs,
         }
     }
@@ -48,9 +54,16 @@ impl TopicDefaults {
     pub(super) fn log_problems(&self, before: &Self) {
         for (config, value) in &self.local_configs {
             let key = find_dynamic(config);
-            let no_effect = key.is_none_or(|key| topic_config::has_no_effect(key, value));
-            if no_effect && !before.local_configs.contains_key(config) {
+            let no_effect = key.is_none_or(|key| topic_config::has_no_effect(key, value))
+                && !topic_config::is_dynamic_in_effect(config);
+            if no_effect && before.local_configs.get(config) != Some(value) {
                 tracing::warn!(config, "dynamic broker config is stored but has no effect");
+            }
+        }
+        if self.local_configs != before.local_configs {
+            let warnings = self.connections.warnings.iter();
+            for warning in warnings.filter(|it| !before.connections.warnings.contains(it)) {
+                tracing::warn!("{warning}");
             }
         }
         for reason in &self.config_errors {
@@ -250,6 +263,23 @@ impl Broker {
     /// The dynamic configs that apply to this broker.
     pub(crate) fn dynamic_configs(&self) -> Configs {
         self.topic_defaults().local_configs.clone()
+    }
+
+    /// The limits in effect for a new connection from `ip`.
+    pub(crate) fn connection_limits(&self, configured: &Limits, ip: IpAddr) -> Limits {
+        self.topic_defaults().connections.apply(configured, ip)
+    }
+
+    /// `transaction.partition.verification.enable`, as in effect.
+    pub(crate) fn verifies_partitions(&self) -> bool {
+        match self
+            .topic_defaults()
+            .local_configs
+            .get(PARTITION_VERIFICATION)
+        {
+            Some(value) => !value.trim().eq_ignore_ascii_case("false"),
+            None => self.config.txn_partition_verification,
+        }
     }
 
     /// The dynamic configs of all brokers, as last applied here.

@@ -67,6 +67,12 @@ other error, so run it again after each fix.
 are always rejected: [unsupported security settings](security.md#what-is-not-supported), a `node.id`
 or `num.partitions` above the limit, and a positive `queued.max.request.bytes` below 1 MiB.
 
+A supported key that has no effect in this configuration, such as a TLS key of a plaintext listener,
+is marked as ignored too. It causes only a warning, even with `--strict-config`.
+
+Kafka's own classes for validating OAUTHBEARER tokens and PLAIN passwords, building principals and
+creating TLS engines are built in. A key that names one of them is used.
+
 ## Flags and environment variables
 
 | Flag | Key |
@@ -106,7 +112,7 @@ except that a listener advertised on loopback binds the host of the default list
 
 ## Dynamic configs
 
-IncrementalAlterConfigs changes topic defaults on a running broker:
+IncrementalAlterConfigs changes topic defaults and connection limits on a running broker:
 
 ```sh
 kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-default \
@@ -149,7 +155,9 @@ pub fn page() -> String {
     let dynamic = TOPIC_KEYS
         .iter()
         .filter(|key| matches!(key.usage, Use::Rules(_)));
-    let dynamic = dynamic.filter_map(|key| key.broker);
+    let dynamic = dynamic
+        .filter_map(|key| key.broker)
+        .chain(super::keys::ranges::DYNAMIC_IN_EFFECT);
     let dynamic: Vec<_> = dynamic.map(|name| format!("- `{name}`\n")).collect();
     page.push_str(&dynamic.concat());
     page.push_str(KEYS);

@@ -14,6 +14,8 @@ use super::{ConfigError, Settings};
 
 const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 const ASSIGNORS: &str = "group.consumer.assignors";
+/// The only group config that is accepted but has no effect.
+pub(crate) const IGNORED_CONFIG: &str = "share.assignment.interval.ms";
 
 pub(super) fn groups(settings: &Settings) -> Result<GroupConfig, ConfigError> {
     // Called only to validate the `group.consumer.*` keys at startup.
@@ -123,13 +125,17 @@ fn bounded(settings: &Settings, name: &str) -> Result<(u32, RangeInclusive<u32>)
     Ok((value, bounds))
 }
 
-/// One warning for each custom assignor.
+/// One warning for each custom assignor and unsupported protocol.
 pub(super) fn warnings(settings: &Settings) -> Vec<String> {
     let names = settings.get(ASSIGNORS).value;
     let custom = entries(&names).filter(|it| assignor(it).is_none());
     let warning =
         |it| format!("{ASSIGNORS}: {it} is ignored because Java classes cannot be loaded");
-    custom.map(warning).collect()
+    let protocols = settings.get(PROTOCOLS).value;
+    let streams = entries(&protocols).find(|it| it.eq_ignore_ascii_case("streams"));
+    let streams =
+        streams.map(|it| format!("{PROTOCOLS}: {it} is ignored because it is not supported"));
+    custom.map(warning).chain(streams).collect()
 }
 
 /// Checks the configs of one group.

@@ -92,7 +92,7 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("delegation.", "delegation tokens are not supported"),
     ("password.", "there are no dynamic password configs"),
     ("listener.name.", UNSUPPORTED),
-    ("quota.", "a quota always allows a burst of 10 seconds"),
+    ("quota.", "quotas are set with AlterClientQuotas"),
     ("client.quota.", NO_CLASSES),
     ("metrics.", "metrics are served on the admin port"),
     ("remote.", "tiered storage is not supported"),

@@ -2,6 +2,7 @@
 //!
 //! Kafka's keys keep Kafka's names, and its defaults unless the description states otherwise.
 
+mod clients;
 mod cluster;
 mod compaction;
 mod compression;
@@ -119,6 +120,7 @@ const fn ignored(name: &'static str, reason: &'static str) -> Key {
 pub fn all() -> impl Iterator<Item = &'static Key> {
     let tables = [
         KEYS,
+        clients::KEYS,
         compression::KEYS,
         retention::KEYS,
         compaction::KEYS,

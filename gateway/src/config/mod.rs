@@ -8,6 +8,7 @@
 pub(crate) mod admin;
 mod cluster;
 mod compaction;
+pub(crate) mod connections;
 pub mod docs;
 pub(crate) mod groups;
 mod ignored;
@@ -26,6 +27,7 @@ mod store;
 mod text;
 pub mod topic_config;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -136,6 +138,8 @@ impl Config {
         };
         let listeners = listeners::listeners(settings, hostname)?;
         let security = security::SecurityConfig::new(settings, &listeners)?;
+        let ignored = inapplicable_keys(settings, security).into_iter();
+        let ignored: Vec<_> = ignored.map(|(key, why)| format!("{key} {why}")).collect();
         Ok(Self {
             broker_id: BrokerId(settings.number("node.id")?),
             listeners,
@@ -177,12 +181,22 @@ impl Config {
             log_filter: settings.get("logging.filter").value,
             warnings: [
                 settings.warnings(),
-                &security.warnings,
+                &ignored,
+                &connections::LimitOverrides::new(settings, &BTreeMap::new()).warnings,
                 &groups::warnings(settings),
                 admin::warning(settings).as_slice(),
             ]
             .concat(),
         })
+    }
+
+    /// The supported keys that are set but have no effect; none if the listeners are invalid.
+    #[doc(hidden)]
+    pub fn inapplicable_keys(settings: &Settings) -> BTreeMap<String, UnusedReason> {
+        listeners::listeners(settings, hostname)
+            .and_then(|it| security::SecurityConfig::new(settings, &it))
+            .map(|security| inapplicable_keys(settings, security))
+            .unwrap_or_default()
     }
 
     /// All errors in the listener settings.
@@ -222,6 +236,20 @@ impl Endpoint {
         }
         Ok((self.host.as_str(), self.port).to_socket_addrs()?.collect())
     }
+}
+
+fn inapplicable_keys(
+    settings: &Settings,
+    security: security::SecurityConfig,
+) -> BTreeMap<String, UnusedReason> {
+    let mut keys = security.ignored_keys;
+    let [interval, ..] = groups::broker_keys(groups::IGNORED_CONFIG);
+    if settings.given(&interval).is_some_and(|it| it.value != "0") {
+        keys.push((interval, "share groups are assigned without a delay"));
+    }
+    keys.into_iter()
+        .map(|(key, reason)| (key, UnusedReason::Ignored(reason)))
+        .collect()
 }
 
 fn broker(settings: &Settings, log_dir: String) -> Result<BrokerConfig, ConfigError> {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::keys::{self, Key, Kind, kafka, ranges};
-use super::listeners;
 use super::providers::{self, Providers};
 use super::security::{self, RawSettings};
 use super::store::{Password, hide_password};
 use super::topic_config::keys::ConfigType;
+use super::{connections, listeners};
 
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -184,6 +184,7 @@ impl Settings {
                 return;
             }
         }
+        let is_built_in = RawSettings::is_built_in_class(name, value);
         let (value, ignored) = (
             security::mask_secret(name, value),
             keys::ignored_because(name),
@@ -195,7 +196,9 @@ impl Settings {
             || UnusedReason::Unknown(keys::closest(name)),
             UnusedReason::Ignored,
         );
-        self.warn(name, &origin, reason);
+        if !is_built_in {
+            self.warn(name, &origin, reason);
+        }
         if let Some(key) = kafka::find(name).filter(|key| key.config_type != ConfigType::Password) {
             let value = value.to_owned();
             self.ignored.insert(key.name, Setting { value, origin });
@@ -248,6 +251,8 @@ impl Settings {
             match providers.resolve(&setting.value) {
                 // Reported later, and only if a listener uses the key.
                 Err(_) if RawSettings::is_security_key(name) => {}
+                // Its malformed entries cause only warnings.
+                Err(_) if name == connections::OVERRIDES => {}
                 Ok(value) if value == setting.value => {}
                 Ok(value) => {
                     self.values.remove(name);
@@ -326,7 +331,8 @@ impl Settings {
         self.values.iter().map(|(name, setting)| (*name, setting))
     }
 
-    /// The TLS and SASL keys that were set with a listener prefix. Secrets are masked.
+    /// The TLS and SASL keys that were set with a listener prefix, or that name a built-in class.
+    /// Secrets are masked.
     pub fn listener_settings(&self) -> impl Iterator<Item = (&str, Setting)> {
         self.security.listener_settings()
     }

@@ -28,8 +28,11 @@ use crate::config::keys::kafka::{self, KAFKA_KEYS, KafkaKey};
 use crate::config::keys::{self, Effect, Key, Kind, ranges};
 use crate::config::mirror::is_mirror_config;
 use crate::config::topic_config::TOPIC_KEYS;
-use crate::config::topic_config::keys::{ConfigType, INTERNAL_KEYS, TopicKey, find_dynamic};
+use crate::config::topic_config::is_dynamic_in_effect;
+use crate::config::topic_config::keys::{ConfigType, INTERNAL_KEYS, TopicKey, Use, find_dynamic};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+
+const NO_EFFECT: &str = "Has no effect in Fencepost.";
 
 /// The source of a value, numbered as in Kafka's `ConfigSource`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -237,7 +240,10 @@ fn topic_config(broker: &Broker, configs: &BTreeMap<String, String>, key: &Topic
     ConfigInfo {
         name: key.name.into(),
         config_type: key.config_type,
-        documentation: Cow::Borrowed(key.doc),
+        documentation: match key.usage {
+            Use::Rules(_) => key.doc.into(),
+            Use::Fixed(_) => format!("{NO_EFFECT} {}", key.doc).into(),
+        },
         read_only: is_mirror_config(key.name),
         values,
         omit_default_synonym: key.broker.is_none(),
@@ -303,8 +309,9 @@ fn dynamic_config(name: &str, values: Vec<(Name, String, Source)>) -> ConfigInfo
     ConfigInfo {
         name: name.to_owned().into(),
         config_type: config_type.unwrap_or(ConfigType::Password),
-        documentation: find_dynamic(name)
-            .map_or("Has no effect in Fencepost.", |key| key.doc)
+        documentation: keys::find(name)
+            .filter(|_| is_dynamic_in_effect(name))
+            .map_or(NO_EFFECT, |key| key.doc)
             .into(),
         read_only: false,
         values,
@@ -348,7 +355,11 @@ fn broker_config(broker: &Broker, name: &'static str, key: &'static Key) -> Conf
     ConfigInfo {
         name: name.into(),
         config_type: kafka::find(name).map_or_else(own_type, |key| key.config_type),
-        documentation: Cow::Borrowed(key.doc),
+        documentation: if is_read_only(name) || is_dynamic_in_effect(name) {
+            key.doc.into()
+        } else {
+            format!("{} A dynamic value has no effect in Fencepost.", key.doc).into()
+        },
         read_only: is_read_only(name),
         values,
         omit_default_synonym: false,

@@ -1,7 +1,7 @@
 //! DescribeTopicPartitions (key 75), version 0: paginated topic metadata, sorted by name.
 //!
-//! A page holds the requested number of partitions, at most [`PAGE_MAX`]. The response's cursor
-//! marks the start of the next page.
+//! A page holds the requested number of partitions, at most `max.request.partition.size.limit`.
+//! The response's cursor marks the start of the next page.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,9 +24,6 @@ use crate::broker::{Broker, HostedTopic, LeaderError};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 use crate::security::Access;
-
-/// Kafka's default of `max.request.partition.size.limit`.
-const PAGE_MAX: i32 = 2000;
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -82,7 +79,14 @@ fn plan(
         }
         names = names.split_off(first);
     }
-    let limit = request.response_partition_limit.clamp(1, PAGE_MAX);
+    let page_max = broker
+        .config()
+        .settings
+        .number("max.request.partition.size.limit");
+    let limit = request
+        .response_partition_limit
+        .min(page_max.unwrap_or(1))
+        .max(1);
     Ok(PagePlan {
         names,
         from,

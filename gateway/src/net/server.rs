@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,12 +19,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::broker::Broker;
 pub use crate::config::Limits;
+use crate::config::connections::receive_buffer;
 use crate::net::authenticator::Authenticator;
 use crate::net::connection::{self, Activity, Contended, Eviction, Shared, Stream};
 use crate::protocol::api::ConnectionContext;
 use crate::protocol::turns::Turns;
-use crate::security::{Security, SessionGuard};
+use crate::security::SessionGuard;
 use crate::stack::Stack;
 
 /// Connections that the kernel queues until they are accepted.
@@ -104,6 +106,8 @@ struct ServerShared {
     /// The memory budgets, metrics and shutdown signal that all connections share.
     connection: Shared,
     limits: Limits,
+    /// Supplies the overrides of `limits`.
+    broker: Weak<Broker>,
     authenticator: Option<Authenticator>,
     open: Mutex<OpenConnections>,
     next_id: AtomicU64,
@@ -134,18 +138,21 @@ impl Server {
         Self::start_secured(listeners, (stack, None), env, connection, limits)
     }
 
-    /// Like [`Server::start`], with TLS and SASL on the listeners configured for them.
+    /// Like [`Server::start`], with a broker's TLS, SASL and connection settings.
     pub(crate) fn start_secured(
         listeners: Vec<Listener>,
-        (stack, security): (&Stack, Option<Arc<Security>>),
+        (stack, broker): (&Stack, Option<&Arc<Broker>>),
         env: &Env,
         connection: Shared,
         limits: Limits,
     ) -> Self {
+        let security = broker.and_then(|it| it.security()).cloned();
+        let receive_buffer = broker.and_then(|it| receive_buffer(&it.config().settings));
         let shared = Arc::new(ServerShared {
             env: env.clone(),
             connection,
             limits,
+            broker: broker.map(Arc::downgrade).unwrap_or_default(),
             authenticator: security.and_then(|it| Authenticator::new(it, &*env.runtime)),
             open: Mutex::new(OpenConnections::default()),
             next_id: AtomicU64::new(1),
@@ -155,6 +162,12 @@ impl Server {
             kill: CancellationToken::new(),
         });
         for (index, listener) in listeners.into_iter().enumerate() {
+            // Connections inherit the size, in time for the window scale of their handshake.
+            if let Some(bytes) = receive_buffer
+                && let Err(error) = SockRef::from(&listener.socket).set_recv_buffer_size(bytes)
+            {
+                tracing::warn!(bytes, %error, "failed to apply socket.receive.buffer.bytes");
+            }
             let accept = accept(Arc::clone(&shared), listener.socket, index, stack.clone());
             shared.spawn("accept", accept);
         }
@@ -201,15 +214,16 @@ impl ServerShared {
     /// Registers a connection. Returns `None` if the total or per-IP limit is reached.
     fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<ConnectionPermit> {
         let now = self.env.clock.monotonic();
+        let limits = match self.broker.upgrade() {
+            Some(broker) => broker.connection_limits(&self.limits, ip),
+            None => self.limits.clone(),
+        };
         let mut open = self.open.lock();
-        if open.activities.len() >= self.limits.connections {
+        let same_ip = open.by_ip.get(&ip).copied().unwrap_or(0);
+        if open.activities.len() >= limits.connections || same_ip >= limits.connections_per_ip {
             return None;
         }
-        let same_ip = open.by_ip.entry(ip).or_default();
-        if *same_ip >= self.limits.connections_per_ip {
-            return None;
-        }
-        *same_ip += 1;
+        open.by_ip.insert(ip, same_ip + 1);
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let activity = Arc::new(Activity::new(now, self.kill.child_token()));
         open.activities.insert(id, Arc::clone(&activity));

@@ -108,7 +108,7 @@ pub(crate) struct VerifyRequest {
 /// coordinator. All batches must have the same producer ID and epoch.
 pub(crate) fn precheck(broker: &Broker, version: i16, batches: Vec<TxnBatch>) -> Precheck {
     let implicit_add = version >= IMPLICIT_ADD_VERSION_MIN;
-    let disabled = !implicit_add && !broker.config().txn_partition_verification;
+    let disabled = !implicit_add && !broker.verifies_partitions();
     // A deliberate bug that only the simulation enables, to prove that its checks catch it.
     let disabled = disabled || planted(Fault::NotVerified);
     let reuses = |batch: &TxnBatch| batch.partition.reuses_aborted(&batch.header);

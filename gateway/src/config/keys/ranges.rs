@@ -1,7 +1,8 @@
 //! The config values that Apache Kafka 4.4.0 accepts. They are used to validate ignored keys as
 //! Kafka would, and to clamp a value that is valid in Kafka but outside Fencepost's range.
 
-use super::{Key, Kind, kafka};
+use super::{Key, Kind, clients, kafka};
+use crate::config::connections;
 use crate::config::topic_config::keys::ConfigType;
 
 /// Keys that Kafka lets clients change at run time, other than the defaults of topics and the
@@ -82,6 +83,16 @@ const DYNAMIC: &[(&str, ConfigType)] = &[
         "transaction.partition.verification.enable",
         ConfigType::Boolean,
     ),
+];
+
+pub(crate) const PARTITION_VERIFICATION: &str = "transaction.partition.verification.enable";
+
+/// The keys of [`DYNAMIC`] whose dynamic value takes effect.
+pub(crate) const DYNAMIC_IN_EFFECT: [&str; 4] = [
+    connections::TOTAL,
+    connections::PER_IP,
+    connections::OVERRIDES,
+    PARTITION_VERIFICATION,
 ];
 
 /// The type of a dynamic broker key.
@@ -188,7 +199,12 @@ pub(in crate::config) fn nearest_supported(key: &Key, value: &str) -> Option<Str
             .split_once(',')
             .map(|(first, _)| first.trim().to_owned());
     }
+    let is_client_limit = clients::KEYS.iter().any(|it| it.name == key.name);
+    if is_client_limit && value.is_empty() && !key.default.is_empty() {
+        return Some(key.default.to_owned());
+    }
     let kafka_min = match key.name {
+        _ if is_client_limit => i64::MIN,
         "connections.max.idle.ms"
         | "group.initial.rebalance.delay.ms"
         | "group.min.session.timeout.ms"

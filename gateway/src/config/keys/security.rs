@@ -173,7 +173,8 @@ pub(super) const KEYS: &[Key] = &[
         "sasl.server.max.receive.size",
         INT,
         "524288",
-        "The maximum size of a request before authentication. It is never more than 16 KiB.",
+        "The maximum size of a request before authentication. If it is not set, a listener without \
+         OAUTHBEARER allows 16 KiB. It is never more than 8 MiB.",
     ),
     used(
         "connections.max.reauth.ms",

@@ -33,7 +33,10 @@ pub(super) const KEYS: &[Key] = &[
         "on SIGTERM, a broker always hands its work over, for at most `shutdown.drain.ms`",
     ),
     ignored("cordoned.log.dirs", "only one data directory is used"),
-    ignored("broker.rack", NO_REPLICATION),
+    ignored(
+        "broker.rack",
+        "brokers report no rack, and clients always fetch from the leader",
+    ),
     ignored(
         "reserved.broker.max.id",
         "broker IDs are never generated automatically",
@@ -54,13 +57,5 @@ pub(super) const KEYS: &[Key] = &[
     ignored(
         "max.connection.creation.rate",
         "only the number of connections is limited, not their rate",
-    ),
-    ignored(
-        "max.connections.per.ip.overrides",
-        "`max.connections.per.ip` applies to every address",
-    ),
-    ignored(
-        "max.request.partition.size.limit",
-        "requests are limited by size in bytes instead",
     ),
 ];

@@ -1,6 +1,7 @@
 //! Builds the TLS, SASL and authorizer configuration from Kafka's keys. An unsupported setting of a
 //! feature that is in use is an error, because ignoring it could admit the wrong clients.
 
+mod classes;
 pub mod jaas;
 pub mod keystore;
 pub(crate) mod oauth;
@@ -26,6 +27,7 @@ use self::tls::ClientAuth;
 pub(crate) use self::tls::Tls;
 use super::{ConfigError, ListenerConfig, Settings, listeners, read_text};
 use crate::protocol::scram::Scram;
+use crate::protocol::wire::header::FRAME_MAX;
 
 /// Kafka's authorizer classes. They differ only in where they store ACLs, so all are accepted.
 const AUTHORIZERS: [&str; 3] = [
@@ -33,8 +35,10 @@ const AUTHORIZERS: [&str; 3] = [
     "kafka.security.authorizer.AclAuthorizer",
     "kafka.security.auth.SimpleAclAuthorizer",
 ];
-/// The largest frame before authentication. It also limits the size of a JWT.
-const FRAME_MAX: i64 = 16 << 10;
+/// The default limit of a frame before authentication. PLAIN and SCRAM need far less.
+pub(crate) const SMALL_FRAME_MAX: usize = 16 << 10;
+/// The default limit with OAUTHBEARER, which is Kafka's: a token may list many groups.
+const TOKEN_FRAME_MAX: usize = 512 << 10;
 
 /// A SASL mechanism that a listener offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +95,8 @@ pub(crate) struct SecurityConfig {
     pub(crate) admin_tls: Option<Arc<Tls>>,
     /// Admin API tokens that permit only reads.
     pub(crate) read_tokens: Vec<Token>,
-    pub(crate) warnings: Vec<String>,
+    /// Keys without effect, each with a reason that completes "ignored because".
+    pub(crate) ignored_keys: Vec<(String, &'static str)>,
 }
 
 impl SecurityConfig {
@@ -134,13 +139,13 @@ impl SecurityConfig {
         let delay = settings.number("connection.failed.authentication.delay.ms")?;
         reject_orphans(settings, &ports, &protocols)?;
         scopes.last().map(reject_admin_client_auth).transpose()?;
-        let mut warnings = warnings(settings, &ports, &orphan_keys);
-        warnings.extend(unused_keys(&scopes, &ports, admin_scope.is_some()));
+        let mut ignored_keys = ignored_keys(settings, &ports, &orphan_keys);
+        ignored_keys.extend(unused_keys(&scopes, &ports, admin_scope.is_some()));
         if Path::new(&settings.get(SCRAM_FILE).value).exists() {
             initial_users(settings)?;
         }
         Ok(Self {
-            warnings,
+            ignored_keys,
             listeners: ports,
             authorizer,
             failure_delay: Duration::from_millis(delay),
@@ -182,15 +187,15 @@ fn reject_orphans(
     Ok(())
 }
 
-/// Warnings about keys that appear to restrict access but, as in Kafka, have no effect.
-fn warnings(
+/// The keys that appear to restrict access but, as in Kafka, have no effect.
+fn ignored_keys(
     settings: &Settings,
     listeners: &[ListenerSecurity],
     orphan_keys: &[&str],
-) -> Vec<String> {
+) -> Vec<(String, &'static str)> {
     let orphan_keys = orphan_keys
         .iter()
-        .filter(|name| RawSettings::has_listener_prefix(name));
+        .filter(|name| settings.listener_settings().any(|it| it.0 == **name));
     let mut ignored_keys: Vec<_> = orphan_keys
         .map(|name| (*name, "no open listener has that name"))
         .collect();
@@ -207,27 +212,32 @@ fn warnings(
             "there is no SSL listener; SASL_SSL needs the listener.name. prefix",
         ));
     }
-    let line = |(key, reason)| format!("{key} is ignored because {reason}");
-    ignored_keys.into_iter().map(line).collect()
+    ignored_keys
+        .into_iter()
+        .map(|(key, reason)| (key.to_owned(), reason))
+        .collect()
 }
 
-/// Warnings about keys with the prefix of a port that does not use their protocol. The last scope
-/// is the admin port's.
+/// The keys with the prefix of a port that does not use their protocol. The last scope is the admin
+/// port's.
 fn unused_keys(
     scopes: &[ListenerScope],
     listeners: &[ListenerSecurity],
     admin_tls: bool,
-) -> Vec<String> {
+) -> Vec<(String, &'static str)> {
     let uses = listeners.iter();
     let uses = uses.map(|it| (it.tls.is_some(), it.sasl.is_some()));
-    let mut messages = Vec::new();
+    let mut unused = Vec::new();
     for (scope, (tls, sasl)) in scopes.iter().zip(uses.chain([(admin_tls, false)])) {
-        for (family, protocol, is_used) in [("ssl.", "TLS", tls), ("sasl.", "SASL", sasl)] {
-            let line = |key| format!("{key} is ignored because that port does not use {protocol}");
-            messages.extend(scope.override_keys(family).filter(|_| !is_used).map(line));
+        for (family, is_used, reason) in [
+            ("ssl.", tls, "that port does not use TLS"),
+            ("sasl.", sasl, "that port does not use SASL"),
+        ] {
+            let keys = scope.override_keys(family).filter(|_| !is_used);
+            unused.extend(keys.map(|key| (key.to_owned(), reason)));
         }
     }
-    messages
+    unused
 }
 
 /// Ignoring this key would leave the port open to clients without a certificate.
@@ -325,14 +335,16 @@ fn sasl(scope: &ListenerScope, listener: &str) -> Result<Sasl, ConfigError> {
         return Err(invalid(format!("listener {listener} uses SASL")));
     }
     scope.reject_unsupported(&["sasl.", "delegation.token."])?;
-    let frame_max = scope
-        .number("sasl.server.max.receive.size")?
-        .unwrap_or(FRAME_MAX);
+    let frame_max = match scope.number("sasl.server.max.receive.size")? {
+        Some(bytes) => usize::try_from(bytes).unwrap_or(0).min(FRAME_MAX),
+        None if oauth.is_some() => TOKEN_FRAME_MAX,
+        None => SMALL_FRAME_MAX,
+    };
     Ok(Sasl {
         mechanisms,
         passwords,
         oauth,
-        frame_max: frame_max.min(FRAME_MAX).try_into().unwrap_or(0),
+        frame_max,
     })
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::classes;
 use crate::config::keys::{self, Effect, kafka};
 use crate::config::store::HIDDEN;
 use crate::config::topic_config::keys::ConfigType;
@@ -127,6 +128,12 @@ impl RawSettings {
         name.starts_with(LISTENER) && supported_key(name).is_some()
     }
 
+    /// Whether a key, with any listener's prefix, names a class whose behavior is built in.
+    pub(in crate::config) fn is_built_in_class(name: &str, value: &str) -> bool {
+        let prefix = classes::key_of(value).and_then(|key| name.strip_suffix(key));
+        prefix.is_some_and(|it| it.is_empty() || (it.starts_with(LISTENER) && it.ends_with('.')))
+    }
+
     pub(in crate::config) fn set(&mut self, name: &str, value: &str, origin: Origin) {
         let value = value.to_owned();
         let entry = Entry {
@@ -147,18 +154,16 @@ impl RawSettings {
         }
     }
 
-    /// The supported keys with a listener's prefix, masked.
+    /// The built-in classes and the supported keys with a listener's prefix, masked.
     pub(in crate::config) fn listener_settings(&self) -> impl Iterator<Item = (&str, Setting)> {
-        let entries = self
-            .0
-            .values()
-            .filter(|it| Self::has_listener_prefix(&it.name));
-        entries.map(|Entry { name, setting, .. }| {
-            let (value, origin) = (
-                mask_secret(name, &setting.value).to_owned(),
-                setting.origin.clone(),
-            );
-            (name.as_str(), Setting { value, origin })
+        self.0.values().filter_map(|Entry { name, setting, .. }| {
+            let value = if Self::has_listener_prefix(name) {
+                mask_secret(name, &setting.value)
+            } else {
+                Self::is_built_in_class(name, &setting.value).then_some(&*setting.value)?
+            };
+            let (value, origin) = (value.to_owned(), setting.origin.clone());
+            Some((name.as_str(), Setting { value, origin }))
         })
     }
 
@@ -242,7 +247,10 @@ impl ListenerScope {
     /// The supported keys of a family that have this listener's prefix and a value, as written.
     pub(super) fn override_keys(&self, family: &str) -> impl Iterator<Item = &str> {
         let entries = self.overrides.0.values().filter(move |entry| {
-            let key = supported_key(&normalize(&entry.name)).unwrap_or_default();
+            let key = supported_key(&normalize(&entry.name));
+            let key = key
+                .or_else(|| classes::key_of(&entry.setting.value))
+                .unwrap_or_default();
             key.starts_with(family) && !["", "none"].contains(&&*entry.setting.value)
         });
         entries.map(|entry| entry.name.as_str())
@@ -292,7 +300,7 @@ impl ListenerScope {
     }
 
     /// Fails for a key of one of these families that would be ignored, unless it has Kafka's
-    /// default.
+    /// default or names a built-in class.
     pub(super) fn reject_unsupported(&self, families: &[&str]) -> Result<(), ConfigError> {
         let mechanisms = ["", "plain.", "scram.sha.256.", "scram.sha.512."];
         for (name, entry) in self.overrides.0.iter().chain(&self.global.0) {
@@ -306,6 +314,7 @@ impl ListenerScope {
             let is_harmless = HARMLESS.iter().any(|it| key.starts_with(it));
             if supported_key(key).is_none()
                 && !is_harmless
+                && classes::key_of(&entry.setting.value) != Some(name.as_str())
                 && !["", "none", default].contains(&&*entry.setting.value)
             {
                 let allowed = match key.rsplit('.').next() {

@@ -137,6 +137,13 @@ pub(crate) fn has_no_effect(key: &TopicKey, value: &str) -> bool {
         && !keys::is_same_value(key.config_type, value.trim(), key.default)
 }
 
+/// Whether a dynamic value of a broker config takes effect.
+pub(crate) fn is_dynamic_in_effect(name: &str) -> bool {
+    let is_topic_rule =
+        keys::find_dynamic(name).is_some_and(|it| matches!(it.usage, Use::Rules(_)));
+    is_topic_rule || ranges::DYNAMIC_IN_EFFECT.contains(&name)
+}
+
 /// How a topic stores batches; `None` keeps the producer's codec. `value_of` returns the value in
 /// effect for a key.
 pub(crate) fn compression<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Option<Compression> {

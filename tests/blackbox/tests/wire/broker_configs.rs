@@ -1,5 +1,7 @@
 //! Dynamic broker configs that supply topic defaults.
 
+mod effects;
+
 use std::time::Duration;
 
 use blackbox::raw::{RawClient, ops};

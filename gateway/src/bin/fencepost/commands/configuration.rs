@@ -109,6 +109,7 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
         return help::<ExplicitKeyRow>();
     }
     let settings = read_settings(sources)?;
+    let inapplicable = Config::inapplicable_keys(&settings);
     let used = settings
         .all_given()
         .map(|(key, setting)| (key, setting.clone()));
@@ -118,7 +119,7 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
             key: key.to_owned(),
             value: Some(setting.value),
             origin: setting.origin.to_string(),
-            effect: "used".to_owned(),
+            effect: effect(inapplicable.get(key)),
         });
     let unused = settings.unused().iter().map(|unused| ExplicitKeyRow {
         key: unused.name.clone(),
@@ -151,6 +152,10 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
         }
         errors => Err(Failure::Usage(errors.join(MESSAGE_SEPARATOR)).with_output(output)),
     }
+}
+
+fn effect(unused: Option<&UnusedReason>) -> String {
+    unused.map_or_else(|| "used".to_owned(), ToString::to_string)
 }
 
 fn read_settings(sources: &Sources) -> Result<Settings, Failure> {
@@ -298,7 +303,7 @@ fn explain_used(key: &Key, settings: &Settings) -> Explanation {
     Explanation {
         key: key.name.to_owned(),
         aliases: key.aliases.to_vec(),
-        effect: "used".to_owned(),
+        effect: effect(Config::inapplicable_keys(settings).get(key.name)),
         allowed: Some(key.kind.allowed()),
         default: Some(key.default),
         value: Some(setting.value),
