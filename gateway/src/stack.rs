@@ -62,7 +62,7 @@ pub(crate) fn compose_with_security(
             .layer(GuardDecodeLayer)
             .map_request(record_client(broker.cloned()))
             // Charges byte rate quotas, also for records that are then denied or rejected.
-            .layer(ThrottleLayer::new(broker.and_then(|it| it.security())))
+            .layer(ThrottleLayer::new(broker))
             // Nothing below sees a name that the ACLs deny.
             .layer(AuthorizeLayer(broker.cloned()))
             .layer(faults)

@@ -17,13 +17,14 @@ use parking_lot::Mutex;
 use store_adapter::runtime::{BoxFuture, Runtime};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
 use super::connection::Stream;
-use crate::config::security::{ListenerSecurity, principal};
+use super::receive_buffer::SharedReadHalf;
+use crate::config::security::{ListenerSecurity, SMALL_FRAME_MAX, principal};
 use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
 use crate::protocol::wire::{codec, header};
@@ -37,6 +38,8 @@ const AUTH_TIMEOUT: Duration = Duration::from_secs(10);
 const FRAMES_MAX: usize = 8;
 /// Maximum number of unauthenticated connections. At the limit, a new one evicts the oldest.
 const HANDSHAKES_MAX: usize = 1024;
+/// The memory that all unauthenticated connections share for bytes past a frame's first chunk.
+const LARGE_FRAME_BYTES: usize = 32 << 20;
 /// Size of the buffer below TLS. Without it, rustls would read the socket 4 KiB at a time.
 const READ_BUFFER: usize = 32 << 10;
 /// A SaslAuthenticate v0 header, prepended to the raw tokens that follow SaslHandshake v0.
@@ -49,6 +52,8 @@ pub(super) struct Authenticator {
     jobs: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
     /// Cancels the handshakes in progress, by connection ID and so oldest first.
     handshakes: Mutex<BTreeMap<u64, CancellationToken>>,
+    /// One permit for each chunk of [`LARGE_FRAME_BYTES`].
+    chunks: Arc<Semaphore>,
 }
 
 impl Authenticator {
@@ -68,6 +73,7 @@ impl Authenticator {
             security,
             jobs,
             handshakes: Mutex::default(),
+            chunks: Arc::new(Semaphore::new(LARGE_FRAME_BYTES / SMALL_FRAME_MAX)),
         })
     }
 
@@ -97,6 +103,7 @@ impl Authenticator {
             security: Arc::clone(&self.security),
             connection: Arc::clone(connection),
             stack: stack.clone(),
+            chunks: Arc::clone(&self.chunks),
         };
         let (timeout, (done, outcome)) =
             (self.security.clock.sleep(AUTH_TIMEOUT), oneshot::channel());
@@ -121,6 +128,7 @@ struct Handshake {
     security: Arc<Security>,
     connection: Arc<ConnectionContext>,
     stack: Stack,
+    chunks: Arc<Semaphore>,
 }
 
 impl Handshake {
@@ -142,7 +150,9 @@ impl Handshake {
         let mut stream = match &listener.tls {
             None => Either::Left(socket),
             Some(tls) => {
-                let socket = BufReader::with_capacity(READ_BUFFER, socket);
+                let (read, write) = socket.into_split();
+                let read = BufReader::with_capacity(READ_BUFFER, SharedReadHalf::new(read));
+                let socket = tokio::io::join(read, write);
                 let stream = self.ok_or_report("SSL", tls.acceptor().accept(socket).await)?;
                 Either::Right(Box::new(stream))
             }
@@ -167,8 +177,13 @@ impl Handshake {
         let session = self.security.session(self.connection.id);
         let session = session.ok_or(io::ErrorKind::NotFound)?;
         let mut is_raw_token = false;
+        // Held for the whole exchange, because a SCRAM session keeps the client's first message.
+        let mut memory = FrameMemory {
+            chunks: &self.chunks,
+            held: Vec::new(),
+        };
         for _ in 0..FRAMES_MAX {
-            let frame = read_frame(stream, frame_max, is_raw_token).await?;
+            let frame = read_frame(stream, frame_max, is_raw_token, &mut memory).await?;
             let peek = header::peek(&frame).ok_or_else(|| invalid("a request is too short"))?;
             let request = RawRequest {
                 connection: Arc::clone(&self.connection),
@@ -263,22 +278,41 @@ fn certificate_principal(
     Ok(Some(format!("User:{name}").into()))
 }
 
+/// A connection's share of [`LARGE_FRAME_BYTES`].
+struct FrameMemory<'a> {
+    chunks: &'a Semaphore,
+    held: Vec<SemaphorePermit<'a>>,
+}
+
 /// Reads one frame and nothing after it.
-async fn read_frame(stream: &mut Stream, max: usize, is_raw_token: bool) -> io::Result<Bytes> {
+async fn read_frame(
+    stream: &mut Stream,
+    max: usize,
+    is_raw_token: bool,
+    memory: &mut FrameMemory<'_>,
+) -> io::Result<Bytes> {
     let declared_len = stream.read_u32().await?;
     let len = usize::try_from(declared_len).ok().filter(|len| *len <= max);
     let len = len.ok_or_else(|| match declared_len.to_be_bytes() {
         [0x16, 3, ..] => invalid("the client uses TLS, but this listener does not"),
         _ => invalid(format!(
-            "{declared_len} bytes exceed the limit of {max} before authentication"
+            "{declared_len} bytes exceed the limit of {max} before authentication \
+             (sasl.server.max.receive.size)"
         )),
     })?;
     let mut frame = Vec::new();
     if is_raw_token {
         frame = [TOKEN_HEADER, &declared_len.to_be_bytes()].concat();
     }
-    let start = frame.len();
-    frame.resize(start + len, 0);
-    stream.read_exact(&mut frame[start..]).await?;
+    // A client must send a chunk before it gets memory for the next.
+    for received in (0..len).step_by(SMALL_FRAME_MAX) {
+        if received > 0 {
+            let full = |_| invalid("too many large requests await authentication");
+            memory.held.push(memory.chunks.try_acquire().map_err(full)?);
+        }
+        let start = frame.len();
+        frame.resize(start + SMALL_FRAME_MAX.min(len - received), 0);
+        stream.read_exact(&mut frame[start..]).await?;
+    }
     Ok(frame.into())
 }

@@ -20,12 +20,13 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use store_adapter::runtime::Clock;
-use tokio::io::{AsyncReadExt as _, BufReader, ReadHalf};
+use tokio::io::{AsyncReadExt as _, BufReader, Join, ReadHalf};
 use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
+use super::receive_buffer::SharedReadHalf;
 use crate::protocol::admitted::RequestMemory;
 use crate::protocol::request_budget::{self, Admission, PoolSet, Shares};
 use crate::protocol::wire::header::{self, PEEK_LEN, Peek};
@@ -130,7 +131,7 @@ pub struct Frame {
 }
 
 /// A client's connection with TLS.
-pub(super) type TlsSocket = Box<TlsStream<BufReader<TcpStream>>>;
+pub(super) type TlsSocket = Box<TlsStream<Join<BufReader<SharedReadHalf>, OwnedWriteHalf>>>;
 type Source = Either<OwnedReadHalf, ReadHalf<TlsSocket>>;
 
 /// Reads frames from one connection.
@@ -214,6 +215,14 @@ impl FrameReader {
     /// Whether too many bytes are buffered for [`FrameReader::pause`] to release the reservation.
     pub(super) fn has_read_ahead(&self) -> bool {
         self.buffer.len() > READ_MIN
+    }
+
+    /// The socket, unless it is below TLS.
+    pub(super) fn plain_socket(&self) -> Option<&TcpStream> {
+        match &self.socket {
+            Either::Left(half) => Some(half.as_ref()),
+            Either::Right(_) => None,
+        }
     }
 
     /// Whether the buffer has a budget reservation.

@@ -6,4 +6,5 @@ pub mod connection;
 pub mod frame;
 pub mod order;
 pub(crate) mod peer;
+mod receive_buffer;
 pub mod server;

@@ -9,6 +9,7 @@ pub(crate) mod facts;
 pub mod features;
 pub mod import;
 pub(crate) mod re2;
+pub(crate) mod receive_limit;
 pub mod request_budget;
 pub mod response_budget;
 pub(crate) mod retriable;

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
+use crate::protocol::receive_limit::ReceiveLimit;
 
 /// An ordering key. Requests that share one take effect in the order in which they were sent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +50,7 @@ pub struct Turns {
     pub(crate) read_ended: CancellationToken,
     /// In monotonic milliseconds; 0 if the connection has never been muted.
     muted_until_ms: AtomicU64,
+    pub(crate) receive_limit: ReceiveLimit,
 }
 
 impl Default for Turns {
@@ -67,6 +69,7 @@ impl Turns {
             read_ended: closed.child_token(),
             closed,
             muted_until_ms: AtomicU64::new(0),
+            receive_limit: ReceiveLimit::default(),
         }
     }
 

@@ -19,17 +19,20 @@ use futures_util::TryFutureExt as _;
 use futures_util::future::Either;
 use kafka_protocol::messages::FetchRequest;
 use parking_lot::Mutex;
-use store_adapter::runtime::BoxFuture;
+use store_adapter::runtime::{BoxFuture, Runtime};
 use tower::{Layer, Service};
 
-use self::usage::{Account, Usage};
+use self::usage::{Account, Usage, Window};
 use super::request::{DecodedRequest, Ordered};
+use crate::broker::Broker;
+use crate::config::connections::receive_buffer;
 use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason, ConnectionContext, Staged};
 use crate::protocol::wire::fetch::FetchReply;
 use crate::protocol::wire::segment::Segment;
 use crate::security::Security;
 
 const SHARE_DELAY_MAX: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state that all connections share.
 #[derive(Debug)]
@@ -38,6 +41,54 @@ struct Shared {
     /// Keyed at random, so that a client cannot choose a name that shares another's bucket.
     hasher: RandomState,
     usage: Mutex<Usage>,
+    runtime: Arc<dyn Runtime>,
+    /// False if `socket.receive.buffer.bytes` fixes the size.
+    resizes_buffers: bool,
+}
+
+impl Shared {
+    /// `None` if no quota of this kind applies to the request's client.
+    fn account(&self, kind: ByteRate, request: &DecodedRequest) -> Option<Account> {
+        let (view, context) = (self.security.node.security(), &request.context);
+        if !view.quotas.has(kind) {
+            return None;
+        }
+        let principal = self.security.principal(&context.connection)?;
+        let user = principal.strip_prefix("User:").unwrap_or(&principal);
+        let client_id = context.client_id.as_deref().unwrap_or_default();
+        let limit = view.quotas.limit(kind, user, client_id)?;
+        Some(Account {
+            key: self.hasher.hash_one((kind, limit.shared_by)),
+            overflow_key: self.hasher.hash_one((kind, limit.entity)),
+            bytes_per_second: limit.bytes_per_second,
+        })
+    }
+
+    /// Counts bytes, and returns how long the client is over its quota.
+    fn charge(self: &Arc<Self>, account: Account, bytes: usize) -> Duration {
+        let mut usage = self.usage.lock();
+        let was_empty = usage.is_empty();
+        let delay = usage.charge(account, bytes, self.security.clock.monotonic());
+        drop(usage);
+        if was_empty {
+            self.sweep_until_empty();
+        }
+        delay
+    }
+
+    fn sweep_until_empty(self: &Arc<Self>) {
+        let (shared, clock) = (Arc::downgrade(self), Arc::clone(&self.security.clock));
+        let task = async move {
+            loop {
+                clock.sleep(SWEEP_INTERVAL).await;
+                let sweep = |it: Arc<Self>| it.usage.lock().sweep(clock.monotonic());
+                if shared.upgrade().map_or(0, sweep) == 0 {
+                    return;
+                }
+            }
+        };
+        drop(self.runtime.spawn("quota-sweep", Box::pin(task)));
+    }
 }
 
 /// Charges one request to its quota.
@@ -53,27 +104,23 @@ impl Meter {
     /// `None` if no quota applies to the request.
     fn of(shared: &Arc<Shared>, request: &DecodedRequest) -> Option<Self> {
         let kind = match request.request {
-            ApiRequest::Produce(_) => ByteRate::Producer,
+            // Clients begin with the latter two, so their buffers are limited before they grow.
+            ApiRequest::Produce(_) | ApiRequest::ApiVersions(_) | ApiRequest::Metadata(_) => {
+                ByteRate::Producer
+            }
             ApiRequest::Fetch(_) | ApiRequest::ShareFetch(_) => ByteRate::Consumer,
             _ => return None,
         };
-        let (view, context) = (shared.security.node.security(), &request.context);
-        if !view.quotas.has(kind) {
-            return None;
+        let (account, connection) = (shared.account(kind, request), &request.context.connection);
+        if kind == ByteRate::Producer && shared.resizes_buffers {
+            let quota = account.map(|it| it.bytes_per_second);
+            connection.turns.receive_limit.follow_quota(quota);
         }
-        let principal = shared.security.principal(&context.connection)?;
-        let user = principal.strip_prefix("User:").unwrap_or(&principal);
-        let client_id = context.client_id.as_deref().unwrap_or_default();
-        let limit = view.quotas.limit(kind, user, client_id)?;
         Some(Self {
+            account: account?,
             shared: Arc::clone(shared),
-            connection: Arc::clone(&context.connection),
+            connection: Arc::clone(connection),
             kind,
-            account: Account {
-                key: shared.hasher.hash_one((kind, limit.shared_by)),
-                overflow_key: shared.hasher.hash_one((kind, limit.entity)),
-                bytes_per_second: limit.bytes_per_second,
-            },
             throttle_time_ms: 0,
         })
     }
@@ -83,7 +130,7 @@ impl Meter {
         match request {
             ApiRequest::Produce(it) => {
                 let partitions = it.topic_data.iter().flat_map(|it| &it.partition_data);
-                self.charge(partitions.flat_map(|it| &it.records).map(Bytes::len).sum());
+                self.charge_produce(partitions.flat_map(|it| &it.records).map(Bytes::len).sum());
             }
             ApiRequest::Fetch(it) => {
                 // Otherwise a client could skip its delay by reconnecting. Clients read an empty,
@@ -143,15 +190,26 @@ impl Meter {
         *min_bytes = (limit / 2 + 1).min(*min_bytes);
     }
 
+    fn charge_produce(&mut self, bytes: usize) {
+        let limit = &self.connection.turns.receive_limit;
+        let bytes = limit.deduct_backlog(bytes);
+        if bytes == 0 {
+            return;
+        }
+        let delay = self.add(bytes);
+        if self.shared.resizes_buffers {
+            limit.follow_delay(self.account.bytes_per_second, bytes, delay);
+        }
+        self.mute(delay);
+    }
+
     /// Mutes the connection if these bytes exceed the quota. Returns the delay in milliseconds.
     fn charge(&mut self, bytes: usize) -> i32 {
         self.mute(self.add(bytes))
     }
 
-    /// Counts bytes, and returns how long the client is over its quota.
     fn add(&self, bytes: usize) -> Duration {
-        let now = self.shared.security.clock.monotonic();
-        self.shared.usage.lock().charge(self.account, bytes, now)
+        self.shared.charge(self.account, bytes)
     }
 
     fn mute(&mut self, delay: Duration) -> i32 {
@@ -172,13 +230,21 @@ pub(crate) struct ThrottleLayer(Option<Arc<Shared>>);
 
 impl ThrottleLayer {
     /// `None` disables the layer.
-    pub(crate) fn new(security: Option<&Arc<Security>>) -> Self {
-        Self(security.map(|it| {
-            Arc::new(Shared {
-                security: Arc::clone(it),
+    pub(crate) fn new(broker: Option<&Arc<Broker>>) -> Self {
+        Self(broker.and_then(|broker| {
+            let settings = &broker.config().settings;
+            let number = |key| settings.number::<u32>(key).unwrap_or(1);
+            let window = Window {
+                samples: number("quota.window.num"),
+                sample: Duration::from_secs(number("quota.window.size.seconds").into()),
+            };
+            Some(Arc::new(Shared {
+                security: Arc::clone(broker.security()?),
                 hasher: RandomState::new(),
-                usage: Mutex::default(),
-            })
+                usage: Mutex::new(Usage::new(window)),
+                runtime: Arc::clone(&broker.env().runtime),
+                resizes_buffers: receive_buffer(settings).is_none(),
+            }))
         }))
     }
 }

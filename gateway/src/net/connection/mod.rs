@@ -101,14 +101,15 @@ pub(super) fn stream_tasks(
     shared: &Shared,
     activity: &Arc<Activity>,
 ) -> (BoxFuture<'static, ()>, BoxFuture<'static, ()>) {
-    let (read, write) = match stream {
+    let (read, write, below_tls) = match stream {
         Either::Left(plain) => {
             let (read, write) = plain.into_split();
-            (Either::Left(read), Sink::Plain(Arc::new(write)))
+            (Either::Left(read), Sink::Plain(Arc::new(write)), None)
         }
         Either::Right(encrypted) => {
+            let socket = encrypted.get_ref().0.reader().get_ref().clone();
             let (read, write) = tokio::io::split(encrypted);
-            (Either::Right(read), Sink::Encrypted(write))
+            (Either::Right(read), Sink::Encrypted(write), Some(socket))
         }
     };
     let (outcomes, queue) = mpsc::channel(PIPELINE_MAX);
@@ -124,6 +125,8 @@ pub(super) fn stream_tasks(
     );
     let reader = Reader {
         frames,
+        below_tls,
+        is_limited: false,
         context: Arc::clone(&context),
         stack,
         outcomes,

@@ -16,6 +16,7 @@ use super::activity::HeldBytes;
 use super::{Activity, QueuedRequest, Shared, is_disconnect, report_close};
 use crate::net::frame::{Frame, FrameError, FrameReader};
 use crate::net::order::{self, Pipeline};
+use crate::net::receive_buffer::{self, SharedReadHalf};
 use crate::protocol::api::{CloseReason, ConnectionContext, Staged};
 use crate::stack::{RawRequest, Stack};
 
@@ -30,6 +31,9 @@ enum Until {
 
 pub(super) struct Reader {
     pub(super) frames: FrameReader,
+    pub(super) below_tls: Option<SharedReadHalf>,
+    /// Whether the receive buffer has the size for a throttled producer.
+    pub(super) is_limited: bool,
     pub(super) context: Arc<ConnectionContext>,
     pub(super) stack: Stack,
     /// The queue to the writer task.
@@ -216,6 +220,7 @@ impl Reader {
         // The tower stack decodes the request and runs the first stage of its handler.
         let Ok(stack) = self.stack.ready().await;
         let Ok(ordered) = stack.call(request).await;
+        self.follow_receive_limit();
         match ordered.answer {
             // Produce with acks=0 has no response, and this one leaves nothing to wait for.
             Staged::Silent => true,
@@ -247,6 +252,21 @@ impl Reader {
                     .await
                     .is_ok()
             }
+        }
+    }
+
+    fn follow_receive_limit(&mut self) {
+        let limit = &self.context.turns.receive_limit;
+        if limit.is_set() == self.is_limited {
+            return;
+        }
+        self.is_limited = limit.is_set();
+        let resized = match self.frames.plain_socket() {
+            Some(socket) => Some(receive_buffer::resize(socket, limit)),
+            None => self.below_tls.as_ref().map(|it| it.resize(limit)),
+        };
+        if let Some(Err(error)) = resized {
+            tracing::debug!(conn = self.context.id, %error, "failed to resize the receive buffer");
         }
     }
 

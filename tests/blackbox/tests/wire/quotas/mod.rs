@@ -1,6 +1,7 @@
 //! Client quotas. A quota of one byte per second mutes a connection for longer than any test runs.
 
 mod admin;
+mod buffers;
 mod state;
 mod throttling;
 

@@ -192,3 +192,32 @@ async fn muted_connections_hold_no_request_memory() {
     }
     assert!(end_offset(admin, "t").await <= 80 * 4 + 1);
 }
+
+#[tokio::test]
+async fn usage_leaves_the_window_although_the_quota_has_not_covered_it() {
+    let target = Target::start(&[("quota.window.num", "2")]);
+    let admin = &mut target.with_topic("t", 1).await;
+    for bytes in [900_000, 1] {
+        write(admin, bytes).await;
+    }
+    set(admin, "client-id producer_byte_rate=10000").await;
+    set(admin, "client-id consumer_byte_rate=10000").await;
+    let read = async |offset| {
+        let request = fetch::request("t", &[(0, offset)], 0, 1);
+        target.connect().await.call(&request, 12).await.unwrap()
+    };
+    // 90 seconds of the quota, less the burst.
+    let delays = [
+        write(&mut target.connect().await, 900_000).await,
+        read(0).await.throttle_time_ms,
+    ];
+    eventually("the end of the window", async || {
+        let is_free = write(&mut target.connect().await, 1).await == 0;
+        is_free && offsets(&read(1).await) == [1]
+    })
+    .await;
+    assert!(
+        delays.iter().all(|it| (88_000..90_000).contains(it)),
+        "{delays:?}"
+    );
+}

@@ -1,11 +1,17 @@
 //! The SASL exchange, and which requests a connection may send before and after it.
 
+use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use blackbox::process::output;
 use blackbox::raw::{RawClient, ops};
 use blackbox::secured::{PASSWORD, Secured, plain};
 use blackbox::wallclock::pause;
 use kafka_protocol::messages::MetadataRequest;
+use serde_json::json;
 
 use super::{n, start};
 use crate::kit::{on_kafka, skipped_on_kafka};
@@ -118,4 +124,68 @@ async fn stalled_unauthenticated_client_is_closed_while_others_are_served() {
     let mut ann = secured.connect("ann").await;
     assert!(is_closed(stalled).await);
     assert!(ann.call(&MetadataRequest::default(), 1).await.is_ok());
+}
+
+/// Writes a key to `key`, and prints its modulus and the signature of the file `claims`.
+const SIGN: &str = "openssl genrsa -out key 2048 &&
+    openssl rsa -in key -noout -modulus | cut -d= -f2 | basenc -d --base16 |
+    basenc -w0 --base64url &&
+    echo && openssl dgst -sha256 -sign key claims | basenc -w0 --base64url";
+
+#[tokio::test]
+#[ignore = "stage security: needs openssl"]
+async fn large_token_is_admitted_up_to_the_configured_size() {
+    let dir = tempfile::tempdir().unwrap();
+    let claims = json!({
+        "sub": "ann", "iss": "i", "aud": "a", "iat": 1, "exp": u32::MAX,
+        "groups": "g".repeat(16_500),
+    });
+    let parts = [json!({"alg": "RS256"}), claims];
+    let signed = parts
+        .map(|it| URL_SAFE_NO_PAD.encode(it.to_string()))
+        .join(".");
+    fs::write(dir.path().join("claims"), &signed).unwrap();
+    let printed = output(Command::new("sh").args(["-c", SIGN]).current_dir(&dir));
+    let printed = printed.unwrap().replace('=', "");
+    let (modulus, signature) = printed.trim().split_once('\n').unwrap();
+    let keys = json!({"keys": [{"kty": "RSA", "n": modulus, "e": "AQAB"}]});
+    fs::write(dir.path().join("keys"), keys.to_string()).unwrap();
+    let url = format!("file:{}/keys", dir.path().display());
+    let handshake = request!(SaslHandshakeRequest: mechanism = n("OAUTHBEARER"));
+    let token = format!("n,,\x01auth=Bearer {signed}.{signature}\x01\x01");
+    let token = request!(SaslAuthenticateRequest: auth_bytes = token.into());
+    for (size, is_admitted) in [(Some("65536"), true), (None, true), (Some("20000"), false)] {
+        let mut settings = vec![
+            ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+            ("sasl.oauthbearer.jwks.endpoint.url", &url),
+            ("sasl.oauthbearer.expected.issuer", "i"),
+            ("sasl.oauthbearer.expected.audience", "a"),
+        ];
+        settings.extend(size.map(|it| ("sasl.server.max.receive.size", it)));
+        let (_target, secured) = start(&["unused"], &settings);
+        let mut client = unauthenticated(&secured).await;
+        client.call(&handshake, 1).await.unwrap();
+        let is_served = client.call(&token, 2).await.is_ok()
+            && client.call(&MetadataRequest::default(), 1).await.is_ok();
+        assert_eq!(is_served, is_admitted, "{size:?}");
+    }
+}
+
+#[tokio::test]
+async fn large_requests_before_authentication_share_bounded_memory() {
+    if skipped_on_kafka() {
+        return;
+    }
+    let (target, secured) = start(&["ann"], &[("sasl.server.max.receive.size", "8000000")]);
+    let incomplete = [&8_000_000_u32.to_be_bytes()[..], &vec![0; 7_900_000]].concat();
+    let mut clients = Vec::new();
+    let is_full = || target.gateway(|it, _| it.log().unwrap().contains("too many large requests"));
+    while !is_full() {
+        assert!(clients.len() < 20);
+        let mut client = unauthenticated(&secured).await;
+        client.send_bytes(&incomplete).await.unwrap_or_default();
+        clients.push(client);
+    }
+    assert!(clients.len() > 4);
+    secured.connect("ann").await;
 }
