@@ -4,6 +4,7 @@
 //! - `current.json`: the owner and its fencing epoch.
 //! - `own-*`: a *claim* of an epoch.
 //! - `t-*`: a temp file, to be renamed over a target.
+//! - `r-*`: a *trash* directory, into which files are renamed to remove them.
 //! - `w-*`: a *mark* that a target was written, so that its loss is detected.
 //! - `x-*`: an *intent* to unlink a target.
 //! - `c-*`: a target's name is *condemned*, never to be reused, because an unlink may be in flight.
@@ -132,6 +133,11 @@ pub(super) fn claim_epoch(name: &str) -> Option<OwnerEpoch> {
 pub(super) fn temp_file_epoch(name: &str) -> Option<OwnerEpoch> {
     let (epoch, _nonce) = name.strip_prefix("t-")?.rsplit_once('-')?;
     epoch.parse().ok()
+}
+
+/// The epoch of a trash directory's name, `r-<epoch>-<nonce>`.
+pub(super) fn trash_epoch(name: &str) -> Option<OwnerEpoch> {
+    name.strip_prefix("r-")?.rsplit_once('-')?.0.parse().ok()
 }
 
 /// The name of the mark that records that `target` was written. It contains the whole path,

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::area::temp_file_epoch;
+use super::trash::remove_temp;
 use super::{Area, CurrentOwner, OwnedError, OwnedFiles, remove_if_exists};
 use crate::fault::{Fault, planted};
 use crate::ids::OwnerEpoch;
@@ -41,7 +42,7 @@ pub struct Claim {
     pub(super) spares: Mutex<VecDeque<(VolumePath, TempFile)>>,
 }
 
-/// A temporary file of the area.
+/// A temporary file or trash directory of the area.
 #[derive(Debug)]
 pub(super) struct TempFile {
     pub(super) name: String,
@@ -395,7 +396,7 @@ impl Claim {
 
     /// Unlinks a temp file that will not be renamed, now or before the next read or write.
     pub(super) async fn discard(&self, temp: &TempFile) {
-        if let Err(error) = remove_if_exists(self.volume(), &temp.path).await {
+        if let Err(error) = remove_temp(self.volume(), &temp.path).await {
             tracing::debug!(%error, "failed to remove a temporary file; will retry");
             self.leftover_temps.lock().insert(temp.path.clone());
         }
@@ -408,7 +409,7 @@ impl Claim {
             let Some(path) = self.leftover_temps.lock().first().cloned() else {
                 return Ok(());
             };
-            let removed = remove_if_exists(self.volume(), &path).await;
+            let removed = remove_temp(self.volume(), &path).await;
             removed.map_err(OwnedError::NotApplied)?;
             self.leftover_temps.lock().remove(&path);
         }

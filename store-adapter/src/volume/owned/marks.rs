@@ -36,25 +36,31 @@ impl Claim {
         let names = self.volume().list(&dir).await;
         let mut targets = Vec::new();
         for entry in names.map_err(OwnedError::NotApplied)? {
-            let target = match marked_target(&entry.name) {
-                Some(MarkedTarget::Named(target)) => target,
-                Some(MarkedTarget::InContent) => {
-                    let path = self
-                        .volume()
-                        .read(&dir.join(&entry.name), MARK_LEN_MAX)
-                        .await;
-                    let path = path.map_err(OwnedError::NotApplied)?;
-                    let target = std::str::from_utf8(&path).map(path_of);
-                    match target {
-                        Ok(target) if mark_name(&target).name == entry.name => target,
-                        _ => continue,
-                    }
-                }
-                None => continue,
-            };
-            targets.push(target);
+            targets.extend(self.target_of(&dir.join(&entry.name)).await?);
         }
         Ok(targets)
+    }
+
+    /// The target of a mark in any area; `None` if the file is not a valid mark.
+    ///
+    /// # Errors
+    /// `NotApplied` when the mark can't be read.
+    pub async fn target_of(&self, mark: &VolumePath) -> Result<Option<VolumePath>, OwnedError> {
+        Ok(match marked_target(mark.file_name()) {
+            Some(MarkedTarget::Named(target)) => Some(target),
+            Some(MarkedTarget::InContent) => {
+                let path = self.volume().read(mark, MARK_LEN_MAX).await;
+                let path = path.map_err(OwnedError::NotApplied)?;
+                let target = std::str::from_utf8(&path).ok().map(path_of);
+                target.filter(|target| mark_name(target).name == mark.file_name())
+            }
+            None => None,
+        })
+    }
+
+    /// Makes the next read or write of `target` create its mark, which may have been removed.
+    pub fn forget_mark(&self, target: &VolumePath) {
+        self.marked_targets.lock().remove(target);
     }
 
     /// Durably records that `target` was written, so that its loss can be detected.

@@ -26,6 +26,7 @@ mod marks;
 mod removal;
 mod spares;
 mod take_over;
+mod trash;
 
 use std::sync::Arc;
 

@@ -147,6 +147,7 @@ impl OwnedFiles {
                 // A listed temp file may have been renamed before its unlink, so list again.
                 names = self.list_area(&claim).await?;
             }
+            claim.sweep_trash(&names).await?;
             // Ban the file names that a previous owner may still be unlinking.
             claim.load_condemned(&names).await?;
         }
