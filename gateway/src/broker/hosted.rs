@@ -317,9 +317,16 @@ impl Broker {
         // In a cluster, close corrupt topics too: the assignment does not move their partitions
         // with their shards.
         let is_shared = self.cluster_link().is_some();
+        let topics = self.catalogue.topics().into_iter();
+        let existing: BTreeSet<Uuid> = topics.map(|topic| topic.id).collect();
         for topic in self.topics() {
-            let is_corrupt = is_shared && self.catalogue.is_damaged(&topic.name);
-            if is_corrupt || self.catalogue.is_deleted(topic.id) {
+            let must_close = if self.catalogue.is_damaged(&topic.name) {
+                is_shared
+            } else {
+                // A tombstone may have expired while this broker was paused.
+                !existing.contains(&topic.id)
+            };
+            if must_close || self.catalogue.is_deleted(topic.id) {
                 self.close_topic(topic.id).await;
             }
         }
@@ -362,7 +369,7 @@ impl Broker {
         let mut deleted: Vec<Uuid> = logs.iter().map(|log| log.id.topic).collect();
         deleted.dedup();
         deleted.retain(|id| {
-            !topics.iter().any(|topic| topic.id == *id) && self.catalogue.is_deleted(*id)
+            self.catalogue.is_deleted(*id) && !topics.iter().any(|topic| topic.id == *id)
         });
         for id in deleted {
             if let Err(error) = self.store.delete(id).await {

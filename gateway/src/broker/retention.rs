@@ -32,6 +32,8 @@ impl Broker {
                 if !broker.refresh_assignment().await {
                     continue;
                 }
+                // Retry failed deletions while their tombstones last.
+                broker.remove_deleted_logs(&[]).await;
                 for topic in broker.topics() {
                     broker.apply_topic_retention(&topic).await;
                 }

@@ -147,6 +147,7 @@ impl Reader<'_> {
     async fn check_all(mut self) {
         self.check_shards().await;
         self.check_partitions().await;
+        self.check_tombstones().await;
         self.check_txn_slots().await;
         self.check_groups().await;
         self.check_shared_files().await;
@@ -210,6 +211,15 @@ impl Reader<'_> {
                 if let Err(error) = self.node.read_partition(log).await {
                     self.record_read_error(&error);
                 }
+            }
+        }
+    }
+
+    async fn check_tombstones(&mut self) {
+        let (view, files) = (self.node.view(), self.node.block_file().files);
+        for id in view.topics.deleted() {
+            if let Err(error) = files.read_tombstone(id).await {
+                self.record_read_error(&error);
             }
         }
     }

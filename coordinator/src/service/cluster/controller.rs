@@ -16,6 +16,7 @@ use store_adapter::volume::owned::{Claim, OwnedError};
 use uuid::Uuid;
 
 use super::balance;
+use super::cleanup::{Cleanup, Scope};
 use super::context::NodeContext;
 use super::error::{StartError, TopicError};
 use super::files::Files;
@@ -62,6 +63,7 @@ pub(super) struct Controller {
     uncertain_topics: BTreeSet<String>,
     /// Whether the assignment on the volume is out of date.
     pub(super) dirty: bool,
+    cleanup: Cleanup,
 }
 
 impl Controller {
@@ -102,6 +104,7 @@ impl Controller {
             topics: TopicIndex::default(),
             uncertain_topics: BTreeSet::new(),
             dirty: true,
+            cleanup: Cleanup::new(env.clock.monotonic()),
             files: TopicFiles::new(files.clone(), claim),
         };
         controller.set_members(members);
@@ -115,9 +118,8 @@ impl Controller {
     }
 
     async fn load_topics(&mut self) -> Result<(), StartError> {
-        let now_ms = self.env.clock.wall_ms();
         self.files.find_dirs().await?;
-        for id in self.files.tombstones(now_ms).await? {
+        for id in self.files.tombstones().await? {
             self.topics.set_deleted(id);
         }
         for name in self.files.dirs.topics() {
@@ -145,7 +147,10 @@ impl Controller {
         self.topics.set_corrupt(name, false);
         match found {
             LoadedTopic::Absent => {}
-            LoadedTopic::Deleted(id) => self.topics.set_deleted(id),
+            LoadedTopic::Deleted(id) => {
+                self.topics.set_deleted(id);
+                self.cleanup.schedule(&self.files, name);
+            }
             LoadedTopic::Corrupt => self.topics.set_corrupt(name, true),
             LoadedTopic::Topic(topic) => self.topics.insert(Arc::new(topic)),
         }
@@ -311,13 +316,13 @@ impl Controller {
     pub(super) async fn delete(&mut self, id: Uuid) -> Result<(), TopicError> {
         let topic = self.topic_to_change(id)?;
         let name = topic.name.to_string();
-        let now_ms = self.env.clock.wall_ms();
-        if let Err(error) = self.files.commit_deletion(&topic, now_ms).await {
+        if let Err(error) = self.files.write_tombstone(id, &name).await {
             self.uncertain_topics.insert(name.clone());
             return Err(topic_error(error, &name));
         }
         self.topics.set_deleted(id);
         self.topics.remove(&topic);
+        self.cleanup.schedule(&self.files, &name);
         self.dirty = true;
         if let Err(error) = self.files.mark_deleted(&name, id).await {
             // The deletion is already committed. Reloading the topic retries this step.
@@ -329,6 +334,29 @@ impl Controller {
             self.uncertain_topics.insert(name);
         }
         Ok(())
+    }
+
+    /// Removes some leftovers of deleted topics, and returns whether more work may be due.
+    pub(super) async fn clean_up(&mut self) -> bool {
+        let now = self.env.clock.monotonic();
+        let others = self.members.iter().filter(|it| it.id != self.broker);
+        let is_settled = !self.dirty && self.uncertain_topics.is_empty();
+        if self.cleanup.waits_for(others, now) || !is_settled || self.externally_assigned {
+            return false;
+        }
+        let shards = self.last_assignment.iter().flat_map(|file| &file.shards);
+        let tombstones = self.topics.deleted().len();
+        let scope = Scope {
+            files: &mut self.files,
+            topics: &mut self.topics,
+            shards: u32::try_from(shards.count()).unwrap_or(u32::MAX),
+        };
+        let outcome = Box::pin(self.cleanup.step(scope, now)).await;
+        self.dirty = self.topics.deleted().len() != tombstones;
+        outcome.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to remove files of deleted topics; will retry");
+            false
+        })
     }
 
     /// Fails with `Stale` if another controller has claimed the role.

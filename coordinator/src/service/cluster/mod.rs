@@ -33,6 +33,7 @@
 //! | `sharing` | the controller's work on a shared volume |
 //! | `features` | changes to feature levels and dynamic broker configs |
 //! | `controller` | the controller's state and topic changes |
+//! | `cleanup` | removal of deleted topics' directories and tombstones |
 //! | `placement` | computation of the next assignment |
 //! | `candidates` | the brokers that may own areas |
 //! | `balance` | sticky placement of areas |
@@ -49,6 +50,7 @@ mod audit;
 mod balance;
 mod boot;
 mod candidates;
+mod cleanup;
 mod config;
 mod context;
 mod controller;

@@ -10,6 +10,7 @@ use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError};
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
+use super::cleanup::STEP_PAUSE;
 use super::controller::Controller;
 use super::error::{NodeError, StartError, TopicError};
 use super::files::partitions::{
@@ -157,12 +158,20 @@ impl Node {
     pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         let clock = self.shared.files.clock.clone();
         let interval = self.shared.context.heartbeat_interval();
-        let mut next_tick = clock.monotonic();
+        let [mut next_tick, mut wake_at] = [clock.monotonic(); 2];
         loop {
-            let wait = next_tick.saturating_sub(clock.monotonic());
+            let wait = wake_at.saturating_sub(clock.monotonic());
             if wait.is_zero() {
-                self.tick().await;
-                next_tick = clock.monotonic() + interval;
+                if wake_at >= next_tick {
+                    self.tick().await;
+                    next_tick = clock.monotonic() + interval;
+                }
+                wake_at = next_tick;
+                if let Some(controller) = &mut self.controller
+                    && controller.clean_up().await
+                {
+                    wake_at = clock.monotonic() + STEP_PAUSE;
+                }
                 continue;
             }
             tokio::select! {

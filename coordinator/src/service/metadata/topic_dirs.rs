@@ -2,8 +2,8 @@
 //! never share one.
 //!
 //! It is the topic's name if that is free on a file system that ignores case, and otherwise the
-//! name with the first free suffix `+1`, `+2` and so on. No topic name contains `+`. A directory
-//! outlives its topic, and a later topic of the same name uses it again.
+//! name with the first free suffix `+1`, `+2` and so on. No topic name contains `+`. Until a
+//! deleted topic's directory is removed and forgotten, a new topic of the same name uses it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,9 +54,22 @@ impl TopicDirs {
         }
     }
 
+    /// Whether a topic has a directory.
+    pub(in crate::service) fn contains(&self, topic: &str) -> bool {
+        self.plain.contains(topic) || self.suffixed.0.contains_key(topic)
+    }
+
+    /// Forgets the entries of the root directory other than `names`.
+    pub(in crate::service) fn retain(&mut self, names: &BTreeSet<String>) {
+        let lower: BTreeSet<_> = names.iter().map(|it| it.to_ascii_lowercase()).collect();
+        self.used_names.retain(|name| lower.contains(name));
+        self.plain.retain(|dir| names.contains(dir));
+        Arc::make_mut(&mut self.suffixed.0).retain(|_, dir| names.contains(dir));
+    }
+
     /// Chooses a directory for a topic, unless it has one.
     pub(in crate::service) fn reserve(&mut self, topic: &str) {
-        if self.plain.contains(topic) || self.suffixed.0.contains_key(topic) {
+        if self.contains(topic) {
             return;
         }
         // Reserved names are the broker's own, such as `__cluster`. Foreign ones belong to other

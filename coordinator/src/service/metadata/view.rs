@@ -92,12 +92,12 @@ impl TopicIndex {
     }
 
     /// Whether a tombstone proves that this topic was deleted. An ID that is neither in the index
-    /// nor deleted belongs to a topic with corrupt files.
+    /// nor deleted belongs to a topic with corrupt files, or its tombstone has expired.
     pub fn is_deleted(&self, id: Uuid) -> bool {
         self.deleted.contains(&id)
     }
 
-    pub(in crate::service) fn deleted(&self) -> impl Iterator<Item = Uuid> {
+    pub(in crate::service) fn deleted(&self) -> impl ExactSizeIterator<Item = Uuid> {
         self.deleted.iter().copied()
     }
 
@@ -153,6 +153,10 @@ impl TopicIndex {
 
     pub(in crate::service) fn set_deleted(&mut self, id: Uuid) {
         self.deleted.insert(id);
+    }
+
+    pub(in crate::service) fn forget_deleted(&mut self, id: Uuid) {
+        self.deleted.remove(&id);
     }
 
     pub(in crate::service) fn partitions(&self) -> usize {

@@ -2,6 +2,8 @@
 //! lost, duplicated or left open, and that no epoch has two owners. Races that need a particular
 //! request are in the wire tests (`brokers::races`).
 
+mod deleted_topics;
+
 use gateway::partition::CompactionRules;
 use store_adapter::volume::memory::StepOp::{self, List, Read, Remove, Rename, SyncData};
 

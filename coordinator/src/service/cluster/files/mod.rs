@@ -7,6 +7,7 @@ mod failure;
 pub(super) mod fences;
 mod group_names;
 pub(super) mod groups;
+pub(super) mod leftovers;
 pub(super) mod partitions;
 pub(super) mod queues;
 pub(super) mod topics;
@@ -48,7 +49,16 @@ impl Files {
         claim: &Claim,
         path: &VolumePath,
     ) -> Result<Option<T>, OwnedError> {
-        let bytes = match claim.read(path, T::LEN_MAX).await {
+        self.decode(path, claim.read(path, T::LEN_MAX).await).await
+    }
+
+    /// The second half of [`Files::read`].
+    async fn decode<T: Format>(
+        &self,
+        path: &VolumePath,
+        read: Result<Option<bytes::Bytes>, OwnedError>,
+    ) -> Result<Option<T>, OwnedError> {
+        let bytes = match read {
             Ok(None) => return Ok(None),
             Ok(Some(bytes)) => bytes,
             Err(OwnedError::Damaged {
@@ -151,6 +161,13 @@ impl Files {
         &self,
         dir: &VolumePath,
     ) -> Result<Vec<DirEntry>, VolumeError> {
+        let mut names = self.list_with_probes(dir).await?;
+        names.retain(|entry| !entry.name.starts_with('~'));
+        Ok(names)
+    }
+
+    /// Like [`Files::list_uncached`], but includes the probe files of other brokers.
+    async fn list_with_probes(&self, dir: &VolumePath) -> Result<Vec<DirEntry>, VolumeError> {
         if self.volume.database().is_some() {
             return self.volume.list(dir).await;
         }
@@ -167,7 +184,7 @@ impl Files {
         }
         let mut names = self.volume.list(dir).await?;
         self.remove_if_exists(&probe).await?;
-        names.retain(|entry| !entry.name.starts_with('~'));
+        names.retain(|entry| entry.name != name);
         Ok(names)
     }
 
@@ -182,14 +199,9 @@ impl Files {
 
 /// Encodes `value` for the file at `path` and appends the checksum.
 fn encode<T: Format>(path: &VolumePath, value: &T) -> Result<bytes::Bytes, OwnedError> {
-    let invalid = |reason| OwnedError::Damaged {
+    let json = format::encode(value).map_err(|error| OwnedError::Damaged {
         path: path.to_string(),
-        why: reason,
-    };
-    let bytes = with_checksum(&format::encode(value).map_err(|error| invalid(error.to_string()))?);
-    if bytes.len() as u64 > T::LEN_MAX {
-        // Readers would reject a file of this size.
-        return Err(invalid(format!("it would exceed {} bytes", T::LEN_MAX)));
-    }
-    Ok(bytes)
+        why: error.to_string(),
+    })?;
+    Ok(with_checksum(&json))
 }

@@ -145,6 +145,10 @@ impl PartitionStore {
         let local = self.local_partition(view, log)?;
         let claim = self.claim(local.shard, local.epoch).await?;
         let paths = PartitionPaths::of(&local);
+        // The controller removes the marks of an earlier topic with this name.
+        for path in [&paths.manifest, &paths.producer_state, &paths.txn_index] {
+            claim.forget_mark(path);
+        }
         Ok(PartitionContent {
             manifest: read(files, claim, &paths.manifest, |found: &Manifest| {
                 found.topic_id.is_none_or(|id| id == local.topic_id)

@@ -3,7 +3,7 @@
 //! A topic has a config file and an ID file, which also lists the shard (shared journal) of each
 //! partition. Writing the ID file commits a creation, and writing a tombstone commits a deletion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use store_adapter::ids::ShardId;
 use store_adapter::volume::owned::{Claim, OwnedError};
@@ -14,15 +14,11 @@ use uuid::Uuid;
 use super::Files;
 use crate::service::cluster::topic_limits::TOPIC_PARTITIONS_MAX;
 use crate::service::metadata::topic_dirs::{self, TopicDirs};
-use crate::service::metadata::topic_name;
 use crate::service::metadata::view::{Topic, TopicIndex};
 use crate::volume::format::{
     self, AssignmentFile, Extra, Format, TopicConfigFile, TopicIdFile, TopicTombstone,
 };
 use crate::volume::layout::{self, StateFile};
-
-/// How long a deleted topic's tombstone is kept. A broker that is offline longer may miss it.
-const TOMBSTONE_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 /// The state of a topic name according to its files.
 #[derive(Debug)]
@@ -53,6 +49,21 @@ impl KnownState<'_> {
     fn is_assigned(&self, name: &str) -> bool {
         self.assignment
             .is_some_and(|file| file.partitions.iter().any(|entry| entry.topic == name))
+    }
+}
+
+impl Files {
+    /// Reads a topic's tombstone; `None` if it is missing, or corrupt, which is reported.
+    pub(in crate::service::cluster) async fn read_tombstone(
+        &self,
+        id: Uuid,
+    ) -> Result<Option<TopicTombstone>, OwnedError> {
+        let path = StateFile::TopicDeleted(id).path();
+        match self.volume.read(&path, TopicTombstone::LEN_MAX).await {
+            Ok(bytes) => Ok(self.decode(&path, Ok(Some(bytes))).await.unwrap_or(None)),
+            Err(VolumeError::NotFound { .. } | VolumeError::TooLarge { .. }) => Ok(None),
+            Err(error) => Err(OwnedError::NotApplied(error)),
+        }
     }
 }
 
@@ -121,48 +132,38 @@ impl TopicFiles {
         &self.files
     }
 
-    /// Returns the IDs of deleted topics. Expired tombstones are removed but still returned,
-    /// because this process has yet to complete decided transactions and abort timed-out ones.
-    pub(in crate::service::cluster) async fn tombstones(
-        &self,
-        now_ms: i64,
-    ) -> Result<BTreeSet<Uuid>, OwnedError> {
+    /// Returns the IDs of deleted topics. The name of a tombstone alone proves the deletion.
+    pub(in crate::service::cluster) async fn tombstones(&self) -> Result<Vec<Uuid>, VolumeError> {
         let dir = layout::deleted_dir();
-        let names = self.files.list_uncached(&dir).await;
-        let mut deleted = BTreeSet::new();
-        for entry in names.map_err(OwnedError::NotApplied)? {
-            let path = dir.join(&entry.name);
-            let Some(StateFile::TopicDeleted(id)) = StateFile::parse(&path) else {
-                continue;
-            };
-            // The file name alone proves the deletion. The content is only needed for expiry.
-            deleted.insert(id);
-            let tombstone: TopicTombstone = match self.files.read(&self.claim, &path).await {
-                Ok(Some(tombstone)) => tombstone,
-                Ok(None) | Err(OwnedError::Damaged { .. }) => continue,
-                Err(error) => return Err(error),
-            };
-            let age_ms = now_ms.saturating_sub(tombstone.deleted_ms);
-            if age_ms > TOMBSTONE_RETENTION_MS && self.is_tombstone_redundant(&tombstone).await? {
-                // No fencing is needed, because a tombstone's file name is never reused.
-                self.claim.remove_unfenced(&path).await?;
-            }
+        let names = self.files.list_uncached(&dir).await?;
+        let ids = names
+            .iter()
+            .filter_map(|entry| match StateFile::parse(&dir.join(&entry.name)) {
+                Some(StateFile::TopicDeleted(id)) => Some(id),
+                _ => None,
+            });
+        let ids: Vec<Uuid> = ids.collect();
+        if !ids.is_empty() {
+            // The previous controller may have crashed before its own sync.
+            self.files.volume.sync_dir(&dir).await?;
         }
-        Ok(deleted)
+        Ok(ids)
     }
 
-    /// Whether the topic's ID file is marked deleted or has a new ID, making the tombstone
-    /// redundant.
-    async fn is_tombstone_redundant(&self, tombstone: &TopicTombstone) -> Result<bool, OwnedError> {
-        if topic_name::validate(&tombstone.name).is_err() {
-            return Ok(false);
-        }
-        let path = StateFile::TopicId(self.dir(&tombstone.name)).path();
-        match self.files.read::<TopicIdFile>(&self.claim, &path).await {
-            Ok(Some(found)) => Ok(found.deleted || found.topic_id != tombstone.topic_id),
-            Ok(None) | Err(OwnedError::Damaged { .. }) => Ok(false),
-            Err(error) => Err(error),
-        }
+    /// Whether a lookup, which may be stale, finds no such file.
+    pub(in crate::service::cluster) async fn is_missing(&self, file: &StateFile) -> bool {
+        let opened = self.files.volume.open(&file.path()).await;
+        opened.is_err_and(|error| error.is_not_found())
+    }
+
+    /// Whether a fresh listing of the directory has an ID file.
+    pub(in crate::service::cluster) async fn has_id_file(
+        &self,
+        dir: &str,
+    ) -> Result<bool, OwnedError> {
+        let path = StateFile::TopicId(dir.to_owned()).path();
+        let names = self.list(&path.parent()).await?;
+        Ok(names.iter().any(|entry| entry.name == path.file_name()))
     }
 
     /// Lists the topic directories. Must be called before any topic is read.
@@ -177,7 +178,33 @@ impl TopicFiles {
                 let is_topic = self.files.volume.open(&path).await.is_ok();
                 topic = topic.filter(|_| is_topic);
             }
+            // A stale leader can recreate the directory that an earlier topic of this name had.
+            if topic.is_some_and(|it| self.dirs.contains(it))
+                && !self.has_id_file(&entry.name).await?
+            {
+                topic = None;
+            }
             self.dirs.record(&entry.name, topic);
+        }
+        if self.files.volume.database().is_some() {
+            self.restore_dirs().await?;
+        }
+        Ok(())
+    }
+
+    /// Recreates the rows of directories that have an ID file. In a database, a former controller
+    /// can remove a directory that it found empty while a new topic's files are being written.
+    async fn restore_dirs(&mut self) -> Result<(), OwnedError> {
+        for path in self.claim.written_targets().await? {
+            if let Some(file @ StateFile::TopicId(dir)) = &StateFile::parse(&path)
+                && let Some(topic) = topic_dirs::topic_of(dir)
+                && !self.dirs.contains(topic)
+                && !self.is_missing(file).await
+            {
+                let created = self.files.volume.create_dir_all(&path.parent()).await;
+                created.map_err(OwnedError::NotApplied)?;
+                self.dirs.record(dir, Some(topic));
+            }
         }
         Ok(())
     }
@@ -191,7 +218,16 @@ impl TopicFiles {
         known: &KnownState<'_>,
     ) -> Result<LoadedTopic, OwnedError> {
         let path = StateFile::TopicId(self.dir(name)).path();
-        let file: TopicIdFile = match self.files.read(&self.claim, &path).await {
+        let read = self.claim.read(&path, TopicIdFile::LEN_MAX).await;
+        if matches!(read, Err(OwnedError::Damaged { .. }))
+            && known.assignment.is_some()
+            && !known.is_assigned(name)
+            && !self.has_id_file(&self.dir(name)).await?
+        {
+            // A paused controller marked the file as written after its topic was removed.
+            return Ok(LoadedTopic::Absent);
+        }
+        let file: TopicIdFile = match self.files.decode(&path, read).await {
             Ok(Some(file)) => file,
             Ok(None) if known.is_assigned(name) => {
                 let reason =
@@ -334,20 +370,22 @@ impl TopicFiles {
         self.files.replace(&self.claim, &path, &file).await
     }
 
-    /// Writes the topic's tombstone, which commits its deletion.
-    pub(in crate::service::cluster) async fn commit_deletion(
+    /// Writes a topic's tombstone, which commits its deletion.
+    pub(in crate::service::cluster) async fn write_tombstone(
         &self,
-        topic: &Topic,
-        now_ms: i64,
+        id: Uuid,
+        name: &str,
     ) -> Result<(), OwnedError> {
         let tombstone = TopicTombstone {
-            topic_id: topic.id,
-            name: topic.name.to_string(),
-            deleted_ms: now_ms,
+            topic_id: id,
+            name: name.to_owned(),
+            deleted_ms: self.files.clock.wall_ms(),
             extra: Extra::new(),
         };
-        let path = StateFile::TopicDeleted(topic.id).path();
-        self.files.replace(&self.claim, &path, &tombstone).await
+        let path = StateFile::TopicDeleted(id).path();
+        self.claim
+            .put(&path, super::encode(&path, &tombstone)?)
+            .await
     }
 
     /// Marks a topic's ID file as deleted.

@@ -300,6 +300,10 @@ fn check_detection(
         }
     };
     let found = read_contents(site, node.clone(), topic);
+    if path.as_str().starts_with("__cluster/topics_deleted/") {
+        // The controller reads tombstones in its first scan.
+        site.world.advance(std::time::Duration::from_secs(62));
+    }
     let damage = node.corrupt_files();
     assert_eq!(audit.errors, [], "{path}, {what}");
     assert_eq!(paths(&audit.damage), paths(&damage), "{path}, {what}");

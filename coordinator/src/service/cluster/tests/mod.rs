@@ -2,6 +2,7 @@
 
 mod assigned;
 mod boot;
+mod cleanup;
 mod corruption;
 mod crash;
 mod docs;

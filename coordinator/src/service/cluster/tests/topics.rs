@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::super::{ClusterNode, NameError, TOPIC_PARTITIONS_MAX, Topic, TopicError, TopicIndex};
 use super::world::{Interrupt, InterruptMode, Site, World};
 use super::{create, delete, new_topic};
-use crate::volume::format::{Extra, TopicIdFile, TopicTombstone, decode};
+use crate::volume::format::{TopicIdFile, TopicTombstone, decode};
 use crate::volume::layout::StateFile;
 
 fn names(topics: &TopicIndex) -> Vec<String> {
@@ -164,71 +164,6 @@ fn one_of_several_concurrent_creations_succeeds() {
     assert_eq!(node.view().topics.len(), 2);
     // They shared one assignment.
     assert_eq!(node.view().assignment.version, 2);
-}
-
-#[test]
-fn tombstones_are_kept_for_seven_days() {
-    let world = World::new(6);
-    let site = Site::new(&world);
-    let node = site.start(0);
-    let topic = create(&world, &node, "orders").unwrap();
-    delete(&world, &node, topic.id).unwrap();
-    let stop = |node: ClusterNode| world.run(async move { node.stop().await });
-    stop(node).unwrap().unwrap();
-    let path = StateFile::TopicDeleted(topic.id).path();
-    let age = |days: i64| {
-        let tombstone = TopicTombstone {
-            topic_id: topic.id,
-            name: "orders".into(),
-            deleted_ms: now_ms(&world) - days * 86_400_000,
-            extra: Extra::new(),
-        };
-        let bytes = crate::volume::format::encode(&tombstone).unwrap();
-        site.put(&path, bytes.to_vec().leak());
-    };
-    age(6);
-    let node = site.start(1);
-    assert!(site.files().contains_key(path.as_str()));
-    stop(node).unwrap().unwrap();
-    age(8);
-    let node = site.start(2);
-    assert!(!site.files().contains_key(path.as_str()));
-    assert!(node.view().topics.is_empty() && node.corrupt_files().is_empty());
-    stop(node).unwrap().unwrap();
-    assert!(site.start(3).corrupt_files().is_empty());
-}
-
-/// Transactions on the deleted topic complete only after the startup that removes the tombstone.
-#[test]
-fn expired_tombstone_still_counts_in_the_process_that_removes_it() {
-    let world = World::new(6);
-    let site = Site::new(&world);
-    let node = site.start(0);
-    let topic = create(&world, &node, "orders").unwrap();
-    delete(&world, &node, topic.id).unwrap();
-    // Recreating the topic leaves the tombstone as the only record of the old ID.
-    let again = create(&world, &node, "orders").unwrap();
-    world
-        .run(async move { node.stop().await })
-        .unwrap()
-        .unwrap();
-    let path = StateFile::TopicDeleted(topic.id).path();
-    let tombstone = TopicTombstone {
-        topic_id: topic.id,
-        name: "orders".into(),
-        deleted_ms: now_ms(&world) - 8 * 86_400_000,
-        extra: Extra::new(),
-    };
-    let bytes = crate::volume::format::encode(&tombstone).unwrap();
-    site.put(&path, bytes.to_vec().leak());
-    let node = site.start(1);
-    assert!(!site.files().contains_key(path.as_str()));
-    let view = node.view();
-    assert!(view.topics.is_deleted(topic.id) && !view.topics.is_deleted(again.id));
-}
-
-fn now_ms(world: &World) -> i64 {
-    world.env(0).clock.wall_ms()
 }
 
 #[test]

@@ -90,6 +90,8 @@ fn paused_at(at: u64, steps_before: u64) -> bool {
     if !view.topics.is_deleted(kept.id) {
         read.unwrap().unwrap();
     }
+    // Let the second process remove the directories of deleted topics.
+    world.advance(Duration::from_secs(5));
     let mut before = site.files();
     hook.release();
     world.advance(Duration::from_secs(3));
