@@ -17,6 +17,8 @@ use peak_alloc::PeakAlloc;
 #[path = "../../tests/fuzz/harness.rs"]
 #[allow(dead_code, reason = "only the frames")]
 mod harness;
+#[path = "amplification/leftovers.rs"]
+mod leftovers;
 
 #[global_allocator]
 static ALLOCATED: PeakAlloc = PeakAlloc;

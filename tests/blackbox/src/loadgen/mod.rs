@@ -15,6 +15,7 @@
 //!
 //! All this needs one broker to serve the whole load. `transact --follow` works on a cluster.
 
+pub mod churn;
 mod config;
 mod engine;
 mod fetch;

@@ -3,6 +3,8 @@
 //!
 //! Writes 2 GB with a limit of 100 MB. `SPACE_GB=20` writes 20 GB; the limit is a twentieth.
 
+mod leftovers;
+
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
