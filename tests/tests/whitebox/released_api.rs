@@ -1,8 +1,23 @@
-//! Every public Rust path of releases 5ce46b4 and 48de67d: modules, items, enum variants, and the
-//! associated items that are not generic. This file must keep compiling. Never remove or change a
-//! line: keep a moved item's path with a re-export.
+//! The public Rust items of every release. This file must keep compiling. It stops if a path is
+//! removed, an exhaustive type gains a variant or a field, or a trait gains a required method.
+//!
+//! `scripts/pin-api.py` appends each release. Never remove or change a line: keep a moved item's
+//! path with a re-export, add a new type, or give the method a default body.
 
-#![allow(unused_imports, elided_lifetimes_in_paths, reason = "that the paths resolve is the test")]
+#![allow(
+    unused, unused_qualifications, elided_lifetimes_in_paths, clippy::all, clippy::pedantic,
+    reason = "generated code, whose test is that it compiles"
+)]
+
+use futures_util::future::BoxFuture;
+
+/// Implements every trait, with only the methods that were required.
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+struct Pinned;
+
+fn any<T>() -> T {
+    unreachable!()
+}
 
 macro_rules! paths {
     ($($module:ident)::+: $($name:ident),+) => {
@@ -18,6 +33,78 @@ macro_rules! members {
             $(let _member = <$owner>::$name;)+
         };
     };
+    ($owner:ty as $interface:path: $($name:ident),+) => {
+        const _: fn() = || {
+            $(let _member = <$owner as $interface>::$name;)+
+        };
+    };
+}
+
+/// A generic method can be named only in a call.
+macro_rules! generic {
+    ([$($signature:tt)+] $call:expr) => {
+        const _: () = {
+            fn call $($signature)+ { $call; }
+        };
+    };
+}
+
+/// Destructures each struct. `[..]` marks one that may have other fields.
+macro_rules! structs {
+    ($($module:ident)::+:
+        $($name:ident $(<$($argument:tt),+>)? $(($($field:tt)+))? $([$rest:tt])?),+
+    ) => {
+        const _: fn() = || {
+            use ::$($module)::+ as module;
+            $(let module::$name { $($($field: _,)+)? $($rest)? } =
+                any::<&module::$name $(<$($argument),+>)?>();)+
+        };
+    };
+}
+
+/// Matches each enum. `[_]` marks one that may have other variants.
+macro_rules! enums {
+    ($($module:ident)::+: $($name:ident $(<$($argument:tt),+>)?
+        { $($variant:ident $(($($field:tt)+))? $([$rest:tt])?)+ } $([$others:tt])?),+
+    ) => {
+        const _: fn() = || {
+            use ::$($module)::+ as module;
+            $(match any::<&module::$name $(<$($argument),+>)?>() {
+                $(module::$name::$variant { $($($field: _,)+)? $($rest)? } => {})+
+                $($others => {})?
+            })+
+        };
+    };
+}
+
+/// Compiles the macros above against a sample, and against each kind of change to it.
+#[test]
+fn the_macros_reject_an_added_field_or_variant() {
+    let file = include_str!("released_api.rs");
+    let macros = &file[file.find("fn any").unwrap()..file.find("/// Compiles").unwrap()];
+    let items = "pub struct S { pub a: u8, } pub enum E { A, B { b: u8, } } pub fn f() {}";
+    let pins = "structs!(it::m: S(a)); enums!(it::m: E{A B(b)}); paths!(it::m: f);";
+    let dir = tempfile::tempdir().unwrap();
+    let compile = |items: &str| {
+        let source = format!("extern crate self as it; pub mod m {{ {items} }} {macros} {pins}");
+        std::fs::write(dir.path().join("it.rs"), source).unwrap();
+        let mut rustc = std::process::Command::new("rustc");
+        rustc.args(["--edition=2024", "--crate-type=lib", "--emit=metadata", "--out-dir"]);
+        rustc.arg(dir.path()).arg(dir.path().join("it.rs")).output().unwrap()
+    };
+    let unchanged = compile(items);
+    assert!(unchanged.status.success(), "{unchanged:?}");
+    for (old, new, error) in [
+        ("a: u8,", "a: u8, pub added: u8", "pattern"),
+        ("a: u8,", "a: u8, private: u8", "pattern"),
+        ("b: u8,", "b: u8, added: u8", "pattern"),
+        ("A,", "A, Added,", "not covered"),
+        ("fn f", "fn renamed", "unresolved import"),
+    ] {
+        let output = compile(&items.replace(old, new));
+        let has_error = String::from_utf8_lossy(&output.stderr).contains(error);
+        assert!(!output.status.success() && has_error, "{new}: {output:?}");
+    }
 }
 
 paths!(admin_api: Check, Parts, Problem, Sleep, TOKEN_LEN_MAX, TOKEN_LEN_MIN, Token, TxnViews,
@@ -747,3 +834,1063 @@ members!(store_adapter::store::Requests: count, totals);
 members!(store_adapter::tls::Verifier: new);
 members!(store_adapter::volume::owned::Claim: replace_reusing);
 members!(store_adapter::volume::owned::OwnedFiles: highest_claim, sync_dir);
+
+// Added by e6f2165a.
+enums!(admin_api: FaultError{Invalid(0 1) TooMany}[_]);
+enums!(admin_api::views: NoPartition{UnknownTopic UnknownPartition Damaged Unavailable(0)});
+enums!(coordinator::machine::acl: Operation{All Read Write Create Delete Alter Describe
+    ClusterAction DescribeConfigs AlterConfigs IdempotentWrite CreateTokens DescribeTokens
+    TwoPhaseCommit}[_], Pattern{Literal Prefixed}[_], Permission{Deny Allow}[_], Resource{Topic
+    Group Cluster TransactionalId DelegationToken User}[_]);
+enums!(coordinator::machine::group: GroupError{InvalidGroupId InvalidSessionTimeout UnknownMemberId
+    IllegalGeneration InconsistentGroupProtocol RebalanceInProgress FencedInstanceId
+    MemberIdRequired GroupMaxSizeReached NonEmptyGroup GroupIdNotFound SubscribedToTopic
+    OffsetsTooLarge NotCoordinator CoordinatorLoading CoordinatorNotAvailable}, GroupType{Classic
+    Consumer Share});
+enums!(coordinator::machine::group::classic: ClassicState{Empty PreparingRebalance
+    CompletingRebalance Stable Dead}, DelayedResponse{Join(0 1) Sync(0 1)},
+    GroupEvent{Rebalancing(generation reason) Generation(generation members) Stable(generation)
+    Empty(generation) Removed(member reason) Replaced(instance_id old new) Unassigned(generation
+    members)}, Outcome<()>{Now(0) Parked(0)});
+enums!(coordinator::machine::group::consumer: Assignor{Uniform Range}[_], ConsumerError{Group(0)
+    FencedMemberEpoch StaleMemberEpoch UnreleasedInstanceId CommitWithoutEpoch Full(0) Classic(0)
+    Unresolved(0)}[_]);
+enums!(coordinator::machine::group::offsets: DecisionOutcome{With(0) EarlierOpen},
+    OffsetLookup{Committed(0) None Unstable}, PrepareError{Unsettled TooLarge},
+    Retention{EmptySince(0) Simple Stable(0) Changing}, StageError{Prepare(0) Decided StaleEpoch
+    EarlierOpen TopicGone});
+enums!(coordinator::machine::group::share: AckError{Invalid NotHeld}[_], OffsetReset{Earliest Latest
+    ByDuration(0)}[_], SessionError{NotFound InvalidEpoch Full}[_], Updated{Opened(0 1) Saved Fenced
+    NoGroup Full}[_], Update{Open(0) Save(0 1 2) Check(0)}[_]);
+enums!(coordinator::machine::producer: MarkerVerdict{Append Durable Queued StaleEpoch
+    CoordinatorFenced}, Verdict{Accept DuplicateDurable(0) DuplicateQueued(0) OutOfOrder StaleEpoch
+    InvalidTxnState InvalidRecord});
+enums!(coordinator::machine::producer::id_block: IdBlockError{BrokerId(0) Negative(0)
+    Exhausted(0)});
+enums!(coordinator::machine::quota: ByteRate{Producer Consumer}[_]);
+enums!(coordinator::machine::txn: AddKind{Client(0) Implicit}, AddResult{InTxn(0) Missing(0)},
+    AfterPersist<()>{Answer(0) Finish(0 1) AskAgain(0)}, Cause{Client NewSession Reaper Admin
+    Finished Expired}, Decision<()>{Answer(0) Refuse(0) Persist(0 1) Wait(0 1) NeedsId},
+    Destination{Here Broker(0) Deleted Unknown}, TxnError{InvalidRequest TooLarge
+    InvalidTransactionTimeout ConcurrentTransactions ProducerFenced InvalidProducerEpoch
+    InvalidTxnState InvalidProducerIdMapping UnknownServerError CoordinatorLoading
+    CoordinatorNotAvailable NotCoordinator}, TxnState{Empty Ongoing PrepareCommit PrepareAbort
+    CompleteCommit CompleteAbort});
+enums!(coordinator::service::cluster: AuditError{Start(0) Unread(0)}, NameError{Empty Dots
+    TooLong(0) IllegalCharacter(0) Reserved(0)}, NodeError{Fenced NotLeader Damaged(path why)
+    Unavailable(0) Stopped}, NodeStatus{Running Fenced Stopped}, PartitionFile{Manifest(0)
+    ProducerState(0) TxnIndex(0)}, StartError{VolumeMissing(remembered) OtherCluster(remembered
+    found) NotEmpty(name) UnsupportedVersion(found) RunsAlready(broker host pid) NotAlone(broker
+    host pid) CannotJoin(broker why) TakenOver NoRename(0) Damaged(path why) Volume(0) Identity(0)
+    Store(0) Stopped}, TopicError{InvalidName(0) AlreadyExists(name) Collides(name existing)
+    InvalidPartitions(asked max) TooManyPartitions(max) NotMorePartitions(have) ConfigsTooLarge(max)
+    UnknownId(id) Damaged(name) NotController Unavailable(0) Stopped});
+enums!(coordinator::service::fences: FenceFileError{Damaged(0) Unavailable(0)});
+enums!(coordinator::service::groups: FetchedOffset{Committed(offset leader_epoch metadata) None
+    Unstable}, FoundGroup{Named(0) Hashed(hash name)}, GroupFileError{Stale Damaged(0) NotApplied(0)
+    MaybeApplied(0)}, Reply<()>{Now(0) Later(0)}, Route{Here(slot epoch) Broker(0) Nobody});
+enums!(coordinator::service::marker_queue: QueueEntryStatus{Queued Done(0) Missing},
+    QueueFileError{Stale Taken(found txn_seq) Waits Unavailable(0)}, ReconcileError{Txn(0)
+    File(0)});
+enums!(coordinator::service::producer_ids: BlockFileError{Unavailable(0) Damaged(0)},
+    ProducerIdError{File(0) NotReady Stopped Exhausted(0)});
+enums!(coordinator::service::txns: SlotFileError{Stale Damaged(0) NotApplied(0) MaybeApplied(0)},
+    SlotState{Loading Damaged Elsewhere});
+enums!(coordinator::volume::format: Health{Alive Draining Dead}, Role{Leader});
+enums!(coordinator::volume::layout: OffsetsName{Group(0) Hashed(0)}, StateFile{Cluster Assignment
+    Broker(0) ProducerIds(0) TopicDeleted(0) GroupOffsets(0) TxnSlot(0) TxnSlotPrevious(0)
+    ProducerFences(0) MarkerQueue(0 1 2) MarkerDone(0 1 2 3) TxnHistory(0 1 2) TopicConfig(0)
+    TopicId(0) Manifest(0 1) ProducerState(0 1) TxnIndex(0 1)});
+enums!(gateway: StartError{Config(0) Bind(key address source) Volume(0) Boot(dir error)});
+enums!(gateway::api: ApiRequest{Produce(0) Fetch(0) ListOffsets(0) Metadata(0) OffsetCommit(0)
+    OffsetFetch(0) FindCoordinator(0) JoinGroup(0) Heartbeat(0) LeaveGroup(0) SyncGroup(0)
+    DescribeGroups(0) ListGroups(0) SaslHandshake(0) ApiVersions(0) CreateTopics(0) DeleteTopics(0)
+    DeleteRecords(0) InitProducerId(0) OffsetForLeaderEpoch(0) AddPartitionsToTxn(0)
+    AddOffsetsToTxn(0) EndTxn(0) WriteTxnMarkers(0) TxnOffsetCommit(0) DescribeAcls(0) CreateAcls(0)
+    DeleteAcls(0) DescribeConfigs(0) AlterConfigs(0) DescribeLogDirs(0) SaslAuthenticate(0)
+    CreatePartitions(0) DeleteGroups(0) ElectLeaders(0) IncrementalAlterConfigs(0)
+    AlterPartitionReassignments(0) ListPartitionReassignments(0) OffsetDelete(0)
+    DescribeClientQuotas(0) AlterClientQuotas(0) DescribeUserScramCredentials(0)
+    AlterUserScramCredentials(0) DescribeQuorum(0) UpdateFeatures(0) DescribeCluster(0)
+    DescribeProducers(0) DescribeTransactions(0) ListTransactions(0) ConsumerGroupHeartbeat(0)
+    ConsumerGroupDescribe(0) ListConfigResources(0) DescribeTopicPartitions(0)
+    ShareGroupHeartbeat(0) ShareGroupDescribe(0) ShareFetch(0) ShareAcknowledge(0)
+    DescribeShareGroupOffsets(0) AlterShareGroupOffsets(0) DeleteShareGroupOffsets(0)},
+    ApiResponse{Produce(0) Fetch(0) ListOffsets(0) Metadata(0) OffsetCommit(0) OffsetFetch(0)
+    FindCoordinator(0) JoinGroup(0) Heartbeat(0) LeaveGroup(0) SyncGroup(0) DescribeGroups(0)
+    ListGroups(0) SaslHandshake(0) ApiVersions(0) CreateTopics(0) DeleteTopics(0) DeleteRecords(0)
+    InitProducerId(0) OffsetForLeaderEpoch(0) AddPartitionsToTxn(0) AddOffsetsToTxn(0) EndTxn(0)
+    WriteTxnMarkers(0) TxnOffsetCommit(0) DescribeAcls(0) CreateAcls(0) DeleteAcls(0)
+    DescribeConfigs(0) AlterConfigs(0) DescribeLogDirs(0) SaslAuthenticate(0) CreatePartitions(0)
+    DeleteGroups(0) ElectLeaders(0) IncrementalAlterConfigs(0) AlterPartitionReassignments(0)
+    ListPartitionReassignments(0) OffsetDelete(0) DescribeClientQuotas(0) AlterClientQuotas(0)
+    DescribeUserScramCredentials(0) AlterUserScramCredentials(0) DescribeQuorum(0) UpdateFeatures(0)
+    DescribeCluster(0) DescribeProducers(0) DescribeTransactions(0) ListTransactions(0)
+    ConsumerGroupHeartbeat(0) ConsumerGroupDescribe(0) ListConfigResources(0)
+    DescribeTopicPartitions(0) ShareGroupHeartbeat(0) ShareGroupDescribe(0) ShareFetch(0)
+    ShareAcknowledge(0) DescribeShareGroupOffsets(0) AlterShareGroupOffsets(0)
+    DeleteShareGroupOffsets(0)}, CloseReason{UnsupportedVersion(key version) UnsupportedKey(0)
+    Malformed(0) UnacknowledgedError(0) Over Internal}, Staged<()>{Now(0) Later(0) Parked(0) Silent
+    Unsaid(0) Close(0)});
+enums!(gateway::boot: BootError{Node(0) Shard(shard error)});
+enums!(gateway::broker: PeerError{NotSent(0) Unknown(0)}[_], TopicError{InvalidName(0) Exists(0)
+    Unknown TooManyPartitions(asked max) Damaged(0) NotMorePartitions(0) NoRoom(0) InvalidConfig(0)
+    NotDynamic(0) NotController Unavailable(0)}, TopicLookupError{Unknown Damaged});
+enums!(gateway::config: ConfigError{Value(key value origin allowed) File(path why) Override(0)
+    Strict(0)}, FileFormat{Properties Toml}, LogFormat{Auto Pretty Json Logfmt}, Origin{Default
+    File(0 1) Environment(0) Flag(0) Library}, StoreKind{Sled Kv(root) Memory
+    Strict(uncertain_every) Remote(0)}, TimestampType{CreateTime LogAppendTime},
+    UnusedReason{Ignored(0) Unknown(0)});
+enums!(gateway::config::keys: Effect{Used Ignored(0)}, Kind{Int(min max) Ratio Rate Bool Text
+    Choice(0) Any});
+enums!(gateway::connection: Eviction{Idle Stuck Hoarding Dribbling});
+enums!(gateway::fetch_session: SessionError{NotFound InvalidEpoch TopicIdMismatch});
+enums!(gateway::frame: FrameError{Length(0) TooLarge(len max) Truncated Io(0)});
+enums!(gateway::partition: AppendError{OutOfOrderSequence StaleEpoch InvalidTxnState InvalidRecord
+    Unverified CoordinatorFenced NotLeader Settling Uncertain TimedOut TooLarge Full Storage(0)
+    Offline(0)}, AppendTicket{Ready(0) Queued(0)}, Isolation{ReadUncommitted ReadCommitted},
+    ReadError{OffsetOutOfRange FencedLeaderEpoch UnknownLeaderEpoch NotLeader Storage(0)},
+    TrimError{OffsetOutOfRange NotLeader Unavailable(0) Storage(0)}, TxnStart{None Verified(0)
+    Unverified});
+enums!(gateway::partition::validate: CorruptBatch{Blob(0) Batch(0)}, InvalidRecord{Null Blob(0)
+    BaseOffset(0) Control Count(count last_offset_delta) Codec(0) ProducerFields NoRecords Foreign
+    Packed(0) Record(0) OffsetDelta(index offset_delta)}, Peek{Corrupt Transactional(producer_id
+    producer_epoch) Plain}, RecordRejection{NullKey Timestamp(0) TimestampType},
+    ValidateError{InvalidRecord(0) InvalidRecords(0) InvalidTimestamp(0) Corrupt(0) TooLarge(0 1)
+    LargerThanSegment(0 1) UnsupportedCompression});
+enums!(gateway::sasl: Step{Challenge(0) Done(0 1) Failed(0)}[_]);
+enums!(gateway::scram: Scram{Sha256 Sha512}[_]);
+enums!(gateway::topic_config: ConfigOp{Set(0) Delete Append(0) Subtract(0)});
+enums!(gateway::topic_config::keys: ConfigType{Boolean String Int Short Long Double List Class
+    Password}, Use{Rules(0) Fixed(0)});
+enums!(gateway::wire::guard: GuardError{Truncated Count(0) Elements(0) Null StringLength(0) Text
+    StructMarker(0) Varint TagSize(0) TagVersion(0) UnknownTags NegativeLengths});
+enums!(gateway::wire::segment: Segment{Bytes(0) File(0)});
+enums!(store_adapter::batch: BatchError{Truncated BadLength(0) Magic(0) Crc});
+enums!(store_adapter::blob: BlobError{Empty Truncated BadLength(0) UnknownMagic(0) OldMagic(0)
+    NoHeader(0) Zstd SeveralBatches});
+enums!(store_adapter::compression: CompressionError{UnknownCodec(0) TooLarge(max) Damaged(0)});
+enums!(store_adapter::fault: Fault{WindowBeforeCommit DuplicateEarly NoClaimCheck NoSecondSweep
+    SnapshotUnchecked DirectoryNotSynced SyncNotAwaited RemovalNotAnnounced TailNotSynced
+    BlockBeforeDurable OffsetBeforeDurable OffsetsNotRead WindowNotReplayed RejoinWithoutAbort
+    NotVerified PrepareBeforeDurable MarkerRepeated DraftNotSynced JoinedNotWhole StagedInMemory
+    FenceJudgesMarkers OwedDropped GateLeftOut UnreadShown OwedNotShown NewestNotKept OthersNotAsked
+    SyncBeforeDurable}, Flaw{ReuseAcknowledged ShareAckBeforeDurable ShareLeaderUnconfirmed}[_]);
+enums!(store_adapter::journal: FlushPolicy{Fsync Os}, IndexChange{Put(0 1) Remove(0)});
+enums!(store_adapter::offline: Layout{Journal Kv}, StoredShard{Journal(0) Kv(0)});
+enums!(store_adapter::rebuild: RebuildError{Batch(0) Unpack(0) Record(0)}, RebuildOutcome{Same
+    Nothing Batch(0)});
+enums!(store_adapter::records: RecordFault{Compressed Count(0) Length Field Varint HeaderCount
+    HeaderKey LeftOver});
+enums!(store_adapter::server: Server{Postgres(0) S3(0)}[_]);
+enums!(store_adapter::store: AtomicScope{Log Topic Shard Store}, Durability{Memory OsCache Fsync
+    Replicated}, FetchedBatch{Read(0) File(range last_offset)}, Op{Append(0) Trim(log epoch start)},
+    Retained{Whole Nothing Batch(0)}, StoreError{Fenced EndMismatch(end) NotFound OutOfRange(start
+    end) TooLarge(max) Unavailable(0) Uncertain(fenced) Full(path) Corrupt(path why) Offline(0)
+    Unsupported(0)});
+enums!(store_adapter::volume: Reserve{None Bytes(0) Part}, VolumeError{NotFound(path)
+    AlreadyExists(path) NoSpace(path) ReadOnly(path) TooManyOpenFiles(path) TooLarge(path len max)
+    Io(path what cause)}, VolumeStatus{Missing Usable NeedsRecovery(0)}[_]);
+enums!(store_adapter::volume::memory: StepFault{Io NoSpace ReadOnly TooManyOpenFiles},
+    StepOp{CreateNew Open Read Rename Remove RemoveDir List CreateDirAll SyncDir Space WriteAt
+    ReadAt SyncData Allocate Size}, StepOutcome{Proceed Fail(0) FailAfter(0) FailPartly(bytes fault)
+    Late(0) Stop StopAfter}, StepResult{Done Number(0) Bytes(0) Names(0) Failed(0)});
+enums!(store_adapter::volume::owned: Area{TxnSlot(0) GroupSlot(0) Shard(0) Broker(0) Controller},
+    OwnedError{Stale Damaged(path why) NotApplied(0) MaybeApplied(0)});
+generic!([(a0: impl DoubleEndedIterator<Item = impl
+    std::borrow::Borrow<store_adapter::volume::FileRange>> + Clone)]
+    <store_adapter::volume::FileRange>::read_ahead_if_cold(a0));
+generic!([(a0: impl Into<String>)] <admin_api::Problem>::bad_request(a0));
+generic!([(a0: impl Into<String>)] <admin_api::Problem>::changed(a0));
+generic!([(a0: impl Into<String>)] <admin_api::Problem>::conflict(a0));
+generic!([(a0: impl Into<String>)] <admin_api::Problem>::forbidden(a0));
+generic!([(a0: impl Into<String>)] <admin_api::Problem>::later(a0));
+generic!([(a0: impl Into<String>)] <admin_api::Problem>::no_such(a0));
+generic!([(a0: impl Into<String>)] <admin_api::Problem>::precondition_failed(a0));
+generic!([(a0: impl Into<String>)] <admin_api::Problem>::resource_not_found(a0));
+generic!([(a0: impl Into<String>)] <admin_api::Problem>::retry_later(a0));
+generic!([(a0: impl Into<std::path::PathBuf>)] <store_adapter::local::IdentityFile>::new(a0));
+generic!([(a0: impl Into<std::path::PathBuf>)] <store_adapter::volume::PosixVolume>::existing(a0));
+generic!([(a0: impl Into<std::path::PathBuf>)] <store_adapter::volume::PosixVolume>::open(a0));
+generic!([(a1: (std::ops::Range<i64>, impl Iterator<Item = std::ops::Range<i64>>))]
+    <coordinator::machine::group::share::Window>::acquire(any(), a1, any(), any(), any()));
+generic!([(a1: impl Fn(&str, Option<uuid::Uuid>) -> bool)]
+    <coordinator::machine::group::offsets::OffsetBook>::purge(any(), a1));
+generic!([(a1: impl Fn(&str, u64) -> bool)]
+    <coordinator::machine::group::share::Window>::release(any(), a1, any()));
+generic!([(a1: impl Fn(store_adapter::ids::ProducerId) -> bool)]
+    <coordinator::machine::txn::Traces>::retain(any(), a1));
+generic!([(a1: impl Into<String>)] <admin_api::Problem>::invalid(any(), a1));
+generic!([(a1: impl Into<std::path::PathBuf>)] <gateway::Builder>::data_dir(any(), a1));
+generic!([(a1: impl Into<std::path::PathBuf>)] <store_adapter::journal::SledIndex>::new(any(), a1));
+generic!([(a1: impl IntoIterator<Item = (String, String)>)]
+    <store_adapter::s3::S3Config>::parse(any(), a1));
+generic!([(a1: impl IntoIterator<Item = coordinator::machine::group::consumer::Partition>)]
+    <coordinator::service::groups::Groups>::by_name(any(), a1));
+generic!([(a1: impl IntoIterator<Item = coordinator::machine::txn::Fence>)]
+    <coordinator::service::fences::FenceTable>::raise(any(), a1));
+generic!([(a1: impl store_adapter::remote::Engine)] <store_adapter::remote::RemoteStore>::new(any(),
+    a1));
+generic!([(a2: impl Fn(&str) -> Result<String, String>)]
+    <store_adapter::postgres::PostgresConfig>::parse(any(), any(), a2));
+generic!([(a2: impl Fn(&str) -> bool)] <coordinator::service::groups::Groups>::resolve(any(), any(),
+    a2));
+generic!([(a2: impl Fn(&str) -> bool)] <coordinator::service::groups::Groups>::resolve_regex(any(),
+    any(), a2));
+generic!([(a2: impl Fn(uuid::Uuid) -> bool)]
+    <coordinator::service::txns::Txns>::forget_deleted(any(), any(), a2));
+generic!([(a2: impl Into<String>)] <admin_api::Problem>::transaction(any(), any(), a2));
+generic!([(a2: impl Into<String>)] <gateway::config::Settings>::invalid_value(any(), any(), a2));
+generic!([(a2: impl Into<String>)] <gateway::config::Settings>::refuse(any(), any(), a2));
+generic!([(a2: impl Into<std::path::PathBuf>)] <store_adapter::kv::KvStore>::new(any(), any(), a2,
+    any()));
+generic!([(a3: impl FnOnce() -> String)] <admin_api::client::KafkaClient>::add_api(any(), any(),
+    any(), a3));
+generic!([(a3: impl Future<Output = ()> + Send + 'static)] <admin_api::Options>::serve(any(), any(),
+    any(), a3));
+generic!([(a4: impl Fn(&str, Option<uuid::Uuid>) -> bool)]
+    <coordinator::machine::group::offsets::OffsetBook>::fetch(any(), any(), any(), any(), a4));
+generic!([(a4: impl Fn(uuid::Uuid) -> bool)]
+    <coordinator::service::marker_queue::MarkerQueues>::reconcile(any(), any(), any(), any(), a4));
+generic!([(a4: impl Fn(uuid::Uuid) -> bool)]
+    <coordinator::service::marker_queue::MarkerQueues>::settle(any(), any(), any(), any(), a4));
+generic!([(a5: impl Future<Output = ()> + Send + 'static)]
+    <admin_api::Options>::serve_starting(any(), any(), any(), any(), any(), a5));
+generic!([<'a>(a1: impl Iterator<Item = (&'a str, Option<f64>)>)]
+    <coordinator::machine::quota::Alteration>::new(any(), a1));
+generic!([<'a>(a3: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>)]
+    <admin_api::views::Record>::set_contents(any(), any(), any(), a3));
+generic!([<'a>(a3: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>, a4: impl FnOnce() ->
+    admin_api::views::Record)] <admin_api::views::Scan>::offer(any(), any(), any(), a3, a4));
+generic!([<R: Send + 'static, S: Send + 'static>(a1: impl FnOnce(R) -> S + Send + 'static)]
+    <gateway::api::Staged<R>>::map::<S>(any(), a1));
+generic!([<R: Send + 'static>(a1: impl FnOnce(&mut
+    std::collections::BTreeSet<coordinator::machine::acl::Acl>) -> R + Send + 'static)]
+    <coordinator::service::cluster::ClusterNode>::change_acls::<R>(any(), a1));
+generic!([<R: Send + 'static>(a1: impl FnOnce(&mut
+    std::collections::BTreeSet<coordinator::volume::format::Credential>) -> R + Send + 'static)]
+    <coordinator::service::cluster::ClusterNode>::change_credentials::<R>(any(), a1));
+generic!([<R>(a1: impl FnOnce(&coordinator::machine::producer::ProducerStates) -> R)]
+    <gateway::partition::Partition>::look::<R>(any(), a1));
+generic!([<R>(a1: impl FnOnce(&coordinator::machine::producer::ProducerStates) -> R)]
+    <gateway::partition::Partition>::with_producers::<R>(any(), a1));
+generic!([<R>(a2: impl FnMut(&std::sync::Arc<str>, &coordinator::machine::txn::TxnEntry) ->
+    Option<R>)] <coordinator::service::txns::Txns>::list::<R>(any(), any(), a2));
+generic!([<R>(a3: impl FnOnce(&mut coordinator::service::groups::CellState,
+    coordinator::machine::group::Now) -> (R, coordinator::machine::group::classic::Effects))]
+    <coordinator::service::groups::Groups>::decide::<R>(any(), any(), any(), a3));
+generic!([<S: gateway::api::ApiService>()] <gateway::layers::dispatch::Dispatch<S>>::new(any()));
+generic!([<T: TryFrom<i64>>()] <gateway::config::Settings>::number::<T>(any(), any()));
+generic!([<T>()] <coordinator::machine::group::share::Sessions<T>>::advance(any(), any(), any(),
+    any()));
+generic!([<T>()] <coordinator::machine::group::share::Sessions<T>>::close(any(), any()));
+generic!([<T>()] <coordinator::machine::group::share::Sessions<T>>::get(any(), any()));
+generic!([<T>()] <coordinator::machine::group::share::Sessions<T>>::open(any(), any(), any(),
+    any()));
+impl admin_api::Faults for Pinned {
+    fn add(&self, _: admin_api::FaultRule) -> Result<admin_api::Fault, admin_api::FaultError> {
+        any() }
+    fn remove(&self, _: u64) -> bool { any() }
+    fn list(&self) -> Vec<admin_api::Fault> { any() } }
+impl admin_api::TxnViews for Pinned {
+    fn now_ms(&self) -> i64 { any() }
+    fn sleep(&self, _: std::time::Duration) -> BoxFuture<'static, ()> { any() }
+    fn work(&self, _: admin_api::views::Job) -> bool { any() }
+    fn spawn(&self, _: BoxFuture<'static, ()>) { any() }
+    fn broker(&self) -> i32 { any() }
+    fn kafka_address(&self) -> String { any() }
+    fn kafka_code(&self, _: coordinator::machine::txn::TxnError) -> admin_api::views::KafkaCode {
+        any() }
+    fn id_pattern(&self, _: &str) -> Result<admin_api::views::IdPattern, String> { any() }
+    fn slot_of(&self, _: &str) -> u32 { any() }
+    fn visit(&self, _: &mut dyn FnMut(&std::sync::Arc<str>, &coordinator::machine::txn::TxnEntry))
+        -> Vec<coordinator::service::txns::SlotGap> { any() }
+    fn transaction(&self, _: &str) -> Result<Option<coordinator::machine::txn::TxnEntry>,
+        coordinator::machine::txn::TxnError> { any() }
+    fn history<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<admin_api::views::HistoryView,
+        String>> { any() }
+    fn partition(&self, _: &str, _: i32, _: admin_api::views::ProducerVisitor<'_>) ->
+        Result<admin_api::views::PartitionView, admin_api::views::NoPartition> { any() }
+    fn bounds(&self, _: &str, _: i32) -> Option<admin_api::views::Bounds> { any() }
+    fn held_back(&self, _: usize) -> (Vec<(String, i32)>, usize) { any() }
+    fn group(&self, _: &str) ->
+        Result<Option<std::sync::Arc<coordinator::machine::group::offsets::OffsetTable>>,
+        coordinator::machine::group::GroupError> { any() } }
+impl admin_api::Views for Pinned {
+    fn live(&self) -> Result<(), String> { any() }
+    fn checks(&self) -> Vec<admin_api::Check> { any() }
+    fn metrics(&self) -> Result<String, String> { any() } }
+impl admin_api::views::ClusterViews for Pinned {
+    fn node(&self) -> &coordinator::service::cluster::ClusterNode { any() }
+    fn unreachable(&self) -> std::collections::BTreeMap<i32, String> { any() }
+    fn ask(&self, _: i32, _: String, _: std::time::Duration) -> BoxFuture<'_, Result<String,
+        String>> { any() }
+    fn respond_with(&self, _: std::sync::Weak<admin_api::views::Responder>) { any() } }
+impl admin_api::views::DataViews for Pinned { }
+impl admin_api::views::ExternalViews for Pinned {
+    fn status(&self) -> std::sync::Arc<admin_api::views::PollStatus> { any() }
+    fn allows_actions(&self) -> bool { any() }
+    fn refresh(&self) -> BoxFuture<'_, ()> { any() }
+    fn coordinator(&self, _: &str) -> Option<i32> { any() }
+    fn leader(&self, _: &str, _: i32) -> Option<i32> { any() }
+    fn groups(&self) -> std::sync::Arc<std::collections::BTreeMap<String,
+        std::sync::Arc<admin_api::views::ExternalGroup>>> { any() }
+    fn history_since_ms(&self) -> Result<i64, String> { any() }
+    fn producers<'a>(&'a self, _: (&'a str, i32)) -> BoxFuture<'a,
+        Result<std::collections::BTreeMap<i64, coordinator::machine::producer::ProducerEntry>,
+        admin_api::Problem>> { any() }
+    fn describe<'a>(&'a self, _: &'a mut [admin_api::views::Topic]) -> BoxFuture<'a, Option<String>>
+        { any() }
+    fn broker_config(&self) -> BoxFuture<'_, Result<Vec<admin_api::views::ConfigEntry>,
+        admin_api::Problem>> { any() }
+    fn is_staged<'a>(&'a self, _: &'a str, _: Vec<(String, i32)>) -> BoxFuture<'a, Result<bool,
+        admin_api::Problem>> { any() }
+    fn fence<'a>(&'a self, _: &'a str, _: &'a coordinator::machine::txn::TxnEntry) -> BoxFuture<'a,
+        Result<&'static str, admin_api::Problem>> { any() } }
+impl coordinator::machine::group::consumer::Topics for Pinned {
+    fn revision(&self) -> coordinator::machine::group::consumer::Revision { any() }
+    fn find(&self, _: &str) -> Option<(uuid::Uuid, u32)> { any() }
+    fn name(&self, _: uuid::Uuid) -> Option<std::sync::Arc<str>> { any() } }
+impl coordinator::service::fences::FenceFiles for Pinned {
+    fn own(&self) -> BoxFuture<'_, Result<coordinator::volume::format::FencesFile,
+        coordinator::service::fences::FenceFileError>> { any() }
+    fn replace<'a>(&'a self, _: &'a coordinator::volume::format::FencesFile) -> BoxFuture<'a,
+        Result<(), coordinator::service::fences::FenceFileError>> { any() }
+    fn others(&self) -> BoxFuture<'_, Vec<(store_adapter::ids::BrokerId,
+        std::sync::Arc<coordinator::volume::format::FencesFile>)>> { any() } }
+impl coordinator::service::fences::LastUse for Pinned {
+    fn last_use(&self, _: &std::collections::BTreeSet<store_adapter::ids::ProducerId>) ->
+        Option<std::collections::BTreeMap<store_adapter::ids::ProducerId, i64>> { any() } }
+impl coordinator::service::groups::GroupFiles for Pinned {
+    fn claim(&self, _: u32, _: store_adapter::ids::OwnerEpoch) -> BoxFuture<'_,
+        Result<Vec<coordinator::service::groups::FoundGroup>,
+        coordinator::service::groups::GroupFileError>> { any() }
+    fn list(&self) -> BoxFuture<'_, Result<Vec<coordinator::service::groups::FoundGroup>,
+        coordinator::service::groups::GroupFileError>> { any() }
+    fn identify<'a>(&'a self, _: u32, _: &'a str) -> BoxFuture<'a, Result<Option<String>,
+        coordinator::service::groups::GroupFileError>> { any() }
+    fn read<'a>(&'a self, _: u32, _: &'a str) -> BoxFuture<'a,
+        Result<Option<coordinator::volume::format::GroupOffsetsFile>,
+        coordinator::service::groups::GroupFileError>> { any() }
+    fn remove<'a>(&'a self, _: u32, _: &'a str) -> BoxFuture<'a, Result<(),
+        coordinator::service::groups::GroupFileError>> { any() }
+    fn replace<'a>(&'a self, _: u32, _: &'a str, _: coordinator::volume::format::GroupOffsetsFile)
+        -> BoxFuture<'a, Result<(), coordinator::service::groups::GroupFileError>> { any() } }
+impl coordinator::service::groups::GroupRouting for Pinned {
+    fn route(&self, _: &str) -> coordinator::service::groups::Route { any() } }
+impl coordinator::service::marker_queue::QueueFiles for Pinned {
+    fn put<'a>(&'a self, _: coordinator::service::marker_queue::QueueName, _: &'a
+        coordinator::volume::format::MarkerQueueFile) -> BoxFuture<'a, Result<(),
+        coordinator::service::marker_queue::QueueFileError>> { any() }
+    fn received(&self) -> BoxFuture<'_,
+        Result<Vec<coordinator::service::marker_queue::ReceivedEntry>,
+        coordinator::service::marker_queue::QueueFileError>> { any() }
+    fn done<'a>(&'a self, _: &'a coordinator::service::marker_queue::ReceivedEntry) -> BoxFuture<'a,
+        Result<(), coordinator::service::marker_queue::QueueFileError>> { any() }
+    fn look<'a>(&'a self, _: coordinator::service::marker_queue::QueueName, _: u64, _: &'a
+        coordinator::volume::format::MarkerQueueFile) -> BoxFuture<'a,
+        Result<coordinator::service::marker_queue::QueueEntryStatus,
+        coordinator::service::marker_queue::QueueFileError>> { any() }
+    fn remove_done(&self, _: coordinator::service::marker_queue::QueueName, _: u64) -> BoxFuture<'_,
+        Result<(), coordinator::service::marker_queue::QueueFileError>> { any() }
+    fn all(&self) -> BoxFuture<'_, Result<Vec<coordinator::service::marker_queue::ListedFile>,
+        coordinator::service::marker_queue::QueueFileError>> { any() }
+    fn remove<'a>(&'a self, _: &'a coordinator::service::marker_queue::ListedFile) -> BoxFuture<'a,
+        Result<(), coordinator::service::marker_queue::QueueFileError>> { any() } }
+impl coordinator::service::producer_ids::BlockFile for Pinned {
+    fn read(&self) -> BoxFuture<'_, Result<i64, coordinator::service::producer_ids::BlockFileError>>
+        { any() }
+    fn reserve(&self, _: i64) -> BoxFuture<'_, Result<(),
+        coordinator::service::producer_ids::BlockFileError>> { any() } }
+impl coordinator::service::txns::FenceSink for Pinned {
+    fn ready(&self) -> coordinator::service::txns::PortFuture<'_> { any() }
+    fn publish(&self, _: Vec<coordinator::machine::txn::Fence>) ->
+        coordinator::service::txns::PortFuture<'_> { any() } }
+impl coordinator::service::txns::GroupDecisions for Pinned {
+    fn decide(&self, _: coordinator::machine::txn::Groups, _:
+        coordinator::machine::group::offsets::TxnEnd) -> coordinator::service::txns::PortFuture<'_>
+        { any() } }
+impl coordinator::service::txns::HistorySink for Pinned {
+    fn record(&self, _: u32, _: &str, _: &coordinator::machine::txn::Transition) { any() } }
+impl coordinator::service::txns::MarkerQueue for Pinned {
+    fn enqueue(&self, _: store_adapter::ids::BrokerId, _: store_adapter::ids::ProducerEpoch, _:
+        coordinator::volume::format::MarkerQueueFile) -> coordinator::service::txns::PortFuture<'_>
+        { any() } }
+impl coordinator::service::txns::MarkerSink for Pinned {
+    fn write(&self, _: coordinator::machine::txn::Dispatch, _: i32) ->
+        coordinator::service::txns::PortFuture<'_> { any() } }
+impl coordinator::service::txns::OwnerLookup for Pinned {
+    fn partition(&self, _: &str, _: Option<uuid::Uuid>, _: i32) ->
+        coordinator::machine::txn::Destination { any() }
+    fn group(&self, _: &str) -> coordinator::machine::txn::Destination { any() } }
+impl coordinator::service::txns::ProducerIdSource for Pinned {
+    fn next_id(&self) -> BoxFuture<'_, Result<store_adapter::ids::ProducerId,
+        coordinator::service::producer_ids::ProducerIdError>> { any() } }
+impl coordinator::service::txns::SlotFiles for Pinned {
+    fn claim(&self, _: u32, _: store_adapter::ids::OwnerEpoch) -> BoxFuture<'_,
+        Result<coordinator::volume::format::TxnSlotFile, coordinator::service::txns::SlotFileError>>
+        { any() }
+    fn load(&self, _: u32) -> BoxFuture<'_, Result<coordinator::volume::format::TxnSlotFile,
+        coordinator::service::txns::SlotFileError>> { any() }
+    fn check(&self, _: u32) -> BoxFuture<'_, Result<(), coordinator::service::txns::SlotFileError>>
+        { any() }
+    fn replace(&self, _: u32, _: coordinator::volume::format::SlotText) -> BoxFuture<'_, Result<(),
+        coordinator::service::txns::SlotFileError>> { any() } }
+impl coordinator::volume::format::Format for Pinned {
+    const LEN_MAX: u64 = 0; }
+impl gateway::api::ApiService for Pinned {
+    fn call(&self, _: gateway::api::RequestContext, _: gateway::api::ApiRequest) ->
+        BoxFuture<'static, gateway::api::Staged<gateway::api::ApiResponse>> { any() } }
+impl gateway::broker::Catalogue for Pinned {
+    fn topics(&self) -> Vec<gateway::broker::CatalogueTopic> { any() }
+    fn create<'a>(&'a self, _: &'a str, _: u32, _: std::collections::BTreeMap<String, String>) ->
+        BoxFuture<'a, Result<gateway::broker::CatalogueTopic, gateway::broker::TopicError>> { any()
+        }
+    fn check(&self, _: &str, _: u32) -> Result<(), gateway::broker::TopicError> { any() }
+    fn alter_configs(&self, _: uuid::Uuid, _: std::collections::BTreeMap<String, String>) ->
+        BoxFuture<'_, Result<gateway::broker::CatalogueTopic, gateway::broker::TopicError>> { any()
+        }
+    fn add_partitions(&self, _: uuid::Uuid, _: u32) -> BoxFuture<'_,
+        Result<gateway::broker::CatalogueTopic, gateway::broker::TopicError>> { any() }
+    fn check_more_partitions(&self, _: uuid::Uuid, _: u32) -> Result<(),
+        gateway::broker::TopicError> { any() }
+    fn delete(&self, _: uuid::Uuid) -> BoxFuture<'_, Result<(), gateway::broker::TopicError>> {
+        any() }
+    fn features(&self) -> std::sync::Arc<coordinator::service::cluster::FinalizedFeatures> { any() }
+    fn finalize(&self, _: coordinator::service::cluster::Levels) -> BoxFuture<'_, Result<(),
+        gateway::broker::TopicError>> { any() }
+    fn broker_configs(&self) -> std::sync::Arc<coordinator::service::cluster::BrokerConfigs> { any()
+        }
+    fn alter_broker_configs(&self, _: String, _: coordinator::service::cluster::Configs) ->
+        BoxFuture<'_, Result<(), gateway::broker::TopicError>> { any() }
+    fn valid_name(&self, _: &str) -> bool { any() }
+    fn is_deleted(&self, _: uuid::Uuid) -> bool { any() }
+    fn is_damaged(&self, _: &str) -> bool { any() }
+    fn shards(&self) -> Vec<(store_adapter::ids::ShardId, store_adapter::ids::OwnerEpoch)> { any() }
+    fn changes(&self) -> futures_util::stream::BoxStream<'static, ()> { any() } }
+impl gateway::broker::PeerTransport for Pinned {
+    fn call(&self, _: &coordinator::service::cluster::ClusterNode, _:
+        &coordinator::service::cluster::Member, _: bytes::Bytes) -> BoxFuture<'static,
+        Result<bytes::Bytes, gateway::broker::PeerError>> { any() } }
+impl gateway::broker::Peers for Pinned {
+    fn verify_partitions(&self, _: &str, _: coordinator::machine::txn::Session, _:
+        &[coordinator::machine::txn::RequestedPartition]) -> BoxFuture<'static,
+        Result<coordinator::machine::txn::VerifyResult, coordinator::machine::txn::TxnError>> {
+        any() }
+    fn add_partitions(&self, _: &str, _: coordinator::machine::txn::Session, _:
+        &[coordinator::machine::txn::RequestedPartition], _:
+        Option<&coordinator::machine::txn::Client>) -> BoxFuture<'static,
+        Result<coordinator::machine::txn::AddResult, coordinator::machine::txn::TxnError>> { any() }
+    fn verify_group(&self, _: &str, _: coordinator::machine::txn::Session, _: &str) ->
+        BoxFuture<'static, Result<Option<u64>, coordinator::machine::txn::TxnError>> { any() }
+    fn undecided(&self, _: &std::collections::BTreeSet<store_adapter::ids::ProducerId>) ->
+        BoxFuture<'static, Result<coordinator::service::txns::PendingMarkerReport,
+        coordinator::machine::txn::TxnError>> { any() }
+    fn add_groups(&self, _: &str, _: coordinator::machine::txn::Session, _: &std::sync::Arc<str>, _:
+        Option<&coordinator::machine::txn::Client>) -> BoxFuture<'static,
+        Result<coordinator::machine::txn::AddResult, coordinator::machine::txn::TxnError>> { any() }
+        }
+impl gateway::partition::SnapshotFiles for Pinned {
+    fn read(&self, _: store_adapter::ids::LogId) -> BoxFuture<'_,
+        Option<coordinator::volume::format::RestoredState>> { any() }
+    fn write(&self, _: gateway::partition::PartitionSnapshot) -> BoxFuture<'_, Result<(), String>> {
+        any() } }
+impl store_adapter::conformance::Harness for Pinned {
+    fn env(&self) -> store_adapter::runtime::Env { any() }
+    fn broker(&self) -> std::sync::Arc<dyn store_adapter::store::LogStore> { any() }
+    fn kill(&self, _: &std::sync::Arc<dyn store_adapter::store::LogStore>) -> bool { any() }
+    fn power_cut(&self, _: u64) -> bool { any() }
+    fn syncs(&self) -> Option<u64> { any() } }
+impl store_adapter::journal::IndexStore for Pinned {
+    fn open(&self) -> BoxFuture<'_, Result<(), store_adapter::journal::IndexError>> { any() }
+    fn scan(&self, _: &[u8]) -> Result<Vec<(bytes::Bytes, bytes::Bytes)>,
+        store_adapter::journal::IndexError> { any() }
+    fn apply(&self, _: &[store_adapter::journal::IndexChange]) -> Result<(),
+        store_adapter::journal::IndexError> { any() } }
+impl store_adapter::local::Host for Pinned {
+    fn name(&self) -> String { any() }
+    fn boot_id(&self) -> String { any() }
+    fn pid(&self) -> u32 { any() }
+    fn start_time(&self) -> u64 { any() }
+    fn is_running(&self, _: u32, _: u64) -> bool { any() } }
+impl store_adapter::local::LocalIdentity for Pinned {
+    fn read(&self) -> std::io::Result<Option<String>> { any() }
+    fn write(&self, _: &str) -> std::io::Result<()> { any() } }
+impl store_adapter::remote::Engine for Pinned {
+    fn claim(&self, _: store_adapter::remote::Claim) -> store_adapter::store::StoreFuture<'_, (i64,
+        store_adapter::remote::Logs)> { any() }
+    fn commit<'a>(&'a self, _: &'a store_adapter::remote::GroupCommit) ->
+        store_adapter::store::StoreFuture<'a, ()> { any() }
+    fn fetch(&self, _: store_adapter::remote::RowSpan) -> store_adapter::store::StoreFuture<'_,
+        Vec<store_adapter::remote::Row>> { any() }
+    fn sweep(&self, _: store_adapter::ids::ShardId) -> store_adapter::store::StoreFuture<'_, bool> {
+        any() } }
+impl store_adapter::runtime::Clock for Pinned {
+    fn wall_ms(&self) -> i64 { any() }
+    fn monotonic(&self) -> std::time::Duration { any() }
+    fn sleep(&self, _: std::time::Duration) -> BoxFuture<'static, ()> { any() } }
+impl store_adapter::runtime::Random for Pinned {
+    fn next_u64(&self) -> u64 { any() } }
+impl store_adapter::runtime::Runtime for Pinned {
+    fn spawn(&self, _: &str, _: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> { any() }
+    fn spawn_io(&self, _: &str, _: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> { any() } }
+impl store_adapter::store::CompactionFilter for Pinned {
+    fn sift(&self, _: &store_adapter::store::StoredBatch) -> store_adapter::store::Retained { any()
+        } }
+impl store_adapter::store::LogStore for Pinned {
+    fn caps(&self) -> store_adapter::store::Caps { any() }
+    fn open_shard(&self, _: store_adapter::ids::ShardId, _: store_adapter::ids::OwnerEpoch) ->
+        store_adapter::store::StoreFuture<'_, store_adapter::store::ShardInfo> { any() }
+    fn check_shard(&self, _: store_adapter::ids::ShardId) -> Result<(),
+        store_adapter::store::StoreError> { any() }
+    fn create<'a>(&'a self, _: store_adapter::ids::LogId, _: &'a str, _:
+        store_adapter::ids::ShardId) -> store_adapter::store::StoreFuture<'a, ()> { any() }
+    fn delete(&self, _: uuid::Uuid) -> store_adapter::store::StoreFuture<'_, ()> { any() }
+    fn list(&self) -> store_adapter::store::StoreFuture<'_, Vec<store_adapter::store::LogInfo>> {
+        any() }
+    fn acquire(&self, _: store_adapter::ids::LogId, _: store_adapter::ids::LeaderEpoch) ->
+        store_adapter::store::StoreFuture<'_, store_adapter::store::LogState> { any() }
+    fn submit(&self, _: Vec<store_adapter::store::Op>) -> store_adapter::store::Commit { any() }
+    fn read_within(&self, _: store_adapter::ids::LogId, _: i64, _: usize, _: i64) ->
+        store_adapter::store::StoreFuture<'_, Vec<store_adapter::store::StoredBatch>> { any() }
+    fn read(&self, _: store_adapter::ids::LogId, _: i64, _: usize, _: i64) ->
+        store_adapter::store::StoreFuture<'_, Vec<store_adapter::store::StoredBatch>> { any() }
+    fn find_time(&self, _: store_adapter::ids::LogId, _: i64, _: i64) ->
+        store_adapter::store::StoreFuture<'_, Option<store_adapter::store::StoredBatch>> { any() }
+    fn pieces(&self, _: store_adapter::ids::LogId, _: i64, _: u64) ->
+        store_adapter::store::StoreFuture<'_, Vec<store_adapter::store::BatchRange>> { any() }
+    fn size(&self, _: store_adapter::ids::LogId) -> Option<store_adapter::store::Size> { any() }
+    fn bounds(&self, _: store_adapter::ids::LogId) -> Option<store_adapter::store::Bounds> { any() }
+    fn watch(&self, _: store_adapter::ids::LogId) ->
+        Option<tokio::sync::watch::Receiver<store_adapter::store::Bounds>> { any() }
+    fn close(&self) -> store_adapter::store::StoreFuture<'_, ()> { any() } }
+impl store_adapter::volume::Database for Pinned {
+    fn replace_if<'a>(&'a self, _: &'a store_adapter::volume::VolumePath, _: bytes::Bytes, _: &'a
+        store_adapter::volume::VolumePath, _: Option<bytes::Bytes>) ->
+        store_adapter::volume::VolumeFuture<'a, bool> { any() } }
+impl store_adapter::volume::ServerVolume for Pinned {
+    fn status(&self) -> store_adapter::store::StoreFuture<'_, store_adapter::volume::VolumeStatus> {
+        any() }
+    fn attach(&self) -> store_adapter::store::StoreFuture<'_, ()> { any() }
+    fn begin_recovery(&self) -> store_adapter::store::StoreFuture<'_, ()> { any() }
+    fn end_recovery(&self) -> store_adapter::store::StoreFuture<'_, ()> { any() }
+    fn rolled_back(&self) -> BoxFuture<'_, String> { any() } }
+impl store_adapter::volume::Volume for Pinned {
+    fn create_new<'a>(&'a self, _: &'a store_adapter::volume::VolumePath) ->
+        store_adapter::volume::VolumeFuture<'a, std::sync::Arc<dyn
+        store_adapter::volume::VolumeFile>> { any() }
+    fn open<'a>(&'a self, _: &'a store_adapter::volume::VolumePath) ->
+        store_adapter::volume::VolumeFuture<'a, std::sync::Arc<dyn
+        store_adapter::volume::VolumeFile>> { any() }
+    fn open_write<'a>(&'a self, _: &'a store_adapter::volume::VolumePath) ->
+        store_adapter::volume::VolumeFuture<'a, std::sync::Arc<dyn
+        store_adapter::volume::VolumeFile>> { any() }
+    fn read<'a>(&'a self, _: &'a store_adapter::volume::VolumePath, _: u64) ->
+        store_adapter::volume::VolumeFuture<'a, bytes::Bytes> { any() }
+    fn rename<'a>(&'a self, _: &'a store_adapter::volume::VolumePath, _: &'a
+        store_adapter::volume::VolumePath) -> store_adapter::volume::VolumeFuture<'a, ()> { any() }
+    fn remove<'a>(&'a self, _: &'a store_adapter::volume::VolumePath) ->
+        store_adapter::volume::VolumeFuture<'a, ()> { any() }
+    fn remove_dir<'a>(&'a self, _: &'a store_adapter::volume::VolumePath) ->
+        store_adapter::volume::VolumeFuture<'a, ()> { any() }
+    fn list<'a>(&'a self, _: &'a store_adapter::volume::VolumePath) ->
+        store_adapter::volume::VolumeFuture<'a, Vec<store_adapter::volume::DirEntry>> { any() }
+    fn create_dir_all<'a>(&'a self, _: &'a store_adapter::volume::VolumePath) ->
+        store_adapter::volume::VolumeFuture<'a, ()> { any() }
+    fn sync_dir<'a>(&'a self, _: &'a store_adapter::volume::VolumePath) ->
+        store_adapter::volume::VolumeFuture<'a, ()> { any() }
+    fn space(&self) -> store_adapter::volume::VolumeFuture<'_, store_adapter::volume::Space> { any()
+        } }
+impl store_adapter::volume::VolumeFile for Pinned {
+    fn write_at<'a>(&'a self, _: u64, _: &'a [bytes::Bytes]) ->
+        store_adapter::volume::VolumeFuture<'a, ()> { any() }
+    fn read_at(&self, _: u64, _: usize) -> store_adapter::volume::VolumeFuture<'_, bytes::Bytes> {
+        any() }
+    fn sync_data(&self) -> store_adapter::volume::VolumeFuture<'_, ()> { any() }
+    fn allocate(&self, _: u64) -> store_adapter::volume::VolumeFuture<'_, ()> { any() }
+    fn size(&self) -> store_adapter::volume::VolumeFuture<'_, u64> { any() }
+    fn range(&self, _: u64, _: usize) -> Option<store_adapter::volume::FileRange> { any() } }
+impl store_adapter::volume::memory::StepHook for Pinned {
+    fn before(&self, _: &store_adapter::volume::memory::Step) -> BoxFuture<'static,
+        store_adapter::volume::memory::StepOutcome> { any() } }
+members!(Pinned as admin_api::TxnViews: abort, clients, cluster, data, external, faults, fences,
+    hold, holds, id_blocks, is_proxy, marker_queue, reap, reconcile, release, visit_active,
+    why_stuck);
+members!(Pinned as admin_api::views::DataViews: abort_hanging, commit_offsets, config, events,
+    groups, led, offset_at, outcomes, poll_ages, records, scan, setting, sizes, topic, topic_names,
+    trace);
+members!(Pinned as coordinator::service::fences::FenceFiles: id_floor);
+members!(Pinned as coordinator::service::groups::GroupRouting: cluster, is_current);
+members!(Pinned as coordinator::service::txns::HistorySink: completed);
+members!(Pinned as coordinator::service::txns::OwnerLookup: is_current);
+members!(Pinned as coordinator::volume::format::Format: check);
+members!(Pinned as gateway::broker::Catalogue: assignment_version, node);
+members!(Pinned as store_adapter::local::Host: pid_namespace);
+members!(Pinned as store_adapter::remote::Engine: attach, cluster_id, inspect, interval,
+    is_transient, last_commit, limits_requests, locate, release, requests);
+members!(Pinned as store_adapter::store::CompactionFilter: sift_behind_unsifted, stands);
+members!(Pinned as store_adapter::store::LogStore: attach, close_shard, parts, pass_on, read_dense,
+    read_through, requests, rewrite, settled);
+members!(Pinned as store_adapter::volume::Volume: create_private, database, is_local, link, recycle,
+    swap);
+members!(Pinned as store_adapter::volume::VolumeFile: make_private, occupy, write_for_sync);
+members!(Pinned as store_adapter::volume::memory::StepHook: after);
+members!(admin_api::AuditLog: record_kafka_request);
+members!(admin_api::Tokens: new, set_admin, set_readers);
+members!(admin_api::views::ExternalGroup: is_share);
+members!(admin_api::views::Scan: count_bytes, is_done, wants_batch);
+members!(coordinator::machine::group::classic::ClassicGroup: mark_dead);
+members!(coordinator::machine::group::consumer::CallContext: new);
+members!(coordinator::machine::group::consumer::Member: owned_partitions);
+members!(coordinator::machine::group::offsets::LastDecision: covers);
+members!(coordinator::machine::group::offsets::OffsetBook: has_decisions, is_completed, is_in_sync,
+    last_change, on_read, on_write_failed, on_write_succeeded, on_write_uncertain, record_existence,
+    record_membership, working);
+members!(coordinator::machine::group::offsets::OffsetTable: is_group_absent, last_decisions);
+members!(coordinator::machine::group::share::Claim: new, records_left, remainder);
+members!(coordinator::machine::group::share::Progress: lag);
+members!(coordinator::machine::group::share::Rules: keeps_sessions_alive);
+members!(coordinator::machine::group::share::ShareConfig: CHOICES, NUMBERS, allows, rules);
+members!(coordinator::machine::group::share::ShareGroup: ASSIGNOR, assignment, progress, started,
+    state, topic_ids);
+members!(coordinator::machine::group::share::Window: acknowledge, advance, available, is_held, new,
+    next_expiry, take_unsaved, undo, validate);
+members!(coordinator::machine::producer::BatchMetadata: last_offset, of);
+members!(coordinator::machine::producer::ProducerEntry: is_expired);
+members!(coordinator::machine::producer::ProducerStates: follows_reuse, follows_unwritten,
+    inherit_rejections, record_rejection, record_unwritten, resolve_reuse, reuses_aborted,
+    validate_marker);
+members!(coordinator::machine::producer::TxnIndex: aborted, all_aborted, first_open, open);
+members!(coordinator::machine::producer::Window: batches, find, last_seq, push);
+members!(coordinator::machine::quota::Alteration: apply);
+members!(coordinator::machine::quota::ByteRate: ALL, key);
+members!(coordinator::machine::quota::Quota: values);
+members!(coordinator::machine::quota::Quotas: has, iter, limit);
+members!(coordinator::machine::txn::Dispatch: pending_decision);
+members!(coordinator::machine::txn::PendingWork: is_empty, shared_with);
+members!(coordinator::machine::txn::TxnEntry: awaits_markers, has_pending_work);
+members!(coordinator::service::cluster::ClusterNode: broker_older_than, change_quotas,
+    corrupt_files, finalize_features, leader_epoch, report_corruption, write_failure);
+members!(coordinator::service::cluster::CorruptionLog: is_empty, len, list);
+members!(coordinator::service::cluster::StoreContents: add_batch, add_commit, add_log,
+    add_open_transaction, add_shard, add_unmarked);
+members!(coordinator::service::cluster::TopicIndex: corrupt_names, is_corrupt);
+members!(coordinator::service::fences::FenceTable: predates_recovery);
+members!(coordinator::service::groups::CellState: is_idle, is_missing, parked, pending_count);
+members!(coordinator::service::groups::GroupCell: id, lock);
+members!(coordinator::service::groups::Groups: forget_share, pending_leave_write, reset_share,
+    share_group, share_heartbeat, share_rules, unload_if_idle, update_share);
+members!(coordinator::service::groups::Offsets: is_loading, owned_slot);
+members!(coordinator::service::groups::PendingWrite: durable);
+members!(coordinator::service::marker_queue::MarkerQueues: acknowledge, entry_status, list_all,
+    received_entries, remove_obsolete);
+members!(coordinator::service::txns::PendingMarkerReport: and);
+members!(coordinator::service::txns::Txns: abort_if_timed_out, expired_ids, finish_error,
+    flush_and_wait, ids_with_pending_markers, is_obsolete, pending_entries, pending_markers,
+    pending_markers_of, prepared_ids, timed_out_ids, wait_for_reload);
+members!(coordinator::volume::format::MarkerQueueFile: pending_work, with_work);
+members!(coordinator::volume::layout::StateFile: parse, path);
+members!(gateway::Builder: ephemeral, free_ports, set, start, store, volume);
+members!(gateway::Gateway: addresses, broker, builder, config, env, fenced, fenced_because, metrics,
+    shutdown, start);
+members!(gateway::admitted::RequestMemory: is_some);
+members!(gateway::api::ApiResponse: take_reservation);
+members!(gateway::boot::BootDeps: real);
+members!(gateway::boot::BootError: disk_full_path);
+members!(gateway::boot::ClusterParams: new);
+members!(gateway::boot::RunningBroker: hand_over, is_fenced, join, start, start_on, stop,
+    txn_views);
+members!(gateway::broker::Broker: close, produce_checks, response_budget, storage_health,
+    store_failures);
+members!(gateway::broker::Coordinators: pending_markers);
+members!(gateway::config::CompactionRules: allow, allow_removals_of);
+members!(gateway::config::Config: listener_errors, volume_name);
+members!(gateway::config::FileFormat: of);
+members!(gateway::config::Settings: errors, is_true, listener_settings, state);
+members!(gateway::config::StoreKind: is_volatile, label);
+members!(gateway::config::TopicRules: look_inside, must_decompress);
+members!(gateway::config::keystore::Store: into_identity);
+members!(gateway::connection::Activity: close_token);
+members!(gateway::fetch_session::FetchSessions: record_response);
+members!(gateway::frame::FrameReader: pause, resume, wait_for_frame);
+members!(gateway::frame::ReadProgress: came_ms, is_slow, last_received_ms);
+members!(gateway::metrics::CompactionMetrics: count, looked, record_pass);
+members!(gateway::metrics::LogLimit: allows);
+members!(gateway::metrics::ProduceCheckCounters: count);
+members!(gateway::metrics::StoreFailures: count);
+members!(gateway::order::Pipeline: add, can_overlap, free, is_free, is_idle, is_settled, new,
+    settled, wait_can_overlap, wait_idle);
+members!(gateway::order::ReadyCounter: add);
+members!(gateway::partition::AbortedIndex: contains, has, new);
+members!(gateway::partition::AppendError: is_storage_error, is_transient);
+members!(gateway::partition::AppendTicket: outcome);
+members!(gateway::partition::CleanerFilter: apply, judge, known_bytes, producer_state_bytes);
+members!(gateway::partition::CompletionQueue: start);
+members!(gateway::partition::Guard: approve);
+members!(gateway::partition::NewestOffsets: insert);
+members!(gateway::partition::Partition: append_in_txn, lost_offsets, new_closed, not_leader_error,
+    offset_for_timestamp, record_open_failure, record_rejection, snapshot_if_changed, storage_error,
+    uncounted_bytes, unsaved_bytes, validate_batch);
+members!(gateway::partition::Planner: has_nothing_to_clean, set_first_active_timestamp,
+    set_first_dirty_timestamp);
+members!(gateway::partition::Recovery: next, next_offset, replay);
+members!(gateway::partition::RetentionPlanner: finish, new, push, start);
+members!(gateway::partition::Scan: add_batch);
+members!(gateway::partition::VisibleOffsets: bytes_since);
+members!(gateway::partition::validate::SingleBatch: bytes, is_compressed, is_transactional);
+members!(gateway::request_budget::ByteBudget: reserved_bytes);
+members!(gateway::request_budget::PoolSet: intersects, meets);
+members!(gateway::response_budget::Reservation: fit, limit, try_resize);
+members!(gateway::response_budget::ResponseBudget: is_contended, new, released, reserve,
+    reserved_bytes, room, take, take_beside, take_with_overhead, taken, wait_for_release, watch);
+members!(gateway::txns::MarkerQueuePoller: receive);
+members!(gateway::txns::NodeOwnerLookup: broker, is_deleted);
+members!(gateway::txns::hold::Holds: wrap);
+members!(store_adapter::batch::BatchHeader: has_timestamp_from);
+members!(store_adapter::batch::StampedBatch: header_bytes);
+members!(store_adapter::conformance::Fixture: add, append, assert_fills, bounds, end, fill, killed,
+    open, read, read_all, reopened, submit, trim, with_log);
+members!(store_adapter::conformance::gate::GateVolume: cancel_fault, fail_stopped, has_triggered,
+    kill, set_full);
+members!(store_adapter::fault::Flaw: ALL);
+members!(store_adapter::journal::JournalCounters: corrupt_files);
+members!(store_adapter::journal::OfflineShard: next_intact_offset);
+members!(store_adapter::kv::OfflineKv: exists_in);
+members!(store_adapter::offline::StoredShard: next_intact_offset);
+members!(store_adapter::postgres::Session: prepare_cached);
+members!(store_adapter::records::Records: decompressed);
+members!(store_adapter::remote::LogMetadata: new);
+members!(store_adapter::remote::RemoteStore: cluster_id, disagreements, with_commit_counts);
+members!(store_adapter::runtime::LogLimiter: end, is_due);
+members!(store_adapter::runtime::Pace: rate_only, throttle);
+members!(store_adapter::server::Server: volume);
+members!(store_adapter::store::FetchedBatch: last_offset, read);
+members!(store_adapter::store::StoreError: into_reason);
+members!(store_adapter::strict::StrictStore: inject_unknown_outcome);
+members!(store_adapter::tls::ClientVerifier: new);
+members!(store_adapter::volume::MemoryVolume: delayed_steps, fingerprint, into_database, late,
+    mount, new, power_cut, run_delayed, run_late, set_total);
+members!(store_adapter::volume::NfsVolume: new);
+members!(store_adapter::volume::PosixVolume: into_volume, mount, reserve_mount, root);
+members!(store_adapter::volume::Reserve: allows_copy, allows_reclaim, is_breached);
+members!(store_adapter::volume::SpaceWatch: keep_reserve_file, mark_full, release_reserve_file);
+members!(store_adapter::volume::memory::StepOp: is_mutation);
+members!(store_adapter::volume::owned::Area: has_counter_epoch);
+members!(store_adapter::volume::owned::Claim: begin_private, has_condemned, remove_unfenced,
+    written_targets);
+members!(store_adapter::volume::owned::OwnedFiles: current_owner);
+members!(store_adapter::volume::posix::Mount: NFS_OPTIONS, is_nfs, is_unsafe_to_share,
+    slow_takeover);
+paths!(admin_api: AuditLog, Dependencies, Tokens, client);
+paths!(admin_api::client: ClientIdentity, ClientList, KafkaClient, UsedApi);
+paths!(admin_api::views: Check, ExternalGroup, ExternalMember, ExternalViews, OFFSETS_TOPIC,
+    PassResult, PollStatus, ProducerVisitor, Scan);
+paths!(coordinator::machine: quota);
+paths!(coordinator::machine::group: assigned_partitions, share, subscribed_topics);
+paths!(coordinator::machine::group::classic: ClassicDescription, DelayedResponse, GroupEvent,
+    JoinRejected, JoinSuccess, LeavingMember, Outcome, SyncSuccess);
+paths!(coordinator::machine::group::consumer: CallContext, HeartbeatReply, ResolvedRegex,
+    TopicNames);
+paths!(coordinator::machine::group::offsets: CommitContext, CommittedOffset, DecisionOutcome,
+    LastDecision, OffsetLookup);
+paths!(coordinator::machine::group::share: AckError, Acknowledgement, Acquired, Claim, FINAL_EPOCH,
+    OffsetReset, Progress, Rules, SessionError, SessionKey, Sessions, ShareConfig, ShareGroup,
+    ShareMember, Update, Updated, Window);
+paths!(coordinator::machine::producer: BatchFingerprint, rejected);
+paths!(coordinator::machine::quota: Alteration, ByteRate, CLIENT_ID, Entity, IP, Limit, Quota,
+    Quotas, USER);
+paths!(coordinator::machine::txn: AddKind, AddResult, AfterPersist, Destination,
+    PREVIOUS_TXN_WAIT_MS, PendingDecision, PendingWork, QueueEntryName, RequestedPartition, TxnView,
+    VerifyResult, WritePosition, awaiting_marker, dispatch_of, is_timed_out, view_of);
+paths!(coordinator::service::cluster: BrokerFile, CorruptFile, CorruptionLog, RecoveryNote,
+    StoreContents, copy_volume, read_cluster_id, recover);
+paths!(coordinator::service::groups: PendingWrite);
+paths!(coordinator::service::marker_queue: ListedFile, QueueEntryStatus, ReceivedEntry,
+    ReconcileError);
+paths!(coordinator::service::txns: OwnerLookup, PendingMarkerReport, PendingQueueFile, PortFuture);
+paths!(coordinator::volume::format: PendingBrokerEntry, PendingDecisionEntry, PreservedFields,
+    RestoredState, SnapshotWriter);
+paths!(coordinator::volume::layout: StateFile, disk_reserve_path);
+paths!(gateway: Builder, response_budget, start_proxy);
+paths!(gateway::admitted: RequestMemory);
+paths!(gateway::boot: BootDeps, ClusterParams, RunningBroker);
+paths!(gateway::broker: AdvertisedAddress, BrokerDeps, StorageHealth, TopicLookupError,
+    log_shard_recovery);
+paths!(gateway::config: FileFormat, RATIO_ONE, UnusedKey, UnusedReason);
+paths!(gateway::error_code: inter_broker_txn, pending_markers);
+paths!(gateway::fetch_session: FetchParams, ResponseSummary);
+paths!(gateway::frame: ReadProgress);
+paths!(gateway::handlers::api_versions: build_response, unsupported_version_response);
+paths!(gateway::layers::rescue: await_response);
+paths!(gateway::metrics: CompactionMetrics, CompactionOutcome, ProduceCheckCounters, StorageGauges,
+    StoreFailures);
+paths!(gateway::order: Pipeline, ReadyCounter);
+paths!(gateway::partition: AbortedIndex, AppendInfo, AppendTicket, CleanerFilter, CompactionOutcome,
+    CompletionQueue, DECOMPRESSED_ON_WORKER_MAX, DECOMPRESSION_PERMITS_MIN, LastProducerBatch,
+    PassLookup, PlannerInput, RATIO_ONE, Recovery, RetentionInput, RetentionPlanner,
+    SnapshotScheduler, TxnStart, VisibleOffsets, last_batches, nothing_expired);
+paths!(gateway::partition::validate: RecordRejection, RejectedRecord, SingleBatch, ValidatedBatch);
+paths!(gateway::request_budget: PoolSet);
+paths!(gateway::response_budget: AnswerBudget, AnswerRoom, Reservation, ResponseBudget,
+    ResponseReservation, Room);
+paths!(gateway::topic_config: ResolvedRules, resolve, resolve_defaults);
+paths!(gateway::txns: MarkerQueuePoller, NodeOwnerLookup, start_txn_tasks);
+paths!(gateway::wire: share);
+paths!(gateway::wire::share: AckRequest, AckResponse, FetchRequest, FetchResponse, OffsetsRequest,
+    OffsetsResponse, V2);
+paths!(store_adapter::compression: CompressionError, DECOMPRESSED_MAX, decompress);
+paths!(store_adapter::conformance: Fixture, is_full_size);
+paths!(store_adapter::fault: Flaw, has_flaw, plant_flaw);
+paths!(store_adapter::guard: is_catching_panics);
+paths!(store_adapter::postgres: Session, error_text, open_session);
+paths!(store_adapter::rebuild: RebuildOutcome, empty_batch, for_each_record);
+paths!(store_adapter::records: max_timestamp_offset);
+paths!(store_adapter::remote: GroupCommit, LogMetadata, RECOVERY_ADVICE, RowSpan,
+    forget_commit_counts);
+paths!(store_adapter::runtime: LogLimiter);
+paths!(store_adapter::store: BatchRange, CompactionFilter, FetchedBatch, ReadParams, RequestTotals,
+    Retained, RewriteReport, fetch_by_reading);
+paths!(store_adapter::tls: ClientVerifier, provider_with_suites, versions);
+paths!(store_adapter::volume: Database, NfsVolume, ServerVolume, VolumeStatus);
+paths!(store_adapter::volume::memory: StepResult);
+paths!(store_adapter::volume::owned: CurrentOwner);
+paths!(store_adapter::volume::posix: Mount);
+paths!(store_adapter::volume::sum: CHECKSUM_LEN, ChecksumMismatch, append_checksum, verify_checksum,
+    with_checksum);
+structs!(admin_api: Check(name failed degraded), Dependencies(views txns token faults), Fault(id
+    rule since_ms fired)[..], FaultRule(kind code ms api client_id except_client_id transactional_id
+    group topic nth times every probability seed)[..], Options(read_tokens tokens needs_token tls
+    audit)[..]);
+structs!(admin_api::client: ClientIdentity(client_id software software_version principal
+    sasl_mechanism)[..], ClientList(cluster_id since_ms as_of_ms evicted missing_brokers
+    clients)[..], KafkaClient(identity addresses first_seen_ms last_seen_ms requests apis topics
+    produced_topics consumed_topics groups transactional_ids isolation_levels acks assignors
+    transaction_timeout_ms truncated)[..], UsedApi(key name min_version max_version)[..]);
+structs!(admin_api::views: Bounds(high_watermark last_stable), ConfigEntry(key value origin default
+    ignored description)[..], ExternalGroup(coordinator group_type state protocol_type protocol
+    epochs members start_offsets read_committed)[..], ExternalMember(id instance_id client_id host
+    epoch assignment)[..], HistoryView(lines unreadable lost), HoldView(number transactional_id
+    since_ms orders), KafkaCode(code name retriable), LedPartition(partition log_start_offset
+    last_stable_offset high_watermark held_since_ms)[..], PartitionView(topic_id leader_epoch
+    log_start high_watermark last_stable expiration_ms), PassResult(done failed remaining),
+    PollStatus(at_ms is_usable unavailable cluster_id brokers unreachable)[..], Record(offset status
+    marker transactional timestamp_ms producer_id producer_epoch sequence)[..], Scan(remaining
+    max_bytes)[..], Topic(name id partition_count mirror configs retention)[..]);
+structs!(coordinator::machine::acl: Acl(resource name pattern principal host operation
+    permission)[..]);
+structs!(coordinator::machine::group: Now(mono_ms wall_ms));
+structs!(coordinator::machine::group::classic: Caller(member_id instance_id),
+    ClassicConfig(initial_rebalance_delay_ms min_session_timeout_ms max_session_timeout_ms max_size
+    bytes_max), ClassicDescription(state protocol_type protocol_name members),
+    DescribedMember(member_id instance_id client_id client_host metadata assignment),
+    Effects(answers facts), Join(member_id instance_id client_id client_host session_timeout_ms
+    rebalance_timeout_ms protocol_type protocols requires_member_id supports_skip_assignment
+    reason), JoinRejected(error member_id), JoinSuccess(member_id generation protocol_type
+    protocol_name leader skip_assignment members), JoinedMember(member_id instance_id metadata),
+    LeavingMember(member_id instance_id reason), MemberId(0), Protocol(name metadata), Sync(caller
+    generation protocol_type protocol_name assignments), SyncSuccess(protocol_type protocol_name
+    assignment), Token(0));
+structs!(coordinator::machine::group::consumer: ConsumerConfig(timing bounds max_size assignors
+    may_upgrade may_downgrade regex_refresh_ms share)[..], Heartbeat(member_id epoch instance_id
+    rack_id client_id client_host rebalance_timeout_ms names regex assignor owned resolved)[..],
+    HeartbeatReply(epoch interval_ms assignment)[..], Member(id instance_id rack_id client_id
+    client_host subscription epoch target)[..], Roster(epoch assignment_epoch assignor members)[..],
+    Subscription(names regex)[..], Timing(session_timeout_ms heartbeat_interval_ms
+    assignment_interval_ms)[..]);
+structs!(coordinator::machine::group::offsets: Change(0), CommitContext(now_ms retention_ms
+    membership), CommittedOffset(offset leader_epoch metadata commit_ms expire_ms seq), Image(table
+    change), LastDecision(epoch txn_seq touched_ms), Membership(protocol_type empty_since_ms),
+    NewOffset(topic topic_id partition offset leader_epoch metadata), NewTxn(producer_id
+    producer_epoch transactional_id txn_seq), StagedOffset(offset leader_epoch metadata seq),
+    StagedTxn(producer_epoch transactional_id txn_seq offsets), TableParts(committed staged applied
+    topic_ids next_seq protocol_type empty_since_ms deleted), TxnEnd(producer_id number commit),
+    TxnNumber(epoch txn_seq));
+structs!(coordinator::machine::group::share: Claim(acquired)[..], Progress(start_offset)[..],
+    Rules(max_locks lock_ms read_committed offset_reset)[..], ShareConfig(numbers max_size
+    max_sessions version_max)[..], ShareGroup(epoch members)[..], ShareMember(epoch rack_id
+    client_id client_host topics)[..], Window(has_given_up)[..]);
+structs!(coordinator::machine::producer: AbortedTxn(producer_id first_offset last_offset
+    last_stable_offset), BatchFingerprint(base_offset crc), BatchMeta(producer_id producer_epoch
+    first_seq last_seq base_offset last_offset max_timestamp append_ms crc is_transactional
+    is_control implicit_add marker), BatchMetadata(first_seq last_seq offset_delta crc base_offset
+    timestamp), Duplicate(base_offset last_offset timestamp), Image(entries aborted log_end_offset
+    last_batch), LastMarker(epoch txn_seq commit), MarkerInfo(commit coordinator_epoch txn_seq),
+    ProducerEntry(epoch window last_timestamp last_append_ms current_txn_first_offset
+    coordinator_epoch last_marker));
+structs!(coordinator::machine::quota: Limit(bytes_per_second shared_by entity)[..],
+    Quota(entity)[..]);
+structs!(coordinator::machine::txn: Change(next fences transition), Client(id address software),
+    Ctx(now_ms slot_epoch version max_timeout_ms spare), Dispatch(pid marker_epoch record_epoch
+    commit txn_seq partitions topic_ids groups), EndTxn(version session commit client), Fence(pid
+    epoch), InitProducerId(version id_is_empty timeout_ms claimed client), Outline(pid epoch state
+    start_ms), PendingDecision(txn_seq producer_id record_epoch marker_epoch commit entries),
+    PendingWork(partitions topic_ids groups), Plan(local remote void homeless),
+    QueueEntryName(broker pid record_epoch), RequestedPartition(topic topic_id partition),
+    Session(pid epoch), Trace(first marker)[..], Transition(at_ms pid epoch txn_seq from to cause
+    client partitions groups), TxnEntry(pid epoch last_epoch record_epoch prev_pid next_pid state
+    partitions topic_ids groups start_ms timeout_ms txn_seq last_update_ms client coordinator_epoch
+    txn_version owed), TxnView(pid epoch state start_ms timeout_ms partitions groups),
+    VerifyResult(txn_seq missing));
+structs!(coordinator::service::cluster: Assignment(controller_epoch version controller brokers
+    txn_slots group_slots shards)[..], Audit(damage errors), BrokerFile<()>(broker content),
+    ClusterView(cluster_id features broker_configs topics assignment), CorruptFile(path why copy
+    found_ms), FinalizedFeatures(levels epoch), Member(id instance health listeners peer
+    version)[..], Membership(store exclusive retention heartbeat_interval session_timeout rebalance
+    polls_sparingly new_secret)[..], NewTopic(name partitions configs), NodeConfig(broker_id
+    listeners version shards features assigned), Ownership(broker epoch), PartitionContent(manifest
+    producer_state txn_index), QueuedMarkers(to pid epoch done content), RecoveryNote(kind name
+    what)[..], Roster(members)[..], SecurityView(acls credentials decoy quotas problem)[..],
+    SharedFiles(0), StoreContents(is_rollback)[..], Topic(id name shards configs));
+structs!(coordinator::service::groups: CellState(classic offsets)[..], FetchedTopic(topic
+    partitions), GroupConfig(classic offsets members_bytes_max offsets_bytes_max pending_max),
+    ListedGroup(group group_type state protocol_type), OffsetCommit(caller generation offsets
+    retention_ms missing), OffsetConfig(metadata_max_bytes retention_ms retention_check_interval
+    producer_id_expiration_ms), OffsetCounters(writes failed_writes), OffsetState(book)[..],
+    TopicPartitions(topic partitions));
+structs!(coordinator::service::marker_queue: ListedFile(name done file), QueueName(to pid
+    record_epoch), ReceivedEntry(pid record_epoch file));
+structs!(coordinator::service::txns: PendingMarkerReport(partitions ids slots),
+    PendingQueueFile(broker record_epoch txn_seq file), PortError(0), SlotGap(slot state),
+    TxnConfig(max_timeout_ms expiration_ms version), TxnCounters(writes failed_writes), TxnPorts(ids
+    homes markers groups fences queue history));
+structs!(coordinator::volume::format: AbortedEntry(producer_id first_offset last_offset
+    last_stable_offset), AssignmentFile(controller_epoch assignment_version generated_at controller
+    brokers partitions txn_slots group_slots shards extra), BrokerEntry(id health last_seen
+    listeners extra), ClientEntry(id address software), ClusterFile(version cluster_id txn_slots
+    group_slots features features_epoch broker_configs extra), Credential(user mechanism iterations
+    salt stored_key server_key)[..], FencesFile(fences seen_ms extra), FormatError(0),
+    GroupOffsetsFile(offsets metadata leader_epoch commit_ts expire_ts fence group deleted seq
+    offset_seq staged applied_txn applied_epoch topic_ids protocol_type empty_since_ms extra),
+    HistoryLine(ts transactional_id pid epoch txn_seq from to cause client partitions groups extra),
+    IdBlockFile(next_block extra), LastBatch(base_offset crc), Listener(name host port),
+    Manifest(epoch high_watermark log_start_offset topic_id extra), MarkerEntry(epoch txn_seq
+    commit), MarkerQueueFile(transactional_id producer_id producer_epoch commit coordinator_epoch
+    partitions txn_seq topic_ids groups enqueued_ms extra), OpenEntry(producer_id first_offset),
+    PartitionEntry(topic partition broker epoch role extra), PendingBrokerEntry(broker partitions
+    groups topic_ids), PendingDecisionEntry(txn_seq marker_epoch commit producer_id record_epoch
+    entries), PreservedFields(fence extra), ProducerEntry(producer_id epoch recent last_timestamp
+    last_append_ms current_txn_first_offset coordinator_epoch last_marker), ProducerSnapshot(version
+    entries log_end_offset leader_epoch last_batch topic_id), RecentBatch(first_seq last_seq
+    base_offset last_offset timestamp crc), Registration(id instance counter host boot_id pid
+    start_time listeners version stopped extra), RestoredState(image proofs), SlotEntry(slot broker
+    epoch extra), SnapshotWriter(leader_epoch topic_id), StagedEntry(producer_id producer_epoch
+    transactional_id txn_seq offsets), StagedOffsetEntry(offset metadata leader_epoch seq),
+    TopicConfigFile(0), TopicIdFile(topic_id name partitions shards deleted extra),
+    TopicPartitionsEntry(topic partitions), TopicTombstone(topic_id name deleted_ms extra),
+    TxnEntryFile(pid epoch partitions ongoing_since_ms transaction_timeout_ms state groups txn_seq
+    last_update_ms client coordinator_epoch txn_version last_epoch prev_pid next_pid owed
+    record_epoch topic_ids extra), TxnIndexSnapshot(version open aborted log_end_offset leader_epoch
+    last_batch topic_id), TxnSlotFile(ids));
+structs!(gateway: Addresses(kafka admin listeners));
+structs!(gateway::api: ApiInfo(key name versions advertised_min notes), ConnectionContext(id peer
+    local listener software turns), RequestContext(connection version client_id received admitted));
+structs!(gateway::boot: BootConfig(broker_id version shards store flush journal_segment_bytes
+    journal_queue_bytes listeners broker journal_counters space assigned reserve), BootDeps(volume
+    host identity index peers), ClusterParams(membership transport)[..], NamedListener(name
+    advertised), RunningBroker(broker node history holds));
+structs!(gateway::broker: AdvertisedAddress(host port), BrokerConfig(num_partitions virtual_replicas
+    auto_create_topics delete_topics fetch_max_bytes queued_response_bytes fetch_session_slots
+    producer_id_expiration_ms producer_id_check_interval retention_initial_delay
+    retention_check_interval cleaner topic_defaults groups txns txn_partition_verification
+    txn_reap_interval txn_expire_interval txn_reconcile_interval txn_poll_interval log_dir
+    settings), BrokerDeps(env id cluster_id config listeners catalogue store producer_ids groups
+    offsets txns peers fences snapshots volume space), CatalogueTopic(id name partitions configs),
+    CleanerConfig(enable backoff dedupe_bytes bytes_per_second), HostedTopic(name id configs rules
+    partitions)[..], NewTopic(name partitions configs), NoPeers, NodeCatalogue(0), NodeSnapshots(0),
+    StorageHealth(partitions offline example cut cut_example refused shards closed));
+structs!(gateway::config: CompactionRules(min_dirty_ratio min_lag_ms max_lag_ms
+    delete_retention_ms), Config(broker_id listeners admin admin_token enable_faults data_dir
+    index_dir store flush journal_segment_bytes reserve broker limits frame_max queued_bytes drain
+    log_format log_filter warnings), Endpoint(host port), Limits(connections connections_per_ip idle
+    write_stall send_buffer), ListenerConfig(name bind advertised), RetentionRules(retention_ms
+    retention_bytes segment_bytes segment_ms), Setting(value origin), TopicRules(max_message_bytes
+    timestamp_type timestamp_before_max_ms timestamp_after_max_ms compact unpack delete retention
+    compaction), UnusedKey(name origin why));
+structs!(gateway::config::keys: Key(name aliases kind default effect doc));
+structs!(gateway::config::keys::kafka: KafkaKey(name config_type default));
+structs!(gateway::config::keystore: Store(certificates key)[..]);
+structs!(gateway::connection: Contended(answers requests), Shared(clock metrics budget answers
+    frame_max senders log_limit drain));
+structs!(gateway::features: Feature(name min max finalized), Features(table epoch));
+structs!(gateway::fetch_session: FetchKey(topic_id name partition), FetchParams(fetch_offset
+    max_bytes current_leader_epoch last_fetched_epoch), FetchPlan(session_id incremental wishes),
+    ResponseSummary(high_watermark log_start has_records has_error), SessionRequest(session_id epoch
+    by_id wishes forgotten));
+structs!(gateway::frame: Frame(peek bytes admitted));
+structs!(gateway::layers::admit: AdmitLayer);
+structs!(gateway::layers::guard_decode: GuardDecodeLayer);
+structs!(gateway::layers::rescue: RescueLayer);
+structs!(gateway::metrics: ApiMetrics(requests inflight seconds), CompactionOutcome(rewritten
+    sealed), HistoryCounters(dropped failed), Metrics(connections connections_opened
+    connections_rejected connections_aborted bytes_in bytes_out bytes_from_files inflight_bytes
+    answer_bytes condition)[..], Sources(durability store produce_classified store_refusals
+    compactions journal offsets history syncs), StorageGauges(partitions partitions_offline
+    shards_offline damaged_files disk_full));
+structs!(gateway::partition: AppendInfo(base_offset log_start duplicate_of), CleanerFilter(newest
+    aborted needless_markers producers now_ms delete_retention_ms tombstones_stay awaited_ms),
+    CompactionPass(rules retention budget may_seal bytes_per_second), EpochEnd(epoch end_offset),
+    LastProducerBatch(last_offset epoch), ListedOffset(offset timestamp leader_epoch),
+    Marker(producer_id producer_epoch commit coordinator_epoch txn_seq), PartitionDeps(env store
+    lane snapshots snapshot_pace fences classified refusals repair space unpacking),
+    PartitionSnapshot(log epoch visible image), Plan(upto seal), PlannerInput(clean_upto settled
+    upto now_ms may_seal segment_bytes segment_ms), ReadOutcome(visible batches aborted),
+    RetentionInput(start upto bytes now_ms), Scan(newest needless_markers transactional opaque)[..],
+    VisibleOffsets(log_start high_watermark last_stable bytes));
+structs!(gateway::partition::validate: RejectedRecord(index why), ValidatedBatch(batch
+    log_append_time));
+structs!(gateway::server: Listener(address)[..]);
+structs!(gateway::stack: DecodedRequest(context correlation_id request), Ordered(answer version
+    correlation_id admitted timing), RawRequest(connection key version correlation_id frame received
+    admitted));
+structs!(gateway::topic_config: ResolvedRules(rules refused));
+structs!(gateway::topic_config::keys: TopicKey(name config_type default broker doc usage));
+structs!(gateway::txns: MarkerQueuePoller(queues homes markers offsets busy), NodeOwnerLookup(0));
+structs!(gateway::txns::history: HistoryRead(lines unreadable));
+structs!(gateway::txns::hold: Hold(number transactional_id since_ms orders));
+structs!(gateway::wire::codec: EncodeError(key version why), EncodedReply(segments));
+structs!(gateway::wire::fetch: FetchPartitionReply(partition error_code high_watermark
+    last_stable_offset log_start_offset diverging_epoch current_leader aborted_transactions
+    records), FetchReply(error_code session_id topics node_endpoints room), FetchTopicReply(name
+    topic_id partitions));
+structs!(gateway::wire::header: Header(key version correlation_id client_id), Peek(key version
+    correlation_id));
+structs!(gateway::wire::share: OffsetsRequest(0)[..], OffsetsResponse(v0 lags)[..], V2<(), 0, 0, 0,
+    0>(body added)[..]);
+structs!(gateway::wire::wide: Wide<()>(body room));
+structs!(store_adapter::batch: BatchHeader(base_offset batch_length leader_epoch magic crc
+    attributes last_offset_delta base_timestamp max_timestamp producer_id producer_epoch
+    base_sequence records_count));
+structs!(store_adapter::compression: Compression(codec)[..]);
+structs!(store_adapter::conformance: Fixture(harness store owner), Point(number name run));
+structs!(store_adapter::control: EndTxnMarker(commit coordinator_epoch txn_seq));
+structs!(store_adapter::ids: BrokerId(0), LeaderEpoch(0), LogId(topic partition),
+    OwnerEpoch(assignment instance), ProducerEpoch(0), ProducerId(0), Sequence(0), ShardId(0));
+structs!(store_adapter::journal: Finding(path what), IndexError(0), JournalConfig(broker flush
+    segment_bytes join_files max_append queue_bytes round_bytes round_groups counters space
+    reserve), JournalCounters(syncs rounds bytes read_bytes failed_reads rewrites rewritten_bytes
+    joined_files freed_bytes)[..], OfflineFile(path bytes footer needed logs torn_bytes damaged),
+    OfflineLog(id name bounds epoch last_epoch bytes damaged));
+structs!(store_adapter::kv: KvConfig(broker flush max_append queue_bytes round_bytes round_groups
+    cache_bytes space reserve));
+structs!(store_adapter::local: FixedHost(name boot_id pid start_time running), ProcHost);
+structs!(store_adapter::records: Record(offset_delta timestamp key value)[..], RecordError(index
+    fault));
+structs!(store_adapter::remote: Change(head cleared rows parts)[..], Claim(shard owner token)[..],
+    GroupCommit(claim number changes)[..], LogMetadata(number id name epoch last_epoch bounds
+    is_deleted)[..], Row(piece append_ms bytes)[..], RowSpan(shard log keys max_bytes within)[..]);
+structs!(store_adapter::runtime: Env(clock runtime random));
+structs!(store_adapter::store: Append(log epoch expect_end append_ms batch), BatchRange(base last
+    bytes max_timestamp), Bounds(start end), Caps(atomic max_append durability shared reads_lag),
+    LogInfo(id name shard bounds), LogState(bounds last_epoch), ReadParams(from max_bytes upto
+    within), RequestTotals(count failures time bytes)[..], Rewrite(log epoch upto seal sieve
+    bytes_per_second), RewriteReport(upto unsifted_upto bytes_before bytes_after), ShardInfo(shard
+    damaged dropped_tail_bytes), Size(bytes from), StoredBatch(bytes base_offset last_offset
+    append_ms));
+structs!(store_adapter::strict: StrictConfig(commit max_append uncertain_every));
+structs!(store_adapter::tls: Verifier(checks_chain checks_name)[..]);
+structs!(store_adapter::volume: DirEntry(name is_dir), Space(free total), SyncCounters(files
+    directories));
+structs!(store_adapter::volume::memory: Staleness(clock age_max seed), Step(op path to offset len));
+structs!(store_adapter::volume::owned: CurrentOwner(epoch broker instance));
+structs!(store_adapter::volume::posix: Mount(kind)[..]);
+structs!(store_adapter::volume::sum: ChecksumMismatch);
