@@ -8,6 +8,7 @@ use anyhow::Context as _;
 pub mod cluster;
 pub mod console;
 pub mod differential;
+pub mod fixture;
 pub mod flights;
 pub mod gatewayproc;
 pub mod groups;

@@ -1,9 +1,10 @@
 //! A topic as a table.
 
+use blackbox::fixture;
 use blackbox::migration::Log;
 use blackbox::raw::{RawClient, group};
 
-use super::{APPEND, UPSERT, start};
+use super::{APPEND, Shop, UPSERT, start};
 
 #[test]
 #[ignore = "stage servers: needs PostgreSQL"]
@@ -29,6 +30,35 @@ fn records_of_every_codec_are_appended_once() {
         it.sql("SELECT headers FROM log WHERE partition = 1"),
         r#"[{"key": "z", "value": "1"}, {"key": "a", "value": null}, {"key": "z", "value": "2"}]"#
     );
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn apply_format_1_resumes() {
+    let archive = "apply-1/database-and-broker.tar.gz";
+    if fixture::is_updating() {
+        let (it, mut broker) = start();
+        broker.command("topic create orders -p 2", "").unwrap();
+        it.send("orders -p 0", r#"1={"v":"a"} 2={"v":"b"}"#);
+        it.once(APPEND);
+        it.send("orders -p 1", r#"3={"v":"c"}"#);
+        it.once(UPSERT);
+        it.send("orders -p 0", r#"2= 4={"v":"d"}"#);
+        broker.stop().unwrap();
+        std::fs::write(it.server.path("database.sql"), it.dump()).unwrap();
+        fixture::pack(archive, &it.server.path(""), &["database.sql", "broker"]).unwrap();
+    }
+    let mut it = Shop::new();
+    fixture::unpack(archive, &it.server.path("")).unwrap();
+    it.restore(&std::fs::read_to_string(it.server.path("database.sql")).unwrap());
+    let _broker = it.use_new_broker("broker");
+    // A record that is applied again would undo these changes.
+    it.sql("UPDATE replica SET v = upper(v); DELETE FROM log");
+    it.once(UPSERT);
+    it.once(APPEND);
+    assert_eq!(it.sql("TABLE replica ORDER BY id"), "1|A\n3|C\n4|d");
+    let appended = it.sql(r#"SELECT partition, "offset" FROM log ORDER BY 1, 2"#);
+    assert_eq!(appended, "0|2\n0|3\n1|0");
 }
 
 #[tokio::test]

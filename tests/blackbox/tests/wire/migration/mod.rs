@@ -32,8 +32,13 @@ impl Node {
     }
 
     fn start_on(server: Option<Arc<Server>>) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        Self::start_in(tempfile::tempdir().unwrap(), server)
+    }
+
+    fn start_in(dir: TempDir, server: Option<Arc<Server>>) -> Self {
         let settings = [
+            // The offsets in a fixture must not expire.
+            "offsets.retention.minutes=2147483647",
             "enable.faults=true",
             "journal.reserved.bytes=0",
             "group.initial.rebalance.delay.ms=0",

@@ -1,5 +1,7 @@
 //! `mirror --back`, with a second Fencepost as the original cluster.
 
+mod fixture;
+
 use blackbox::migration::{Log, expect, expect_text, spawn};
 use blackbox::raw::group;
 use kafka_protocol::messages::{FetchRequest, GroupId, OffsetFetchRequest};

@@ -1,0 +1,82 @@
+//! A rollback resumes from the cut-over and rollback topics that release 0.2.0 wrote.
+
+use blackbox::fixture;
+use blackbox::migration::{expect, expect_text, spawn};
+use blackbox::raw::txn;
+
+use super::{Move, Node, eventually};
+
+const ARCHIVES: [&str; 2] = ["rollback-1/original.tar.gz", "rollback-1/promoted.tar.gz"];
+
+/// Leaves the topic `done` rolled back, `begun` copied without its group, and `waiting` promoted.
+async fn write_archives() {
+    let both = Move::start();
+    let Move {
+        old,
+        new,
+        detach,
+        back,
+        ..
+    } = &both;
+    let topics = ["done", "begun", "waiting"];
+    for topic in topics {
+        old.run(&format!("topic create {topic} -p 2"), "");
+        old.run(&format!("produce {topic} -p 0"), "a\n");
+    }
+    expect(0, detach);
+    for topic in topics {
+        new.run(&format!("produce {topic} -p 0 --txn app"), "b\n");
+        new.run(&format!("produce {topic} -p 0"), "c\n");
+        new.commit(topic, topic, 3).await;
+    }
+    expect(0, &format!("{back} --topics done"));
+    old.run("produce done -p 0", "x\n");
+    old.commit("done", "done", 5).await;
+    old.fault_command("add delay --ms 60000 --nth 1 --api TxnOffsetCommit");
+    let mut run = spawn(&format!("{back} --topics begun"));
+    eventually("the records are copied", || {
+        old.fault_command("list --format jsonl")
+            .contains("\"fired\":1")
+    });
+    run.kill().unwrap();
+    new.run("produce begun -p 0", "d\n");
+    // After this abort marker, only the cut-over topic knows where `waiting` was promoted.
+    let client = &mut old.connect().await;
+    let sessions = txn::init_producer_ids(client, &["late".to_owned()], 60_000).await;
+    let session = sessions.unwrap()[0];
+    client
+        .call(&txn::add_request("late", session, "waiting", 0), 3)
+        .await
+        .unwrap();
+    client
+        .call(&txn::end_request("late", session, false), 3)
+        .await
+        .unwrap();
+    for (mut node, archive) in [both.old, both.new].into_iter().zip(ARCHIVES) {
+        node.gateway.stop().unwrap();
+        fixture::pack(archive, node.dir.path(), &["data"]).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn rollback_format_1_resumes() {
+    if fixture::is_updating() {
+        Box::pin(write_archives()).await;
+    }
+    let [old, new] = ARCHIVES.map(|archive| {
+        let dir = tempfile::tempdir().unwrap();
+        fixture::unpack(archive, dir.path()).unwrap();
+        Node::start_in(dir, None)
+    });
+    assert_eq!(old.values("begun"), "abc");
+    let back = format!("mirror --back --from {} --to {}", new.address, old.address);
+    expect_text(0, &back, &["moved 2 groups"]);
+    for (topic, records, offset) in [
+        ("done", "0:a,1:b,2:c,4:x,", 5),
+        ("begun", "0:a,1:b,2:c,4:d,", 2),
+        ("waiting", "0:a,2:b,3:c,", 3),
+    ] {
+        assert_eq!(old.read(topic, "read_committed"), records, "{topic}");
+        assert_eq!(old.committed(topic, topic).await, offset, "{topic}");
+    }
+}
