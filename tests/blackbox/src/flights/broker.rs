@@ -45,6 +45,20 @@ impl Kind {
     }
 }
 
+/// Where Fencepost runs, and where it keeps its data.
+#[derive(Debug, Default)]
+pub struct Deployment {
+    /// The server that keeps the records, if it is not the embedded store.
+    pub store: Option<Product>,
+    /// Whether the volume is in PostgreSQL. On [`Hosts::Stateless`] it always is.
+    pub has_state: bool,
+    /// The binary that a cluster starts with. Each of its first outages then upgrades one broker to
+    /// the binary under test.
+    pub binary: Option<PathBuf>,
+    /// The hosts of a cluster.
+    pub hosts: Option<Hosts>,
+}
+
 /// A running or killed broker, with its directory and port.
 #[derive(Debug)]
 pub struct Broker {
@@ -77,14 +91,18 @@ impl Broker {
     /// # Errors
     /// See [`Broker::start`].
     pub fn start_with(kind: Kind, dir: &Path, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
-        Self::start_on(kind, (None, None, None), dir, settings)
+        Self::start_on(kind, Deployment::default(), dir, settings)
     }
 
-    /// [`Broker::start_with`], with the records on a server of its own. If a cluster starts with
-    /// another `binary`, each of its first outages upgrades one broker to the binary under test.
+    /// [`Broker::start_with`] in another deployment.
     pub fn start_on(
         kind: Kind,
-        (store, binary, hosts): (Option<Product>, Option<PathBuf>, Option<Hosts>),
+        Deployment {
+            store,
+            has_state,
+            binary,
+            hosts,
+        }: Deployment,
         dir: &Path,
         settings: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
@@ -95,12 +113,13 @@ impl Broker {
             _ => Server::start(product),
         };
         let server = store.map(start_server).transpose()?;
-        let state = match (hosts, store) {
-            (Some(Hosts::Stateless(_)), Some(Product::Postgres)) => server.clone(),
-            (Some(Hosts::Stateless(_)), _) => Some(start_server(Product::Postgres)?),
-            _ => None,
+        let is_stateless = matches!(hosts, Some(Hosts::Stateless(_)));
+        let state = match (has_state || is_stateless, store) {
+            (true, Some(Product::Postgres)) => server.clone(),
+            (true, _) => Some(start_server(Product::Postgres)?),
+            (false, _) => None,
         };
-        if let Some(state) = &state {
+        if is_stateless && let Some(state) = &state {
             state.start_partner()?;
         }
         let mut overrides = vec![format!("num.partitions={PARTITIONS}")];

@@ -14,7 +14,7 @@ use super::cleanup::{self, Cleanup};
 use super::client::{Pipe, PipeConfig};
 use super::feed::Feed;
 use super::reader::{Reader, lines};
-use crate::flights::broker::{Broker, Kind};
+use crate::flights::broker::{Broker, Deployment, Kind};
 use crate::flights::clients::Target;
 use crate::flights::deadline::{Deadline, POLL_INTERVAL, pause};
 use crate::flights::input::{Flights, PARTITIONS};
@@ -55,6 +55,8 @@ pub struct Scenario {
     pub input_duration: Duration,
     /// The server that keeps the records, if it is not the embedded store.
     pub store: Option<Product>,
+    /// Whether the volume is in PostgreSQL.
+    pub has_state: bool,
     /// The clients share one group with the consumer protocol, and one output.
     pub is_shared: bool,
     /// The commit of the release that the brokers start with, and are upgraded from.
@@ -123,11 +125,12 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
         settings.extend(cleanup::SETTINGS);
     }
     let released = |commit| cache_dir().join(format!("released/fencepost-{commit}"));
-    let deployment = (
-        scenario.store,
-        scenario.release.map(released),
-        scenario.hosts,
-    );
+    let deployment = Deployment {
+        store: scenario.store,
+        has_state: scenario.has_state,
+        binary: scenario.release.map(released),
+        hosts: scenario.hosts,
+    };
     let broker = Broker::start_on(kind, deployment, dir, &settings)?;
     // Faults of hosts last as long as leases and TCP timeouts do.
     let least = if scenario.hosts.is_some() { 2 } else { 1 };

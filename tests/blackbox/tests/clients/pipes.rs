@@ -35,6 +35,7 @@ fn run_all_clients(version: u8) -> anyhow::Result<()> {
         seed: kill_seed()?,
         input_duration: Duration::ZERO,
         store: None,
+        has_state: false,
         is_shared: false,
         release: None,
         hosts: None,
@@ -77,6 +78,7 @@ fn librdkafka_and_java_through_a_kill() -> anyhow::Result<()> {
         seed: kill_seed()?,
         input_duration: Duration::ZERO,
         store: None,
+        has_state: false,
         is_shared: false,
         release: None,
         hosts: None,
@@ -101,6 +103,7 @@ fn outages(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Res
         seed: kill_seed()?,
         input_duration: Duration::from_secs(seconds.into()),
         store: None,
+        has_state: false,
         is_shared: false,
         release: None,
         hosts: None,
@@ -188,10 +191,11 @@ fn three_brokers_on_s3_for_ten_minutes() -> anyhow::Result<()> {
 }
 
 /// Three outages upgrade the brokers one by one, and the fourth kills an upgraded one.
-fn upgrade(store: Option<Product>) -> anyhow::Result<()> {
+fn upgrade(release: &'static str, store: Option<Product>, has_state: bool) -> anyhow::Result<()> {
     let scenario = Scenario {
         store,
-        release: Some("48de67d"),
+        has_state,
+        release: Some(release),
         client_kills: 0,
         ..outages(&THREE[..2], 2, 60)?
     };
@@ -200,14 +204,32 @@ fn upgrade(store: Option<Product>) -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "stage upgrade: needs the released binary"]
-fn rolling_upgrade_on_the_journal() -> anyhow::Result<()> {
-    upgrade(None)
+fn rolling_upgrade_from_48de67d_on_the_journal() -> anyhow::Result<()> {
+    upgrade("48de67d", None, false)
 }
 
 #[test]
 #[ignore = "stage upgrade: needs the released binary and PostgreSQL"]
-fn rolling_upgrade_on_postgres() -> anyhow::Result<()> {
-    upgrade(Some(Product::Postgres))
+fn rolling_upgrade_from_48de67d_on_postgres() -> anyhow::Result<()> {
+    upgrade("48de67d", Some(Product::Postgres), false)
+}
+
+#[test]
+#[ignore = "stage upgrade: needs the released binary"]
+fn rolling_upgrade_from_e6f2165a_on_the_journal() -> anyhow::Result<()> {
+    upgrade("e6f2165a", None, false)
+}
+
+#[test]
+#[ignore = "stage upgrade: needs the released binary and PostgreSQL"]
+fn rolling_upgrade_from_e6f2165a_with_state_on_postgres() -> anyhow::Result<()> {
+    upgrade("e6f2165a", Some(Product::Postgres), true)
+}
+
+#[test]
+#[ignore = "stage upgrade: needs the released binary, PostgreSQL and MinIO"]
+fn rolling_upgrade_from_e6f2165a_with_state_on_s3() -> anyhow::Result<()> {
+    upgrade("e6f2165a", Some(Product::Minio), true)
 }
 
 /// Every fault of the hosts, and then a kill, a pause and a rolling restart.

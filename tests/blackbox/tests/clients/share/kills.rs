@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use blackbox::flights::broker::{Broker, Kind};
+use blackbox::flights::broker::{Broker, Deployment, Kind};
 use blackbox::flights::child::{ChildProcess, Streams, java_from, with_args};
 use blackbox::flights::deadline::{Deadline, pause};
 use blackbox::process::{cache_dir, repository};
@@ -80,7 +80,11 @@ fn java_and_librdkafka_on_one_broker() -> Result<()> {
 
 fn run(kind: Kind, store: Option<Product>, clients: &[&str], faults: &[Fault]) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("share-").tempdir()?;
-    let broker = Broker::start_on(kind, (store, None, None), dir.path(), SETTINGS)?;
+    let deployment = Deployment {
+        store,
+        ..Deployment::default()
+    };
+    let broker = Broker::start_on(kind, deployment, dir.path(), SETTINGS)?;
     prepare(&broker, PARTITIONS)?;
     let start = |name: &&str| Program::start(name, &broker, dir.path());
     let run = Run {
