@@ -83,6 +83,8 @@ pub use listener::Sleep;
 #[doc(hidden)]
 pub use problem::Problem;
 #[doc(hidden)]
+pub use queries::remedy::HANGING_ABORT_WARNING;
+#[doc(hidden)]
 pub use routes::document;
 #[doc(hidden)]
 pub use tls::CurrentTls;

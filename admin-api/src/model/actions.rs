@@ -177,6 +177,9 @@ pub(crate) struct HangingAbort {
     /// The records that the abort discards. Counted only in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) discards: Option<Discards>,
+    /// The effect of the abort if the transaction has in fact committed. Only in a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warning: Option<String>,
 }
 
 /// The change of one committed offset.

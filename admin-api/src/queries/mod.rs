@@ -14,7 +14,7 @@ pub(crate) mod offsets;
 pub(crate) mod passes;
 pub(crate) mod record_search;
 pub(crate) mod records;
-mod remedy;
+pub(crate) mod remedy;
 pub(crate) mod remote;
 pub(crate) mod search;
 mod share;

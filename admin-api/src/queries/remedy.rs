@@ -10,6 +10,13 @@ use crate::views::TxnViews;
 /// The body template of a request that requires a reason.
 const REASON_BODY: &str = r#"{"reason":"WHY"}"#;
 
+/// Accompanies all advice to abort a hanging transaction. **Internal: it is public only for the
+/// `fencepost` binary.**
+pub const HANGING_ABORT_WARNING: &str = "A hanging transaction may have committed, and lost only \
+    its marker on this partition. An abort then discards committed records here, while those on \
+    its other partitions stay visible. On __consumer_offsets it discards committed offsets, so the \
+    group processes records again. Check the transaction's history and its other partitions first.";
+
 /// Quotes a shell argument; `None` for text that cannot be typed safely.
 pub(crate) fn shell_quote(text: &str) -> Option<String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-/:@%+,".contains(c);
@@ -147,8 +154,8 @@ pub(crate) fn remedies(
         }
         // The coordinator does not know the transaction on this partition, so it will never end it.
         "hanging" => {
-            let text = "Write an abort marker to this partition, so that read_committed consumers \
-                        skip the transaction's records.";
+            let text = "If it did not commit, write an abort marker to this partition, so that \
+                        read_committed consumers skip the transaction's records.";
             let place = if is_external {
                 ""
             } else {
@@ -156,7 +163,7 @@ pub(crate) fn remedies(
             };
             vec![Remedy {
                 command,
-                ..Remedy::text_only(&format!("{text}{place}"))
+                ..Remedy::text_only(&format!("{HANGING_ABORT_WARNING} {text}{place}"))
             }]
         }
         _ => vec![Remedy::request(

@@ -15,6 +15,7 @@ use crate::problem::{ApiResult, Problem};
 use crate::queries::explain::explain;
 use crate::queries::record_search::count;
 use crate::queries::records::RecordQuery;
+use crate::queries::remedy::HANGING_ABORT_WARNING;
 use crate::queries::search::Search;
 use crate::queries::stuck::find;
 
@@ -93,6 +94,9 @@ pub(crate) struct HangingAbortRequest {
 }
 
 /// Abort a hanging transaction by writing an abort marker to one partition.
+///
+/// The transaction may have committed, and lost only its marker on this partition. The abort then
+/// discards committed records.
 ///
 /// The response is 409 if the transaction is not hanging, and 412 if the producer has no open
 /// transaction at `startOffset`.
@@ -196,6 +200,7 @@ async fn abort_hanging(
         outcome: if dry_run { "would-abort" } else { "aborted" }.to_owned(),
         transaction,
         discards,
+        warning: dry_run.then(|| HANGING_ABORT_WARNING.to_owned()),
         held_back: view.high_watermark - offset,
     })
 }

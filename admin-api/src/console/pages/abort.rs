@@ -14,6 +14,7 @@ use crate::console::page_request::{PageError, PageRequest, url};
 use crate::console::text::{duration, number, pluralize};
 use crate::model::{AbortOutcome, Discards, HangingAbort, HeldPartition};
 use crate::params::encode_segment;
+use crate::queries::remedy::HANGING_ABORT_WARNING;
 
 fn form(path: &str, target: &[(&str, String)]) -> Markup {
     let action = url(path, target.iter().map(|(name, value)| (*name, &**value)));
@@ -229,6 +230,7 @@ pub(crate) async fn hanging(request: PageRequest, body: Bytes) -> Response {
             li {
                 "Make " code { "read_committed" } " consumers skip its records from offset "
                 (number(offset)) ". It holds back " (pluralize(result.held_back, "offset")) "."
+                div { strong { (HANGING_ABORT_WARNING) } }
             }
         };
         Ok(Step::Confirm(confirmation.page(

@@ -74,7 +74,8 @@ impl LocalMarkers {
                 tracing::error!(
                     %topic, number, pid, epoch, commit, %error,
                     "partition rejected a transaction marker; a transaction still open there will \
-                     hang until it is aborted with `fencepost txn abort`"
+                     hang until it is aborted with `fencepost txn abort`. If the marker was a \
+                     commit, that abort discards committed records"
                 );
             } else {
                 outcome = Err(PortError(format!(

@@ -321,6 +321,44 @@ async fn only_a_hanging_transaction_can_be_aborted_on_its_partition() {
 }
 
 #[tokio::test]
+async fn all_advice_to_abort_a_hanging_transaction_warns_of_a_commit() {
+    let mut site = Console::start(&[UNVERIFIED]).await;
+    let late = txn_apis::new_session(&mut site.client, "late").await;
+    site.write_with_version(11, "late", late, (0, "a=1")).await;
+    let page = site.get("/ui/stuck?min_age_ms=0").body;
+    let path = format!(
+        "/api/v1/topics/t/partitions/0/producers/{}/abort?dry_run=true",
+        late.0
+    );
+    let dry_run = http::call(
+        &site.admin,
+        "POST",
+        &path,
+        Some(r#"{"startOffset":0}"#),
+        &[],
+    );
+    let (admin, txn) = (&site.admin, format!("txn -b {}", site.gateway.address()));
+    for text in [
+        site.json("hanging")["findings"][0]["remedies"][0]["text"].to_string(),
+        site.json("topics/t/partitions/0/lso")["remedies"][0]["text"].to_string(),
+        dry_run.unwrap().json()["warning"].to_string(),
+        site.submit(&super::pages::action(&page, "abort-hanging"), "")
+            .body,
+        page,
+        expect(1, &format!("txn explain --min-age-ms 0 --admin {admin}")),
+        expect(1, &format!("{txn} explain --min-age-ms 0")),
+        expect(
+            1,
+            &format!("{txn} find-hanging --topic t --max-transaction-timeout 0"),
+        ),
+        expect(0, "txn abort --help"),
+    ] {
+        assert!(text.contains("may have committed"), "{text}");
+        assert!(text.contains("discards committed records"), "{text}");
+    }
+}
+
+#[tokio::test]
 async fn metrics_have_exporter_names_and_no_transactional_id() {
     let mut site = Console::start(&[]).await;
     for (id, commit) in [("secret-1", true), ("secret-2", true), ("secret-3", false)] {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::HANGING_ABORT_WARNING;
 use clap::{ArgGroup, Args};
 use gateway::client::Client;
 use gateway::client::configs;
@@ -11,7 +12,7 @@ use serde::Serialize;
 
 use super::ids;
 use super::partitions::{self, ActiveProducer};
-use crate::output::{Failure, Format, Row, check, print_diagnostic, render};
+use crate::output::{Failure, Format, MESSAGE_SEPARATOR, Row, check, print_diagnostic, render};
 
 const MINUTE_MS: i64 = 60_000;
 
@@ -76,13 +77,13 @@ impl Row for OpenTxn {
 /// Prints the hanging transactions and fails if there are any, so cron jobs can use the exit code.
 pub(super) fn report(hanging: &[OpenTxn], format: Format) -> Result<String, Failure> {
     let output = render(hanging, format)?;
-    match hanging.len() {
-        0 => Ok(output),
-        1 => Err(Failure::Rejected("found 1 hanging transaction".to_owned()).with_output(output)),
-        count => Err(
-            Failure::Rejected(format!("found {count} hanging transactions")).with_output(output),
-        ),
-    }
+    let found = match hanging.len() {
+        0 => return Ok(output),
+        1 => "1 hanging transaction".to_owned(),
+        count => format!("{count} hanging transactions"),
+    };
+    let reason = format!("found {found}{MESSAGE_SEPARATOR}{HANGING_ABORT_WARNING}");
+    Err(Failure::Rejected(reason).with_output(output))
 }
 
 impl FindHanging {

@@ -41,7 +41,8 @@ enum Verb {
     FindHanging(FindHanging),
     /// Abort a hanging transaction on one partition; with Fencepost and no authorizer, run it on
     /// the broker's host. If --start-offset names an ongoing transaction, this acts like
-    /// force-terminate
+    /// force-terminate. A hanging transaction may have committed and lost only this partition's
+    /// marker; the abort then discards committed records or offsets
     Abort(Abort),
     /// Abort the open transaction of a transactional ID and fence its producer
     ForceTerminate(ForceTerminate),

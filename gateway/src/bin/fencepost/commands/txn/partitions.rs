@@ -1,5 +1,6 @@
 //! The `fencepost txn` subcommands that call partition leaders: `describe-producers` and `abort`.
 
+use admin_api::HANGING_ABORT_WARNING;
 use clap::Args;
 use gateway::client::topics::{Cluster, PartitionId};
 use gateway::client::transactions::{self, write_abort_marker};
@@ -214,7 +215,7 @@ impl Abort {
                 Standing::Unknown(reason) => {
                     return Err(Failure::Rejected(format!(
                         "the transaction may be live, so nothing was aborted: {reason}. If you \
-                         know that it hangs, name it with --producer-id"
+                         know that it hangs, name it with --producer-id. {HANGING_ABORT_WARNING}"
                     )));
                 }
                 // It may have ended before the coordinators were asked.
