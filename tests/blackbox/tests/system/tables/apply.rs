@@ -217,3 +217,36 @@ fn hstore_and_json_null_round_trip_and_no_date_is_guessed() {
     it.send("orders", r#"4={"j":1,"d":"01/02/2024"}"#);
     it.rejects(UPSERT, &["01/02/2024"]);
 }
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn a_value_that_is_not_a_row_is_never_applied_as_nulls() {
+    let (it, _broker) = start();
+    let debezium = r#"{"before":null,"after":{"id":1,"v":"a"},"source":{},"op":"c"}"#;
+    let forms = [
+        (debezium, "Debezium"),
+        (r#"{"id":1,"v":null,"__deleted":"true"}"#, "a deletion"),
+        (r#"{"schema":{},"payload":{"id":1,"v":"a"}}"#, "Connect"),
+        (r#"{"ID":1,"V":"a"}"#, "differs in case"),
+        (r#"{"id":1,"V":"a"}"#, "differs in case"),
+        (r#"{"data":{"id":1,"v":"a"}}"#, "none of the value's fields"),
+    ];
+    let lenient = format!("{UPSERT} --ignore-unknown-fields");
+    // These columns have the names of fields in the envelopes.
+    it.sql("ALTER TABLE replica ADD source text, ADD payload jsonb");
+    for (value, form) in forms {
+        it.send("orders", &format!("1={value}"));
+        it.rejects(&lenient, &[form]);
+        it.rejects(UPSERT, &[form]);
+        it.once(&format!("{lenient} --dead-letter dead"));
+    }
+    assert_eq!(it.sql("SELECT count(*) FROM dead"), "6");
+    let rows = r#"2={} 3={"v":"c","V":0} ={"id":4,"v":"d","schema":0,"payload":0}"#;
+    it.send("orders", rows);
+    it.rejects(UPSERT, &["--ignore-unknown-fields"]);
+    it.once(&lenient);
+    assert_eq!(
+        it.sql("SELECT id, v FROM replica ORDER BY id"),
+        "2|\n3|c\n4|d"
+    );
+}

@@ -74,42 +74,98 @@ pub(super) struct Run {
     pub(super) deletes: Objects,
 }
 
-/// Notes which columns a JSON object has fields for, and yields a field that has no column.
-struct Fields<'a>(&'a [Column], &'a mut [bool]);
+/// Notes which columns a JSON object has fields for, and passes on the other fields' names.
+struct Fields<'a, F>(&'a [Column], &'a mut [bool], F);
 
-impl<'de> Visitor<'de> for Fields<'_> {
-    type Value = Option<Cow<'de, str>>;
+impl<'de, F: FnMut(Cow<'de, str>)> Visitor<'de> for Fields<'_, F> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self::Value, A::Error> {
         #[derive(Deserialize)]
         struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
-        let mut unknown = None;
         self.1.fill(false);
         while let Some((Name(name), IgnoredAny)) = map.next_entry()? {
             match self.0.iter().position(|it| it.name == name) {
                 Some(index) => self.1[index] = true,
-                None => unknown = Some(name),
+                None => self.2(name),
             }
         }
-        Ok(unknown)
+        Ok(())
     }
 }
 
-impl Fields<'_> {
-    fn scan(self, json: &str) -> serde_json::Result<Option<Cow<'_, str>>> {
+impl<'de, F: FnMut(Cow<'de, str>)> Fields<'_, F> {
+    fn scan(self, json: &'de str) -> serde_json::Result<()> {
         let mut parser = serde_json::Deserializer::from_str(json);
-        let unknown = parser.deserialize_map(self)?;
-        parser.end().map(|()| unknown)
+        parser.deserialize_map(self)?;
+        parser.end()
     }
 }
 
 fn missing_key<'a>(columns: &'a [Column], fields: &[bool]) -> Option<&'a str> {
     let missing = columns.iter().zip(fields).find(|it| it.0.is_key && !it.1);
     missing.map(|it| it.0.name.as_str())
+}
+
+const DEBEZIUM_ADVICE: &str = "use Debezium's ExtractNewRecordState transformation with \
+    delete.tombstone.handling.mode=tombstone, or in older versions drop.tombstones=false";
+
+/// Whether Debezium's `rewrite` mode has turned a deletion into this value.
+fn is_rewritten_deletion(value: &str) -> bool {
+    #[derive(Deserialize)]
+    struct Rewritten<'a> {
+        #[serde(rename = "__deleted")]
+        deleted: &'a str,
+    }
+    serde_json::from_str(value).is_ok_and(|it: Rewritten<'_>| it.deleted == "true")
+}
+
+/// Why skipping a value's `unknown` fields would drop the row's own data, if it would.
+fn wrong_form(columns: &[Column], fields: &[bool], unknown: &[Cow<'_, str>]) -> Option<String> {
+    fn lower(name: &str) -> impl Iterator<Item = char> {
+        name.chars().flat_map(char::to_lowercase)
+    }
+    let first = unknown.first()?;
+    let columns_with = |has_field: bool| {
+        let all = columns.iter().zip(fields);
+        all.filter_map(move |(column, it)| (*it == has_field).then_some(column))
+    };
+    let is_unknown = |name: &str| unknown.iter().any(|it| it == name);
+    let has = |name: &str| is_unknown(name) || columns_with(true).any(|it| it.name == name);
+    let is_envelope =
+        |names: [&str; 2]| names.into_iter().all(has) && names.into_iter().any(is_unknown);
+    // An envelope lacks the key, but a field such as `source` may match a column by chance.
+    if missing_key(columns, fields).is_some() {
+        if is_envelope(["schema", "payload"]) {
+            return Some(
+                "the value is a Kafka Connect envelope of \"schema\" and \"payload\", not a row; \
+                 set schemas.enable=false on the connector's JSON converters"
+                    .to_owned(),
+            );
+        }
+        if is_envelope(["op", "after"]) {
+            return Some(format!(
+                "the value is a Debezium change event, not a row; {DEBEZIUM_ADVICE}"
+            ));
+        }
+    }
+    for Column { name, .. } in columns_with(false).filter(|it| !it.is_generated && !it.is_key) {
+        if let Some(field) = unknown.iter().find(|it| lower(it).eq(lower(name))) {
+            return Some(format!(
+                "the field {field:?} differs in case from the column {name:?}; rename one of them"
+            ));
+        }
+    }
+    (!fields.contains(&true)).then(|| {
+        format!(
+            "none of the value's fields, such as {first:?}, is a column; add the columns, or send \
+             the row as a flat object with their exact names"
+        )
+    })
 }
 
 /// Decodes UTF-8, without the byte order mark that the first line of a file may have.
@@ -127,7 +183,7 @@ fn put_key(
 ) -> Result<(), String> {
     let key = key.ok_or("the record has no key, and no value with the primary key's fields")?;
     let (key, mut key_columns) = (text(key, "key")?, columns.iter().filter(|it| it.is_key));
-    if key.trim_start().starts_with('{') && Fields(columns, scratch).scan(key).is_ok() {
+    if key.trim_start().starts_with('{') && Fields(columns, scratch, drop).scan(key).is_ok() {
         if let Some(name) = missing_key(columns, scratch) {
             return Err(format!("the key has no field {name:?}"));
         }
@@ -157,15 +213,25 @@ pub(super) fn next_run(
     keeps_order: bool,
 ) -> Result<Run, String> {
     let (mut run, mut fields) = (Run::default(), vec![false; columns.len()]);
+    let mut unknown = Vec::new();
     for (number, record) in (0..).zip(*records) {
         if let Some(value) = record.value {
             let value = text(value, "value")?.trim();
             if value.is_empty() {
                 return Err("the value is empty, but not null".to_owned());
             }
-            let unknown = Fields(columns, &mut fields).scan(value);
-            let unknown = unknown.map_err(|it| format!("the value is not a JSON object: {it}"))?;
-            if let (Some(name), false) = (unknown, ignores_unknown) {
+            unknown.clear();
+            let scanned = Fields(columns, &mut fields, |name| unknown.push(name)).scan(value);
+            scanned.map_err(|it| format!("the value is not a JSON object: {it}"))?;
+            if let Some(reason) = wrong_form(columns, &fields, &unknown) {
+                return Err(reason);
+            }
+            if unknown.iter().any(|it| it == "__deleted") && is_rewritten_deletion(value) {
+                return Err(format!(
+                    "the value is a deletion, not a row; {DEBEZIUM_ADVICE}"
+                ));
+            }
+            if let (Some(name), false) = (unknown.last(), ignores_unknown) {
                 return Err(format!(
                     "the table has no column {name:?}; add it, or pass --ignore-unknown-fields"
                 ));
