@@ -4,8 +4,9 @@
 //! invalid argument; 3 the broker is unreachable; 4 a timeout, or an inconclusive check.
 
 pub(crate) mod bytes;
+pub(crate) mod terminal;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::ValueEnum;
@@ -255,9 +256,7 @@ pub(crate) fn printable(text: &str) -> String {
 fn escape_except(text: &str, allowed: &[char]) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        // Line separators, and controls of the writing direction.
-        let moves_text = matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        if (c.is_control() || moves_text) && !allowed.contains(&c) {
+        if terminal::is_active(c) && !allowed.contains(&c) {
             out.extend(c.escape_default());
         } else {
             out.push(c);
@@ -306,13 +305,7 @@ pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
         failure.print();
         return ExitCode::from(failure.code());
     }
-    let mut stdout = io::stdout().lock();
-    // JSON and CSV keep some control characters, which is right for a file or a pipe.
-    let output = if stdout.is_terminal() {
-        escape_except(&output, &['\n', '\t'])
-    } else {
-        output
-    };
+    let mut stdout = terminal::stdout();
     let written = stdout.write_all(output.as_bytes());
     let written = written.and_then(|()| stdout.flush());
     if let Some(failure) = failure {

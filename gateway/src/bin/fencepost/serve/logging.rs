@@ -13,6 +13,7 @@ use tracing_subscriber::fmt::format::debug_fn;
 use super::logfmt::Logfmt;
 use super::targets::with_current_paths;
 use crate::output::printable;
+use crate::output::terminal::Escaping;
 
 /// Whether the log format is machine-readable.
 pub(crate) fn is_machine_readable(config: &Config) -> bool {
@@ -54,12 +55,21 @@ pub(crate) fn start(config: &Config, settings: &Settings) -> Result<(), ConfigEr
         // must only lose log lines.
         .log_internal_errors(false)
         .with_writer(io::stderr);
+    let is_terminal = io::stderr().is_terminal();
+    let escaping = move || Escaping {
+        raw: io::stderr().lock(),
+        is_terminal,
+    };
     if config.log_format == LogFormat::Logfmt {
-        builder.event_format(Logfmt).init();
+        builder.with_writer(escaping).event_format(Logfmt).init();
     } else if is_machine_readable(config) {
-        builder.json().flatten_event(true).init();
+        builder
+            .with_writer(escaping)
+            .json()
+            .flatten_event(true)
+            .init();
     } else {
-        let colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+        let colours = is_terminal && std::env::var_os("NO_COLOR").is_none();
         // Fields hold names that clients choose, so escape their control characters.
         let fields = debug_fn(|line, field, value| {
             let value = printable(&format!("{value:?}"));

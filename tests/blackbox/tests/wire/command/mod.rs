@@ -6,6 +6,7 @@ mod input;
 mod outages;
 mod produce;
 mod targets;
+mod terminal;
 mod topic;
 
 use std::io::Write;

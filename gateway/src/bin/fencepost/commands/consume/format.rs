@@ -7,6 +7,7 @@ use gateway::client::batches::FetchedRecord;
 use serde_json::{Map, Value};
 
 use crate::output::bytes::{hex, insert_bytes, unescape};
+use crate::output::terminal::Escaping;
 
 /// Tokens of a format, and what they print.
 pub(super) const TOKENS: &str = "%s value, %S value length, %R value length as 4 bytes, %k key, \
@@ -131,6 +132,7 @@ pub(super) struct Printer {
     pub(super) null: &'static [u8],
     /// Whether JSON output includes the transaction status.
     pub(super) with_txn_status: bool,
+    pub(super) is_terminal: bool,
 }
 
 impl Printer {
@@ -141,6 +143,10 @@ impl Printer {
         source: RecordSource<'_>,
         fetched: &FetchedRecord<'_>,
     ) -> io::Result<()> {
+        let out = &mut Escaping {
+            raw: out,
+            is_terminal: self.is_terminal,
+        };
         match &self.layout {
             Layout::Json => {
                 serde_json::to_writer(&mut *out, &self.json(source, fetched))?;
@@ -157,7 +163,7 @@ impl Printer {
 
     fn print_part(
         &self,
-        out: &mut impl Write,
+        out: &mut Escaping<impl Write>,
         part: &Part,
         source: RecordSource<'_>,
         fetched: &FetchedRecord<'_>,
@@ -169,7 +175,8 @@ impl Printer {
             None => (record.key, record.value),
         };
         match part {
-            Part::Text(text) => out.write_all(text),
+            // The user's own text may set colours.
+            Part::Text(text) => out.raw.write_all(text),
             Part::Value => out.write_all(value.unwrap_or(self.null)),
             Part::ValueLen => write!(out, "{}", length(value)),
             Part::ValueLenBinary => out.write_all(&length(value).to_be_bytes()),

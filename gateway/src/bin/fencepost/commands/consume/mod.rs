@@ -7,7 +7,7 @@ mod fetch;
 mod format;
 mod ranges;
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
 use clap::{Args, ValueEnum};
 use gateway::client::Client;
@@ -74,8 +74,8 @@ pub(crate) struct Consume {
     count: Option<u64>,
     /// Output format: json, or a format string with %s value, %k key, %h headers, %t topic, %p
     /// partition, %o offset, %T timestamp, %S value length, %R value length as 4 big-endian bytes,
-    /// %K key length, %P producer ID, %E producer epoch, %q sequence, %x transaction status
-    /// [default: %s\n]
+    /// %K key length, %P producer ID, %E producer epoch, %q sequence, %x transaction status. On a
+    /// terminal, a record's control characters and invalid UTF-8 are escaped [default: %s\n]
     #[arg(short, long, value_name = "FORMAT", conflicts_with_all = ["key_delimiter", "delimiter"])]
     format: Option<Layout>,
     /// Same as --format json
@@ -180,6 +180,7 @@ impl Consume {
             layout,
             null: if self.null { b"NULL" } else { b"" },
             with_txn_status: self.txn,
+            is_terminal: io::stdout().is_terminal(),
         })
     }
 }

@@ -31,7 +31,7 @@ use store_adapter::volume::{Volume, VolumeError, VolumeStatus, block_on};
 use tokio::sync::oneshot;
 
 use crate::arguments::data_dir_or_default;
-use crate::output::Failure;
+use crate::output::{Failure, terminal};
 use crate::signals::SignalsWithHangUp;
 use check::Check;
 use dump::Dump;
@@ -368,7 +368,7 @@ fn log_name(log: &OfflineLog) -> String {
 
 /// Writes a line to standard output. Returns `false` if the reader has closed the pipe.
 fn print(value: &serde_json::Value) -> Result<bool, Failure> {
-    let mut out = io::stdout().lock();
+    let mut out = terminal::stdout();
     match writeln!(out, "{value}") {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),

@@ -1,7 +1,7 @@
 //! `fencepost txn history` and `watch`: print the recorded state transitions of transactions, or
 //! follow them live. Both use the admin API.
 
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use serde_json::Value;
 use store_adapter::runtime::Env;
 
 use crate::commands::connect::{AdminArgs, ConnectArgs};
-use crate::output::{Failure, Format, Row, print_diagnostic, printable, render};
+use crate::output::{Failure, Format, Row, print_diagnostic, printable, render, terminal};
 use crate::signals::Signals;
 
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
@@ -155,13 +155,18 @@ impl Printer {
         let text = match self.format {
             Format::Table | Format::Wide => {
                 let id = printable(&event.transactional_id);
-                format!("{}  {:<14}  {id}  {}\n", event.at, event.to, event.text)
+                format!(
+                    "{}  {:<14}  {id}  {}\n",
+                    event.at,
+                    event.to,
+                    printable(&event.text)
+                )
             }
             // A JSON list would never be closed.
             Format::Json => render(&[event], Format::Jsonl).unwrap_or_default(),
             format => render(&[event], format).unwrap_or_default(),
         };
-        let is_written = io::stdout().write_all(text.as_bytes()).is_ok();
+        let is_written = terminal::stdout().write_all(text.as_bytes()).is_ok();
         self.remaining = if is_written { self.remaining - 1 } else { 0 };
         if self.remaining == 0 {
             ControlFlow::Break(())
