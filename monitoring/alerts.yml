@@ -86,6 +86,23 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The volume is full and writes are being rejected.
+      # Not `up`, which disappears with a pod. Each cluster needs its own job or namespace.
+      - alert: FencepostBrokerDown
+        expr: >-
+          max by (namespace, job, id) (max_over_time(kafka_broker_info[1d]) and
+          ignoring (address, id) max_over_time(fencepost_partitions[1d]))
+          unless on (namespace, job, id) kafka_broker_info
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            A broker is down or cannot be scraped. If you removed it, silence this alert for a day.
+      - alert: FencepostStoreUnreachable
+        expr: fencepost_store_access_impaired > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A broker fails to use PostgreSQL or S3. Its /readyz has the cause.
       - alert: FencepostOwnerlessSlot
         expr: fencepost_ownerless_slots > 0
         for: 1m

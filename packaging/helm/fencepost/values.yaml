@@ -42,8 +42,14 @@ clusterDomain: cluster.local
 readinessDelaySeconds: 30
 serviceAccountName: ""
 podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+# Unless this has a `podAntiAffinity`, brokers prefer different nodes and zones.
+affinity: {}
+# These replace the cluster's default constraints. `labelSelector` defaults to this release's pods.
+topologySpreadConstraints: []
 resources:
   requests: {cpu: 250m, memory: 512Mi}
 podSecurityContext:

@@ -23,6 +23,7 @@ spec:
   template:
     metadata:
       labels: {{- $labels | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
       # The broker would read variables such as KAFKA_PORT and FENCEPOST_PORT as configs.
@@ -32,17 +33,32 @@ spec:
       {{- $drain := get $config "shutdown.drain.ms" | default 5000 }}
       terminationGracePeriodSeconds: {{ add 20 (div $drain 500) }}
       securityContext: {{ toJson .Values.podSecurityContext }}
-      {{- range $key := list "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations" }}
+      {{- range $key := list "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations"
+          "priorityClassName" }}
       {{- with get $.Values $key }}
       {{ $key }}: {{ toJson . }}
       {{- end }}
       {{- end }}
+      {{- $selector := dict "matchLabels" (fromYaml $labels) }}
+      {{- $affinity := .Values.affinity | default dict }}
+      affinity:
+        {{- with $affinity }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- if not (hasKey $affinity "podAntiAffinity") }}
+        # Spread constraints would replace the cluster's defaults, and one for zones would turn off
+        # all spreading on nodes without a zone.
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+            - weight: 100
+              podAffinityTerm: {topologyKey: {{ . }}, labelSelector: {{ toJson $selector }}}
+            {{- end }}
+        {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- $labels | nindent 14 }}
+        {{- range . }}
+        - {{ set (deepCopy .) "labelSelector" (.labelSelector | default $selector) | toJson }}
+        {{- end }}
+      {{- end }}
       containers:
         - name: broker
           image: {{ .Values.image | quote }}

@@ -23,6 +23,11 @@
 {{- if and (or .tls.admin .tls.keystore) (not .tls.secret) }}
 {{- fail "tls.admin and tls.keystore need tls.secret" }}
 {{- end }}
+{{- range $key, $_ := .podLabels }}
+{{- if hasKey (include "fencepost.labels" $ | fromYaml) $key }}
+{{- fail (print "podLabels must not have " $key ", by which the chart selects its pods") }}
+{{- end }}
+{{- end }}
 {{- $fixed := include "fencepost.fixed" $ | fromYaml }}
 {{- $config := mergeOverwrite (include "fencepost.defaults" $ | fromYaml) .config }}
 {{- $hasSasl := get $config "listener.security.protocol.map" | toString | contains "SASL_" }}

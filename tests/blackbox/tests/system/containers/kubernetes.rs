@@ -1,7 +1,7 @@
 //! The Helm chart on a real control plane, with its pods in Podman.
 
 use blackbox::manual;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::engine::Engine;
 use super::{commands, quoted};
@@ -129,6 +129,51 @@ fn three_brokers_survive_a_rolling_restart_and_a_database_outage() {
 
 #[test]
 #[ignore = "stage kubernetes: needs root and Podman"]
+fn brokers_spread_over_nodes_and_zones_unless_values_say_otherwise() {
+    let engine = with_helm();
+    let render = |values: &str| {
+        let script = format!("{TEMPLATE} -s templates/statefulset.yaml -f - <<< '{values}'");
+        let documents = engine.run(&script);
+        let set = documents
+            .split("\n---")
+            .find(|it| it.contains("kind: StatefulSet"));
+        serde_saphyr::from_str::<Value>(set.unwrap()).unwrap()["spec"].take()
+    };
+    let default = render("{}");
+    let (selector, pod) = (&default["selector"], &default["template"]["spec"]);
+    assert_eq!(pod["topologySpreadConstraints"], Value::Null);
+    let apart = &pod["affinity"]["podAntiAffinity"];
+    for (index, key) in [
+        (0, "kubernetes.io/hostname"),
+        (1, "topology.kubernetes.io/zone"),
+    ] {
+        assert_eq!(
+            apart["preferredDuringSchedulingIgnoredDuringExecution"][index]["podAffinityTerm"],
+            json!({"topologyKey": key, "labelSelector": selector})
+        );
+    }
+
+    let custom = render(&manual::blocks(PAGE, "Scheduling", "yaml").unwrap().concat());
+    assert_eq!(&custom["selector"], selector);
+    assert_eq!(custom["template"]["metadata"]["labels"]["team"], "payments");
+    let pod = &custom["template"]["spec"];
+    assert_eq!(pod["priorityClassName"], "brokers");
+    assert_eq!(
+        &pod["topologySpreadConstraints"][0]["labelSelector"],
+        selector
+    );
+    assert_eq!(&pod["affinity"]["podAntiAffinity"], apart);
+    assert!(pod["affinity"]["nodeAffinity"].is_object());
+
+    let together = render("affinity: {podAntiAffinity: {}}");
+    assert_eq!(
+        together["template"]["spec"]["affinity"],
+        json!({"podAntiAffinity": {}})
+    );
+}
+
+#[test]
+#[ignore = "stage kubernetes: needs root and Podman"]
 fn the_packaged_chart_has_the_alert_rules() {
     let engine = with_helm();
     engine.run(
@@ -164,6 +209,11 @@ fn bad_values_are_rejected_with_their_cause() {
             r"config.listener\.name\.client\.sasl\.enabled\.mechanisms=PLAIN",
             "no listener uses SASL",
         ),
+        (
+            r"podLabels.app\.kubernetes\.io/name=a",
+            "podLabels must not have",
+        ),
+        ("topologySpreadConstraints[0].maxSkew=1", "topologyKey"),
         ("tls.admin=true", "need tls.secret"),
         (r"config.node\.id=1", "config must not have node.id"),
         ("config.num.partitions=1", "must be a single value"),
