@@ -114,6 +114,13 @@ impl Routing<'_> {
         located.collect()
     }
 
+    /// The brokers that have joined the cluster and are now down. Kafka calls them fenced.
+    pub(crate) fn fenced_ids(&self) -> impl Iterator<Item = BrokerId> {
+        let entries = self.view.iter().flat_map(|view| &view.assignment.brokers);
+        let ids = entries.map(|entry| BrokerId(entry.id.0));
+        ids.filter(|id| !self.live_ids.contains(id))
+    }
+
     pub(crate) fn controller(&self) -> BrokerId {
         let view = self.view.as_ref();
         view.map_or(self.local_id(), |view| {

@@ -1,5 +1,5 @@
 //! DescribeCluster (key 60), versions 0 to 2. v1 adds endpoint types. v2 can request fenced
-//! brokers, but none is ever listed.
+//! brokers, which are those that are down.
 
 use std::sync::Arc;
 
@@ -57,11 +57,20 @@ fn describe(
     response: &mut DescribeClusterResponse,
 ) {
     let routing = broker.routing();
-    let brokers = routing.brokers(context.connection.listener).into_iter();
-    response.brokers.extend(brokers.map(|(id, host, port)| {
+    let listener = context.connection.listener;
+    let to_entry = |(id, host, port)| {
         let listed = DescribeClusterBroker::default().with_broker_id(id);
         listed.with_host(host).with_port(port).with_rack(None)
-    }));
+    };
+    let brokers = &mut response.brokers;
+    brokers.extend(routing.brokers(listener).into_iter().map(to_entry));
+    if request.include_fenced_brokers {
+        brokers.extend(routing.fenced_ids().filter_map(|id| {
+            let (host, port) = routing.address(id, listener)?;
+            Some(to_entry((id, host, port)).with_is_fenced(true))
+        }));
+        brokers.sort_by_key(|listed| listed.broker_id);
+    }
     response.endpoint_type = BROKERS;
     response.cluster_id = broker.cluster_id();
     // The controller if it is live, or else another broker: any one accepts admin requests.

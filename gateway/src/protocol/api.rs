@@ -350,7 +350,7 @@ macro_rules! api_list {
                  to 1. Changes are durable and in effect before the response.";
             DescribeCluster, 60, 0..=2, 0,
                 kp::DescribeClusterRequest, kp::DescribeClusterResponse,
-                "Lists the live brokers and identifies the controller.";
+                "Lists the live brokers and the controller, and on request dead brokers as fenced.";
             DescribeProducers, 61, 0..=0, 0,
                 kp::DescribeProducersRequest, Wide<kp::DescribeProducersResponse>,
                 "Returns the producer state of each partition.";

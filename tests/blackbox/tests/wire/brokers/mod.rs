@@ -3,6 +3,7 @@
 mod admin;
 mod console;
 mod failover;
+mod fenced;
 mod joining;
 mod races;
 

@@ -1,0 +1,34 @@
+//! DescribeCluster lists the brokers that are down, if the client requests them.
+
+use super::{ThreeBrokers, eventually};
+
+async fn listed(three: &ThreeBrokers, include_fenced: bool) -> Vec<(i32, bool)> {
+    let request = request!(DescribeClusterRequest: include_fenced_brokers = include_fenced);
+    let response = three.broker(2).await.call(&request, 2).await.unwrap();
+    for broker in &response.brokers {
+        let process = &three.cluster.brokers[usize::try_from(broker.broker_id.0).unwrap()];
+        assert!(process.address().ends_with(&format!(":{}", broker.port)));
+    }
+    let brokers = response.brokers.iter();
+    brokers.map(|it| (it.broker_id.0, it.is_fenced)).collect()
+}
+
+#[tokio::test]
+async fn a_stopped_broker_is_listed_as_fenced_until_it_returns() {
+    let mut three = ThreeBrokers::start().await;
+    three.cluster.stop(1).unwrap();
+    eventually("broker 1 is dead", || {
+        three.get(2, "cluster")["members"][1]["state"] == "dead"
+    });
+    assert_eq!(listed(&three, false).await, [(0, false), (2, false)]);
+    assert_eq!(
+        listed(&three, true).await,
+        [(0, false), (1, true), (2, false)]
+    );
+    three.cluster.heal().unwrap();
+    three.cluster.await_takeover().unwrap();
+    assert_eq!(
+        listed(&three, true).await,
+        [(0, false), (1, false), (2, false)]
+    );
+}
