@@ -56,7 +56,7 @@ pub fn for_each_record(
 }
 
 /// Rewrites a batch with only the records that `keep` accepts, using the same codec. `horizon` sets
-/// the batch's delete horizon, in ms.
+/// the batch's delete horizon, in ms, unless the records would then exceed the decompression limit.
 ///
 /// # Errors
 /// If the batch cannot be decoded.
@@ -86,6 +86,11 @@ pub fn rebuild(
     }
     if count == header.records_count && horizon.is_none() {
         return Ok(RebuildOutcome::Same);
+    }
+    // A delete horizon lengthens the timestamp deltas, which must not make the batch unreadable.
+    if horizon.is_some() && header.compression() != 0 && out.len() > DECOMPRESSED_MAX {
+        drop((records, out));
+        return rebuild(batch, None, keep);
     }
     let append_time = header.is_log_append_time();
     let new_header = BatchHeader {

@@ -177,9 +177,8 @@ impl Controller {
         let mut file = SecurityFile::new(self.env.uuid(), before.clone());
         edit(&mut file.entries);
         if file.entries != before {
-            // Allow 64 bytes for the checksum.
-            if format::encode(&file).is_ok_and(|bytes| bytes.len() as u64 + 64 > max) {
-                let reason = format!("{path} would exceed its limit of {} MiB", max >> 20);
+            if let Err(error) = format::encode(&file) {
+                let reason = format!("failed to write {path}: {error}");
                 return Err(NodeError::Unavailable(reason));
             }
             self.files.replace_private(&path, &file).await?;

@@ -66,6 +66,8 @@ pub(super) struct Slot {
     /// The current entries, without the pending changes.
     ids: Ids,
     pending: BTreeMap<Arc<str>, PendingChange>,
+    /// The total length of their fields.
+    pending_bytes: usize,
     /// There may be unsaved changes that are derivable from the file, such as the completion of a
     /// prepared transaction. The next write or flush saves them.
     dirty: bool,
@@ -102,6 +104,7 @@ impl Slot {
             corrupt_attempts: 0,
             ids: Ids::default(),
             pending: BTreeMap::new(),
+            pending_bytes: 0,
             dirty: false,
             finish_errors: BTreeMap::new(),
             queued_checks: Vec::new(),
@@ -169,12 +172,14 @@ impl Slot {
         // The size limit never blocks ending a transaction, which adds few bytes.
         let is_limited =
             next.is_some_and(|next| matches!(next.state, TxnState::Empty | TxnState::Ongoing));
-        // Use half the readable size as the limit, because other pending changes are not counted.
-        let bytes = u64::try_from(self.ids.bytes() + field.len()).unwrap_or(u64::MAX);
+        // Use half the readable size as the limit, to leave space for those bytes.
+        let bytes =
+            u64::try_from(self.ids.bytes() + self.pending_bytes + field.len()).unwrap_or(u64::MAX);
         let full = bytes > TxnSlotFile::LEN_MAX / 2;
         if is_limited && full && field.len() > self.ids.field_len(id) {
             return Err(TxnError::CoordinatorNotAvailable);
         }
+        self.pending_bytes += field.len();
         let pending = PendingChange {
             next: next.cloned(),
             field,
@@ -336,6 +341,7 @@ impl Slot {
         let ids = Ids::from_file(file, now_ms);
         self.ids = ids.map_err(|error| SlotFileError::Damaged(error.0))?;
         self.pending.clear();
+        self.pending_bytes = 0;
         self.finish_errors.clear();
         self.corrupt_attempts = 0;
         self.dirty = false;
@@ -366,6 +372,7 @@ impl Slot {
         let (removed, remaining) =
             all.partition(|(_, pending)| pending.in_flight || !only_in_flight);
         self.pending = remaining;
+        self.pending_bytes = self.pending.values().map(|it| it.field.len()).sum();
         removed
     }
 
@@ -419,5 +426,22 @@ fn respond(waiter: Option<Waiter>, outcome: Result<(), TxnError>) {
         && waiter.send(outcome).is_err()
     {
         tracing::trace!("transition result dropped; the caller is gone");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store_adapter::ids::ProducerId;
+
+    use super::*;
+
+    #[test]
+    fn concurrent_changes_keep_the_file_small_enough_to_read() {
+        let (mut slot, entry) = (Slot::new(0), TxnEntry::new(ProducerId(1), 60_000, 5));
+        let id = |number: u32| Arc::<str>::from(format!("{number}{}", "x".repeat(32_000)));
+        let rejected = (0..2200).find(|it| slot.put(&id(*it), Some(&entry), None).is_err());
+        assert!(slot.begin_write().bytes().len() as u64 <= TxnSlotFile::LEN_MAX);
+        slot.on_write_failed();
+        assert_eq!(slot.put(&id(rejected.unwrap()), Some(&entry), None), Ok(()));
     }
 }

@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use store_adapter::volume::sum::verify_checksum;
+use store_adapter::volume::sum::{CHECKSUM_LEN, verify_checksum};
 
 pub use assignment::{AssignmentFile, BrokerEntry, Health, PartitionEntry, Role, SlotEntry};
 pub use broker::{Listener, Registration};
@@ -97,12 +97,14 @@ pub fn decode<T: Format>(bytes: &[u8]) -> Result<T, FormatError> {
 }
 
 /// Serializes a file as compact JSON, without a newline or the trailing checksum that it gets on
-/// the volume. Rejects any value that [`decode`] would reject.
+/// the volume. Rejects any value that [`decode`] would reject, or that is too large to read.
 pub fn encode<T: Format>(value: &T) -> Result<Bytes, FormatError> {
     value.check()?;
-    serde_json::to_vec(value)
-        .map(Bytes::from)
-        .map_err(|error| FormatError(error.to_string()))
+    let json = serde_json::to_vec(value).map_err(|error| FormatError(error.to_string()))?;
+    if (json.len() + CHECKSUM_LEN) as u64 > T::LEN_MAX {
+        return Err(FormatError(format!("it would exceed {} bytes", T::LEN_MAX)));
+    }
+    Ok(json.into())
 }
 
 /// Serializes a broker ID as `kaas-<id>`.
@@ -170,6 +172,15 @@ mod tests {
             assert!(decode::<MarkerQueueFile>(bytes).is_err());
             assert!(decode::<TxnSlotFile>(bytes).is_err());
             assert!(decode::<FencesFile>(bytes).is_err());
+        }
+    }
+
+    #[test]
+    fn file_is_encoded_only_if_it_is_small_enough_to_read() {
+        // 13 bytes of JSON and a checksum of 32 surround the text.
+        for (len, fits) in [(4096 - 45, true), (4096 - 44, false)] {
+            let secret = "x".repeat(len);
+            assert_eq!(encode(&SecretFile { secret }).is_ok(), fits);
         }
     }
 }

@@ -69,9 +69,14 @@ impl HistoryLine {
     /// Serializes the line, including its newline.
     ///
     /// # Errors
-    /// When it can't be written as JSON.
+    /// When it can't be written as JSON, or is too long to read.
     pub fn encode(&self) -> Result<Vec<u8>, FormatError> {
         let mut line = serde_json::to_vec(self).map_err(|error| FormatError(error.to_string()))?;
+        if line.len() > HISTORY_LINE_MAX {
+            return Err(FormatError(format!(
+                "it would exceed {HISTORY_LINE_MAX} bytes"
+            )));
+        }
         line.push(b'\n');
         Ok(line)
     }
@@ -112,5 +117,16 @@ mod tests {
         assert_eq!(lines[0].to, TxnState::PrepareAbort);
         assert_eq!(lines[1].encode().unwrap(), format!("{SAMPLE}\n").as_bytes());
         assert_eq!(HistoryLine::read(b"\n\0\n{}\n"), (Vec::new(), 2));
+    }
+
+    #[test]
+    fn line_that_is_too_long_to_read_is_not_encoded() {
+        let long = SAMPLE.replace("\"g\"", &format!("\"{}\"", "g".repeat(HISTORY_LINE_MAX)));
+        assert!(
+            serde_json::from_str::<HistoryLine>(&long)
+                .unwrap()
+                .encode()
+                .is_err()
+        );
     }
 }

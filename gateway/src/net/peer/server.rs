@@ -140,8 +140,13 @@ impl Server {
         };
         let write = async {
             while let Some((id, response, _permit)) = responses.recv().await {
-                let response =
+                let mut response =
                     response.ok_or_else(|| io::Error::other("a request is malformed"))?;
+                // The peer would close the connection. An empty body fails only this request.
+                if response.len() > FRAME_MAX {
+                    tracing::warn!(bytes = response.len(), "dropped an oversized peer response");
+                    response.clear();
+                }
                 with_timeout(clock, IDLE_TIMEOUT, write_frame(&mut writer, id, &response)).await?;
             }
             Ok(())

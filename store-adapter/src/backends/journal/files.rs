@@ -27,8 +27,8 @@ use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
 const OPEN_MAX: usize = 64;
 /// Maximum extents, 40 bytes each, in all cached indexes. One index is cached regardless of size.
 const EXTENTS_MAX: usize = 400_000;
-/// Largest footer that is read, bytes.
-const FOOTER_MAX: u64 = 128 << 20;
+/// A longer footer is read only if its frame header confirms the length, in bytes.
+const UNCONFIRMED_FOOTER_MAX: u64 = 128 << 20;
 
 /// The path of a journal file.
 pub(crate) fn path(id: FileId) -> VolumePath {
@@ -406,13 +406,20 @@ pub(crate) async fn read_footer(
     let Some(position) = footer_position(&trailer) else {
         return Ok(None);
     };
-    let Some(footer_len) = len.checked_sub(position).filter(|len| *len <= FOOTER_MAX) else {
+    let Some(footer_len) = len.checked_sub(position) else {
         return Ok(None);
     };
+    let is_footer = |frame: Frame| frame.kind == Kind::Footer && frame.len() == footer_len;
+    if footer_len > UNCONFIRMED_FOOTER_MAX {
+        let header = Frame::decode(&file.read_at(position, FRAME_HEADER_LEN).await?);
+        if !header.is_some_and(|(frame, _)| is_footer(frame)) {
+            return Ok(None);
+        }
+    }
     let wanted = usize::try_from(footer_len).unwrap_or(usize::MAX);
     let bytes = file.read_at(position, wanted).await?;
     match frame::check(id.seed(), position, &bytes) {
-        Check::Valid(frame, _) if frame.kind == Kind::Footer && frame.len() == footer_len => {
+        Check::Valid(frame, _) if is_footer(frame) => {
             let index = FileIndex::decode_footer(&bytes[FRAME_HEADER_LEN..]);
             Ok(index.map(|index| Footer { position, index }))
         }
@@ -429,4 +436,36 @@ async fn scan_index(file: &dyn VolumeFile, id: FileId, len: u64) -> Result<FileI
         index.add_commit(&commit);
     }
     Ok(index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backends::journal::format::extents::Extent;
+    use crate::backends::journal::format::frame::NO_LOG;
+    use crate::backends::journal::write::group_commit::footer_frame;
+    use crate::ids::OwnerEpoch;
+    use crate::volume::{PosixVolume, block_on};
+
+    #[test]
+    fn footer_of_a_very_large_file_is_read() {
+        let id = FileId {
+            shard: ShardId(0),
+            epoch: OwnerEpoch::single(1),
+            seq: 0,
+        };
+        let (mut index, count) = (FileIndex::default(), (129 << 20) / 40);
+        let extent = Extent::of(&Frame::new(Kind::Append, NO_LOG), 0);
+        index.logs.insert(NO_LOG, vec![extent; count]);
+        let parts = footer_frame(index.encode_footer(0), id.seed(), 0);
+        let dir = tempfile::tempdir().unwrap();
+        let volume: Arc<dyn Volume> = Arc::new(PosixVolume::open(dir.path()).unwrap());
+        let footer = block_on(async {
+            volume.create_dir_all(&journal_dir(id.shard)).await.unwrap();
+            let file = volume.create_new(&path(id)).await.unwrap();
+            file.write_at(0, &parts).await.unwrap();
+            read_footer(&*file, id, parts.iter().map(|it| it.len() as u64).sum()).await
+        });
+        assert_eq!(footer.unwrap().unwrap().index.extent_count(), count);
+    }
 }

@@ -76,7 +76,8 @@ impl ShardDir {
                 },
                 ..Index::default()
             };
-            let is_created = self.create(LOG, id, claim_index.write(Vec::new())).await?;
+            let object = claim_index.write(Vec::new(), self.index_len_max)?;
+            let is_created = self.create(LOG, id, object).await?;
             // A conflict with a write in progress leaves the name free.
             if let Some(index) = if is_created {
                 Some(claim_index)

@@ -57,6 +57,8 @@ pub(super) struct ShardDir {
     pub(super) cache: Arc<Cache>,
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) shard: ShardId,
+    /// The longest index that is written. Its trailer has 32 bits for the length.
+    pub(super) index_len_max: u32,
 }
 
 impl ShardDir {

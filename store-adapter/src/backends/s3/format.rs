@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::ids::{LeaderEpoch, LogId};
 use crate::remote::{LogMetadata, Row};
-use crate::store::{BatchRange, Bounds};
+use crate::store::{BatchRange, Bounds, StoreError};
 
 pub(super) const FORMAT: i32 = 1;
 /// Maximum size of a run, unless its first row is larger.
@@ -246,15 +246,23 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Appends this index to `data`, and returns the complete object.
-    pub(super) fn write(&self, mut data: Vec<u8>) -> Bytes {
+    /// Appends this index to `data`, and returns the complete object. Fails if the index is longer
+    /// than `len_max`.
+    pub(super) fn write(&self, mut data: Vec<u8>, len_max: u32) -> Result<Bytes, StoreError> {
         let start = data.len();
         // Serializing these types into a vector cannot fail.
         serde_json::to_writer(&mut data, self).unwrap_or_default();
+        let len = data.len() - start;
+        let Some(len) = u32::try_from(len).ok().filter(|it| *it <= len_max) else {
+            return Err(StoreError::Unavailable(format!(
+                "S3: the shard's index has {len} bytes, but at most {len_max} can be stored; \
+                 shorten retention or delete topics"
+            )));
+        };
         let crc = crc32c::crc32c(&data[start..]);
-        data.put_u32(u32::try_from(data.len() - start).unwrap_or(u32::MAX));
+        data.put_u32(len);
         data.put_u32(crc);
-        data.into()
+        Ok(data.into())
     }
 
     /// The length of the index, including its trailer, given the last bytes of an object.

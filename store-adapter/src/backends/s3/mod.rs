@@ -110,6 +110,7 @@ impl S3 {
             cache,
             runtime: Arc::clone(&self.env.runtime),
             shard,
+            index_len_max: u32::MAX,
         };
         let state = dir.load(claim).await?;
         let loaded = (state.position.round, state.logs());

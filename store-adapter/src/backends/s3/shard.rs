@@ -76,7 +76,8 @@ impl Shard {
             ..last
         };
         let (index, data) = encode(group_commit, id, position);
-        let stored = match self.dir.create(LOG, id, index.write(data)).await {
+        let object = index.write(data, self.dir.index_len_max)?;
+        let stored = match self.dir.create(LOG, id, object).await {
             Ok(true) => Ok(Some(position)),
             // The name may be taken by an earlier attempt.
             Ok(false) => self.dir.index(LOG, id).await.map(|it| Some(it?.position)),

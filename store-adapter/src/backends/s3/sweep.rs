@@ -131,9 +131,10 @@ impl Shard {
     async fn checkpoint(&self) -> Result<(), StoreError> {
         let (id, index, freed) = self.state.lock().checkpoint();
         let runs: usize = index.logs.iter().map(|log| log.runs.len()).sum();
-        let write = move || index.write(Vec::new());
+        let len_max = self.dir.index_len_max;
+        let write = move || index.write(Vec::new(), len_max);
         // Serialize the index without blocking an async worker for long.
-        let bytes = self.dir.compute(runs * RUN_JSON_BYTES, write).await?;
+        let bytes = self.dir.compute(runs * RUN_JSON_BYTES, write).await??;
         let len = bytes.len() as u64;
         self.dir.store(CHECKPOINT, id, bytes).await?;
         self.state.lock().record_checkpoint(id, len, freed);

@@ -13,7 +13,9 @@ use object_store::GetRange;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use super::dir::{ShardDir, cache};
 use super::objects::{Objects, Page};
+use super::shard::Shard;
 use super::{S3, S3Config};
 use crate::ids::{LogId, OwnerEpoch, ShardId};
 use crate::remote::{Change, Claim, Engine as _, GroupCommit, LogMetadata, Row, RowSpan};
@@ -402,4 +404,58 @@ fn claim_with_stale_commit_number_is_applied() {
         assert!(state.apply(index(token, round)), "{token} {round}");
     }
     assert!(!state.apply(index(2, 4)));
+}
+
+#[tokio::test]
+async fn oversized_checkpoint_is_not_written_and_nothing_is_deleted_for_it() {
+    let (server, claim) = (Arc::new(Server::default()), claim(1, 1));
+    let dir = ShardDir {
+        objects: server.clone(),
+        cache: Arc::new(cache()),
+        runtime: Env::real().runtime,
+        shard: SHARD,
+        // Enough for one log, but not for two.
+        index_len_max: 2000,
+    };
+    let state = dir.load(Some(claim)).await.unwrap();
+    let shard = Shard::new(dir, state);
+    let commit = async |number, partition: u32, is_deleted| {
+        let id = LogId {
+            topic: Uuid::nil(),
+            partition,
+        };
+        let mut head = LogMetadata::new(partition.into(), id, "t".repeat(1000));
+        (head.bounds.end, head.is_deleted) = (9, is_deleted);
+        let changes = vec![Change {
+            head,
+            cleared: None,
+            rows: (0..9).map(|offset| row(offset, 1)).collect(),
+            parts: Vec::new(),
+        }];
+        let group_commit = GroupCommit {
+            claim,
+            number,
+            changes,
+        };
+        shard.commit(&group_commit).await.unwrap();
+    };
+    let names = || -> Vec<String> { server.0.lock().objects.keys().cloned().collect() };
+    commit(1, 1, false).await;
+    shard.sweep().await.unwrap();
+    commit(2, 2, false).await;
+    commit(3, 3, true).await;
+    let before = names();
+    let sweeps = [
+        shard.sweep().await,
+        shard.sweep().await,
+        shard.sweep().await,
+    ];
+    assert!(matches!(&sweeps[2], Err(StoreError::Unavailable(it)) if it.contains("at most 2000")));
+    assert!(before.iter().all(|it| names().contains(it)));
+    assert_eq!(shard.dir.load(None).await.unwrap().logs().len(), 2);
+
+    commit(4, 2, true).await;
+    shard.sweep().await.unwrap();
+    assert!(before[0].contains("checkpoint") && !names().contains(&before[0]));
+    assert_eq!(shard.fetch(span(0, 8)).await.unwrap().len(), 9);
 }

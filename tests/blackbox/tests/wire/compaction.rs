@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use blackbox::raw::batch::{BatchSpec, Record};
+use blackbox::gatewayproc::{Gateway, GatewayOptions};
+use blackbox::raw::batch::{BatchSpec, Codec, Record};
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::poll_until;
 use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 
@@ -372,4 +374,43 @@ async fn disabled_cleaner_compacts_nothing() {
         assert_eq!(produce(&mut client, "switched-off", tick).await.0, 0);
         assert_eq!(read_all(&mut client, "switched-off").await, sent);
     }
+}
+
+/// A delete horizon would lengthen the timestamp deltas of the records.
+#[tokio::test]
+#[ignore = "stage clients: decompresses 64 MiB many times"]
+async fn batch_at_the_decompression_limit_stays_readable() {
+    let options = GatewayOptions {
+        overrides: FAST_CLEANER
+            .map(|(key, value)| format!("{key}={value}"))
+            .into(),
+        ..GatewayOptions::default()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = Gateway::start(&dir.path().join("data"), &options).unwrap();
+    let create = "topic create t -p 1 -c segment.ms=100 -c min.cleanable.dirty.ratio=0.01";
+    gateway.command(create, "").unwrap();
+    let value = "x".repeat((64 << 20) - 27);
+    let full = keyed(
+        NO_PRODUCER,
+        now_ms(),
+        &[("gone", None), ("big", Some(&value))],
+    );
+    assert_eq!(full.len(), 61 + (64 << 20));
+    let small = |key| keyed(NO_PRODUCER, now_ms(), &[(key, Some("v"))]);
+    let mut client = RawClient::connect(gateway.address()).await.unwrap();
+    for batch in [
+        small("gone"),
+        Codec::Zstd.compress(&full).unwrap(),
+        small("last"),
+    ] {
+        assert_eq!(produce(&mut client, "t", batch).await.0, 0);
+    }
+    set_config(&mut client, "t", "cleanup.policy", "compact").await;
+    let is_compacted = || gateway.command("consume t -e -f %o,", "").unwrap() == "1,2,3,";
+    assert!(poll_until(
+        Duration::from_mins(2),
+        Duration::from_millis(200),
+        is_compacted
+    ));
 }
