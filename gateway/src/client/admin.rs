@@ -1,6 +1,8 @@
 //! A client of a broker's HTTP admin API, for commands that the Kafka protocol cannot express.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -10,10 +12,12 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use store_adapter::runtime::reload::Reloading;
 
 use super::error::ClientError;
 use super::http;
 use super::topics::Cluster;
+use crate::config::read_text;
 
 /// The request timeout, slightly longer than the broker's own.
 const TIMEOUT: Duration = Duration::from_secs(35);
@@ -29,6 +33,7 @@ pub struct Admin {
     /// What errors call it.
     pub(crate) name: String,
     token: Option<String>,
+    token_file: Option<Reloading<String>>,
     pub timeout: Duration,
 }
 
@@ -77,6 +82,7 @@ impl Admin {
             address: address.to_owned(),
             name: address.to_owned(),
             token: None,
+            token_file: None,
             timeout: TIMEOUT,
         }
     }
@@ -84,6 +90,14 @@ impl Admin {
     /// Sets the bearer token of its requests.
     pub fn with_token(self, token: Option<String>) -> Self {
         Self { token, ..self }
+    }
+
+    /// Takes the bearer token of each request from a file of at most 1 MiB.
+    pub fn with_token_file(self, path: PathBuf) -> io::Result<Self> {
+        let token_file = Some(Reloading::new("the admin token", move |_| {
+            read_text(&path, 1).map(|it| it.trim().to_owned())
+        })?);
+        Ok(Self { token_file, ..self })
     }
 
     pub async fn cluster(&self) -> Result<Membership, ClientError> {
@@ -96,7 +110,8 @@ impl Admin {
             .method(method)
             .uri(format!("/api/v1/{path}"));
         let head = head.header(CONTENT_TYPE, "application/json");
-        match &self.token {
+        let from_file = self.token_file.as_ref().map(Reloading::reload);
+        match from_file.as_deref().or(self.token.as_ref()) {
             Some(token) => head.header(AUTHORIZATION, format!("Bearer {token}")),
             None => head,
         }

@@ -17,6 +17,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
 use super::error::{ClientError, check};
+use super::security::Security;
 use super::{CLIENT_ID, Client};
 
 /// Longest response, in bytes.
@@ -38,14 +39,25 @@ pub(crate) fn socket_of(stream: &Stream) -> &TcpStream {
 impl Client {
     /// Connects with TLS, if it is configured, and sends no request.
     pub(crate) async fn connect(&self, address: &str) -> Result<Stream, ClientError> {
+        self.connect_with(address, &self.security.current().await)
+            .await
+    }
+
+    async fn connect_with(
+        &self,
+        address: &str,
+        security: &Security,
+    ) -> Result<Stream, ClientError> {
         let failed =
             |error| ClientError::Unreachable(format!("cannot connect to {address}: {error}"));
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        Ok(match &self.security.tls {
-            None => Either::Left(stream),
-            Some(tls) => Either::Right(Box::new(tls.connect(address, stream).await?)),
-        })
+        let Some(tls) = &security.tls else {
+            return Ok(Either::Left(stream));
+        };
+        let stream = tls.connect(address, stream).await;
+        let stream = stream.map_err(|error| self.security.handshake_error(&error))?;
+        Ok(Either::Right(Box::new(stream)))
     }
 
     /// Like [`Self::connect`], but also authenticates with SASL.
@@ -70,9 +82,10 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) async fn open(address: &str, client: &Client) -> Result<Self, ClientError> {
+        let security = client.security.current().await;
         let mut connection = Self {
             address: address.to_owned(),
-            stream: client.connect(address).await?,
+            stream: client.connect_with(address, &security).await?,
             next_correlation_id: 0,
             versions: BTreeMap::new(),
             clock: Arc::clone(&client.clock),
@@ -87,10 +100,11 @@ impl Connection {
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
-        if let Some(sasl) = &client.security.sasl {
+        if let Some(sasl) = &security.sasl {
             let authenticated = Box::pin(sasl.authenticate(&mut connection, client)).await;
             authenticated.map_err(|reason| {
-                ClientError::Unreachable(format!("failed to authenticate to {address}: {reason:#}"))
+                let reason = format!("failed to authenticate to {address}: {reason:#}");
+                client.security.handshake_error(&reason)
             })?;
         }
         Ok(connection)

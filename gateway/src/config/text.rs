@@ -1,9 +1,10 @@
 //! Reads user-written files, such as configs and tokens, in the encodings that common editors and
 //! shells produce.
 
-use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::path::Path;
+
+use store_adapter::runtime::reload;
 
 /// Reads a text file of at most `max_mib` MiB and strips its byte order mark.
 ///
@@ -13,13 +14,7 @@ use std::path::Path;
 /// # Errors
 /// If the file cannot be read, is too large, or is malformed UTF-16.
 pub fn read_text(path: &Path, max_mib: u64) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    let max = max_mib << 20;
-    File::open(path)?.take(max + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > max {
-        let message = format!("the file is larger than {max_mib} MiB");
-        return Err(io::Error::new(ErrorKind::FileTooLarge, message));
-    }
+    let bytes = reload::read(path, max_mib)?;
     decode(&bytes).ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "malformed UTF-16"))
 }
 

@@ -9,6 +9,8 @@
 pub mod local;
 mod log_limiter;
 mod pace;
+#[doc(hidden)]
+pub mod reload;
 mod tokio;
 
 use std::fmt::Debug;

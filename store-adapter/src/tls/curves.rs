@@ -81,3 +81,12 @@ impl SignatureVerificationAlgorithm for Ecdsa {
         self.1
     }
 }
+
+/// Checks the signature of a JWT by ES512 (RFC 7518), given a point on P-521.
+pub fn verify_es512(point: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    let outcome = p521::ecdsa::VerifyingKey::from_sec1_bytes(point).and_then(|key| {
+        let signature = p521::ecdsa::Signature::from_slice(signature)?;
+        key.verify_prehash(&Sha512::digest(message), &signature)
+    });
+    outcome.is_ok()
+}

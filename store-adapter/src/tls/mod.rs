@@ -5,10 +5,26 @@ mod curves;
 mod trust;
 mod verifiers;
 
+use std::env;
+
 use rustls::crypto::{self, CryptoProvider};
 use rustls::{SupportedProtocolVersion, version};
 
+pub use self::curves::verify_es512;
 pub use self::verifiers::{ClientVerifier, Verifier};
+use crate::runtime::reload;
+
+/// The CA bundles of Debian and Alpine, of Red Hat, and of SUSE.
+const SYSTEM_BUNDLES: &str =
+    "/etc/ssl/certs/ca-certificates.crt:/etc/pki/tls/certs/ca-bundle.crt:/etc/ssl/ca-bundle.pem";
+
+/// Makes the [`reload::Reloading`] value that is being built follow the system's certificates.
+pub(crate) fn watch_system_certificates() {
+    let bundles = env::var_os("SSL_CERT_FILE").unwrap_or_else(|| SYSTEM_BUNDLES.into());
+    for paths in env::var_os("SSL_CERT_DIR").into_iter().chain([bundles]) {
+        env::split_paths(&paths).for_each(|path| reload::watch(&path));
+    }
+}
 
 /// The cryptography of every TLS connection.
 pub fn provider() -> CryptoProvider {

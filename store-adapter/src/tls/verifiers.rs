@@ -30,7 +30,10 @@ pub struct Verifier {
 impl Verifier {
     /// Trusts these certificates or, with `None`, those of the system. All checks are on.
     pub fn new(trusted: Option<Vec<CertificateDer<'static>>>) -> Self {
-        let trusted = trusted.unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
+        let trusted = trusted.unwrap_or_else(|| {
+            super::watch_system_certificates();
+            rustls_native_certs::load_native_certs().certs
+        });
         Self {
             trust: TrustStore::new(trusted),
             checks_chain: true,

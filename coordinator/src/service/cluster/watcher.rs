@@ -80,8 +80,8 @@ pub(super) struct Watcher {
     last_prefix: (Bytes, bool),
     /// Since when the assignment file has appeared empty.
     empty_since: Option<Duration>,
-    /// The controller epoch under which the key for inter-broker authentication was read.
-    secret_epoch: Option<u64>,
+    /// The controller epoch and the minute in which the cluster secret was read.
+    secret_read: Option<(u64, u64)>,
     security: Option<SecurityFollower>,
 }
 
@@ -102,7 +102,7 @@ impl Watcher {
             is_idle: false,
             last_prefix: (Bytes::new(), false),
             empty_since: None,
-            secret_epoch: None,
+            secret_read: None,
             security: None,
         };
         let members = watcher.members();
@@ -426,16 +426,18 @@ impl Watcher {
     }
 
     /// Reads the cluster secret once per controller epoch, because a new controller replaces a
-    /// secret that it cannot read.
+    /// secret that it cannot read, and once per minute, because an operator may replace it.
     async fn read_secret(&mut self) {
         let assignment = self.shared.view.borrow().assignment.clone();
-        if !assignment.is_shared || self.secret_epoch == Some(assignment.controller_epoch) {
+        let minute = self.shared.files.clock.monotonic().as_secs() / 60;
+        let now = Some((assignment.controller_epoch, minute));
+        if !assignment.is_shared || self.secret_read == now {
             return;
         }
         match sharing::read_secret(&self.shared.files).await {
             Ok(Some(secret)) => {
                 self.shared.state.set_secret(secret);
-                self.secret_epoch = Some(assignment.controller_epoch);
+                self.secret_read = now;
             }
             Ok(None) => {}
             Err(error) => tracing::debug!(%error, "failed to read the cluster secret"),

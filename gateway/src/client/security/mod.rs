@@ -8,10 +8,15 @@ mod sasl;
 mod tls;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::Path;
+
+use store_adapter::runtime::Env;
+use store_adapter::runtime::reload::Reloading;
 
 use self::sasl::Sasl;
 pub(super) use self::tls::Tls;
+use super::error::ClientError;
 use crate::config::{parse_properties, read_text};
 
 /// Keys that only librdkafka has. Its files have no escapes, so a backslash is literal.
@@ -34,6 +39,8 @@ pub struct Security {
     pub(super) bootstrap: Option<String>,
     pub(super) tls: Option<Tls>,
     pub(super) sasl: Option<Sasl>,
+    /// The source of `tls` and `sasl` for new connections.
+    source: Option<Reloading<Self>>,
 }
 
 impl Security {
@@ -46,9 +53,39 @@ impl Security {
     /// Reads the file, and the key and certificate files that it names. Keys that are not
     /// about TLS or SASL are ignored.
     pub fn read(path: &str) -> Result<Self, String> {
-        // The limit is 1 MiB.
-        let text = read_text(Path::new(path), 1).map_err(|error| error.to_string())?;
-        Self::parse(&text)
+        let path = path.to_owned();
+        let source = Reloading::new("the client config", move |old: Option<&Self>| {
+            // The limit is 1 MiB.
+            let text = read_text(Path::new(&path), 1).map_err(|error| error.to_string())?;
+            let new = Self::parse(&text)?;
+            // A half-written file must not turn off encryption or authentication.
+            let protection = |it: &Self| (it.tls.is_some(), it.has_sasl(), it.has_certificate());
+            if old.is_some_and(|old| protection(old) != protection(&new)) {
+                return Err(
+                    "adding or removing TLS, SASL or a key store needs a restart".to_owned(),
+                );
+            }
+            Ok(new)
+        })?;
+        let mut security = Self::clone(&source.get());
+        security.source = Some(source);
+        Ok(security)
+    }
+
+    /// The settings for a new connection, as the files have them now.
+    pub(super) async fn current(&self) -> Self {
+        match &self.source {
+            Some(source) => Self::clone(&*source.reload_on(&*Env::real().runtime).await),
+            None => self.clone(),
+        }
+    }
+
+    /// Adds to the reason of a failed handshake that the settings are out of date, if they are.
+    pub(super) fn handshake_error(&self, reason: &dyn Display) -> ClientError {
+        ClientError::Unreachable(match self.source.as_ref().and_then(Reloading::error) {
+            Some(error) => format!("{reason} (failed to reload the client config: {error})"),
+            None => reason.to_string(),
+        })
     }
 
     pub(crate) fn has_sasl(&self) -> bool {
@@ -89,6 +126,7 @@ impl Security {
             bootstrap: bootstrap.map(str::to_owned),
             tls: tls.then(|| Tls::new(&properties)).transpose()?,
             sasl: sasl.map_err(|error| format!("{error:#}"))?,
+            source: None,
         })
     }
 }

@@ -4,18 +4,22 @@
 //! transferred)`.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
-use object_store::{Error, GetOptions, GetRange, ObjectStore as _, ObjectStoreExt as _, PutMode};
+use object_store::{
+    ClientConfigKey, Error, GetOptions, GetRange, ObjectStore as _, ObjectStoreExt as _, PutMode,
+};
 
 use super::S3Config;
 use super::dir::CONCURRENCY;
 use super::retry::{BYTES_PER_SECOND, Sender, cause};
+use crate::runtime::reload::Reloading;
 use crate::store::{StoreError, StoreFuture};
 
 /// The most keys that S3 lists or deletes in one request.
@@ -29,6 +33,8 @@ pub(super) const CONFLICTS_MAX: usize = 8;
 const LARGE_UPLOAD_BYTES: usize = 64 << 10;
 /// The number of trailing bytes compared to recognize an object from an earlier attempt.
 const COMPARED_BYTES: usize = 4096;
+/// The interval between checks for new CA certificates.
+const RELOAD_SECONDS: u64 = 2;
 
 /// One page of a listing. It may be empty even if more pages follow.
 #[derive(Debug)]
@@ -99,10 +105,32 @@ fn is_on(builder: &AmazonS3Builder, key: Key) -> bool {
     ["1", "true", "on", "yes", "y"].contains(&&*value.to_ascii_lowercase())
 }
 
-pub(super) struct Bucket {
-    client: AmazonS3,
+struct Clients {
+    main: AmazonS3,
     /// Deletes with DeleteObject instead of DeleteObjects, which some servers lack.
-    single_delete_client: AmazonS3,
+    single_delete: AmazonS3,
+}
+
+impl Clients {
+    fn new(builder: &AmazonS3Builder) -> Result<Self, StoreError> {
+        if !is_on(builder, Key::Client(ClientConfigKey::NoSystemCertificates)) {
+            crate::tls::watch_system_certificates();
+        }
+        let build = |builder: AmazonS3Builder| {
+            let failed = |error| StoreError::Offline(format!("S3: {}", cause(&error)));
+            builder.build().map_err(failed)
+        };
+        Ok(Self {
+            main: build(builder.clone())?,
+            single_delete: build(builder.clone().with_disable_bulk_delete(true))?,
+        })
+    }
+}
+
+pub(super) struct Bucket {
+    clients: Reloading<Clients>,
+    /// When `clients` was last reloaded, in units of [`RELOAD_SECONDS`].
+    reloaded_at: AtomicU64,
     deletes_singly: AtomicBool,
     /// A directory bucket cannot start a listing at a key.
     is_express: bool,
@@ -123,18 +151,24 @@ impl Bucket {
     pub(super) fn new(config: &S3Config, sender: Sender) -> Result<Self, StoreError> {
         // The HTTP client uses the process-wide TLS provider. An embedder may have installed one.
         drop(crate::tls::provider().install_default());
-        let build = |builder: AmazonS3Builder| {
-            let failed = |error| StoreError::Offline(format!("S3: {}", cause(&error)));
-            builder.build().map_err(failed)
-        };
+        let builder = config.builder.clone();
         Ok(Self {
-            client: build(config.builder.clone())?,
-            single_delete_client: build(config.builder.clone().with_disable_bulk_delete(true))?,
+            clients: Reloading::new("the CA certificates of S3", move |_| Clients::new(&builder))?,
+            reloaded_at: AtomicU64::new(0),
             deletes_singly: is_on(&config.builder, Key::DisableBulkDelete).into(),
             is_express: is_on(&config.builder, Key::S3Express),
             prefix: config.prefix.clone(),
             sender,
         })
+    }
+
+    async fn clients(&self) -> Arc<Clients> {
+        let env = &self.sender.env;
+        let now = env.clock.monotonic().as_secs() / RELOAD_SECONDS;
+        if self.reloaded_at.swap(now, Ordering::Relaxed) == now {
+            return self.clients.get();
+        }
+        self.clients.reload_on(&*env.runtime).await
     }
 
     fn path(&self, name: &str) -> Path {
@@ -150,9 +184,10 @@ impl Bucket {
             names.first().map_or("", |it| it),
             PAGE_TIMEOUT_BYTES,
         );
+        let clients = &self.clients().await;
         let sent = self.sender.send(request, |timeout| async move {
             let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
-            let deleted = self.client.delete_stream(stream::iter(paths).boxed());
+            let deleted = clients.main.delete_stream(stream::iter(paths).boxed());
             timeout.run(deleted.try_collect::<Vec<_>>()).await??;
             Ok(((), 0))
         });
@@ -161,10 +196,11 @@ impl Bucket {
 
     async fn delete_one(&self, name: String) -> Result<(), StoreError> {
         let path = &self.path(&name);
+        let clients = &self.clients().await;
         let sent = self
             .sender
             .send(("delete", &name, 0), |timeout| async move {
-                match timeout.run(self.single_delete_client.delete(path)).await? {
+                match timeout.run(clients.single_delete.delete(path)).await? {
                     Err(error) if !is_missing(&error) => Err(error.into()),
                     _ => Ok(((), 0)),
                 }
@@ -179,16 +215,17 @@ impl Objects for Bucket {
             let (path, bytes) = (&self.path(&name), &bytes);
             let request = ("put", &*name, bytes.len() as u64);
             let is_retry = &AtomicBool::new(false);
+            let clients = &self.clients().await;
             let sent = self.sender.send(request, |timeout| async move {
                 if is_retry.swap(true, Ordering::Relaxed)
                     && bytes.len() > LARGE_UPLOAD_BYTES
-                    && timeout.run(self.client.head(path)).await?.is_ok()
+                    && timeout.run(clients.main.head(path)).await?.is_ok()
                 {
                     return Ok((false, 0));
                 }
                 let (payload, mode) = (bytes.clone().into(), PutMode::Create.into());
                 match timeout
-                    .run(self.client.put_opts(path, payload, mode))
+                    .run(clients.main.put_opts(path, payload, mode))
                     .await?
                 {
                     Ok(_) => Ok((true, bytes.len())),
@@ -203,10 +240,11 @@ impl Objects for Bucket {
     fn get(&self, name: String, range: GetRange) -> StoreFuture<'_, Option<Bytes>> {
         Box::pin(async move {
             let (path, range) = (&self.path(&name), &range);
+            let clients = &self.clients().await;
             // The timeout applies to each chunk, so a download may be slow while it makes progress.
             let sent = self.sender.send(("get", &name, 0), |timeout| async move {
                 let options = GetOptions::new().with_range(Some(range.clone()));
-                let response = match timeout.run(self.client.get_opts(path, options)).await? {
+                let response = match timeout.run(clients.main.get_opts(path, options)).await? {
                     Err(error) if is_missing(&error) => return Ok((None, 0)),
                     response => response?,
                 };
@@ -232,8 +270,9 @@ impl Objects for Bucket {
                 ..PaginatedListOptions::default()
             };
             let request = ("list", &*dir, PAGE_TIMEOUT_BYTES);
+            let clients = &self.clients().await;
             let sent = self.sender.send(request, |timeout| async move {
-                let page = self.client.list_paginated(Some(prefix), options.clone());
+                let page = clients.main.list_paginated(Some(prefix), options.clone());
                 Ok((timeout.run(page).await??, 0))
             });
             let page = sent.await?;
@@ -249,8 +288,9 @@ impl Objects for Bucket {
     fn dirs(&self) -> StoreFuture<'_, Vec<String>> {
         Box::pin(async move {
             let request = ("list", "the shards", PAGE_TIMEOUT_BYTES);
+            let clients = &self.clients().await;
             let sent = self.sender.send(request, |timeout| async move {
-                let listing = self.client.list_with_delimiter(Some(&self.prefix));
+                let listing = clients.main.list_with_delimiter(Some(&self.prefix));
                 Ok((timeout.run(listing).await??.common_prefixes, 0))
             });
             let dirs = sent.await?;

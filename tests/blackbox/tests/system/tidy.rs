@@ -193,6 +193,7 @@ fn things_appear_only_where_they_may() {
                 "store-adapter/src/volume/range",
                 "store-adapter/src/volume/system",
                 "store-adapter/src/runtime/local.rs",
+                "store-adapter/src/runtime/reload.rs",
                 "store-adapter/src/backends/journal/recovery/sled_index",
                 "gateway/src/config",
                 // What a person names on the command line.

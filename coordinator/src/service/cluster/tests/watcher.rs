@@ -9,7 +9,7 @@ use store_adapter::volume::memory::{Step, StepFault, StepHook, StepOp, StepOutco
 
 use super::world::{Site, World, config, host};
 use crate::service::cluster::{ClusterNode, Membership, Secret};
-use crate::volume::layout::StateFile;
+use crate::volume::layout::{StateFile, secret_path};
 
 /// Counts polls, and fails every step while its flag is set.
 #[derive(Debug, Default)]
@@ -96,4 +96,18 @@ fn an_assignment_is_corrupt_only_if_it_stays_empty() {
     site.put(&path, b"");
     site.world.advance(Duration::from_secs(5));
     assert_eq!(follower.corrupt_files().len(), 1);
+}
+
+#[test]
+fn brokers_follow_a_replaced_secret_but_not_a_half_written_one() {
+    let site = Site::new(&World::new(1));
+    let nodes = pair(&site);
+    let new = format!(r#"{{"secret":"{}AQE="}}"#, "AQEB".repeat(10));
+    for (content, expected) in [(&new[..20], 0), (&new[..], 1)] {
+        site.put(&secret_path(), content.as_bytes());
+        site.world.advance(Duration::from_secs(62));
+        for (node, _) in &nodes {
+            assert_eq!(node.secret().unwrap().bytes()[..], [expected; 32]);
+        }
+    }
 }

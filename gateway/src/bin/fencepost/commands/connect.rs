@@ -1,6 +1,5 @@
 //! The flags that select a cluster or an admin port, and the clients that they configure.
 
-use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
@@ -8,7 +7,6 @@ use gateway::client::admin::Admin;
 use gateway::client::security::Security;
 use gateway::client::topics::Cluster;
 use gateway::client::{Client, ConnectOptions};
-use gateway::config::read_text;
 use gateway::inspector::{self, HistoryScope};
 
 use crate::output::Failure;
@@ -69,13 +67,12 @@ pub(crate) struct AdminArgs {
 impl AdminArgs {
     /// Creates the admin API client, with the token if a file (of at most 1 MiB) is given.
     pub(crate) fn open(&self) -> Result<Admin, Failure> {
-        let read = |path: &str| match read_text(Path::new(path), 1) {
-            Ok(token) => Ok(token.trim().to_owned()),
-            Err(error) => Err(Failure::Usage(format!("{path}: {error}"))),
+        let admin = Admin::new(&self.admin.clone().unwrap_or_else(default_address));
+        let Some(path) = &self.admin_token_file else {
+            return Ok(admin);
         };
-        let token = self.admin_token_file.as_deref().map(read).transpose()?;
-        let address = self.admin.clone().unwrap_or_else(default_address);
-        Ok(Admin::new(&address).with_token(token))
+        let admin = admin.with_token_file(path.into());
+        admin.map_err(|error| Failure::Usage(format!("{path}: {error}")))
     }
 
     /// Like [`Self::open_for`], but a cluster without an admin port is read through the Kafka

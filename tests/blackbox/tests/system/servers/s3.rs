@@ -2,6 +2,7 @@
 
 mod faults;
 mod orphans;
+mod rotation;
 mod takeover;
 
 use std::time::Duration;

@@ -1,13 +1,16 @@
 //! The admin port of a secured broker: what needs a token, and tokens that change or are wrong.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::PathBuf;
+use std::process::Stdio;
 use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http::{self, Response};
+use blackbox::migration::command;
+use blackbox::process::Process;
 use blackbox::wallclock::poll_until;
 use tempfile::TempDir;
 
@@ -215,4 +218,25 @@ fn readers_cannot_sign_out_an_administrator() {
     let readers: Vec<_> = (0..257).map(|_| port.sign_in(READERS[0])).collect();
     let signed_in = [&admin, &readers[0], &readers[1]].map(|it| port.is_signed_in(it));
     assert_eq!(signed_in, [true, false, true]);
+}
+
+#[test]
+fn txn_watch_reconnects_with_the_rotated_token() {
+    let port = AdminPort::with_tokens();
+    let (address, file) = (port.gateway.admin_address(), port.file("admin"));
+    let mut watch = command(&format!(
+        "txn watch -c 1 --admin {address} --admin-token-file"
+    ));
+    watch
+        .arg(&file)
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
+    let mut watcher = Process::new(watch.spawn().unwrap());
+    let mut errors = BufReader::new(watcher.child().stderr.take().unwrap()).lines();
+    assert!(errors.any(|line| line.unwrap().contains("watching")));
+    fs::write(file, "next-01234567890").unwrap();
+    assert!(errors.any(|line| line.unwrap().contains("reconnecting")));
+    port.gateway.command("produce t --txn x", "a").unwrap();
+    eventually(|| !watcher.is_running().unwrap());
+    assert_eq!(watcher.child().wait().unwrap().code(), Some(0));
 }
