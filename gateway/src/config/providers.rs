@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
+use store_adapter::runtime::reload::Reloading;
+
 use super::sources::FILE_MIB_MAX;
 use super::{properties, read_text};
 use crate::protocol::re2;
@@ -19,6 +21,23 @@ pub(super) struct Providers<'a> {
 }
 
 impl Providers<'_> {
+    /// Like [`Self::resolve`], but the value follows the files of its providers.
+    pub(super) fn follow(&self, value: &str) -> Result<Reloading<String>, String> {
+        let named = self
+            .environment
+            .iter()
+            .filter(|it| value.contains(it.0.as_str()));
+        let environment: Vec<_> = named.cloned().collect();
+        let (keys, value) = (self.keys.clone(), value.to_owned());
+        Reloading::new("a config provider's value", move |_| {
+            let providers = Providers {
+                keys: &keys,
+                environment: &environment,
+            };
+            providers.resolve(&value)
+        })
+    }
+
     /// Replaces the placeholders in `value`. As in Kafka, one without a declared provider is left
     /// as is.
     ///

@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use store_adapter::server::Server;
+#[cfg(feature = "postgres")]
+use store_adapter::{postgres::PostgresConfig, runtime::reload::Reloading};
 
 use super::{ConfigError, Settings, StoreKind};
 
@@ -55,11 +57,34 @@ pub(super) fn hide_password(url: &str) -> (String, Option<Password>) {
 }
 
 #[cfg(feature = "postgres")]
-fn postgres(settings: &Settings, key: &str) -> Result<Option<Server>, ConfigError> {
+fn postgres(settings: &Settings, key: &'static str) -> Result<Option<Server>, ConfigError> {
     let url = settings.get(key).value;
     if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
         return Ok(None);
     }
+    let settings = settings.clone();
+    let build = move |old: Option<&PostgresConfig>| {
+        let mut current = settings.clone();
+        if let Some(source) = settings.url_sources.get(key) {
+            current.set(key, &source.reload(), settings.get(key).origin);
+        }
+        let config = postgres_config(&current, key);
+        // The error shows the first URL, because a half-written one may not hide its password.
+        if old.is_some_and(|old| config.as_ref() != Ok(old))
+            && settings.url_sources.contains_key(key)
+        {
+            let allowed = "a valid URL with readable files and the same user, hosts and schema";
+            return Err(settings.invalid_value(key, allowed));
+        }
+        config
+    };
+    let config = PostgresConfig::following(Reloading::new("the PostgreSQL credentials", build)?);
+    Ok(Some(Server::Postgres(Box::new(config))))
+}
+
+#[cfg(feature = "postgres")]
+fn postgres_config(settings: &Settings, key: &str) -> Result<PostgresConfig, ConfigError> {
+    let url = settings.get(key).value;
     let url_password = settings.passwords.get(key).and_then(Option::as_ref);
     let url_password =
         url_password.map(|it| percent_encoding::percent_decode_str(&it.0).decode_utf8_lossy());
@@ -78,10 +103,8 @@ fn postgres(settings: &Settings, key: &str) -> Result<Option<Server>, ConfigErro
     });
     let url = format!("{base}?{}{query}", defaults.concat());
     let read = |path: &str| super::read_text(Path::new(path), 1).map_err(|it| it.to_string());
-    let config = store_adapter::postgres::PostgresConfig::parse(&url, password.as_deref(), read);
-    let config =
-        config.map_err(|reason| settings.invalid_value(key, format!("a URL in which {reason}")))?;
-    Ok(Some(Server::Postgres(Box::new(config))))
+    PostgresConfig::parse(&url, password.as_deref(), read)
+        .map_err(|reason| settings.invalid_value(key, format!("a URL in which {reason}")))
 }
 
 impl Settings {

@@ -12,6 +12,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use tokio_postgres::config::{ChannelBinding, SslMode};
 
+use crate::runtime::reload::Reloading;
 use crate::tls::Verifier;
 
 const PARAMETERS: [&str; 11] = [
@@ -45,6 +46,8 @@ pub struct PostgresConfig {
     pub(super) interval: Duration,
     /// The URL without its password and parameters.
     location: String,
+    /// The source of `hosts` and `tls` for new connections, if they follow their files.
+    pub(super) source: Option<Reloading<Self>>,
 }
 
 impl fmt::Display for PostgresConfig {
@@ -148,6 +151,13 @@ fn tls(
 }
 
 impl PostgresConfig {
+    /// A config whose new connections use the current password and certificates of `source`.
+    pub fn following(source: Reloading<Self>) -> Self {
+        let mut config = Self::clone(&source.get());
+        config.source = Some(source);
+        config
+    }
+
     /// Parses `postgres://USER@HOST:PORT/DATABASE?NAME=VALUE&...`. `read` returns the text of a
     /// file that a parameter names. `password` is used unless the URL has one or names a file.
     ///
@@ -212,6 +222,7 @@ impl PostgresConfig {
             pool_size: parameters.number("pool_size", 3..=100, 17)?.into(),
             interval: Duration::from_millis(parameters.number("interval_ms", 0..=5000, 0)?.into()),
             location,
+            source: None,
         })
     }
 }

@@ -18,8 +18,11 @@ use crate::runtime::{Env, LogLimiter};
 use crate::store::StoreError;
 
 /// Applied with `SET`, because poolers reject or drop these as startup options. Sequential scans
-/// are disabled because the planner would choose one while a table is still small.
-const SETTINGS: &str = "SET synchronous_commit = on; SET lock_timeout = 2000; \
+/// are disabled because the planner would choose one while a table is still small. Only
+/// `remote_apply` is stronger than `on`. It is set too, so that a server reload cannot weaken it.
+const SETTINGS: &str = "SELECT set_config('synchronous_commit', \
+    CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN 'remote_apply' \
+    ELSE 'on' END, false); SET lock_timeout = 2000; \
     SET default_transaction_isolation = 'read committed'; SET enable_seqscan = off; \
     SET jit = off; SET client_min_messages = warning";
 
@@ -61,11 +64,9 @@ fn is_retriable(error: &Error) -> bool {
 
 /// Opens one session on the primary, with a broker's checks and settings. Its calls have no
 /// timeout, so TCP gives up on a silent server after a minute.
-pub async fn open_session(mut config: PostgresConfig) -> Result<Session, StoreError> {
-    for (_, driver) in &mut config.hosts {
-        driver.tcp_user_timeout(Duration::from_mins(1));
-    }
-    let connector = Connector::new(config);
+pub async fn open_session(config: PostgresConfig) -> Result<Session, StoreError> {
+    let mut connector = Connector::new(config);
+    connector.tcp_user_timeout = Some(Duration::from_mins(1));
     connector.is_broker.store(true, Ordering::SeqCst);
     connector.open_first().await
 }
@@ -80,6 +81,7 @@ pub(super) struct Connector {
     pub(super) is_broker: AtomicBool,
     /// The host that accepted the last connection. It is tried first, because another may hang.
     last_host: AtomicUsize,
+    tcp_user_timeout: Option<Duration>,
 }
 
 impl Connector {
@@ -89,6 +91,7 @@ impl Connector {
             env: LazyLock::new(Env::real),
             is_broker: AtomicBool::new(false),
             last_host: AtomicUsize::new(0),
+            tcp_user_timeout: None,
         }
     }
 
@@ -158,7 +161,12 @@ impl Connector {
     /// Connects to the first writable host, or else to a read-only one. A broker with several hosts
     /// never falls back, because a read-only host may be a former primary.
     async fn connect(&self) -> Result<Session, ConnectError> {
-        let (config, mut causes, mut can_retry) = (&self.config, Vec::new(), false);
+        let reloaded = match &self.config.source {
+            Some(source) => Some(source.reload_on(&*self.env.runtime).await),
+            None => None,
+        };
+        let config = reloaded.as_deref().unwrap_or(&self.config);
+        let (mut causes, mut can_retry) = (Vec::new(), false);
         let is_multi_host = config.hosts.len() > 1;
         let needs_primary =
             config.needs_writes || (is_multi_host && self.is_broker.load(Ordering::SeqCst));
@@ -171,6 +179,9 @@ impl Connector {
             let (host, target) = attempts.remove(0);
             let (name, mut driver) = host.1.clone();
             driver.target_session_attrs(target);
+            if let Some(timeout) = self.tcp_user_timeout {
+                driver.tcp_user_timeout(timeout);
+            }
             let tls = MakeRustlsConnect::new(config.tls.clone());
             let connecting = Box::pin(Session::connect(&self.env, &driver, tls));
             let cause = match self.with_timeout(connecting).await {
@@ -218,7 +229,7 @@ impl Connector {
             .map_err(store_error)?;
         let are_applied = format!(
             "btrim(current_setting('search_path'), '\"') = '{schema}' \
-             AND current_setting('synchronous_commit') = 'on'"
+             AND current_setting('synchronous_commit') IN ('on', 'remote_apply')"
         );
         if !session.is_true(&are_applied).await? {
             return Err(shared_session_error());

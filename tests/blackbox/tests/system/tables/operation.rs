@@ -2,12 +2,13 @@
 
 use std::process::Command;
 
+use blackbox::migration::command;
 use blackbox::process::{output, repository};
-use blackbox::servers::USER;
 use blackbox::servers::pgbouncer::PgBouncer;
+use blackbox::servers::{PASSWORD, USER};
 use rustix::process::Signal;
 
-use super::{PUBLISH, UPSERT, start};
+use super::{PUBLISH, Running, UPSERT, eventually, start};
 
 #[test]
 #[ignore = "stage tables: needs PostgreSQL"]
@@ -194,4 +195,33 @@ fn tables_format_1() {
     );
     assert_eq!(it.lines("events"), ["k=\0A", "3=", "4="]);
     assert_eq!(it.read("events")[0].headers, ["v", "1"]);
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn relay_survives_a_missing_password_file_and_uses_the_rotated_one() {
+    let (it, broker) = start();
+    broker.command("topic create orders", "").unwrap();
+    let file = it.server.path("rotated");
+    std::fs::write(&file, PASSWORD).unwrap();
+    let relay = Running::start(&mut command(&format!(
+        "table {PUBLISH} -b {} --db postgres://shop@127.0.0.1:{}/postgres?password_file={}",
+        it.bootstrap,
+        it.port,
+        file.display()
+    )));
+    let sql = |sql: &str| it.server.sql(sql).unwrap();
+    let relays = |value: &str| {
+        sql(&format!(
+            "INSERT INTO orders SELECT count(*), '{value}' FROM orders"
+        ));
+        eventually(value, || it.lines("orders").concat().contains(value));
+    };
+    relays("before");
+    std::fs::remove_file(&file).unwrap();
+    sql("ALTER USER shop PASSWORD 'new'");
+    sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'shop'");
+    let _relay = relay.logs("password authentication failed");
+    std::fs::write(&file, "new").unwrap();
+    relays("after");
 }

@@ -1,9 +1,10 @@
 //! The session with the user's database: its settings, its errors, and the names of its tables.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::Args;
-use store_adapter::postgres::{Session, error_text, open_session};
+use store_adapter::postgres::{PostgresConfig, Session, error_text, open_session};
 use store_adapter::runtime::Env;
 use store_adapter::server::Server;
 use store_adapter::store::StoreError;
@@ -52,16 +53,26 @@ pub(super) struct DatabaseArgs {
     /// The database: postgres://USER@HOST/DB
     #[arg(long, value_name = "URL")]
     db: String,
+    /// Parsed once, so that a file that is missing during a rotation is no usage error.
+    #[arg(skip)]
+    config: OnceLock<Box<PostgresConfig>>,
 }
 
 impl DatabaseArgs {
-    pub(super) async fn connect(&self) -> Result<Session, Failure> {
+    fn config(&self) -> Result<&PostgresConfig, Failure> {
+        if let Some(config) = self.config.get() {
+            return Ok(&**config);
+        }
         let location =
             (self.db.starts_with("postgres")).then(|| Location::server("--db", &self.db));
         let Some(Location::Server(Server::Postgres(config))) = location.transpose()? else {
             return Err(Failure::Usage("--db must be a postgres:// URL".to_owned()));
         };
-        let db = Box::pin(open_session(*config))
+        Ok(&**self.config.get_or_init(|| config))
+    }
+
+    pub(super) async fn connect(&self) -> Result<Session, Failure> {
+        let db = Box::pin(open_session(self.config()?.clone()))
             .await
             .map_err(|error| match error {
                 StoreError::Offline(reason) => Failure::Rejected(reason),

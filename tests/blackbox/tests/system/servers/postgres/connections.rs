@@ -1,6 +1,10 @@
-//! Poolers, and limits on the number of connections.
+//! Poolers, session settings, rotated credentials, and limits on the number of connections.
 
-use blackbox::gatewayproc::Gateway;
+use std::fs;
+use std::process::Command;
+
+use blackbox::gatewayproc::{Gateway, GatewayOptions};
+use blackbox::process::output;
 use blackbox::servers::pgbouncer::PgBouncer;
 use blackbox::servers::{PASSWORD, Product, USER};
 
@@ -143,5 +147,107 @@ fn startup_waits_for_a_server_that_is_down_but_not_forever() {
     });
     it.server.restart().unwrap();
     broker.await_start().unwrap();
+    assert_eq!(broker.command("consume t -e", "").unwrap(), "a\n");
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn synchronous_commit_is_raised_but_never_lowered() {
+    let it = Setup::new(Product::Postgres);
+    let (name, sql) = (&it.name, |sql: &str| it.server.sql(sql).unwrap());
+    let mut broker = with_topic(&it, &it.url);
+    sql(&format!(
+        "ALTER TABLE {name}.batches ADD level text DEFAULT current_setting('synchronous_commit')"
+    ));
+    for (server, session) in [("remote_write", "on"), ("remote_apply", "remote_apply")] {
+        it.server.set("synchronous_commit", server).unwrap();
+        broker.restart().unwrap();
+        broker.command("produce t", "b\n").unwrap();
+        let last = format!("SELECT level FROM {name}.batches ORDER BY last_offset DESC LIMIT 1");
+        assert_eq!(sql(&last), session);
+    }
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn new_sessions_use_the_rotated_password_and_root_certificate() {
+    let it = Setup::new(Product::Postgres);
+    let sql = |sql: &str| it.server.sql(sql).unwrap();
+    sql("CREATE USER limited PASSWORD 'old'; GRANT CREATE ON DATABASE postgres TO limited");
+    let (password, root) = (
+        it.dir.path().join("password"),
+        it.server.path("data/server.crt"),
+    );
+    fs::write(&password, "old\n").unwrap();
+    let url = format!(
+        "{}&sslmode=verify-ca&sslrootcert={}&password_file={}",
+        it.url.replace(USER, "limited"),
+        root.display(),
+        password.display()
+    );
+    let options = GatewayOptions {
+        args: ["--store", &url, "--state", &url].map(str::to_owned).into(),
+        ..GatewayOptions::default()
+    };
+    let broker = Gateway::start(&it.dir.path().join("data"), &options).unwrap();
+    let end_sessions = || {
+        sql(&format!(
+            "SELECT pg_terminate_backend(pid, 60000) {SESSIONS}"
+        ))
+    };
+    fs::remove_file(&password).unwrap();
+    end_sessions();
+    eventually("the last password is used", || {
+        broker.command("topic create t -p 1", "").is_ok()
+    });
+    broker.command("produce t", "a\n").unwrap();
+
+    sql("ALTER USER limited PASSWORD 'new'");
+    fs::write(&password, "ne").unwrap();
+    end_sessions();
+    let log = || fs::read_to_string(it.server.path("log")).unwrap();
+    eventually("a login fails", || {
+        log().contains("password authentication failed")
+    });
+    fs::write(&password, "new\n").unwrap();
+    broker.command("produce t", "b\n").unwrap();
+
+    it.server.kill().unwrap();
+    let certify = "req -x509 -subj /CN=new -key data/server.key -out data/server.crt";
+    output(
+        Command::new("openssl")
+            .args(certify.split(' '))
+            .current_dir(it.server.path("")),
+    )
+    .unwrap();
+    it.server.restart().unwrap();
+    broker.command("produce t", "c\n").unwrap();
+    assert_eq!(broker.command("consume t -e", "").unwrap(), "a\nb\nc\n");
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn password_follows_the_files_of_config_providers() {
+    let it = Setup::new(Product::Postgres);
+    let sql = |sql: &str| it.server.sql(sql).unwrap();
+    sql("CREATE USER limited PASSWORD 'old'; GRANT CREATE ON DATABASE postgres TO limited");
+    fs::write(it.dir.path().join("password"), "old").unwrap();
+    let account = format!("limited:${{dir:{}:password}}", it.dir.path().display());
+    let class = "org.apache.kafka.common.config.provider.DirectoryConfigProvider";
+    let options = GatewayOptions {
+        args: vec!["--store".into(), it.url.replace(USER, &account)],
+        overrides: vec![
+            "config.providers=dir".into(),
+            format!("config.providers.dir.class={class}"),
+        ],
+        ..GatewayOptions::default()
+    };
+    let broker = Gateway::start(&it.dir.path().join("data"), &options).unwrap();
+    sql("ALTER USER limited PASSWORD 'new'");
+    fs::write(it.dir.path().join("password"), "new").unwrap();
+    sql(&format!(
+        "SELECT pg_terminate_backend(pid, 60000) {SESSIONS}"
+    ));
+    broker.command("produce t", "a\n").unwrap();
     assert_eq!(broker.command("consume t -e", "").unwrap(), "a\n");
 }
