@@ -54,7 +54,7 @@ pub(super) async fn start(
         .listeners
         .iter()
         .filter_map(|it| it.sasl.as_ref());
-    if sasl.any(|it| it.passwords.is_empty() && it.oauth.is_none())
+    if sasl.any(|it| it.passwords.is_none() && it.oauth.is_none())
         && node.security().credentials.is_none()
     {
         tracing::warn!("there is no SCRAM user; create the first one with --add-scram-file");
@@ -63,7 +63,7 @@ pub(super) async fn start(
     let tokens = TokenFiles::new(config, &security_config.read_tokens);
     let security = Arc::new(Security::new(security_config, tokens, node.clone(), clock));
     for issuer in security.issuers.values() {
-        if let Err(error) = issuer.load().await {
+        if let Err(error) = issuer.start().await {
             running.stop().await;
             return Err(issuer.config.load_error(&error).into());
         }
@@ -113,12 +113,19 @@ pub(super) fn start_reloading(broker: &Broker, security: &Arc<Security>, stop: C
             runtime.spawn("jwks", Box::pin(task))
         });
     }
-    if security.config.all_tls().next().is_none() && security.tokens.is_none() {
+    if security.config.all_tls().next().is_none()
+        && security.config.all_passwords().next().is_none()
+        && security.tokens.is_none()
+    {
         return;
     }
     let security = Arc::clone(security);
     reload_periodically(broker.env(), stop, move || {
         security.config.all_tls().for_each(|tls| tls.reload());
+        security
+            .config
+            .all_passwords()
+            .for_each(|it| drop(it.reload()));
         security.tokens.iter().for_each(TokenFiles::reload);
     });
 }

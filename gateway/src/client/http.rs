@@ -1,5 +1,6 @@
 //! A minimal HTTP client for admin ports and identity providers, with one connection per request.
 
+use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::io;
 use std::ops::ControlFlow;
@@ -23,6 +24,8 @@ use super::security::Tls;
 
 /// Longest response that is read, bytes.
 const RESPONSE_LEN_MAX: u64 = 8 << 20;
+/// As in Java.
+const REDIRECTS_MAX: usize = 20;
 
 /// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -127,17 +130,56 @@ pub(super) fn parse_url(text: &str) -> anyhow::Result<Uri> {
     url.context("expected https://HOST[:PORT]/PATH or http://..., without quotes or a user")
 }
 
-/// The body at a URL, without a timeout. `ssl` has the `ssl.` settings for HTTPS.
-pub(crate) async fn download(
-    url: &str,
-    ssl: impl IntoIterator<Item = (String, String)>,
-) -> anyhow::Result<String> {
-    let url = parse_url(url)?;
-    let tls = (url.scheme_str() == Some("https")).then(|| Tls::for_https(ssl));
-    let tls = tls.transpose().map_err(anyhow::Error::msg)?;
-    let response = send_to_url(&url, tls.as_ref(), (Request::get("/"), String::new())).await?;
-    anyhow::ensure!(response.status == 200, "HTTP status {}", response.status);
-    Ok(response.body)
+/// Resolves the `Location` of a redirect against the URL that was requested (RFC 3986).
+fn redirect_target(from: &Uri, location: &str) -> anyhow::Result<Uri> {
+    let scheme = from.scheme_str().unwrap_or_default();
+    let origin = format!(
+        "{scheme}://{}",
+        from.authority().context("the URL has no host")?
+    );
+    let (path, query) = location.split_at(location.find(['?', '#']).unwrap_or(location.len()));
+    let base = if path.split('/').next().is_some_and(|it| it.contains(':')) {
+        path.to_owned()
+    } else if path.starts_with("//") {
+        format!("{scheme}:{path}")
+    } else if path.starts_with('/') {
+        origin + path
+    } else if path.is_empty() {
+        origin + from.path()
+    } else {
+        let mut segments: Vec<_> = from.path().split('/').skip(1).collect();
+        segments.pop();
+        for segment in path.split('/').filter(|it| *it != ".") {
+            if segment == ".." {
+                segments.pop();
+            } else {
+                segments.push(segment);
+            }
+        }
+        format!("{origin}/{}", segments.join("/"))
+    };
+    let target = parse_url(&(base + query)).context("it redirects to an invalid URL")?;
+    anyhow::ensure!(
+        scheme == "http" || target.scheme_str() == Some("https"),
+        "it redirects from HTTPS to HTTP"
+    );
+    Ok(target)
+}
+
+/// The body at a URL, after redirects and without a timeout. `ssl` has the settings for HTTPS.
+pub(crate) async fn download(url: &str, ssl: &BTreeMap<String, String>) -> anyhow::Result<String> {
+    let mut url = parse_url(url)?;
+    for _ in 0..=REDIRECTS_MAX {
+        let tls = (url.scheme_str() == Some("https")).then(|| Tls::for_https(ssl.clone()));
+        let tls = tls.transpose().map_err(anyhow::Error::msg)?;
+        let response = send_to_url(&url, tls.as_ref(), (Request::get("/"), String::new())).await?;
+        match (response.status, response.header("location")) {
+            (200, _) => return Ok(response.body),
+            (300..=303 | 307 | 308, Some(location)) => url = redirect_target(&url, location)?,
+            (status, _) => anyhow::bail!("HTTP status {status}"),
+        }
+    }
+    anyhow::bail!("it redirects more than {REDIRECTS_MAX} times")
 }
 
 /// Sends a request to a URL from [`parse_url`], without a timeout, and follows no redirect. Without
@@ -286,5 +328,24 @@ mod tests {
             matches!(result, Err(ClientError::TimedOut(_))),
             "{result:?}"
         );
+    }
+
+    #[test]
+    fn redirects_are_resolved_and_never_leave_https() {
+        let from = parse_url("https://a:1/b/c?d").unwrap();
+        for (location, expected) in [
+            ("https://x/y#z", Some("https://x/y")),
+            ("//x:2/y", Some("https://x:2/y")),
+            ("/y?u=http://z", Some("https://a:1/y?u=http://z")),
+            ("y/", Some("https://a:1/b/y/")),
+            ("./../../y", Some("https://a:1/y")),
+            ("?y", Some("https://a:1/b/c?y")),
+            ("http://a/b", None),
+            ("HTTP://a/b", None),
+            ("file:/b", None),
+        ] {
+            let target = redirect_target(&from, location).map(|it| it.to_string());
+            assert_eq!(target.ok().as_deref(), expected, "{location}");
+        }
     }
 }

@@ -3,48 +3,29 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Validation};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::jwks::Key;
 use crate::config::security::oauth::OauthConfig;
 use crate::protocol::sasl::unescape_name;
 
-pub(super) struct Key {
-    id: Option<String>,
-    /// The only algorithm that the key may be used with.
-    algorithm: Option<Algorithm>,
-    public: DecodingKey,
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+    /// Extensions that a reader must understand. Only `b64` (RFC 7797) is known.
+    #[serde(default)]
+    crit: Vec<String>,
+    b64: Option<bool>,
 }
 
 /// The issuer may have added the key since the last load.
 #[derive(Debug, thiserror::Error)]
 #[error("no key matches the token's key id and algorithm")]
 pub(super) struct UnknownKey;
-
-/// The public signing keys of a JSON Web Key Set. Others are skipped, as RFC 7517 advises.
-pub(super) fn parse_keys(text: &str) -> Result<Vec<Key>> {
-    let set: Value = serde_json::from_str(text).context("it is not JSON")?;
-    let keys = set["keys"].as_array().context("it has no list of keys")?;
-    let keys = keys.iter().filter_map(|it| {
-        let jwk = Jwk::deserialize(it).ok()?;
-        let public = DecodingKey::from_jwk(&jwk).ok()?;
-        let algorithm = it["alg"].as_str().map(str::parse).transpose().ok()?;
-        // Anyone who can read the set could sign with a symmetric key.
-        let is_usable = public.family() != AlgorithmFamily::Hmac
-            && it["use"] != "enc"
-            && it["key_ops"]
-                .as_array()
-                .is_none_or(|it| it.contains(&"verify".into()));
-        is_usable.then_some(Key {
-            id: jwk.common.key_id,
-            algorithm,
-            public,
-        })
-    });
-    Ok(keys.collect())
-}
 
 /// The authorization ID, which may be empty, and the token. Extensions are ignored.
 fn parse_message(message: &[u8]) -> Option<(String, &str)> {
@@ -61,20 +42,84 @@ fn parse_message(message: &[u8]) -> Option<(String, &str)> {
         .then_some((authzid, token.trim()))
 }
 
-fn rules(config: &OauthConfig, algorithm: Algorithm) -> Validation {
-    let mut rules = Validation::new(algorithm);
-    (rules.leeway, rules.validate_nbf) = (config.skew_seconds, true);
-    rules.validate_aud = !config.audiences.is_empty();
-    // The library compares only the claims that are present.
-    if rules.validate_aud {
-        rules.set_audience(&config.audiences);
-        rules.required_spec_claims.insert("aud".to_owned());
+/// Returns the claims of a token that one of `keys` has signed.
+fn verify(token: &str, keys: &[Key]) -> Result<Value> {
+    let parse = || {
+        let (signed, signature) = token.rsplit_once('.')?;
+        let (header, claims) = signed.split_once('.')?;
+        let header: Header = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
+        Some((
+            header,
+            URL_SAFE_NO_PAD.decode(claims).ok()?,
+            signed,
+            signature,
+        ))
+    };
+    let (header, claims, signed, signature) = parse().context("the token is not a signed JWT")?;
+    ensure!(
+        header.crit.iter().all(|it| it == "b64") && header.b64 != Some(false),
+        "the token needs an unsupported extension"
+    );
+    let candidates = keys.iter().filter(|key| {
+        (header.kid.is_none() || key.id == header.kid)
+            && key.algorithms.iter().any(|it| *it == header.alg)
+    });
+    let mut candidates: Vec<_> = candidates.collect();
+    // As in Kafka, a key's `alg` only chooses among several keys.
+    if candidates.len() > 1 {
+        candidates.retain(|key| key.intended.as_ref().is_none_or(|it| *it == header.alg));
     }
-    if let Some(issuer) = &config.issuer {
-        rules.set_issuer(&[issuer]);
-        rules.required_spec_claims.insert("iss".to_owned());
+    ensure!(!candidates.is_empty(), UnknownKey);
+    let has_signed = |key: &Key| key.verifies(&header.alg, signed.as_bytes(), signature);
+    ensure!(
+        candidates.into_iter().any(has_signed),
+        "the token's signature is invalid"
+    );
+    serde_json::from_slice(&claims).context("the token's claims are not JSON")
+}
+
+/// Checks the issuer, the audience, and the types of the other registered text claims.
+fn check_parties(claims: &Value, config: &OauthConfig) -> Result<()> {
+    for name in ["iss", "sub", "jti"] {
+        let is_valid = claims[name].is_null() || claims[name].is_string();
+        ensure!(is_valid, "the token's {name} claim is not a string");
     }
-    rules
+    let (issuer, audience) = (&claims["iss"], &claims["aud"]);
+    ensure!(
+        config.issuer.as_ref().is_none_or(|it| issuer == it),
+        "the token has the unexpected issuer {issuer}"
+    );
+    let listed = audience
+        .as_array()
+        .map_or(std::slice::from_ref(audience), Vec::as_slice);
+    let is_listed = |expected: &String| listed.iter().any(|it| it == expected);
+    let is_expected = listed.iter().all(Value::is_string) && config.audiences.iter().any(is_listed);
+    ensure!(
+        config.audiences.is_empty() || is_expected,
+        "the token has the unexpected audience {audience}"
+    );
+    Ok(())
+}
+
+/// How long a token remains valid.
+fn lifetime(claims: &Value, now: Duration, skew: Duration) -> Result<Duration> {
+    let time = |name: &str| {
+        let time = claims[name]
+            .as_f64()
+            .and_then(|it| Duration::try_from_secs_f64(it).ok());
+        time.with_context(|| format!("the token has no valid {name} claim"))
+    };
+    let not_before = (!claims["nbf"].is_null()).then(|| time("nbf"));
+    let (not_before, expiry) = (not_before.transpose()?.unwrap_or_default(), time("exp")?);
+    ensure!(not_before <= now + skew, "the token is not valid yet");
+    ensure!(
+        not_before.max(time("iat")?) <= expiry,
+        "the token's exp claim is before its iat or nbf"
+    );
+    // A token that only the skew keeps valid gets the rest of that. Zero would mean unlimited.
+    let remaining = [expiry, expiry.saturating_add(skew)].map(|it| it.saturating_sub(now));
+    let remaining = remaining.into_iter().find(|it| it.as_millis() > 0);
+    remaining.context("the token has expired")
 }
 
 /// Returns the user, and how long the token remains valid. `now` counts from the Unix epoch.
@@ -85,18 +130,8 @@ pub(super) fn validate(
     now: Duration,
 ) -> Result<(String, Duration)> {
     let (authzid, token) = parse_message(message).context("the message is malformed")?;
-    let header = jsonwebtoken::decode_header(token)
-        .ok()
-        .context("the token is not a JWT with a supported signature")?;
-    let candidates = keys.iter().filter(|it| {
-        (header.kid.is_none() || it.id == header.kid)
-            && it.algorithm.is_none_or(|only| only == header.alg)
-            && it.public.family().algorithms().contains(&header.alg)
-    });
-    let rules = rules(config, header.alg);
-    let results = candidates.map(|it| jsonwebtoken::decode::<Value>(token, &it.public, &rules));
-    let claims = results.reduce(Result::or).ok_or(UnknownKey)??.claims;
-    ensure!(claims["iat"].is_number(), "the token has no iat claim");
+    let claims = verify(token, keys)?;
+    check_parties(&claims, config)?;
     let (claim, user) = (
         &config.subject_claim,
         claims[&config.subject_claim].as_str(),
@@ -108,17 +143,6 @@ pub(super) fn validate(
         ["", user].contains(&&*authzid),
         "the authorization id is not the token's user"
     );
-    let expiry = Duration::try_from_secs_f64(claims["exp"].as_f64().unwrap_or_default())?;
-    // A token that only the skew keeps valid gets the rest of that. Zero would mean unlimited.
-    let ends = [
-        expiry,
-        expiry.saturating_add(Duration::from_secs(config.skew_seconds)),
-    ];
-    let mut remaining = ends.into_iter().map(|it| it.saturating_sub(now));
-    Ok((
-        user.to_owned(),
-        remaining
-            .find(|it| it.as_millis() > 0)
-            .context("the token has expired")?,
-    ))
+    let skew = Duration::from_secs(config.skew_seconds);
+    Ok((user.to_owned(), lifetime(&claims, now, skew)?))
 }

@@ -10,18 +10,21 @@ use parking_lot::Mutex;
 use store_adapter::runtime::Clock;
 use tokio::sync::Notify;
 
-use super::bearer::{self, Key, UnknownKey};
+use super::bearer::{self, UnknownKey};
+use super::jwks::KeySet;
 use crate::client::http::download;
 use crate::config::read_text;
 use crate::config::security::oauth::OauthConfig;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const FILE_MIB_MAX: u64 = 8;
+/// A file is checked as often as the other secret files.
+const FILE_REFRESH: Duration = Duration::from_secs(2);
 
 pub(crate) struct Issuer {
     pub(crate) config: OauthConfig,
     clock: Arc<dyn Clock>,
-    keys: ArcSwap<Vec<Key>>,
+    keys: ArcSwap<KeySet>,
     unknown_key: Notify,
     /// Why the last load failed.
     pub(super) problem: Mutex<Option<String>>,
@@ -34,7 +37,7 @@ impl std::fmt::Debug for Issuer {
 }
 
 impl Issuer {
-    /// It accepts no token until [`Self::load`] succeeds.
+    /// It accepts no token until [`Self::start`] succeeds.
     pub(super) fn new(config: &OauthConfig, clock: &Arc<dyn Clock>) -> Arc<Self> {
         Arc::new(Self {
             config: config.clone(),
@@ -48,7 +51,7 @@ impl Issuer {
     /// The user of a client's message, and how long its token remains valid.
     pub(crate) fn validate(&self, message: &[u8]) -> Result<(String, Duration)> {
         let now = Duration::from_millis(self.clock.wall_ms().try_into()?);
-        bearer::validate(message, &self.keys.load(), &self.config, now).inspect_err(|error| {
+        bearer::validate(message, &self.keys.load().keys, &self.config, now).inspect_err(|error| {
             if error.is::<UnknownKey>() {
                 self.unknown_key.notify_one();
             }
@@ -60,27 +63,63 @@ impl Issuer {
     }
 
     /// Blocks while it reads files.
-    pub(crate) async fn load(&self) -> Result<()> {
+    async fn load(&self) -> Result<()> {
         let text = if let Some(path) = self.file() {
             read_text(Path::new(path), FILE_MIB_MAX)?
         } else {
             tokio::select! {
-                text = Box::pin(download(&self.config.url, self.config.ssl.clone())) => text?,
+                text = Box::pin(download(&self.config.url, &self.config.ssl)) => text?,
                 () = self.clock.sleep(TIMEOUT) => bail!("no response within {TIMEOUT:?}"),
             }
         };
+        let set = Arc::new(KeySet::parse(&text)?);
         // An empty set withdraws every key.
-        self.keys.store(Arc::new(bearer::parse_keys(&text)?));
+        if self.keys.swap(Arc::clone(&set)).skipped != set.skipped {
+            for reason in &set.skipped {
+                tracing::warn!(reason, "skipped a key of the JWKS");
+            }
+        }
         ensure!(
-            !self.keys.load().is_empty(),
+            !set.keys.is_empty(),
             "it has no public signing key, so every token is rejected"
         );
+        Ok(())
+    }
+
+    /// Loads the first keys. As in Kafka, an endpoint is retried for the longest backoff in total.
+    pub(crate) async fn start(&self) -> Result<()> {
+        if self.file().is_some() {
+            return self.load().await;
+        }
+        self.load_until(self.clock.monotonic() + self.config.backoff_max)
+            .await
+    }
+
+    /// Retries with backoff until `deadline`, in monotonic time.
+    async fn load_until(&self, deadline: Duration) -> Result<()> {
+        let mut backoff = self.config.backoff;
+        while let Err(error) = self.load().await {
+            let remaining = deadline.saturating_sub(self.clock.monotonic());
+            if remaining.is_zero() {
+                return Err(error);
+            }
+            let problem = format!("failed to load the JWKS: {error:#}");
+            if self.problem.lock().replace(problem.clone()).is_none() {
+                tracing::warn!("{problem}; retrying");
+            }
+            self.clock.sleep(backoff.min(remaining)).await;
+            backoff = (backoff * 2).min(self.config.backoff_max);
+        }
+        *self.problem.lock() = None;
         Ok(())
     }
 
     /// Reloads the keys periodically, and after a token with an unknown key. Never returns.
     pub(crate) async fn follow(&self) {
         let config = &self.config;
+        let refresh = self
+            .file()
+            .map_or(config.refresh, |_| FILE_REFRESH.min(config.refresh));
         loop {
             let requested = async {
                 // Anyone can send such a token.
@@ -89,18 +128,9 @@ impl Issuer {
             };
             tokio::select! {
                 () = requested => {}
-                () = self.clock.sleep(config.refresh) => {}
+                () = self.clock.sleep(refresh) => {}
             }
-            let mut backoff = config.backoff;
-            while let Err(error) = self.load().await {
-                let problem = format!("failed to reload the JWKS: {error:#}");
-                if self.problem.lock().replace(problem.clone()).is_none() {
-                    tracing::warn!("{problem}");
-                }
-                self.clock.sleep(backoff).await;
-                backoff = (backoff * 2).min(config.backoff_max);
-            }
-            *self.problem.lock() = None;
+            self.load_until(Duration::MAX).await.unwrap_or_default();
         }
     }
 }

@@ -4,6 +4,7 @@
 mod access;
 mod bearer;
 mod issuer;
+mod jwks;
 mod session;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use admin_api::AuditLog;
 use coordinator::service::cluster::ClusterNode;
 use parking_lot::{Mutex, RwLock};
 use store_adapter::runtime::Clock;
+use store_adapter::runtime::reload::Reloading;
 
 pub(crate) use self::access::Access;
 use self::issuer::Issuer;
@@ -145,6 +147,7 @@ impl Security {
                 .values()
                 .find_map(|it| it.problem.lock().clone())
         });
+        let files = files.or_else(|| self.config.all_passwords().find_map(Reloading::error));
         files.or_else(|| self.config.all_tls().find_map(|tls| tls.problem()))
     }
 }

@@ -12,18 +12,12 @@ pub(super) const EXPECTED: &str = "sasl.oauthbearer.expected.";
 const URL: &str = "jwks.endpoint.url";
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
 /// Kafka's own classes. Another one may apply checks that Fencepost would skip.
-const CLASSES: [(&str, [&str; 2]); 2] = [
+const CLASSES: [(&str, &str); 2] = [
     (
         "sasl.server.callback.handler.class",
-        [
-            "OAuthBearerValidatorCallbackHandler",
-            "secured.OAuthBearerValidatorCallbackHandler",
-        ],
+        "OAuthBearerValidatorCallbackHandler",
     ),
-    (
-        "sasl.oauthbearer.jwt.validator.class",
-        ["BrokerJwtValidator", "DefaultJwtValidator"],
-    ),
+    ("sasl.oauthbearer.jwt.validator.class", "BrokerJwtValidator"),
 ];
 
 #[derive(Clone)]
@@ -48,15 +42,11 @@ fn key(scope: &ListenerScope, name: &str) -> String {
 }
 
 fn reject_unapplied_checks(scope: &ListenerScope) -> Result<(), ConfigError> {
-    for (key, known) in CLASSES {
+    for (key, example) in CLASSES {
+        let is_known = |class: &str| super::classes::key_of(class) == Some(key);
         let key = scope.mechanism_key(OAUTHBEARER, key);
-        let is_known = |class: &str| {
-            class
-                .strip_prefix(PACKAGE)
-                .is_some_and(|it| known.contains(&it))
-        };
         if !scope.get(&key)?.is_none_or(is_known) {
-            return Err(scope.invalid_value(&key, format!("{PACKAGE}{}", known[0])));
+            return Err(scope.invalid_value(&key, format!("{PACKAGE}{example}")));
         }
     }
     let is_misspelled = |key: &&String| {

@@ -59,7 +59,7 @@ pub(super) fn sign(user: &User, parts: [Value; 2], how: &str) -> String {
 }
 
 /// Not a `KafkaNode`, because Kafka reads a JWKS only if a system property lists its URL.
-fn start_kafka(user: &User, [internal, controller]: [&str; 2], jwks: &str) -> Process {
+pub(super) fn start_kafka(user: &User, [internal, controller]: [&str; 2], jwks: &str) -> Process {
     let (address, prefix) = (&user.broker, "listener.name.o.oauthbearer");
     let properties = format!(
         "process.roles=broker,controller|node.id=1|log.dirs=data|log.cleaner.enable=false|\

@@ -1,5 +1,7 @@
 //! OAUTHBEARER on a Fencepost listener, with signed tokens of a local issuer.
 
+mod keys;
+
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,7 +142,7 @@ async fn only_a_valid_token_opens_a_session_which_ends_with_it() {
     );
     let log = gateway.log().unwrap();
     assert!(
-        log.contains("InvalidIssuer") && !log.contains("eyJ"),
+        log.contains("unexpected issuer") && !log.contains("eyJ"),
         "{log}"
     );
 
