@@ -1,8 +1,7 @@
 //! Certificates and keys in PEM, PKCS12 and JKS. The content determines the format, because
 //! `keytool` writes PKCS12 into files named `.jks`.
 
-use std::fs::File;
-use std::io::Read as _;
+use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
@@ -14,9 +13,10 @@ use pkcs8::der::{self, AnyRef, Decode as _, Reader as _};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::CertifiedKey;
+use store_adapter::runtime::reload;
 
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
-const FILE_LEN_MAX: u64 = 8 << 20;
+const FILE_MIB_MAX: u64 = 8;
 const DER_SEQUENCE: u8 = 0x30;
 const CONVERT_HINT: &str = "convert it with `openssl pkcs8 -topk8 -v2 aes256`";
 
@@ -43,7 +43,7 @@ impl Store {
     /// If that cannot be read. The error shows no secret.
     pub fn add(&mut self, key: &str, value: &str, passwords: Passwords<'_>) -> Result<()> {
         let store = if key.ends_with(".location") {
-            read(&read_file(value)?, passwords)?
+            read(&reload::read(Path::new(value), FILE_MIB_MAX)?, passwords)?
         } else {
             read(value.as_bytes(), passwords)?
         };
@@ -96,18 +96,6 @@ fn with_public_key(key: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
     // 0xa1 is the tag of the optional `publicKey` field.
     let fields = [fields, &[0xa1, u8::try_from(public.len()).ok()?], &public].concat();
     AnyRef::new(Tag::Sequence, &fields).ok()?.to_der().ok()
-}
-
-pub(super) fn read_file(path: &str) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?
-        .take(FILE_LEN_MAX + 1)
-        .read_to_end(&mut bytes)?;
-    ensure!(
-        bytes.len() as u64 <= FILE_LEN_MAX,
-        "the file is larger than 8 MiB"
-    );
-    Ok(bytes)
 }
 
 /// Parses a store.

@@ -1,20 +1,19 @@
 //! The TLS settings of a listener, and the reloading of its key store and trust store.
 
-use std::fmt;
 use std::sync::Arc;
 
-use parking_lot::RwLock;
 use rustls::ServerConfig;
 use rustls::pki_types::UnixTime;
 use rustls::server::NoClientAuth;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use store_adapter::runtime::reload::Reloading;
 use store_adapter::tls::{ClientVerifier, provider_with_suites, versions};
 use tokio_rustls::TlsAcceptor;
 use x509_cert::Certificate;
 use x509_cert::der::{DateTime, Decode as _};
 
-use super::keystore::{self, Passwords, Store};
+use super::keystore::{Passwords, Store};
 use super::raw_settings::{BITNAMI_CLIENT_AUTH, ListenerScope};
 use crate::config::ConfigError;
 
@@ -33,31 +32,14 @@ pub(super) enum ClientAuth {
     Required,
 }
 
-/// The contents of the key store and trust store files; `None` if not set or unreadable.
-type Files = [Option<Vec<u8>>; 2];
-
 struct TlsState {
     config: Arc<ServerConfig>,
     expires: DateTime,
-    /// The contents at the last load attempt, to detect changes.
-    files: Files,
-    /// Why that attempt failed.
-    error: Option<String>,
 }
 
 /// The server's side of TLS on one port.
-pub(crate) struct Tls {
-    /// The security configs, in which this listener's own keys override the global ones.
-    scope: ListenerScope,
-    client_auth: ClientAuth,
-    state: RwLock<TlsState>,
-}
-
-impl fmt::Debug for Tls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tls").finish_non_exhaustive()
-    }
-}
+#[derive(Debug)]
+pub(crate) struct Tls(Reloading<TlsState>);
 
 fn has_passed(time: DateTime) -> bool {
     time.unix_duration().as_secs() < UnixTime::now().as_secs()
@@ -70,53 +52,31 @@ impl Tls {
     ) -> Result<Arc<Self>, ConfigError> {
         // Fail on a key with one of these prefixes that would be silently ignored.
         scope.reject_unsupported(&["ssl.", "security.providers", BITNAMI_CLIENT_AUTH])?;
-        Ok(Arc::new(Self {
-            state: RwLock::new(load(scope, client_auth, read_files(scope))?),
-            scope: scope.clone(),
-            client_auth,
-        }))
+        let scope = scope.clone();
+        let state = Reloading::new("the TLS certificates", move |_| {
+            load(&scope.reloaded(), client_auth)
+        })?;
+        Ok(Arc::new(Self(state)))
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        Arc::clone(&self.state.read().config).into()
+        Arc::clone(&self.0.get().config).into()
     }
 
     /// Loads the files again if they have changed, and keeps the old ones if that fails. Blocks.
     pub(crate) fn reload(&self) {
-        let files = read_files(&self.scope);
-        if self.state.read().files == files {
-            return;
-        }
-        match load(&self.scope, self.client_auth, files.clone()) {
-            Ok(state) => {
-                tracing::info!(expires = %state.expires, "reloaded the TLS certificates");
-                *self.state.write() = state;
-            }
-            Err(error) => {
-                tracing::error!(%error, "failed to reload certificates; keeping the old ones");
-                let mut state = self.state.write();
-                (state.files, state.error) = (files, Some(error.to_string()));
-            }
-        }
+        self.0.reload();
     }
 
     /// Reports an expired certificate or a failed reload.
     pub(crate) fn problem(&self) -> Option<String> {
-        let TlsState { expires, error, .. } = &*self.state.read();
-        let expired = has_passed(*expires).then(|| format!("a certificate expired at {expires}"));
-        expired.or_else(|| error.clone())
+        let expires = self.0.get().expires;
+        let expired = has_passed(expires).then(|| format!("a certificate expired at {expires}"));
+        expired.or_else(|| self.0.error())
     }
 }
 
-fn read_files(scope: &ListenerScope) -> Files {
-    [KEYSTORE[0], TRUSTSTORE[0]].map(|key| keystore::read_file(scope.get(key).ok()??).ok())
-}
-
-fn load(
-    scope: &ListenerScope,
-    client_auth: ClientAuth,
-    files: Files,
-) -> Result<TlsState, ConfigError> {
+fn load(scope: &ListenerScope, client_auth: ClientAuth) -> Result<TlsState, ConfigError> {
     // The lists of suites and versions only restrict, so a weak entry is skipped.
     let provider = provider_with_suites(&scope.list("ssl.cipher.suites")?);
     let versions = versions(&scope.list("ssl.enabled.protocols")?);
@@ -135,8 +95,6 @@ fn load(
     Ok(TlsState {
         config: Arc::new(config),
         expires,
-        files,
-        error: None,
     })
 }
 

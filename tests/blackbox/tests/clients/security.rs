@@ -3,6 +3,7 @@
 mod certificates;
 mod managed;
 mod rolling;
+mod rotation;
 mod settings;
 mod trust;
 
