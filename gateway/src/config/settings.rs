@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use store_adapter::runtime::reload::Reloading;
+
 use super::keys::{self, Key, Kind, kafka, ranges};
 use super::providers::{self, Providers};
 use super::security::{self, RawSettings};
@@ -165,6 +167,8 @@ pub struct Settings {
     warnings: Vec<String>,
     /// The passwords of the URLs in `store` and `state`.
     pub(super) passwords: BTreeMap<&'static str, Option<Password>>,
+    /// The sources of those URLs, whose passwords a config provider may rotate.
+    pub(super) url_sources: BTreeMap<&'static str, Reloading<String>>,
     pub(super) security: RawSettings,
 }
 
@@ -213,6 +217,7 @@ impl Settings {
         let mut value = nearest.unwrap_or_else(|| value.to_owned());
         if matches!(key.name, "store" | "state") {
             (value, *self.passwords.entry(key.name).or_default()) = hide_password(&value);
+            self.url_sources.remove(key.name);
         }
         let mut new = Setting { value, origin };
         let alias = self.aliases.get(key.name).map(String::as_str);
@@ -246,17 +251,20 @@ impl Settings {
         for Setting { value, .. } in self.ignored.values_mut() {
             *value = providers.resolve(value).unwrap_or_else(|_| value.clone());
         }
-        self.security.resolve(|value| providers.resolve(value));
+        self.security.resolve(|value| providers.follow(value));
         for (name, setting) in self.values.clone() {
-            match providers.resolve(&setting.value) {
+            match providers.follow(&setting.value) {
                 // Reported later, and only if a listener uses the key.
                 Err(_) if RawSettings::is_security_key(name) => {}
                 // Its malformed entries cause only warnings.
                 Err(_) if name == connections::OVERRIDES => {}
-                Ok(value) if value == setting.value => {}
-                Ok(value) => {
+                Ok(source) if *source.get() == setting.value => {}
+                Ok(source) => {
                     self.values.remove(name);
-                    self.set(name, &value, setting.origin);
+                    self.set(name, &source.get(), setting.origin);
+                    if self.passwords.contains_key(name) {
+                        self.url_sources.insert(name, source);
+                    }
                 }
                 Err(reason) => {
                     let error =

@@ -9,6 +9,7 @@ use futures_util::future::Either;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as kp;
 use kafka_protocol::protocol::StrBytes;
+use store_adapter::runtime::reload::Reloading;
 use tower::{Layer, Service};
 
 use super::guard_decode::decode;
@@ -144,7 +145,12 @@ fn token(
     token: &[u8],
 ) -> Result<ApiResponse, CloseReason> {
     let credentials = security.node.security().credentials.clone();
-    let users = (&sasl.passwords, &*credentials.unwrap_or_default());
+    let passwords = sasl
+        .passwords
+        .as_ref()
+        .map(Reloading::get)
+        .unwrap_or_default();
+    let users = (&*passwords, &*credentials.unwrap_or_default());
     let peer = context.connection.peer;
     let bearer = || {
         let validated = security

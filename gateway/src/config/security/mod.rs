@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use admin_api::Token;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use store_adapter::runtime::reload::Reloading;
 
 use self::oauth::{OAUTHBEARER, OauthConfig};
 use self::principal::Rules;
@@ -53,7 +54,7 @@ pub(crate) struct Mechanism {
 pub(crate) struct Sasl {
     pub(crate) mechanisms: Vec<Mechanism>,
     /// The passwords of the PLAIN users, by user name.
-    pub(crate) passwords: BTreeMap<String, String>,
+    pub(crate) passwords: Option<Reloading<BTreeMap<String, String>>>,
     pub(crate) oauth: Option<OauthConfig>,
     pub(crate) frame_max: usize,
 }
@@ -157,6 +158,14 @@ impl SecurityConfig {
             admin_tls: admin_scope.map(tls).transpose()?,
             read_tokens: read_tokens(settings)?,
         })
+    }
+
+    pub(crate) fn all_passwords(
+        &self,
+    ) -> impl Iterator<Item = &Reloading<BTreeMap<String, String>>> {
+        self.listeners
+            .iter()
+            .filter_map(|it| it.sasl.as_ref()?.passwords.as_ref())
     }
 
     pub(crate) fn all_tls(&self) -> impl Iterator<Item = &Arc<Tls>> {
@@ -307,7 +316,7 @@ fn sasl(scope: &ListenerScope, listener: &str) -> Result<Sasl, ConfigError> {
             format!("a list of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER; {reason}"),
         )
     };
-    let (mut mechanisms, mut passwords, mut oauth) = (Vec::new(), BTreeMap::new(), None);
+    let (mut mechanisms, mut passwords, mut oauth) = (Vec::new(), None, None);
     for name in scope.list(key)? {
         let scram = Scram::from_name(name);
         let other = ["PLAIN", OAUTHBEARER]
@@ -319,7 +328,12 @@ fn sasl(scope: &ListenerScope, listener: &str) -> Result<Sasl, ConfigError> {
         let key = scope.mechanism_key(name, "sasl.jaas.config");
         match scram {
             None if name == OAUTHBEARER => oauth = Some(OauthConfig::new(scope)?),
-            None => passwords = plain_users(scope, &key, listener)?,
+            None => {
+                let (scope, listener) = (scope.clone(), listener.to_owned());
+                passwords = Some(Reloading::new("the PLAIN users", move |_| {
+                    plain_users(&scope.reloaded(), &key, &listener)
+                })?);
+            }
             Some(_) if key == "sasl.jaas.config" => {}
             Some(_) => drop(login_options(scope, &key, "scram.ScramLoginModule")?),
         }

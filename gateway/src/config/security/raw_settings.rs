@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use store_adapter::runtime::reload::Reloading;
+
 use super::classes;
 use crate::config::keys::{self, Effect, kafka};
 use crate::config::store::HIDDEN;
@@ -80,6 +82,8 @@ struct Entry {
     setting: Setting,
     /// Why a placeholder in the value cannot be resolved.
     resolve_error: Option<String>,
+    /// Follows the files of config providers.
+    source: Option<Reloading<String>>,
 }
 
 impl Entry {
@@ -140,15 +144,22 @@ impl RawSettings {
             name: name.to_owned(),
             setting: Setting { value, origin },
             resolve_error: None,
+            source: None,
         };
         self.0.insert(normalize(name), entry);
     }
 
     /// Resolves placeholders. A failure counts only if the key is used.
-    pub(in crate::config) fn resolve(&mut self, resolve: impl Fn(&str) -> Result<String, String>) {
+    pub(in crate::config) fn resolve(
+        &mut self,
+        resolve: impl Fn(&str) -> Result<Reloading<String>, String>,
+    ) {
         for entry in self.0.values_mut() {
             match resolve(&entry.setting.value) {
-                Ok(value) => value.trim().clone_into(&mut entry.setting.value),
+                Ok(source) => {
+                    source.get().trim().clone_into(&mut entry.setting.value);
+                    entry.source = Some(source);
+                }
                 Err(reason) => entry.resolve_error = Some(reason),
             }
         }
@@ -225,6 +236,23 @@ pub(super) struct ListenerScope {
 }
 
 impl ListenerScope {
+    /// The same keys, with the values that their config providers have now. Blocks.
+    pub(super) fn reloaded(&self) -> Self {
+        let mut scope = self.clone();
+        for entry in scope
+            .overrides
+            .0
+            .values_mut()
+            .chain(scope.global.0.values_mut())
+        {
+            if let Some(source) = &entry.source {
+                source.reload().trim().clone_into(&mut entry.setting.value);
+                entry.resolve_error = source.error();
+            }
+        }
+        scope
+    }
+
     /// `MECHANISM.key` if this listener sets it, or else `key`.
     pub(super) fn mechanism_key(&self, mechanism: &str, key: &str) -> String {
         let prefixed = format!("{}.{key}", normalize(mechanism));

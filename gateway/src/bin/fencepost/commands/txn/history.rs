@@ -270,8 +270,9 @@ impl Watch {
                     is_down = false;
                     print_diagnostic(&"the stream ended; reconnecting");
                 }
-                // A proxy in front of a restarting broker responds with 502 or 504.
-                (result @ (Ok((500.., _)) | Err(_)), true) => {
+                // A proxy in front of a restarting broker responds with 502 or 504. A token that
+                // was valid gets 401 while its file is rotated.
+                (result @ (Ok((401 | 500.., _)) | Err(_)), true) => {
                     let reason =
                         result.map_or_else(|it| it, |it| admin.status_error(it.0, &printer.rest));
                     if !std::mem::replace(&mut is_down, true) {
