@@ -10,10 +10,16 @@ pub(super) const TOTAL: &str = "max.connections";
 pub(super) const PER_IP: &str = "max.connections.per.ip";
 pub(super) const OVERRIDES: &str = "max.connections.per.ip.overrides";
 
-/// `socket.receive.buffer.bytes`; `None` leaves the size to the OS and to quotas.
+/// Kafka's default of `socket.receive.buffer.bytes`.
+pub(crate) const KAFKA_RECEIVE_BUFFER: usize = 102_400;
+
+/// `socket.receive.buffer.bytes`; `None` leaves the size to the OS and to quotas. Kafka's sample
+/// files repeat its default, which would slow distant producers, so that counts as unset.
 pub(crate) fn receive_buffer(settings: &Settings) -> Option<usize> {
     let bytes = settings.number::<usize>("socket.receive.buffer.bytes");
-    bytes.ok().filter(|it| *it > 0)
+    bytes
+        .ok()
+        .filter(|it| ![0, KAFKA_RECEIVE_BUFFER].contains(it))
 }
 
 /// The connection limits that replace those of [`Limits`]: dynamic ones, and those of an address.
@@ -39,6 +45,13 @@ impl LimitOverrides {
             }
             by_ip.extend(parsed);
         }
+        // The limit could lock out the very host whose override is skipped.
+        let skips_per_ip = !warnings.is_empty() && dynamic.contains_key(PER_IP);
+        if skips_per_ip {
+            warnings.push(format!(
+                "the dynamic {PER_IP} is ignored until every override applies"
+            ));
+        }
         let mut limit = |key: &str, allows_zero: bool| {
             let limit: usize = dynamic.get(key)?.trim().parse().ok()?;
             if limit == 0 && !allows_zero {
@@ -50,7 +63,7 @@ impl LimitOverrides {
         };
         Self {
             total: limit(TOTAL, false),
-            per_ip: limit(PER_IP, by_ip.values().any(|it| *it > 0)),
+            per_ip: limit(PER_IP, by_ip.values().any(|it| *it > 0)).filter(|_| !skips_per_ip),
             by_ip,
             warnings,
         }
@@ -71,4 +84,29 @@ fn parse_override(entry: &str) -> Option<(IpAddr, usize)> {
     let (host, count) = entry.rsplit_once(':')?;
     let ip: IpAddr = host.trim_matches([' ', '[', ']']).parse().ok()?;
     Some((ip.to_canonical(), count.trim().parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Origin;
+
+    #[test]
+    fn kafkas_sample_buffer_size_keeps_automatic_sizing() {
+        for (value, expected) in [("102400", None), ("65536", Some(65_536))] {
+            let mut settings = Settings::default();
+            settings.set("socket.receive.buffer.bytes", value, Origin::Library);
+            assert_eq!(receive_buffer(&settings), expected);
+        }
+    }
+
+    #[test]
+    fn a_skipped_override_locks_no_host_out() {
+        for (overrides, expected) in [("localhost:9,127.0.0.9:9", None), ("127.0.0.9:9", Some(0))] {
+            let dynamic = [(PER_IP, "0"), (OVERRIDES, overrides)];
+            let dynamic = dynamic.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            let limits = LimitOverrides::new(&Settings::default(), &dynamic.into());
+            assert_eq!(limits.per_ip, expected);
+        }
+    }
 }

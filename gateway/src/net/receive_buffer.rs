@@ -11,10 +11,9 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
 
+use crate::config::connections::KAFKA_RECEIVE_BUFFER;
 use crate::protocol::receive_limit::ReceiveLimit;
 
-/// Kafka's default of `socket.receive.buffer.bytes`.
-const LIMITED_BYTES: usize = 102_400;
 /// Setting a size ends the kernel's automatic sizing, so a lifted limit gets a large fixed one.
 const LIFTED_BYTES: usize = 4 << 20;
 
@@ -25,7 +24,7 @@ pub(super) fn resize(stream: &TcpStream, limit: &ReceiveLimit) -> io::Result<()>
         limit.set_backlog(0);
         return socket.set_recv_buffer_size(LIFTED_BYTES);
     }
-    socket.set_recv_buffer_size(LIMITED_BYTES)?;
+    socket.set_recv_buffer_size(KAFKA_RECEIVE_BUFFER)?;
     let queued = usize::try_from(rustix::io::ioctl_fionread(stream)?).unwrap_or(0);
     limit.set_backlog(queued.saturating_sub(socket.recv_buffer_size()?));
     Ok(())

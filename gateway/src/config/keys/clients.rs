@@ -12,8 +12,8 @@ pub(super) const KEYS: &[Key] = &[
         },
         "-1",
         "The receive buffer size (SO_RCVBUF) of client sockets. With -1, the OS sizes it, except \
-         for [throttled producers](quotas.md#request-timeouts). Kafka's default is 102400, which \
-         slows producers on high-latency links.",
+         for [throttled producers](quotas.md#request-timeouts). Kafka's default, 102400, has the \
+         same effect. A small size slows producers on high-latency links.",
     ),
     used(
         "max.connections.per.ip.overrides",
