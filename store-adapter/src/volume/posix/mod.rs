@@ -324,6 +324,10 @@ impl Volume for PosixVolume {
 
     fn remove_dir<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
         blocking(move || {
+            #[cfg(target_os = "linux")]
+            if let Some(nfs) = &self.nfs {
+                nfs.forget(path);
+            }
             self.resolve(path, |dir, name| unlinkat(dir, name, AtFlags::REMOVEDIR))
                 .map_err(|errno| error(path, "remove directory", errno))
         })

@@ -19,7 +19,7 @@ const DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::CLOEXEC);
 
 /// With `lookupcache=none`, each component of a path costs a request. Names are therefore resolved
-/// from descriptors of the root and of the coordinator's directories, which are few and permanent.
+/// from descriptors of the root and of the coordinator's directories, which are few.
 #[derive(Debug)]
 pub(super) struct Directories {
     root: OwnedFd,
@@ -45,6 +45,12 @@ impl Directories {
     pub(super) fn reserve_mount(&self) -> bool {
         let locked = rustix::fs::flock(&self.root, FlockOperation::NonBlockingLockExclusive);
         locked != Err(Errno::WOULDBLOCK)
+    }
+
+    /// Closes the descriptor of a directory that is about to be removed.
+    pub(super) fn forget(&self, dir: &VolumePath) {
+        // It is closed after the lock is released.
+        let _descriptor = self.open_dirs.lock().remove(dir);
     }
 
     /// Calls `call` with a directory, and with `path` relative to it.

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
 use blackbox::hosts::{Hosts, nfs};
-use blackbox::wallclock::{now, pause};
+use blackbox::wallclock::{now, pause, poll_until};
 
 /// With the options of docs/cluster.md.
 pub(crate) const VERSION_4: Hosts = Hosts::Nfs("vers=4.2,hard,lookupcache=none");
@@ -151,4 +151,31 @@ fn idle_brokers_send_few_requests_on_version_4() -> Result<()> {
 #[ignore = "stage nfs: needs root"]
 fn idle_brokers_send_few_requests_on_version_3() -> Result<()> {
     idle_brokers_send_few_requests(VERSION_3)
+}
+
+#[test]
+#[ignore = "stage nfs: needs root"]
+fn a_deleted_topic_leaves_no_directory_and_no_descriptor() -> Result<()> {
+    VERSION_4.enter(|dir| {
+        let mut broker = Gateway::start(&dir.join("data"), &options(VERSION_4, 0))?;
+        broker.command("produce t", "a\n")?;
+        let topic = nfs::mount(1).join("t");
+        ensure!(topic.exists());
+        broker.command("topic delete t", "")?;
+        let is_gone = || !topic.exists();
+        ensure!(poll_until(
+            Duration::from_mins(1),
+            Duration::from_millis(200),
+            is_gone
+        ));
+        for entry in std::fs::read_dir(format!("/proc/{}/fd", broker.process().child().id()))? {
+            let path = std::fs::read_link(entry?.path()).unwrap_or_default();
+            ensure!(
+                !path.to_string_lossy().contains("/r-"),
+                "{} is open",
+                path.display()
+            );
+        }
+        Ok(())
+    })
 }
