@@ -252,12 +252,24 @@ impl Plan {
         ];
         Self {
             mode: Mode::Server,
+            // A slow network keeps polling clients from dominating a long run.
+            net: NetRates {
+                lose_request: 5,
+                lose_response: 10,
+                delay_us: 100_000,
+            },
             disk: DiskRates {
                 latency_us: 100,
                 ..DiskRates::default()
             },
             stale: false,
             kill_starts: 0,
+            // A power cut here tears writes within a sector, which commit counts do not survive.
+            last_cut: false,
+            producers: 1,
+            batches: 120,
+            txn_clients: 1,
+            txns: 25,
             think_ms: 1_000,
             readers: 0,
             churn: 0,

@@ -1,8 +1,8 @@
 //! Computes the next assignment from the previous one, as a pure function.
 //!
-//! [`Candidates`] picks an owner for each slot (a hash bucket of group IDs or transactional IDs) and
-//! each shard (a journal that partitions share). A slot's owner coordinates its IDs, and a shard's
-//! owner leads its partitions. Every change of owner increments the epoch, which never decreases.
+//! [`Candidates`] picks an owner for each slot (a hash bucket of group IDs or transactional IDs)
+//! and each shard (a journal that partitions share). A slot's owner coordinates its IDs, and a
+//! shard's owner leads its partitions. Every change of owner increments the epoch.
 
 use std::collections::BTreeMap;
 

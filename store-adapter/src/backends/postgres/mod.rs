@@ -202,8 +202,8 @@ impl Engine for Postgres {
         Box::pin(self.pool.with_session(Purpose::Sweep, work))
     }
 
-    /// The statement needs a writable server, but changes no row. It waits neither for a standby nor
-    /// for this broker's commits, so a stall of the server affects busy and idle brokers alike.
+    /// The statement needs a writable server, but changes no row. It waits neither for a standby
+    /// nor for this broker's commits, so a stalled server affects busy and idle brokers alike.
     fn probe(&self, _: Probe) -> StoreFuture<'_, ()> {
         let sql = "UPDATE shards SET round = round WHERE false";
         let work = async move |session: &mut Session| {

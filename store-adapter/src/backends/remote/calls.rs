@@ -199,13 +199,18 @@ impl Core {
         }
     }
 
-    /// A probe that times out while commits succeed shows load, and is not a failure.
+    /// A probe that times out while calls of its kind succeed shows load, and is not a failure.
     pub(super) async fn probe(&self, probe: Probe) -> Result<(), StoreError> {
-        let commits = || {
-            let totals = self.call_metrics.totals();
-            totals.get("commit").map_or(0, |it| it.count - it.failures)
+        let calls = match probe {
+            Probe::Read => &["commit", "fetch"][..],
+            Probe::Write => &["commit"],
         };
-        let (before, timeout) = (commits(), self.env.clock.sleep(PROBE_TIMEOUT));
+        let successes = || -> u64 {
+            let totals = self.call_metrics.totals();
+            let totals = calls.iter().filter_map(|name| totals.get(name));
+            totals.map(|it| it.count - it.failures).sum()
+        };
+        let (before, timeout) = (successes(), self.env.clock.sleep(PROBE_TIMEOUT));
         let call = |engine: Arc<dyn Engine>| async move {
             tokio::select! {
                 biased;
@@ -214,7 +219,7 @@ impl Core {
             }
         };
         match self.attempt(("probe", |(): &_| 0), call).await {
-            Err(StoreError::Uncertain { .. }) if commits() > before => Ok(()),
+            Err(StoreError::Uncertain { .. }) if successes() > before => Ok(()),
             Err(StoreError::Uncertain { .. }) => Err(no_response()),
             outcome => outcome,
         }
