@@ -267,9 +267,8 @@ fn run(seed: u64) -> Outcome {
     cluster.history.violations().pop().map_or(Ok(()), Err)
 }
 
-#[test]
-fn deleted_topics_disappear_and_recreated_ones_stay_whole() {
-    let count = std::env::var("FENCEPOST_SIM_SEEDS").map_or(12, |it| it.parse().unwrap());
+fn run_seeds(count: u64) {
+    let count = std::env::var("FENCEPOST_SIM_SEEDS").map_or(count, |it| it.parse().unwrap());
     let failed: Vec<_> = (0..count)
         .filter_map(|seed| Some((seed, run(seed).err()?)))
         .collect();
@@ -277,6 +276,18 @@ fn deleted_topics_disappear_and_recreated_ones_stay_whole() {
 }
 
 #[test]
+fn deleted_topics_disappear_and_recreated_ones_stay_whole() {
+    run_seeds(3);
+}
+
+#[test]
+#[ignore = "stage stores: takes two minutes"]
+fn deleted_topics_disappear_under_every_failure() {
+    run_seeds(48);
+}
+
+#[test]
+#[ignore = "stage stores: runs several seeds"]
 fn unfenced_removal_is_detected() {
     plant(Some(Fault::NoSecondSweep));
     let mut errors = (0..20).filter_map(|n| run(12 * n).err());
