@@ -16,14 +16,18 @@ use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::describe_configs::effective_configs;
+use super::describe_quorum::METADATA_TOPIC;
 use super::shared::config_resource::Rejection;
 use super::shared::mirror;
 use crate::broker::{Broker, NewTopic, TopicError};
+use crate::config::topic_config::keys::INTERNAL_KEYS;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// Above this many topics, the response omits configs, which would make it many times larger.
 const TOPICS_WITH_CONFIGS_MAX: usize = 64;
+/// The `ConfigSource` of a value that the topic sets.
+const SET_ON_TOPIC: i8 = 1;
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -90,13 +94,24 @@ async fn create(
         requested.configs.iter().map(|one| &one.name),
     )?;
     // In Kafka's order: the name, the configs, the partitions.
-    broker.check_topic_name(&requested.name).map_err(reject)?;
+    match broker.check_topic_name(&requested.name) {
+        Err(error @ TopicError::InvalidName(_)) if requested.name.as_str() == METADATA_TOPIC => {
+            return Err(Rejection::new(
+                ResponseError::InvalidRequest,
+                error.to_string(),
+            ));
+        }
+        checked => checked.map_err(reject)?,
+    }
     let configs = configs(&requested)?;
     broker.check_topic_configs(&configs).map_err(reject)?;
     let partitions = partitions(broker, &requested)?;
     let mut effective = Vec::new();
     if with_configs {
         effective = effective_configs(broker, &configs);
+        // As in DescribeConfigs, an internal config is returned only if it is set.
+        let if_set = |name| Some((name, configs.get(name)?.clone(), SET_ON_TOPIC));
+        effective.extend(INTERNAL_KEYS.iter().filter_map(|key| if_set(key.name)));
     }
     let topic = NewTopic {
         name: requested.name.to_string(),

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, Staged};
 
-const METADATA_TOPIC: &str = "__cluster_metadata";
+pub(super) const METADATA_TOPIC: &str = "__cluster_metadata";
 
 pub(crate) fn handle(broker: &Broker, request: DescribeQuorumRequest) -> Staged<ApiResponse> {
     let is_valid = matches!(&request.topics[..], [topic]

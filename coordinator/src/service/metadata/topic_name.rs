@@ -1,7 +1,12 @@
 //! Topic name validation, following Kafka's rules (`org.apache.kafka.common.internals.Topic`).
 
 /// Kafka's internal topics. Fencepost keeps their state in JSON files, so they cannot be created.
-pub(in crate::service) const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+pub(in crate::service) const INTERNAL: [&str; 4] = [
+    "__cluster_metadata",
+    "__consumer_offsets",
+    "__share_group_state",
+    "__transaction_state",
+];
 
 /// Maximum name length in bytes. With a partition suffix, the name still fits in a file name.
 const NAME_LEN_MAX: usize = 249;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use blackbox::process::repository;
 use blackbox::raw::{group, ops};
 
 use crate::kit::{Target, end_offset, plain, produce, skipped_on_kafka};
@@ -82,24 +83,67 @@ async fn internal_topics_cannot_be_created_but_an_existing_one_is_served() {
     }
     let target = Target::start(&[]);
     let mut client = target.with_topic("old", 1).await;
-    for name in ["__consumer_offsets", "__transaction_state"] {
-        let error = ops::create_topic(&mut client, name, 1, &[])
-            .await
-            .unwrap_err();
-        assert!(error.to_string().contains("17"), "{error}");
+    let internal = [
+        ("__cluster_metadata", 42),
+        ("__consumer_offsets", 17),
+        ("__share_group_state", 17),
+        ("__transaction_state", 17),
+    ];
+    for (name, code) in internal {
+        for validate_only in [true, false] {
+            let create = request!(CreateTopicsRequest: validate_only = validate_only,
+                topics[name = ops::topic_name(name), num_partitions = 1, replication_factor = 1]);
+            let response = client.call(&create, 7).await.unwrap();
+            assert_eq!(response.topics[0].error_code, code, "{name}");
+        }
+        let auto_create = request!(MetadataRequest: allow_auto_topic_creation = true,
+            topics?[name = Some(ops::topic_name(name))]);
+        let response = client.call(&auto_create, 12).await.unwrap();
+        assert_eq!(response.topics[0].error_code, 3, "{name}");
     }
-    // As an earlier release would have left it. Without a checksum, the file counts as edited.
+    // As an earlier release would have left them. Without a checksum, a file counts as edited.
     target.gateway(|gateway, data| {
         assert!(gateway.stop().unwrap().success());
-        let dir = data.join("__consumer_offsets");
-        std::fs::create_dir(&dir).unwrap();
-        let id = r#"{"topicId":"12345678-9abc-4def-8123-456789abcdef","partitions":1}"#;
-        std::fs::write(dir.join(".topic-id.json"), id).unwrap();
+        for (n, (name, _)) in internal.iter().enumerate() {
+            let dir = data.join(name);
+            std::fs::create_dir(&dir).unwrap();
+            let id = format!("12345678-9abc-4def-8123-456789abcde{n}");
+            let file = format!(r#"{{"topicId":"{id}","partitions":1}}"#);
+            std::fs::write(dir.join(".topic-id.json"), file).unwrap();
+        }
         gateway.restart().unwrap();
     });
     let mut client = target.connect().await;
-    assert_eq!(
-        produce(&mut client, "__consumer_offsets", plain(1)).await,
-        (0, 0)
-    );
+    for (name, _) in internal {
+        assert_eq!(produce(&mut client, name, plain(1)).await, (0, 0), "{name}");
+        ops::set_config(&mut client, name, "retention.ms", "-1")
+            .await
+            .unwrap();
+        ops::delete_topic(&mut client, name).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_manual_names_the_metrics_that_replace_the_offsets_topic() {
+    if skipped_on_kafka() {
+        return;
+    }
+    let target = Target::start(&[]);
+    let mut client = target.with_topic("t", 1).await;
+    group::commit(&mut client, "g", ("", -1), "t", &[(0, 0)])
+        .await
+        .unwrap();
+    let page = std::fs::read_to_string(repository().join("docs/differences.md")).unwrap();
+    let row = page
+        .lines()
+        .find(|it| it.contains("read `__consumer_offsets`"));
+    let metrics = target.admin("/metrics").body;
+    for name in [
+        "kafka_consumergroup_lag",
+        "kafka_consumergroup_current_offset",
+        "fencepost_group_lag_to_lso",
+    ] {
+        assert!(row.is_some_and(|row| row.contains(name)), "{name}");
+        assert!(metrics.contains(&format!("{name}{{")), "{name}");
+    }
 }

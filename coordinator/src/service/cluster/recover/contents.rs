@@ -8,7 +8,9 @@ use uuid::Uuid;
 
 use crate::machine::producer::id_block::{BROKER_ID_MAX, LOCAL_MAX};
 use crate::machine::txn::TxnState;
+use crate::service::cluster::error::TopicError;
 use crate::service::cluster::topic_limits;
+use crate::service::metadata::topic_name::NameError;
 use crate::service::metadata::view::{Topic, TopicIndex};
 use crate::volume::format::TxnEntryFile;
 
@@ -151,7 +153,8 @@ impl StoreContents {
 fn recovered_topic(topics: &TopicIndex, id: Uuid, name: &str) -> Topic {
     // If the name is taken, append the ID, and truncate to stay within Kafka's 249 characters.
     let name = match topic_limits::check_new(topics, name, 1) {
-        Ok(()) => name.to_owned(),
+        // An earlier release may have created the topic before its name was reserved.
+        Ok(()) | Err(TopicError::InvalidName(NameError::Reserved(_))) => name.to_owned(),
         Err(_) => format!("{name:.200}-{}", id.simple()),
     };
     let configs = [
@@ -165,5 +168,16 @@ fn recovered_topic(topics: &TopicIndex, id: Uuid, name: &str) -> Topic {
         name: name.into(),
         shards: Vec::new(),
         configs: configs.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recovered_topic_keeps_a_reserved_name() {
+        let topic = recovered_topic(&TopicIndex::default(), Uuid::nil(), "__cluster_metadata");
+        assert_eq!(&*topic.name, "__cluster_metadata");
     }
 }
