@@ -3,7 +3,7 @@
 //! A single partition cannot be moved, because it shares a journal (a shard) with others. A valid
 //! replica list that includes its leader is accepted and changes nothing; any other gets
 //! `INVALID_REPLICA_ASSIGNMENT (39)`. A cancellation always gets `NO_REASSIGNMENT_IN_PROGRESS
-//! (85)`.
+//! (85)`. From v1, a request can forbid a list whose length is not the reported replication factor.
 
 use std::sync::Arc;
 
@@ -35,7 +35,9 @@ pub(crate) fn handle(
             let mut result = ReassignablePartitionResponse::default();
             result.partition_index = reassignment.partition_index;
             result.error_message = None;
-            if let Err((code, reason)) = check_reassignment(broker, &topic.name, reassignment) {
+            let may_resize = request.allow_replication_factor_change;
+            let checked = check_reassignment(broker, &topic.name, reassignment, may_resize);
+            if let Err((code, reason)) = checked {
                 result.error_code = code.code();
                 result.error_message = Some(StrBytes::from_string(reason));
             }
@@ -50,6 +52,7 @@ fn check_reassignment(
     broker: &Broker,
     topic: &TopicName,
     reassignment: &ReassignablePartition,
+    may_resize: bool,
 ) -> Result<(), (ResponseError, String)> {
     let found = broker
         .topic_by_name(topic)
@@ -58,21 +61,28 @@ fn check_reassignment(
         let reason = "The topic or partition does not exist.".to_owned();
         return Err((ResponseError::UnknownTopicOrPartition, reason));
     };
-    let (leader, _) = broker.routing().leader(&partition);
+    let routing = broker.routing();
+    let (leader, _) = routing.leader(&partition);
+    let factor = routing.replication_factor();
     match reassignment.replicas.as_deref() {
         None => {
             let reason = "No partition reassignment is in progress.".to_owned();
             Err((ResponseError::NoReassignmentInProgress, reason))
         }
         // `can_place` only validates the list: distinct, known brokers, at least one of them live.
-        Some(ids) if broker.routing().can_place(ids) && ids.contains(&leader) => Ok(()),
-        Some(ids) if broker.routing().can_place(ids) => {
+        Some(ids) if !routing.can_place(ids) => Err((
+            ResponseError::InvalidReplicaAssignment,
+            routing.placement_error(),
+        )),
+        Some(ids) if !may_resize && ids.len() != factor => {
+            let requested = ids.len();
+            let reason = format!("The replication factor is changed from {factor} to {requested}");
+            Err((ResponseError::InvalidReplicationFactor, reason))
+        }
+        Some(ids) if ids.contains(&leader) => Ok(()),
+        Some(_) => {
             let reason = "Partitions move only with their shard, and cannot be reassigned.";
             Err((ResponseError::InvalidReplicaAssignment, reason.to_owned()))
         }
-        Some(_) => Err((
-            ResponseError::InvalidReplicaAssignment,
-            broker.routing().placement_error(),
-        )),
     }
 }

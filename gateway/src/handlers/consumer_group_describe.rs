@@ -12,6 +12,7 @@ use coordinator::machine::group::consumer::{Member, Partition, Roster, by_topic}
 use kafka_protocol::messages::consumer_group_describe_response as kp;
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 
+use super::describe_groups::not_found_message;
 use super::shared::operations;
 use super::{error_code, stage_within_budget, text};
 use crate::broker::Broker;
@@ -50,11 +51,11 @@ fn describe_group(broker: &Broker, id: &str, is_enabled: bool) -> kp::DescribedG
         Ok(Some(membership)) => return described_group(broker, &membership),
         Ok(None) => (
             GroupError::GroupIdNotFound,
-            "The group is missing or is a classic group.",
+            not_found_message(broker, id, "consumer"),
         ),
         Err(error) => return group.with_error_code(error_code::group(error).code()),
     };
-    (group.with_error_code(error_code::group(error).code())).with_error_message(Some(text(reason)))
+    (group.with_error_code(error_code::group(error).code())).with_error_message(Some(reason))
 }
 
 fn described_group(broker: &Broker, membership: &Roster) -> kp::DescribedGroup {

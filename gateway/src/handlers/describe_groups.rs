@@ -10,6 +10,7 @@ use coordinator::machine::group::GroupError;
 use coordinator::machine::group::classic::{ClassicDescription, DescribedMember};
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
+use kafka_protocol::protocol::StrBytes;
 
 use super::shared::operations;
 use super::{stage_within_budget, text};
@@ -44,7 +45,7 @@ fn describe_group(
 ) -> DescribedGroup {
     let mut described = match broker.groups().describe(group) {
         Ok(Some(described)) => described_group(described),
-        Ok(None) => missing(version),
+        Ok(None) => missing(broker, group, version),
         Err(error) => DescribedGroup::default().with_error_code(error_code::group(error).code()),
     };
     described.group_id = group.clone();
@@ -54,14 +55,25 @@ fn describe_group(
     described
 }
 
-fn missing(version: i16) -> DescribedGroup {
+fn missing(broker: &Broker, group: &str, version: i16) -> DescribedGroup {
     let dead = DescribedGroup::default().with_group_state(text("Dead"));
     if version < 6 {
         return dead;
     }
     let error = GroupError::GroupIdNotFound;
     dead.with_error_code(error_code::group(error).code())
-        .with_error_message(Some(text(&error.to_string())))
+        .with_error_message(Some(not_found_message(broker, group, "classic")))
+}
+
+/// The message of `GROUP_ID_NOT_FOUND (69)` for a request that expects a group of type `expected`.
+/// Kafka's tools print it as it is, so it names the group.
+pub(super) fn not_found_message(broker: &Broker, group: &str, expected: &str) -> StrBytes {
+    let cell = broker.groups().cell(group);
+    if cell.is_none_or(|cell| cell.lock().is_missing()) {
+        format!("Group {group} not found.").into()
+    } else {
+        format!("Group {group} is not a {expected} group.").into()
+    }
 }
 
 fn described_group(group: ClassicDescription) -> DescribedGroup {

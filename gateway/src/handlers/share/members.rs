@@ -13,6 +13,7 @@ use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
 use super::{authorize_topic, check_enabled, code_of, find_group, is_member_id};
 use crate::broker::Broker;
 use crate::handlers::consumer_group_heartbeat::to_rejection;
+use crate::handlers::describe_groups::not_found_message;
 use crate::handlers::join_group::client_host;
 use crate::handlers::shared::config_resource::Rejection;
 use crate::handlers::shared::operations;
@@ -106,6 +107,9 @@ pub(crate) fn describe(
             let found = described(broker, &access, id);
             let code = code_of(&found);
             let mut group = found.unwrap_or_default().with_error_code(code);
+            if code == ResponseError::GroupIdNotFound.code() {
+                group.error_message = Some(not_found_message(broker, id, "share"));
+            }
             if request.include_authorized_operations && code == 0 {
                 group.authorized_operations =
                     access.operations(operations::GROUP, Resource::Group, id);
