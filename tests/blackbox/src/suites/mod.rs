@@ -7,6 +7,7 @@
 
 pub mod franz_go;
 pub mod kafka_python;
+pub mod kafka_tests;
 pub mod kafka_tools;
 pub mod librdkafka;
 pub mod page;

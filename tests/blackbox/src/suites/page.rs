@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::ALL;
 use super::results::Runs;
+use super::{ALL, kafka_tests};
 use crate::oracle::apis::{KAFKA_APIS, UNSUPPORTED};
 
 const HEAD: &str = "# Compatibility
@@ -127,6 +127,7 @@ pub fn page(runs: &Runs) -> String {
             }
         }
     }
+    line(format_args!("\n{}", kafka_tests::section()));
     line(format_args!(
         "\n## Unsupported APIs and versions\n\n\
          Fencepost does not support these APIs of Apache Kafka 4.4.0, or lacks their newest \

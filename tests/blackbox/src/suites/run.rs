@@ -106,21 +106,7 @@ impl Harness {
         command: Command,
         limit: Duration,
     ) -> anyhow::Result<ProgramOutput> {
-        let out = self.dir().join(format!("{name}.out"));
-        let streams = Streams::StdoutToFile(out.clone());
-        let mut running = ChildProcess::start(name, command, streams, self.dir())?;
-        let deadline = Deadline::after(limit);
-        let status = running.wait(deadline).ok();
-        running.kill()?;
-        let read = |path: &Path| -> anyhow::Result<String> {
-            let bytes = std::fs::read(path).with_context(|| path.display().to_string())?;
-            Ok(String::from_utf8_lossy(&bytes).into_owned())
-        };
-        Ok(ProgramOutput {
-            status,
-            out: read(&out)?,
-            err: read(&self.dir().join(format!("{name}.log")))?,
-        })
+        execute(self.dir(), name, command, limit)
     }
 
     /// Why the clients did not use the consumer protocol alone, if they did not.
@@ -154,6 +140,30 @@ impl Harness {
         }
         Ok(outcome)
     }
+}
+
+/// Runs a program to its end, or kills it after `limit`. Its output is also kept in `dir`.
+pub(super) fn execute(
+    dir: &Path,
+    name: &str,
+    command: Command,
+    limit: Duration,
+) -> anyhow::Result<ProgramOutput> {
+    let out = dir.join(format!("{name}.out"));
+    let streams = Streams::StdoutToFile(out.clone());
+    let mut running = ChildProcess::start(name, command, streams, dir)?;
+    let deadline = Deadline::after(limit);
+    let status = running.wait(deadline).ok();
+    running.kill()?;
+    let read = |path: &Path| -> anyhow::Result<String> {
+        let bytes = std::fs::read(path).with_context(|| path.display().to_string())?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    Ok(ProgramOutput {
+        status,
+        out: read(&out)?,
+        err: read(&dir.join(format!("{name}.log")))?,
+    })
 }
 
 /// A file of an installed suite.

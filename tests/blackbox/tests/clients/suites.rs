@@ -3,7 +3,8 @@
 //! `tests/blackbox/src/suites` lists which tests must pass, and which are skipped and why.
 
 use blackbox::suites::{
-    Suite, franz_go, kafka_python, kafka_tools, librdkafka, platformatic, quixstreams, rust_rdkafka,
+    Suite, franz_go, kafka_python, kafka_tests, kafka_tools, librdkafka, platformatic, quixstreams,
+    rust_rdkafka,
 };
 
 #[expect(clippy::print_stdout, reason = "for the test log")]
@@ -12,6 +13,12 @@ fn check(suite: Suite) -> anyhow::Result<()> {
     let (client, passed) = (suite.client, outcome.passed.len());
     println!("{client} {}: {passed} passed", suite.version);
     Ok(())
+}
+
+#[test]
+#[ignore = "stage kafka-tests: needs a JVM"]
+fn kafka_tests() -> anyhow::Result<()> {
+    kafka_tests::check(&std::env::var("ONLY_KAFKA_TESTS").unwrap_or_default())
 }
 
 #[test]
