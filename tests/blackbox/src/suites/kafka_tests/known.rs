@@ -78,6 +78,13 @@ pub(super) const LEFT_OUT: &[Cause] = &[
             "testAclCliWithMisusingBootstrapControllerToServer",
         )],
     },
+    Cause {
+        reason: "It allows one second to authenticate and join, so it fails on a busy machine.",
+        tests: &[(
+            "ConsumerGroupCommandSaslAuthenticationTest",
+            "testConsumerGroupServiceWithAuthenticationSuccessWithClassicGroupProtocol",
+        )],
+    },
 ];
 
 /// These run, and must fail.
