@@ -225,6 +225,7 @@ fn a_value_that_is_not_a_row_is_never_applied_as_nulls() {
     let debezium = r#"{"before":null,"after":{"id":1,"v":"a"},"source":{},"op":"c"}"#;
     let forms = [
         (debezium, "Debezium"),
+        (r#"{"id":1,"data":{"v":"a"}}"#, "an envelope with the row"),
         (r#"{"id":1,"v":null,"__deleted":"true"}"#, "a deletion"),
         (r#"{"schema":{},"payload":{"id":1,"v":"a"}}"#, "Connect"),
         (r#"{"ID":1,"V":"a"}"#, "differs in case"),
@@ -240,7 +241,7 @@ fn a_value_that_is_not_a_row_is_never_applied_as_nulls() {
         it.rejects(UPSERT, &[form]);
         it.once(&format!("{lenient} --dead-letter dead"));
     }
-    assert_eq!(it.sql("SELECT count(*) FROM dead"), "6");
+    assert_eq!(it.sql("SELECT count(*) FROM dead"), "7");
     let rows = r#"2={} 3={"v":"c","V":0} ={"id":4,"v":"d","schema":0,"payload":0}"#;
     it.send("orders", rows);
     it.rejects(UPSERT, &["--ignore-unknown-fields"]);

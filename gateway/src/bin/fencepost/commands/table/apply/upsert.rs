@@ -125,7 +125,12 @@ fn is_rewritten_deletion(value: &str) -> bool {
 }
 
 /// Why skipping a value's `unknown` fields would drop the row's own data, if it would.
-fn wrong_form(columns: &[Column], fields: &[bool], unknown: &[Cow<'_, str>]) -> Option<String> {
+fn wrong_form(
+    value: &str,
+    columns: &[Column],
+    fields: &[bool],
+    unknown: &[Cow<'_, str>],
+) -> Option<String> {
     fn lower(name: &str) -> impl Iterator<Item = char> {
         name.chars().flat_map(char::to_lowercase)
     }
@@ -138,6 +143,11 @@ fn wrong_form(columns: &[Column], fields: &[bool], unknown: &[Cow<'_, str>]) -> 
     let has = |name: &str| is_unknown(name) || columns_with(true).any(|it| it.name == name);
     let is_envelope =
         |names: [&str; 2]| names.into_iter().all(has) && names.into_iter().any(is_unknown);
+    if is_unknown("__deleted") && is_rewritten_deletion(value) {
+        return Some(format!(
+            "the value is a deletion, not a row; {DEBEZIUM_ADVICE}"
+        ));
+    }
     // An envelope lacks the key, but a field such as `source` may match a column by chance.
     if missing_key(columns, fields).is_some() {
         if is_envelope(["schema", "payload"]) {
@@ -159,6 +169,15 @@ fn wrong_form(columns: &[Column], fields: &[bool], unknown: &[Cow<'_, str>]) -> 
                 "the field {field:?} differs in case from the column {name:?}; rename one of them"
             ));
         }
+    }
+    if fields.contains(&true) && columns_with(true).all(|it| it.is_key) {
+        let object: serde_json::Value = serde_json::from_str(value).ok()?;
+        let holds_row = |name: &&Cow<'_, str>| {
+            columns_with(false).any(|it| object[&***name].get(&it.name).is_some())
+        };
+        return unknown.iter().find(holds_row).map(|name| {
+            format!("the value is an envelope with the row in {name:?}; send a flat object")
+        });
     }
     (!fields.contains(&true)).then(|| {
         format!(
@@ -223,13 +242,8 @@ pub(super) fn next_run(
             unknown.clear();
             let scanned = Fields(columns, &mut fields, |name| unknown.push(name)).scan(value);
             scanned.map_err(|it| format!("the value is not a JSON object: {it}"))?;
-            if let Some(reason) = wrong_form(columns, &fields, &unknown) {
+            if let Some(reason) = wrong_form(value, columns, &fields, &unknown) {
                 return Err(reason);
-            }
-            if unknown.iter().any(|it| it == "__deleted") && is_rewritten_deletion(value) {
-                return Err(format!(
-                    "the value is a deletion, not a row; {DEBEZIUM_ADVICE}"
-                ));
             }
             if let (Some(name), false) = (unknown.last(), ignores_unknown) {
                 return Err(format!(
