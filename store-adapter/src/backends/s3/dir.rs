@@ -170,6 +170,10 @@ impl ShardDir {
         let Some(tail) = tail else {
             return Ok(None);
         };
+        if kind == LOG && tail.len() < INDEX_BYTES {
+            // This is the whole object, and a new owner replays its batches next.
+            self.cache.insert((self.shard, id, 0), tail.clone());
+        }
         let index = self.compute(tail.len(), move || Index::read(&tail)).await?;
         let corrupt = || corrupt(self.path(kind, id), "its index is corrupt");
         index.map(Some).ok_or_else(corrupt)

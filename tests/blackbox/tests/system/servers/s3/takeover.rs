@@ -1,5 +1,6 @@
-//! One of three brokers loses its route to S3, and nothing else.
+//! Takeovers of shards in S3.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,6 +9,7 @@ use blackbox::gatewayproc::GatewayOptions;
 use blackbox::http;
 use blackbox::servers::proxy::http::{Action, HttpProxy};
 use blackbox::servers::{Product, credentials};
+use parking_lot::Mutex;
 
 use crate::servers::Setup;
 
@@ -64,4 +66,29 @@ fn the_others_take_over_from_a_broker_that_cannot_reach_the_store() {
     victim
         .command("produce u -K : --txn x", &records("c"))
         .unwrap();
+}
+
+#[test]
+#[ignore = "stage servers: needs MinIO"]
+fn a_new_owner_downloads_each_small_commit_once() {
+    let (setup, gets) = (Setup::new(Product::Minio), Arc::new(Mutex::new(Vec::new())));
+    let mut broker = setup.start(&setup.url, credentials());
+    broker.command("produce t", "a\n").unwrap();
+    broker.process().kill().unwrap();
+    let seen = Arc::clone(&gets);
+    let route = HttpProxy::start(setup.server.port(), move |request| {
+        if request.is("GET", "/log/") && !request.target.contains('?') {
+            seen.lock().push(request.target.clone());
+        }
+        Action::Forward
+    })
+    .unwrap();
+    let broker = setup.start(&setup.server.url_at(route.port, &setup.name), credentials());
+    assert_eq!(broker.command("consume t -e", "").unwrap(), "a\n");
+    let gets = gets.lock().clone();
+    assert_eq!(
+        gets.iter().collect::<BTreeSet<_>>().len(),
+        gets.len().max(1),
+        "{gets:?}"
+    );
 }
