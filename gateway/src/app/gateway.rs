@@ -435,7 +435,7 @@ async fn boot(
         assigned: false,
         reserve: config.reserve,
     };
-    let params = ClusterParams::from_config(env, config, cluster, &startup.security);
+    let params = ClusterParams::from_config(env, config, cluster, startup.security);
     let mut params = params.map_err(|error| cluster::StartError::Identity(error.to_string()))?;
     if let Some(mount) = &startup.mount {
         params.adapt_to_mount(mount, cluster);

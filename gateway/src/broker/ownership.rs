@@ -144,6 +144,9 @@ impl Broker {
             }
             self.open_partitions(&to_open).await;
             self.wake_txn_tasks();
+            if self.store.check_shard(shard).is_err() {
+                return;
+            }
             let ms = self
                 .env
                 .clock
@@ -177,6 +180,12 @@ impl Broker {
                 self.repair.notify_one();
             }
         }
+    }
+
+    /// Whether this broker is still applying the latest assignment, such as by opening shards.
+    pub(crate) fn is_taking_over(&self) -> bool {
+        let version = self.catalogue.assignment_version();
+        self.cluster_link().is_some() && *self.registry.applied_version.lock() != version
     }
 
     /// Whether this broker owns no shard and no slot.

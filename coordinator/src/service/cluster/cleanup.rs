@@ -170,7 +170,10 @@ impl Cleanup {
             .topics
             .deleted()
             .filter(|id| !self.deletions.contains_key(id));
-        let (unread, files) = (Vec::from_iter(unread.take(STEP_FILES)), scope.files.files());
+        let (unread, files) = (
+            unread.take(STEP_FILES).collect::<Vec<_>>(),
+            scope.files.files(),
+        );
         let found = join_all(unread.iter().map(|id| files.read_tombstone(*id))).await;
         for (id, found) in unread.iter().zip(found) {
             let (name, deleted_ms) = found?.map(|it| (it.name, it.deleted_ms)).unzip();

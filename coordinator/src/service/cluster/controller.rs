@@ -188,6 +188,8 @@ impl Controller {
         };
         match self.files.create(&topic).await {
             Ok(()) => {
+                let (id, partitions) = (topic.id, new.partitions);
+                tracing::info!(topic = new.name, %id, partitions, "created topic");
                 let topic = Arc::new(topic);
                 self.topics.insert(topic.clone());
                 self.dirty = true;
@@ -321,6 +323,7 @@ impl Controller {
             return Err(topic_error(error, &name));
         }
         self.topics.set_deleted(id);
+        tracing::info!(topic = name, %id, "deleted topic");
         self.topics.remove(&topic);
         self.cleanup.schedule(&self.files, &name);
         self.dirty = true;

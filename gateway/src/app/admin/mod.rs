@@ -129,10 +129,10 @@ impl Health {
 }
 
 /// Checks partitions and the store's shards, each of which holds many partitions. The broker is
-/// degraded if any is offline, and not ready if all shards are.
-fn storage_checks(health: &StorageHealth) -> [Check; 2] {
+/// degraded if any is offline, and not ready if all shards are, unless it is still opening them.
+fn storage_checks(health: &StorageHealth, is_opening: bool) -> [Check; 2] {
     let shards = match health.closed.first() {
-        Some(first) if health.closed.len() == health.shards => {
+        Some(first) if health.closed.len() == health.shards && !is_opening => {
             Check::new("shards", Err(format!("all shards are offline; {first}")))
         }
         first => Check::degraded("shards", first.map(|_| health.closed.join("; "))),
@@ -220,7 +220,9 @@ impl Views for Health {
         let corrupt = corrupt.first();
         let corrupt = corrupt.map(|first| format!("{count} corrupt, including {first}"));
         let health = self.deps.broker.storage_health();
-        let [shards, partitions] = storage_checks(&health);
+        let store = self.deps.broker.store_report();
+        let is_opening = self.deps.broker.is_taking_over() && store.error.is_none();
+        let [shards, partitions] = storage_checks(&health, is_opening);
         let (txns, groups) = (self.deps.broker.txns(), self.deps.broker.offsets());
         let coordinators = loading_message(txns.slots_loading(), groups.slots_loading())
             .or_else(|| {
@@ -235,7 +237,7 @@ impl Views for Health {
             Check::new("workers", self.check_workers()),
             Check::new("listeners", self.check_accepting()),
             Check::new("owner", self.check_ownership()),
-            check_store_access(self.deps.broker.store_report()).unwrap_or(shards),
+            check_store_access(store).unwrap_or(shards),
             partitions,
             // `refused` describes a stored broker or topic config that is invalid.
             Check::degraded("configs", health.refused),
