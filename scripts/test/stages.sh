@@ -262,6 +262,12 @@ stage_kafka() {
     return "$status"
 }
 
+# Apache Kafka's own integration tests of its tools, on Fencepost brokers.
+stage_kafka-tests() {
+    scripts/setup-clients.sh packages kafka-tests
+    run_marked kafka-tests 1
+}
+
 stage_clients() {
     scripts/setup-clients.sh packages toolchains python node java go flights suites-rust
     use_release_broker
@@ -287,10 +293,11 @@ stage_cluster-stores() {
     run_marked cluster-stores 2
 }
 
-# Brokers of the last release are upgraded one by one under an exactly-once load.
+# Brokers of earlier releases are upgraded one by one under an exactly-once load.
 stage_upgrade() {
     scripts/setup-clients.sh packages python java flights servers
     scripts/test/build-release.sh 48de67d
+    scripts/test/build-release.sh e6f2165a
     run_marked upgrade 2
 }
 

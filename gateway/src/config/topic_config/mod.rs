@@ -115,7 +115,7 @@ fn check_other_broker_config(name: &str, value: &str) -> Result<(), String> {
     }
     let is_known = kafka::find(name).is_some() || config::keys::find(name).is_some();
     if is_known || name.starts_with("listener.name.") {
-        return Err(format!("Cannot update these configs dynamically: {name}"));
+        return Err(format!("Cannot update these configs dynamically: [{name}]"));
     }
     Ok(())
 }

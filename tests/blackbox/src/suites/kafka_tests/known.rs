@@ -268,12 +268,4 @@ pub(super) const FAILING: &[Cause] = &[
             ),
         ],
     },
-    Cause {
-        reason: "**Wording.** The error code is Kafka's, but the message has no brackets around \
-                 the key.",
-        tests: &[(
-            "ConfigCommandIntegrationTest",
-            "testExitWithNonZeroStatusOnUpdatingUnallowedConfig",
-        )],
-    },
 ];

@@ -90,7 +90,10 @@ async fn every_kafka_key_is_read_or_reported_as_ignored() {
             .trim_start_matches("group.")
             .trim_start_matches("sasl.oauthbearer.");
         let has = |it| literals.contains(&format!("\"{it}\""));
-        has(name) || has(bare) || bare.starts_with("allow.unverified.") || name.ends_with(".level")
+        has(name)
+            || has(bare)
+            || bare.starts_with("allow.unverified.")
+            || name.rsplit('.').next() == Some("level")
     };
     let (ignored, used): (Vec<_>, Vec<_>) = configs.iter().partition(|it| {
         it.documentation
