@@ -1,6 +1,7 @@
 //! DescribeCluster lists the brokers that are down, if the client requests them.
 
-use super::{ThreeBrokers, eventually};
+use super::ThreeBrokers;
+use crate::quotas::eventually;
 
 async fn listed(three: &ThreeBrokers, include_fenced: bool) -> Vec<(i32, bool)> {
     let request = request!(DescribeClusterRequest: include_fenced_brokers = include_fenced);
@@ -17,18 +18,14 @@ async fn listed(three: &ThreeBrokers, include_fenced: bool) -> Vec<(i32, bool)> 
 async fn a_stopped_broker_is_listed_as_fenced_until_it_returns() {
     let mut three = ThreeBrokers::start().await;
     three.cluster.stop(1).unwrap();
-    eventually("broker 1 is dead", || {
-        three.get(2, "cluster")["members"][1]["state"] == "dead"
-    });
+    eventually("broker 1 is fenced", async || {
+        listed(&three, true).await == [(0, false), (1, true), (2, false)]
+    })
+    .await;
     assert_eq!(listed(&three, false).await, [(0, false), (2, false)]);
-    assert_eq!(
-        listed(&three, true).await,
-        [(0, false), (1, true), (2, false)]
-    );
     three.cluster.heal().unwrap();
-    three.cluster.await_takeover().unwrap();
-    assert_eq!(
-        listed(&three, true).await,
-        [(0, false), (1, false), (2, false)]
-    );
+    eventually("broker 1 returns", async || {
+        listed(&three, true).await == [(0, false), (1, false), (2, false)]
+    })
+    .await;
 }

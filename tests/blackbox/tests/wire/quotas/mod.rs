@@ -79,7 +79,7 @@ async fn all(client: &mut RawClient) -> Vec<String> {
 }
 
 /// Kafka applies a change after its response.
-async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..600 {
         ticker.tick().await;
