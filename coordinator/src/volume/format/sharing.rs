@@ -153,3 +153,20 @@ impl BrokerEntry {
         set(&mut self.extra, INSTANCE, instance);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_of_peer_version_3_keeps_its_fields() {
+        let stored = serde_json::json!({
+            "store": "s3://records/a", "retention": "", "shards": 8, "heartbeatMs": 1000,
+            "sessionMs": 9000, "peerVersions": [1, 2, 3], "lacksTls": true,
+            "storeReport": {"error": "timed out", "recovering": true, "covers": [1, 2]}
+        });
+        let member = MemberInfo::deserialize(&stored).unwrap();
+        assert!(member.lacks_tls && !member.store_report.takes_work());
+        assert_eq!(serde_json::to_value(member).unwrap(), stored);
+    }
+}

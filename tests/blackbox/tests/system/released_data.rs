@@ -151,6 +151,30 @@ async fn volume_format_2() {
 }
 
 #[tokio::test]
+async fn a_trash_directory_of_a_killed_controller_is_removed() {
+    let count_trash = |data: &Path| {
+        let entries = std::fs::read_dir(data.join("__cluster/owners/controller")).unwrap();
+        entries
+            .flatten()
+            .filter(|entry| entry.file_name().to_string_lossy().starts_with("r-"))
+            .count()
+    };
+    let (mut gateway, dir) = open("trash-1/journal.tar.gz", "sled:");
+    unpack("trash-1/journal.tar.gz", &dir.path().join("before"));
+    assert_eq!(count_trash(&dir.path().join("before")), 1);
+    assert!(gateway.stop().unwrap().success());
+    assert_eq!(count_trash(&dir.path().join("data")), 0);
+    gateway.restart().unwrap();
+    assert!(
+        !gateway
+            .command("topic list", "")
+            .unwrap()
+            .contains("doomed")
+    );
+    assert_intact(gateway).await;
+}
+
+#[tokio::test]
 #[ignore = "stage servers: needs PostgreSQL"]
 async fn postgres_format_1() {
     let server = Server::start(Product::Postgres).unwrap();
