@@ -212,10 +212,13 @@ stage_stores() {
     return "$status"
 }
 
-# With the settings of the profile `soak`, which would compile every dependency again.
 stage_simulation() {
+    local status=0
+    run_marked simulation "$(nproc)" --lib || status=1
+    # With the settings of the profile `soak`, which would compile every dependency again.
     run_marked simulation "$(nproc)" --test whitebox \
-        --config profile.dev.opt-level=1 --config profile.dev.incremental=false
+        --config profile.dev.opt-level=1 --config profile.dev.incremental=false || status=1
+    return "$status"
 }
 
 stage_space() {

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http;
 use blackbox::loadgen::churn::{self, Kind, PREFIX};
@@ -101,4 +102,39 @@ fn removed_resources_leave_nothing_with_the_other_stores() {
             ..GatewayOptions::default()
         });
     }
+}
+
+/// A broker ID keeps its registration and its producer ID counter, for its replacement.
+#[test]
+#[ignore = "stage stores: starts a broker eleven times"]
+fn a_replaced_broker_leaves_nothing_of_its_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let mut cluster = Cluster::start(&data, |_| GatewayOptions::default()).unwrap();
+    let mut replace = |times| {
+        for round in 0..times {
+            match round % 2 {
+                0 => cluster.stop(2).unwrap(),
+                _ => cluster.kill(2).unwrap(),
+            }
+            cluster.await_takeover().unwrap();
+            cluster.heal().unwrap();
+            cluster.await_balance().unwrap();
+        }
+    };
+    let files = || {
+        let mut lines = Vec::new();
+        walk(&data, &mut lines);
+        lines
+    };
+    replace(2);
+    let before = files().len();
+    replace(8);
+    let has_settled = || files().len() <= before;
+    let pace = Duration::from_millis(250);
+    assert!(
+        poll_until(Duration::from_mins(1), pace, has_settled),
+        "{before} entries became {:#?}",
+        files()
+    );
 }

@@ -281,13 +281,13 @@ fn deleted_topics_disappear_and_recreated_ones_stay_whole() {
 }
 
 #[test]
-#[ignore = "stage stores: takes two minutes"]
+#[ignore = "stage simulation: runs 48 seeds"]
 fn deleted_topics_disappear_under_every_failure() {
     run_seeds(48);
 }
 
 #[test]
-#[ignore = "stage stores: runs several seeds"]
+#[ignore = "stage simulation: runs several seeds"]
 fn unfenced_removal_is_detected() {
     plant(Some(Fault::NoSecondSweep));
     let mut errors = (0..20).filter_map(|n| run(12 * n).err());
