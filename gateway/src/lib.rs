@@ -34,13 +34,6 @@ mod app;
 #[doc(hidden)]
 pub mod broker;
 #[doc(hidden)]
-#[allow(
-    missing_docs,
-    missing_debug_implementations,
-    reason = "internal: public only for the binary"
-)]
-pub mod client;
-#[doc(hidden)]
 pub mod config;
 #[doc(hidden)]
 pub mod handlers;
@@ -63,13 +56,14 @@ pub mod stack;
 #[doc(inline)]
 pub use admin_api::{Fault, FaultError, FaultRule, Faults};
 pub use app::gateway::{Addresses, Builder, Gateway, StartError};
-
 #[doc(hidden)]
 pub use app::{boot, gateway, inspector, proxy::start_proxy};
 #[doc(hidden)]
 pub use broker::{fetch_session, txns};
 #[doc(hidden)]
 pub use config::topic_config;
+#[doc(hidden)]
+pub use gateway_client as client;
 #[doc(hidden)]
 pub use handlers::error_code;
 #[doc(hidden)]

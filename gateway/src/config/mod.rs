@@ -15,7 +15,6 @@ mod ignored;
 pub mod keys;
 mod listeners;
 pub(crate) mod mirror;
-mod properties;
 mod providers;
 mod retention;
 mod rules;
@@ -24,7 +23,6 @@ mod services;
 mod settings;
 mod sources;
 mod store;
-mod text;
 pub mod topic_config;
 
 use std::collections::BTreeMap;
@@ -35,23 +33,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::service::txns::TxnConfig;
+pub use gateway_formats::properties::parse as parse_properties;
+pub use gateway_formats::text::read_text;
+#[doc(hidden)]
+pub use gateway_formats::{jaas, keystore};
 use store_adapter::ids::BrokerId;
 use store_adapter::journal::FlushPolicy;
 use store_adapter::volume::Reserve;
 
 pub(crate) use self::cluster::ClusterConfig;
 pub use self::listeners::{Endpoint, ListenerConfig};
-pub use self::properties::parse as parse_properties;
 pub use self::rules::{CompactionRules, RATIO_ONE, RetentionRules, TimestampType, TopicRules};
 // For the `fencepost` command and the fuzz targets.
 #[doc(hidden)]
-pub use self::security::{jaas, keystore, principal, users};
+pub use self::security::{principal, users};
 pub use self::services::{BrokerConfig, CleanerConfig, Limits, StoreKind};
 pub(crate) use self::settings::check_value;
 pub use self::settings::{ConfigError, Origin, Setting, Settings, UnusedKey, UnusedReason};
 pub use self::sources::{FileFormat, read_environment, read_file};
-pub use self::text::read_text;
-
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
+use gateway_formats::properties;
 use store_adapter::runtime::reload::Reloading;
 
+use super::read_text;
 use super::sources::FILE_MIB_MAX;
-use super::{properties, read_text};
 use crate::protocol::re2;
 
 /// The key that lists providers, and the prefix of their own keys.

@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
+use gateway_formats::properties;
+
+use super::read_text;
 use super::settings::{ConfigError, Origin, Settings};
-use super::{properties, read_text};
 
 /// Largest configuration file, MiB.
 pub(super) const FILE_MIB_MAX: u64 = 1;

@@ -4,17 +4,16 @@
 
 pub mod admitted;
 pub mod api;
-pub(crate) mod error_name;
 pub(crate) mod facts;
 pub mod features;
-pub mod import;
 pub(crate) mod re2;
 pub(crate) mod receive_limit;
 pub mod request_budget;
 pub mod response_budget;
-pub(crate) mod retriable;
 pub mod sasl;
-pub mod scram;
 pub(crate) mod topic_error;
 pub mod turns;
 pub mod wire;
+
+pub(crate) use gateway_formats::{error_name, retriable};
+pub use gateway_formats::{import, scram};

@@ -2,8 +2,6 @@
 //! feature that is in use is an error, because ignoring it could admit the wrong clients.
 
 mod classes;
-pub mod jaas;
-pub mod keystore;
 pub(crate) mod oauth;
 pub mod principal;
 mod raw_settings;
@@ -17,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::Token;
+use gateway_formats::jaas;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use store_adapter::runtime::reload::Reloading;
 

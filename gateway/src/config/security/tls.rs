@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use gateway_formats::keystore::{Passwords, Store};
 use rustls::ServerConfig;
 use rustls::pki_types::UnixTime;
 use rustls::server::NoClientAuth;
@@ -13,7 +14,6 @@ use tokio_rustls::TlsAcceptor;
 use x509_cert::Certificate;
 use x509_cert::der::{DateTime, Decode as _};
 
-use super::keystore::{Passwords, Store};
 use super::raw_settings::{BITNAMI_CLIENT_AUTH, ListenerScope};
 use crate::config::ConfigError;
 

@@ -1,0 +1,11 @@
+//! The Kafka formats that both the broker and the client read. **Internal, except for what
+//! `gateway` exports.**
+
+pub mod error_name;
+pub mod import;
+pub mod jaas;
+pub mod keystore;
+pub mod properties;
+pub mod retriable;
+pub mod scram;
+pub mod text;
