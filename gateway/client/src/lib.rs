@@ -22,6 +22,7 @@ pub mod http;
 pub mod leaders;
 pub mod list_offsets;
 pub mod produce;
+pub mod producer;
 pub mod remote;
 pub mod security;
 pub mod share_groups;

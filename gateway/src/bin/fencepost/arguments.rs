@@ -8,24 +8,24 @@ use gateway::config::{
     Config, ConfigError, FileFormat, Origin, Setting, Settings, UnusedKey, read_environment,
     read_file,
 };
+use gateway_commands::acl::Acl;
+use gateway_commands::consume::Consume;
+use gateway_commands::group::Group;
+use gateway_commands::produce::Produce;
+use gateway_commands::topic::Topic;
+use gateway_commands::user::User;
 
-use crate::commands::acl::Acl;
 use crate::commands::completions::Completions;
 use crate::commands::configuration::{CheckConfig, Configuration};
 use crate::commands::console::Console;
-use crate::commands::consume::Consume;
 use crate::commands::demo::Demo;
 use crate::commands::doctor::Doctor;
 use crate::commands::fault::Fault;
-use crate::commands::group::Group;
 use crate::commands::health::Health;
 use crate::commands::migration::{Assess, Drill, Mirror, Verify};
-use crate::commands::produce::Produce;
 use crate::commands::proxy::Proxy;
 use crate::commands::store::Store;
-use crate::commands::topic::Topic;
 use crate::commands::txn::Txn;
-use crate::commands::user::User;
 use crate::commands::volume::VolumeCommand;
 
 /// The spellings of each flag that selects a command's target: a cluster, admin port or store.

@@ -5,18 +5,16 @@ mod arguments;
 mod commands;
 #[cfg(test)]
 mod docs;
-mod output;
 mod serve;
-mod signals;
 
 use std::future::Future;
 use std::process::ExitCode;
 
 use clap::Parser;
 use futures_util::FutureExt as _;
+use gateway_commands::output::{self, Failure};
 
-use arguments::{Arguments, Command};
-use output::Failure;
+use self::arguments::{Arguments, Command};
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]

@@ -7,12 +7,12 @@ use clap::{Args, Subcommand};
 use gateway::config::keys::{self, Effect, Key};
 use gateway::config::{Config, ConfigError, Settings, UnusedReason};
 use gateway::topic_config;
+use gateway_commands::output::{
+    Failure, Format, MESSAGE_SEPARATOR, Row, help, or_dash, print_diagnostic, render,
+};
 use serde::Serialize;
 
 use crate::arguments::{Sources, environment};
-use crate::output::{
-    Failure, Format, MESSAGE_SEPARATOR, Row, help, or_dash, print_diagnostic, render,
-};
 use crate::serve::logging;
 
 /// Arguments of `fencepost check-config`.

@@ -1,55 +1,11 @@
-//! The flags that select a cluster or an admin port, and the clients that they configure.
-
-use std::time::Duration;
+//! The flags that select an admin port, and the client that they configure.
 
 use clap::Args;
-use gateway::client::admin::Admin;
-use gateway::client::security::Security;
-use gateway::client::topics::Cluster;
-use gateway::client::{Client, ConnectOptions};
 use gateway::inspector::{self, HistoryScope};
-
-use crate::output::Failure;
-
-/// Which cluster, and how long to wait for it.
-#[derive(Debug, Clone, Args)]
-pub(crate) struct ConnectArgs {
-    /// Comma-separated list of brokers; the first to respond is used [default: bootstrap.servers of
-    /// --command-config, or 127.0.0.1:9092]
-    #[arg(short = 'b', long, global = true, value_name = "HOST:PORT")]
-    bootstrap_server: Option<String>,
-    /// Java or librdkafka properties file with TLS and SASL settings
-    #[arg(long, global = true, value_name = "FILE", value_parser = Security::read)]
-    command_config: Option<Security>,
-    /// Time to wait for a response, in milliseconds [default: 10000]
-    #[arg(long, global = true, value_name = "MS")]
-    timeout: Option<u64>,
-}
-
-impl ConnectArgs {
-    /// A client that has not connected yet. Must be called on a tokio runtime.
-    pub(crate) fn client(&self) -> Client {
-        Client::new(&self.options())
-    }
-
-    pub(crate) fn options(&self) -> ConnectOptions {
-        ConnectOptions {
-            bootstrap: self.bootstrap_server.clone(),
-            security: self.command_config.clone(),
-            timeout: self.timeout(),
-        }
-    }
-
-    /// Whether `-b` or `--command-config` is given.
-    pub(crate) fn selects_cluster(&self) -> bool {
-        self.bootstrap_server.is_some() || self.command_config.is_some()
-    }
-
-    /// `--timeout`, if it is given.
-    pub(crate) fn timeout(&self) -> Option<Duration> {
-        self.timeout.map(Duration::from_millis)
-    }
-}
+use gateway_client::admin::Admin;
+use gateway_client::topics::Cluster;
+use gateway_commands::connect::ConnectArgs;
+use gateway_commands::output::Failure;
 
 /// Which admin port, and its token.
 #[derive(Debug, Clone, Args)]

@@ -5,12 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use gateway::config::Config;
 use gateway::inspector;
+use gateway_commands::connect::ConnectArgs;
+use gateway_commands::output::Failure;
+use gateway_commands::signals::Signals;
 use tokio_util::sync::CancellationToken;
 
-use super::connect::ConnectArgs;
 use super::service::{self, ServiceArgs};
-use crate::output::Failure;
-use crate::signals::Signals;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Console {

@@ -6,18 +6,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
-use gateway::client::admin::Admin;
-use gateway::client::http;
-use gateway::client::security::Security;
-use gateway::client::topics::Cluster;
-use gateway::client::{Client, ConnectOptions};
+use gateway_client::admin::Admin;
+use gateway_client::security::Security;
+use gateway_client::topics::Cluster;
+use gateway_client::{Client, ConnectOptions, http};
+use gateway_commands::output::{Failure, Format, Row, help, or_dash, render};
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use serde::Serialize;
 use store_adapter::runtime::Env;
 use tokio::net::{TcpStream, lookup_host};
 
 use super::health::{self, State};
-use crate::output::{Failure, Format, Row, help, or_dash, render};
 
 /// The APIs that clients require, by key and name.
 const REQUIRED_APIS: [(i16, &str); 5] = [

@@ -1,14 +1,11 @@
-//! `fencepost fault`: makes a broker fail or delay selected requests, to test how clients cope. It
-//! uses the admin API, and `drill` calls the same functions.
+//! `fencepost fault`: makes a broker fail or delay selected requests, to test how clients cope.
 
 use clap::{Args, Subcommand};
-use gateway::client::admin::Admin;
-use hyper::Method;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use gateway_commands::faults::{ActiveFault, add, list, remove};
+use gateway_commands::output::{Failure, Format, help, render};
+use serde::Serialize;
 
 use crate::commands::connect::AdminArgs;
-use crate::output::{Failure, Format, Row, help, render};
 
 /// Arguments of `fencepost fault`.
 #[derive(Debug, Clone, Args)]
@@ -89,52 +86,6 @@ fn probability(text: &str) -> Result<f64, &'static str> {
         .ok()
         .filter(|number| (0.0..=1.0).contains(number));
     number.ok_or("must be from 0 to 1")
-}
-
-/// An active fault.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct ActiveFault {
-    pub(super) id: u64,
-    kind: String,
-    pub(super) fired: u64,
-    since_ms: i64,
-    #[serde(flatten)]
-    rule: Map<String, Value>,
-}
-
-impl Row for ActiveFault {
-    const HEADINGS: &'static [&'static str] = &["ID", "KIND", "FIRED", "RULE"];
-
-    fn cells(&self) -> Vec<String> {
-        let rule: Vec<_> = self
-            .rule
-            .iter()
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
-        vec![
-            self.id.to_string(),
-            self.kind.clone(),
-            self.fired.to_string(),
-            rule.join(" "),
-        ]
-    }
-}
-
-/// Adds a fault to one broker.
-pub(super) async fn add(admin: &Admin, rule: &impl Serialize) -> Result<ActiveFault, Failure> {
-    let body = serde_json::to_string(rule).unwrap_or_default();
-    Ok(admin.parse(admin.call(Method::POST, "faults", body).await?)?)
-}
-
-pub(super) async fn list(admin: &Admin) -> Result<Vec<ActiveFault>, Failure> {
-    Ok(admin.parse(admin.get("faults").await?["faults"].clone())?)
-}
-
-pub(super) async fn remove(admin: &Admin, id: u64) -> Result<(), Failure> {
-    let path = format!("faults/{id}");
-    admin.call(Method::DELETE, &path, String::new()).await?;
-    Ok(())
 }
 
 impl Fault {

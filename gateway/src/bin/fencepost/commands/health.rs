@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use gateway::client::http::{self, HttpResponse};
+use gateway_client::http::{self, HttpResponse};
+use gateway_commands::output::{Failure, Format, Row, help, or_dash, render};
 use serde::Serialize;
 
 use crate::commands::connect::default_address;
-use crate::output::{Failure, Format, Row, help, or_dash, render};
 
 /// Arguments of `fencepost health`.
 #[derive(Debug, Clone, Args)]

@@ -2,17 +2,17 @@
 
 use clap::Args;
 use gateway::StartError;
-use gateway::client::ConnectOptions;
-use gateway::client::security::Security;
 use gateway::config::{Config, Origin, Settings};
 use gateway::inspector::lacks_token;
 use gateway::proxy::Mode;
+use gateway_client::ConnectOptions;
+use gateway_client::security::Security;
+use gateway_commands::output::Failure;
+use gateway_commands::signals::Signals;
 use tokio_util::sync::CancellationToken;
 
 use super::service::{self, ServiceArgs};
-use crate::output::Failure;
 use crate::serve::raise_open_file_limit;
-use crate::signals::Signals;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Proxy {

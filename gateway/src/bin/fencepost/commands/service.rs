@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use clap::Args;
 use futures_util::future::LocalBoxFuture;
 use gateway::config::{Config, ConfigError, Origin, Settings};
+use gateway_commands::output::Failure;
 
 use crate::arguments::{environment, environment_settings, key_and_value};
-use crate::output::Failure;
 use crate::serve::{logging, token};
 
 #[derive(Debug, Clone, Args)]

@@ -4,6 +4,8 @@
 use std::io::{self, IsTerminal};
 
 use gateway::config::{Config, ConfigError, LogFormat, Settings};
+use gateway_commands::output::printable;
+use gateway_commands::output::terminal::Escaping;
 use store_adapter::guard::is_catching_panics;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
@@ -12,8 +14,6 @@ use tracing_subscriber::fmt::format::debug_fn;
 
 use super::logfmt::Logfmt;
 use super::targets::with_current_paths;
-use crate::output::printable;
-use crate::output::terminal::Escaping;
 
 /// Whether the log format is machine-readable.
 pub(crate) fn is_machine_readable(config: &Config) -> bool {

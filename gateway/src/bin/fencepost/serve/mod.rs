@@ -15,13 +15,13 @@ use std::process::ExitCode;
 use futures_util::FutureExt as _;
 use gateway::config::Config;
 use gateway::{Addresses, Gateway};
+use gateway_commands::output::{self, Format, print_diagnostic};
+use gateway_commands::signals::Signals;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::arguments::{Serve, environment};
 use crate::commands::configuration;
-use crate::output::{self, Format, print_diagnostic};
-use crate::signals::Signals;
 
 const EXIT_FAILURE: u8 = 1;
 const EXIT_USAGE: u8 = 2;

@@ -6,8 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 
 use gateway::config::{ConfigError, Settings};
-
-use crate::output::bytes::hex;
+use gateway_commands::output::bytes::hex;
 
 const KEY: &str = "admin.token.file";
 

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use gateway::client::batches::{self, ReadOptions};
-use gateway::client::fetch::OFFSET_OUT_OF_RANGE;
-use gateway::client::list_offsets::Isolation;
-use gateway::client::remote::{self, ClusterClient};
-use gateway::client::topics::{PartitionId, str_bytes};
-use gateway::client::{ConnectOptions, CoordinatorKey};
+use gateway_client::batches::{self, ReadOptions};
+use gateway_client::fetch::OFFSET_OUT_OF_RANGE;
+use gateway_client::list_offsets::Isolation;
+use gateway_client::remote::{self, ClusterClient};
+use gateway_client::topics::{PartitionId, str_bytes};
+use gateway_client::{ConnectOptions, CoordinatorKey};
+use gateway_commands::output::{Failure, check};
 use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{
@@ -22,8 +23,6 @@ use kafka_protocol::messages::{
     JoinGroupResponse, OffsetCommitRequest, SyncGroupRequest, TopicName,
 };
 use kafka_protocol::protocol::Encodable;
-
-use crate::output::{Failure, check};
 
 /// The last JoinGroup version that needs no second request to get a member ID.
 const JOIN_VERSION: i16 = 3;

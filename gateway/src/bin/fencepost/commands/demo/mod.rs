@@ -9,9 +9,8 @@ use std::io::{self, Write as _};
 use clap::Args;
 use futures_util::FutureExt as _;
 use gateway::Gateway;
-
-use crate::output::Failure;
-use crate::signals::Signals;
+use gateway_commands::output::Failure;
+use gateway_commands::signals::Signals;
 
 /// Arguments of `fencepost demo`.
 #[derive(Debug, Clone, Args)]

@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use gateway::client::batch_builder::BatchBuilder;
-use gateway::client::leaders::Scope;
-use gateway::client::topics::{Cluster, str_bytes};
-use gateway::client::{Client, ConnectOptions};
+use gateway_client::batch_builder::BatchBuilder;
+use gateway_client::leaders::Scope;
+use gateway_client::producer::sender::Sender;
+use gateway_client::producer::session::Session;
+use gateway_client::topics::{Cluster, str_bytes};
+use gateway_client::{Client, ConnectOptions};
+use gateway_commands::output::{Failure, check};
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -19,9 +22,6 @@ use twox_hash::XxHash64;
 
 use super::consumer::Consumer;
 use super::print_line;
-use crate::commands::produce::sender::Sender;
-use crate::commands::produce::session::Session;
-use crate::output::{Failure, check};
 
 /// The timeout of the open transaction, long enough for the user to find it.
 const STUCK_TIMEOUT_MS: i32 = 3_600_000;
@@ -122,7 +122,7 @@ impl Producer {
         let choice = usize::try_from(self.random(4)).unwrap_or(0);
         self.write(partitions[choice], pause_ms).await?;
         let commit = self.random(8) > 0;
-        self.sender.end(&mut self.client, commit).await
+        Ok(self.sender.end(&mut self.client, commit).await?)
     }
 
     async fn run(mut self) -> Result<(), Failure> {

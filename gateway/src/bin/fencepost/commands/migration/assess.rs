@@ -5,26 +5,25 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use clap::Args;
-use gateway::client::batches::split;
-use gateway::client::configs::{self, ConfigMap};
-use gateway::client::cursor::SLOW_STORAGE_HINT;
-use gateway::client::error::ClientError;
-use gateway::client::list_offsets::Isolation;
-use gateway::client::remote::{Bounds, ClusterClient, all};
-use gateway::client::security::Security;
-use gateway::client::topics::{Cluster, PartitionId, PartitionMetadata};
-use gateway::client::{Client, ConnectOptions, RETRY_BACKOFF};
 use gateway::config::Settings;
 use gateway::topic_config::keys::{self, Use};
+use gateway_client::batches::split;
+use gateway_client::configs::{self, ConfigMap};
+use gateway_client::cursor::SLOW_STORAGE_HINT;
+use gateway_client::error::ClientError;
+use gateway_client::list_offsets::Isolation;
+use gateway_client::remote::{Bounds, ClusterClient, all};
+use gateway_client::security::Security;
+use gateway_client::topics::{Cluster, PartitionId, PartitionMetadata};
+use gateway_client::{Client, ConnectOptions, RETRY_BACKOFF};
+use gateway_commands::output::{Failure, check};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsRequest};
 
 use super::mirror::BATCH_LEN_MAX;
 use super::portable::portable;
 use super::report::{Level, Report, Reporting};
 use super::select::Selection;
-use super::{TIMEOUT_MS, as_inconclusive, pluralize};
-use super::{assess_clients, assess_groups};
-use crate::output::{Failure, check};
+use super::{TIMEOUT_MS, as_inconclusive, assess_clients, assess_groups, pluralize};
 
 /// Broker configs that applications depend on.
 const BROKER_KEYS: [&str; 18] = [
@@ -175,7 +174,7 @@ fn replication(cluster: &Cluster) -> Vec<(Level, String)> {
 
 async fn acls(client: &mut Client) -> Findings {
     let response = client
-        .call(None, |_| gateway::client::acls::match_all())
+        .call(None, |_| gateway_client::acls::match_all())
         .await?;
     if response.error_code != SECURITY_DISABLED {
         check(response.error_code, || "DescribeAcls".to_owned())?;

@@ -6,11 +6,11 @@ use admin_api::client::{ClientIdentity, ClientList, KafkaClient, UsedApi};
 use coordinator::volume::format::rfc3339;
 use gateway::api::{ApiInfo, api_table};
 use gateway::config::{Settings, read_text};
+use gateway_commands::output::Failure;
 
 use super::pluralize;
 use super::report::{Level, Report};
 use crate::commands::connect::AdminArgs;
-use crate::output::Failure;
 
 const FILE_MIB_MAX: u64 = 64;
 const ANONYMOUS: &str = "User:ANONYMOUS";

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use gateway::client::configs::{self, ConfigMap};
-use gateway::client::groups;
-use gateway::client::remote::ClusterClient;
 use gateway::config::Settings;
+use gateway_client::configs::{self, ConfigMap};
+use gateway_client::groups;
+use gateway_client::remote::ClusterClient;
+use gateway_commands::output::Failure;
 
 use super::assess::{Findings, METADATA_LIMIT, add};
 use super::group_configs::{DEAD_LETTER_TOPIC, own_value};
 use super::report::{Level, Report};
 use super::select::{self, GroupOffsets, Selection, share_notes};
-use crate::output::Failure;
 
 pub(super) async fn assess(
     selection: &Selection,

@@ -3,15 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use gateway::client::batch_builder::BatchBuilder;
-use gateway::client::configs::{self, ConfigMap};
-use gateway::client::cursor::Cursor;
-use gateway::client::remote::{ClusterClient, all};
-use gateway::client::topics::Cluster;
 use gateway::import::{COPIED_CONFIG, SOURCE_CONFIG};
-
-use crate::commands::topic::create::create_compacted;
-use crate::output::{Failure, print_diagnostic};
+use gateway_client::batch_builder::BatchBuilder;
+use gateway_client::configs::{self, ConfigMap};
+use gateway_client::cursor::Cursor;
+use gateway_client::remote::{ClusterClient, all};
+use gateway_client::topics::Cluster;
+use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_commands::topic::create::create_compacted;
 
 /// A record's key is a topic's name, and its value a JSON array of that topic's ends.
 const ENDS_TOPIC: &str = "__fencepost_cut_over";

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gateway::client::configs::{self, ConfigMap, Source};
-use gateway::client::error::ClientError;
-use gateway::client::remote::ClusterClient;
+use gateway_client::configs::{self, ConfigMap, Source};
+use gateway_client::error::ClientError;
+use gateway_client::remote::ClusterClient;
+use gateway_commands::output::Failure;
 
 use super::portable::Configs;
-use crate::output::Failure;
 
 pub(super) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// These decide which records a share group receives, and what becomes of failed ones.

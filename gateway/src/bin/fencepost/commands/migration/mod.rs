@@ -16,10 +16,9 @@ use std::time::Duration;
 
 pub(crate) use assess::Assess;
 pub(crate) use drill::Drill;
+use gateway_commands::output::Failure;
 pub(crate) use mirror::Mirror;
 pub(crate) use verify::Verify;
-
-use crate::output::Failure;
 
 /// Pairs of connections that copy or compare at the same time.
 const WORKERS: usize = 4;

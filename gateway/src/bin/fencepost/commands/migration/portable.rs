@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use gateway::client::configs::{self, ConfigMap, Source};
 use gateway::config::TopicRules;
 use gateway::import::CONFIGS;
 use gateway::topic_config::{self, keys};
+use gateway_client::configs::{self, ConfigMap, Source};
 
 pub(super) type Configs = BTreeMap<String, String>;
 

@@ -5,12 +5,12 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use gateway_commands::output::{Failure, Format, Row, printable, render};
 use serde::Serialize;
 use serde_json::json;
 use store_adapter::runtime::Env;
 
 use super::{command_line, shell_words};
-use crate::output::{Failure, Format, Row, printable, render};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct Reporting {

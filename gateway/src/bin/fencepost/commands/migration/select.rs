@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use gateway::client::groups::{self, CommittedOffset, GroupListing};
-use gateway::client::remote::ClusterClient;
-use gateway::client::topics::{Cluster, PartitionId};
-use gateway::client::{configs, share_groups};
+use gateway_client::groups::{self, CommittedOffset, GroupListing};
+use gateway_client::remote::ClusterClient;
+use gateway_client::topics::{Cluster, PartitionId};
+use gateway_client::{configs, share_groups};
+use gateway_commands::output::Failure;
 use regex_automata::meta::Regex;
 
 use super::pluralize;
-use crate::output::Failure;
 
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct Selection {

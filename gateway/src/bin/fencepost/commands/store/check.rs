@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 
 use clap::Args;
 use coordinator::service::cluster::{Audit, AuditError, StartError, audit};
+use gateway_commands::output::{Failure, Format, document};
 use serde::Serialize;
 use store_adapter::ids::ShardId;
 use store_adapter::offline::Finding;
@@ -16,7 +17,6 @@ use store_adapter::volume::VolumeStatus;
 use super::location::host_for;
 use super::shard::Shard;
 use super::{OpenedStore, partition_files, to_failure};
-use crate::output::{Failure, Format, document};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct Check {

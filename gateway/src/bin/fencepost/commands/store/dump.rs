@@ -3,13 +3,13 @@
 
 use clap::Args;
 use coordinator::volume::layout::StateFile;
+use gateway_commands::output::Failure;
 use serde_json::{Value, json};
 use store_adapter::offline::OfflineLog;
 
 use super::holes::UnreadableRanges;
 use super::shard::Shard;
 use super::{LogRange, OpenedStore, json, print};
-use crate::output::Failure;
 
 /// Maximum size of a snapshot, in bytes.
 const SNAPSHOT_MAX: u64 = 1 << 30;

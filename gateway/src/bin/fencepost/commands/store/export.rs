@@ -2,12 +2,12 @@
 //! needs no broker, so it can salvage records from a corrupt store.
 
 use clap::Args;
+use gateway_commands::output::Failure;
 use store_adapter::batch::BatchHeader;
 
 use super::holes::UnreadableRanges;
 use super::txn_outcomes::{TxnOutcome, TxnOutcomes};
 use super::{LogRange, OpenedStore, json, print, to_failure};
-use crate::output::Failure;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct Export {

@@ -1,12 +1,12 @@
 //! Lets `store dump` and `store export` skip the unreadable offset ranges (holes) of a log, and
 //! report them at the end.
 
+use gateway_commands::output::Failure;
 use store_adapter::offline::OfflineLog;
 use store_adapter::store::StoredBatch;
 
 use super::shard::Shard;
 use super::{OpenedStore, log_name};
-use crate::output::Failure;
 
 /// Maximum number of holes to list. Further holes are only counted.
 const LISTED_MAX: usize = 100;

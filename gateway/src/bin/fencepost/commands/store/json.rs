@@ -1,14 +1,13 @@
 //! Batches and records as JSON, for `store dump` and `store export`.
 
 use bytes::Bytes;
+use gateway_commands::output::bytes::insert_bytes;
 use serde_json::{Map, Value, json};
 use store_adapter::batch::{BatchHeader, HEADER_LEN};
 use store_adapter::compression::{DECOMPRESSED_MAX, decompress};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::records::{Record, Records};
 use store_adapter::store::StoredBatch;
-
-use crate::output::bytes::insert_bytes;
 
 fn record(header: &BatchHeader, decoded: &Record<'_>) -> Value {
     let mut object = Map::new();

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use gateway::config::{Origin, Settings};
+use gateway_commands::output::Failure;
 use store_adapter::local::{FixedHost, Host, ProcHost};
 use store_adapter::runtime::Env;
 use store_adapter::server::Server;
@@ -12,7 +13,6 @@ use store_adapter::store::StoreError;
 use store_adapter::volume::{PosixVolume, ServerVolume, Volume, VolumeStatus};
 
 use super::to_failure;
-use crate::output::Failure;
 
 #[derive(PartialEq, Eq)]
 pub(crate) enum Location {

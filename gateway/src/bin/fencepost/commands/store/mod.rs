@@ -20,9 +20,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use check::Check;
 use clap::{Args, Subcommand};
 use coordinator::volume::format::{Registration, decode};
 use coordinator::volume::layout::brokers_dir;
+use dump::Dump;
+use export::Export;
+use gateway_commands::output::{Failure, terminal};
+use gateway_commands::signals::SignalsWithHangUp;
+use location::Location;
+use recover::Recover;
+use scratch::Scratch;
+use shard::Shard;
 use store_adapter::ids::{LogId, ShardId};
 use store_adapter::local::{Host, ProcHost};
 use store_adapter::offline::{Layout, OfflineLog, StoredShard, layouts};
@@ -31,15 +40,6 @@ use store_adapter::volume::{Volume, VolumeError, VolumeStatus, block_on};
 use tokio::sync::oneshot;
 
 use crate::arguments::data_dir_or_default;
-use crate::output::{Failure, terminal};
-use crate::signals::SignalsWithHangUp;
-use check::Check;
-use dump::Dump;
-use export::Export;
-use location::Location;
-use recover::Recover;
-use scratch::Scratch;
-use shard::Shard;
 
 /// How long an unverifiable registration is watched for changes: two heartbeat intervals.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(2);

@@ -9,6 +9,7 @@ use clap::Args;
 use coordinator::service::cluster::{StoreContents, recover};
 use coordinator::volume::format::{AssignmentFile, Format as _, decode};
 use coordinator::volume::layout::StateFile;
+use gateway_commands::output::{Failure, Format, Row, help, render};
 use serde::Serialize;
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::control::EndTxnMarker;
@@ -22,7 +23,6 @@ use store_adapter::volume::{MemoryVolume, Overlay, Volume, VolumeStatus};
 use super::location::{Location, host_for};
 use super::shard::{Shard, cluster_id, parse_server};
 use super::{ensure_stopped, log_name, to_failure};
-use crate::output::{Failure, Format, Row, help, render};
 
 #[derive(Debug, Clone, Args)]
 #[group(skip)]

@@ -7,9 +7,8 @@ use std::mem;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use gateway_commands::output::Failure;
 use parking_lot::Mutex;
-
-use crate::output::Failure;
 
 /// Prefix of the directory's name.
 const PREFIX: &str = "fencepost-store-";

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use coordinator::service::cluster::read_cluster_id;
 use gateway::config::{Config, Origin, Settings, StoreKind};
+use gateway_commands::output::Failure;
 use store_adapter::ids::{LogId, ShardId};
 use store_adapter::offline::{Finding, Layout, OfflineFile, OfflineLog, StoredShard};
 use store_adapter::remote::{LogMetadata, RemoteStore};
@@ -14,7 +15,6 @@ use store_adapter::store::{BatchRange, LogStore as _, StoreError, StoredBatch};
 use store_adapter::volume::Volume;
 
 use super::{log_name, to_failure};
-use crate::output::Failure;
 
 const READ_BYTES: usize = 1 << 20;
 

@@ -4,14 +4,15 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::Args;
-use store_adapter::postgres::{PostgresConfig, Session, error_text, open_session};
+use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_commands::postgres::has_state;
+use store_adapter::postgres::{PostgresConfig, Session, open_session};
 use store_adapter::runtime::Env;
 use store_adapter::server::Server;
 use store_adapter::store::StoreError;
 use tokio_postgres::Error;
 
 use crate::commands::store::location::Location;
-use crate::output::{Failure, print_diagnostic};
 
 /// The timeouts end the session of a paused or unreachable instance, which releases its locks.
 /// Without `row_security`, a policy raises an error instead of hiding rows.
@@ -23,30 +24,9 @@ const BEGIN_INSTALLATION: &str = "BEGIN; SET LOCAL lock_timeout = 0; \
     SELECT pg_advisory_xact_lock(hashtextextended('fencepost install', 0)); \
     SET LOCAL lock_timeout = '1s'";
 const LOCK_ATTEMPTS: u32 = 10;
-/// SQLSTATE prefixes: lost connections, conflicts, exhausted resources, shutdowns, I/O errors, lock
-/// and idle timeouts, and a server that has become read-only.
-const TRANSIENT: [&str; 8] = ["08", "40", "53", "57", "58", "55P03", "25P03", "25006"];
 const DEAD_LETTER_COLUMNS: &str = "topic text NOT NULL, partition integer, \"offset\" bigint, \
     \"timestamp\" timestamptz, key bytea, value bytea, headers jsonb, error text NOT NULL, \
     failed_at timestamptz NOT NULL DEFAULT now()";
-
-pub(super) fn has_state(error: &Error, prefixes: &[&str]) -> bool {
-    (error.code()).is_some_and(|state| prefixes.iter().any(|it| state.code().starts_with(it)))
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        let detail = error.as_db_error().and_then(|it| it.detail());
-        let detail =
-            detail.map_or_else(String::new, |it| format!(" ({})", it.trim_end_matches('.')));
-        let text = format!("PostgreSQL: {}{detail}", error_text(&error));
-        if error.code().is_none() || has_state(&error, &TRANSIENT) {
-            Self::Unreachable(text)
-        } else {
-            Self::Rejected(text)
-        }
-    }
-}
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct DatabaseArgs {

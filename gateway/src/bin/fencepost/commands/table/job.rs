@@ -7,12 +7,12 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use clap::Args;
+use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_commands::signals::Signals;
 use store_adapter::postgres::Session;
 use store_adapter::runtime::{Clock, Env};
 
 use super::database::{DatabaseArgs, Table};
-use crate::output::{Failure, print_diagnostic};
-use crate::signals::Signals;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Well below the session's idle timeouts.

@@ -8,11 +8,11 @@ mod publish;
 
 use clap::{Args, Subcommand};
 use coordinator::service::cluster::{NameError, validate_topic_name};
+use gateway_commands::connect::ConnectArgs;
+use gateway_commands::output::Failure;
 
 use self::apply::Apply;
 use self::publish::{Publish, Unpublish};
-use super::connect::ConnectArgs;
-use crate::output::Failure;
 
 /// Arguments of `fencepost table`.
 #[derive(Debug, Clone, Args)]

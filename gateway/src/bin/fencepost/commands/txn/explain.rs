@@ -2,13 +2,14 @@
 //! consumers, and prints them with the suggested remedies.
 
 use clap::Args;
-use gateway::client::admin::{Admin, url_encode};
+use gateway_client::admin::{Admin, url_encode};
+use gateway_commands::connect::ConnectArgs;
+use gateway_commands::output::{Failure, Format, Row, printable, render};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::commands::connect::{AdminArgs, ConnectArgs};
+use crate::commands::connect::AdminArgs;
 use crate::commands::health;
-use crate::output::{Failure, Format, Row, printable, render};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct Explain {

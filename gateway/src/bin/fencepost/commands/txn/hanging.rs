@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::HANGING_ABORT_WARNING;
 use clap::{ArgGroup, Args};
-use gateway::client::Client;
-use gateway::client::configs;
-use gateway::client::topics::{Cluster, PartitionId};
+use gateway_client::topics::{Cluster, PartitionId};
+use gateway_client::{Client, configs};
+use gateway_commands::output::{
+    Failure, Format, MESSAGE_SEPARATOR, Row, check, print_diagnostic, render,
+};
 use serde::Serialize;
 
 use super::ids;
 use super::partitions::{self, ActiveProducer};
-use crate::output::{Failure, Format, MESSAGE_SEPARATOR, Row, check, print_diagnostic, render};
 
 const MINUTE_MS: i64 = 60_000;
 

@@ -6,17 +6,20 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use clap::Args;
-use gateway::client::admin::{Admin, url_encode};
-use gateway::client::http;
 use gateway::inspector::HistoryScope;
+use gateway_client::admin::{Admin, url_encode};
+use gateway_client::http;
+use gateway_commands::connect::ConnectArgs;
+use gateway_commands::output::{
+    Failure, Format, Row, print_diagnostic, printable, render, terminal,
+};
+use gateway_commands::signals::Signals;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use store_adapter::runtime::Env;
 
-use crate::commands::connect::{AdminArgs, ConnectArgs};
-use crate::output::{Failure, Format, Row, print_diagnostic, printable, render, terminal};
-use crate::signals::Signals;
+use crate::commands::connect::AdminArgs;
 
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 

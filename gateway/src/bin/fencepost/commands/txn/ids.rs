@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use gateway::client::topics::{Cluster, PartitionId, str_bytes};
-use gateway::client::transactions::{SlotProbe, TXN_TOPIC, describe_request, slot_count};
-use gateway::client::visibility::Visibility;
-use gateway::client::{Client, CoordinatorKey, RETRY_BACKOFF};
+use gateway_client::topics::{Cluster, PartitionId, str_bytes};
+use gateway_client::transactions::{SlotProbe, TXN_TOPIC, describe_request, slot_count};
+use gateway_client::visibility::Visibility;
+use gateway_client::{Client, CoordinatorKey, RETRY_BACKOFF};
+use gateway_commands::output::{Failure, Row, check};
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::{
     DescribeTransactionsResponse, InitProducerIdRequest, InitProducerIdResponse,
@@ -16,7 +17,6 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::or_none;
-use crate::output::{Failure, Row, check};
 
 const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
 const INVALID_TRANSACTION_TIMEOUT: i16 = 50;

@@ -7,10 +7,9 @@ mod ids;
 mod partitions;
 
 use clap::{Args, Subcommand};
-
-use crate::commands::connect::ConnectArgs;
-use crate::output::{Failure, Format, help, render};
 use explain::Explain;
+use gateway_commands::connect::ConnectArgs;
+use gateway_commands::output::{Failure, Format, help, render};
 use hanging::FindHanging;
 use history::{History, Watch};
 use ids::{Describe, ForceTerminate, List};

@@ -2,15 +2,15 @@
 
 use admin_api::HANGING_ABORT_WARNING;
 use clap::Args;
-use gateway::client::topics::{Cluster, PartitionId};
-use gateway::client::transactions::{self, write_abort_marker};
-use gateway::client::{Client, RETRY_BACKOFF};
+use gateway_client::topics::{Cluster, PartitionId};
+use gateway_client::transactions::{self, write_abort_marker};
+use gateway_client::{Client, RETRY_BACKOFF};
+use gateway_commands::output::{Failure, Row, check, print_diagnostic};
 use kafka_protocol::messages::describe_producers_response::ProducerState;
 use serde::Serialize;
 
 use super::ids::{Standing, standing};
 use super::or_none;
-use crate::output::{Failure, Row, check, print_diagnostic};
 
 /// Transient errors after which an abort has had no effect: `NOT_LEADER_OR_FOLLOWER (6)`,
 /// `COORDINATOR_LOAD_IN_PROGRESS (14)` and `COORDINATOR_NOT_AVAILABLE (15)`.

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use coordinator::service::cluster::{AuditError, StartError, audit, copy_volume, read_cluster_id};
+use gateway_commands::output::Failure;
 use store_adapter::offline::layouts;
 use store_adapter::runtime::Env;
 use store_adapter::volume::VolumeStatus;
 
 use crate::commands::store::location::{Location, host_for};
-use crate::output::Failure;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct CopyState {

@@ -8,6 +8,7 @@ mod probes;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use gateway_commands::output::{Failure, Format, help, render};
 use store_adapter::volume::PosixVolume;
 
 use self::copy::CopyState;
@@ -16,7 +17,6 @@ use super::store::location::Location;
 use super::store::recover::Recover;
 use super::store::run_blocking;
 use crate::arguments::data_dir_or_default;
-use crate::output::{Failure, Format, help, render};
 
 /// Arguments of `fencepost volume`.
 #[derive(Debug, Clone, Args)]

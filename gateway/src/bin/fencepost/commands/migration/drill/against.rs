@@ -4,10 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use gateway::client::topics::{Cluster, str_bytes};
-use gateway::client::{Client, ConnectOptions, CoordinatorKey, RETRY_BACKOFF, groups};
 use gateway::config::{Config, Origin, Settings};
 use gateway::proxy::{Kind, Mode, Sandbox};
+use gateway_client::topics::{Cluster, str_bytes};
+use gateway_client::{Client, ConnectOptions, CoordinatorKey, RETRY_BACKOFF, groups};
+use gateway_commands::output::Failure;
+use gateway_commands::{group, topic};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::LeaveGroupRequest;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
@@ -16,8 +18,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::Drill;
 use super::processes::Addresses;
 use crate::commands::migration::TIMEOUT_MS;
-use crate::commands::{group, topic};
-use crate::output::Failure;
 
 /// Outlasts the default session timeout, for members that cannot be removed.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(70);

@@ -4,19 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use gateway::client::batch_builder::{BatchBuilder, partition_of};
-use gateway::client::leaders::Scope;
-use gateway::client::remote::ClusterClient;
-use gateway::client::topics::PartitionId;
 use gateway::config::read_text;
+use gateway_client::batch_builder::{BatchBuilder, partition_of};
+use gateway_client::leaders::Scope;
+use gateway_client::producer::sender::Sender;
+use gateway_client::producer::session::Session;
+use gateway_client::remote::ClusterClient;
+use gateway_client::topics::PartitionId;
+use gateway_commands::output::Failure;
 use store_adapter::runtime::Env;
 use twox_hash::XxHash64;
 
 use super::Drill;
 use super::records::{self, Record};
-use crate::commands::produce::sender::Sender;
-use crate::commands::produce::session::Session;
-use crate::output::Failure;
 
 pub(super) const SLICES: usize = 5;
 const FILE_MIB_MAX: u64 = 16;
@@ -148,5 +148,5 @@ pub(super) async fn write_aborted(
         .await
         .map_err(|it| it.reason)?;
     // `false` aborts.
-    sender.end(client, false).await
+    Ok(sender.end(client, false).await?)
 }

@@ -4,14 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use gateway::client::groups;
+use gateway_client::groups;
+use gateway_commands::output::Failure;
 
 use super::against::remove_members;
 use super::preset::Preset;
 use super::processes::{Process, instance_log, last_line};
 use super::run::{POLL_INTERVAL, Run};
 use crate::commands::migration::report::Level;
-use crate::output::Failure;
 
 /// The group and the member ID of a consumer.
 type Member = (String, String);

@@ -20,7 +20,9 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
-use gateway::client::security::Security;
+use gateway_client::security::Security;
+use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_commands::signals::SignalsWithHangUp;
 
 use self::against::Against;
 use self::input::Input;
@@ -29,8 +31,6 @@ use self::preset::Preset;
 use self::side::{Outcome, Side};
 use super::report::{Level, Report, Reporting};
 use super::{as_inconclusive, command_line, duration, shell_words};
-use crate::output::{Failure, print_diagnostic};
-use crate::signals::SignalsWithHangUp;
 
 /// Arguments of `fencepost drill`.
 #[derive(Debug, Clone, Args)]

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
-use gateway::client::cursor::hash;
+use gateway_client::cursor::hash;
 use serde_json::Value;
 
 use super::Drill;

@@ -1,7 +1,7 @@
 //! The predefined fault scenarios (presets) under which `fencepost drill` runs an application.
 
 use clap::ValueEnum;
-use gateway::client::CLIENT_ID;
+use gateway_client::CLIENT_ID;
 use serde_json::{Value, json};
 
 use crate::commands::migration::report::Level;

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admin_api::client::{ClientList, KafkaClient};
-use gateway::client::CLIENT_ID;
-use gateway::client::cursor::Cursor;
-use gateway::client::groups::{self, GroupListing};
-use gateway::client::remote::{Bounds, all};
-use gateway::client::topics::PartitionId;
 use gateway::proxy::Kind;
+use gateway_client::CLIENT_ID;
+use gateway_client::cursor::Cursor;
+use gateway_client::groups::{self, GroupListing};
+use gateway_client::remote::{Bounds, all};
+use gateway_client::topics::PartitionId;
+use gateway_commands::output::{Failure, print_diagnostic};
 
 use super::output::Output;
 use super::run::Run;
 use crate::commands::migration::{pluralize, select};
-use crate::output::{Failure, print_diagnostic};
 
 /// How long a topic that was looked up may take to be created.
 const CREATION_TIME: Duration = Duration::from_secs(1);

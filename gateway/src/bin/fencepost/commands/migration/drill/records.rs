@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use gateway::client::batch_builder::Header;
+use gateway_client::batch_builder::Header;
+use gateway_commands::output::bytes::from_hex;
 use serde_json::Value;
-
-use crate::output::bytes::from_hex;
 
 #[derive(Debug, Default)]
 pub(super) struct Record {

@@ -4,25 +4,24 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gateway::client::ConnectOptions;
-use gateway::client::admin::Admin;
-use gateway::client::remote::ClusterClient;
 use gateway::proxy::Kind;
+use gateway_client::ConnectOptions;
+use gateway_client::admin::Admin;
+use gateway_client::remote::ClusterClient;
+use gateway_commands::faults;
+use gateway_commands::output::Failure;
 use tempfile::TempDir;
 
-use super::Drill;
 use super::against::Against;
 use super::input::{self, Input, SLICES};
-use super::known_bugs;
 use super::output::Output;
 use super::preset::{Preset, Victim};
 use super::processes::{Addresses, BROKER_DATA, BROKER_LOG, Process, instance_log, last_line};
 use super::progress::State;
-use crate::commands::fault;
+use super::{Drill, known_bugs};
 use crate::commands::migration::TIMEOUT_MS;
 use crate::commands::migration::mirror::create;
 use crate::commands::migration::report::Level;
-use crate::output::Failure;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum restarts of an application that keeps exiting without making progress.
@@ -211,14 +210,14 @@ impl<'a> Run<'a> {
 
     pub(super) async fn inject(&self, preset: Preset) -> Result<(), Failure> {
         for rule in preset.rules() {
-            fault::add(&self.admin(), &rule).await?;
+            faults::add(&self.admin(), &rule).await?;
         }
         Ok(())
     }
 
     pub(super) async fn remove_faults(&self) -> Result<(), Failure> {
-        for fault in fault::list(&self.admin()).await? {
-            fault::remove(&self.admin(), fault.id).await?;
+        for fault in faults::list(&self.admin()).await? {
+            faults::remove(&self.admin(), fault.id).await?;
         }
         Ok(())
     }
@@ -315,7 +314,7 @@ impl<'a> Run<'a> {
         let Some(preset) = self.armed_preset else {
             return Ok(false);
         };
-        let faults = fault::list(&self.admin()).await?;
+        let faults = faults::list(&self.admin()).await?;
         if faults.iter().all(|fault| fault.fired == 0) {
             return Ok(false);
         }

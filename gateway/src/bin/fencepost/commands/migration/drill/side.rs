@@ -1,5 +1,7 @@
 //! The runs on one side of a drill, which is Fencepost or another cluster, and their verdicts.
 
+use gateway_commands::output::{Failure, print_diagnostic};
+
 use super::Drill;
 use super::against::Against;
 use super::input::Input;
@@ -8,7 +10,6 @@ use super::preset::Preset;
 use super::run::{Run, RunResult};
 use crate::commands::migration::pluralize;
 use crate::commands::migration::report::Level;
-use crate::output::{Failure, print_diagnostic};
 
 pub(super) struct Side<'a> {
     drill: &'a Drill,

@@ -2,10 +2,11 @@
 
 use std::io;
 
+use gateway_commands::output::Failure;
+
 use super::output::{Output, SINK};
 use super::processes::{Process, last_line};
 use super::run::{POLL_INTERVAL, Run};
-use crate::output::Failure;
 
 const PRINTED_MIB_MAX: u64 = 256;
 

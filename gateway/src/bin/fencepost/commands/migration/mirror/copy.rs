@@ -4,20 +4,20 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use gateway::client::RETRY_BACKOFF;
-use gateway::client::batches::split;
-use gateway::client::cursor::SLOW_STORAGE_HINT;
-use gateway::client::fetch::{FetchedPartition, OFFSET_OUT_OF_RANGE};
-use gateway::client::list_offsets::Isolation;
-use gateway::client::remote::{ClusterClient, PerPartition};
-use gateway::client::topics::PartitionId;
 use gateway::import::{ACKS, LOG_START_TAG};
+use gateway_client::RETRY_BACKOFF;
+use gateway_client::batches::split;
+use gateway_client::cursor::SLOW_STORAGE_HINT;
+use gateway_client::fetch::{FetchedPartition, OFFSET_OUT_OF_RANGE};
+use gateway_client::list_offsets::Isolation;
+use gateway_client::remote::{ClusterClient, PerPartition};
+use gateway_client::topics::PartitionId;
+use gateway_commands::output::Failure;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 
 use super::Progress;
 use super::plan::{Import, PartitionCopy, Step, TargetLog, is_filler};
-use crate::output::Failure;
 
 /// Empty single-partition fetches that are allowed before the timeout starts to run.
 const EMPTY_FETCHES_MAX: u32 = 3;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use gateway::client::configs::{self, GROUP_RESOURCE};
+use gateway_client::configs::{self, GROUP_RESOURCE};
+use gateway_commands::output::Failure;
 
 use super::Run;
 use crate::commands::migration::group_configs::{DELIVERY_KEYS, read_both, to_copy};
 use crate::commands::migration::portable::Configs;
 use crate::commands::migration::select::{self, GroupOffsets, ShareGroups};
-use crate::output::Failure;
 
 impl Run<'_> {
     /// Logs every config that is not copied. Returns the reasons that affect a share group's

@@ -17,11 +17,15 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
-use gateway::client::remote::ClusterClient;
-use gateway::client::security::Security;
-use gateway::client::topics::PartitionId;
-use gateway::client::{ConnectOptions, acls, configs};
 use gateway::import::HOSTS_CONFIG;
+use gateway_client::remote::ClusterClient;
+use gateway_client::security::Security;
+use gateway_client::topics::PartitionId;
+use gateway_client::{ConnectOptions, acls, configs};
+use gateway_commands::output::{
+    Failure, Format, MESSAGE_SEPARATOR, Row, help, print_diagnostic, render,
+};
+use gateway_commands::signals::Signals;
 use serde::Serialize;
 use store_adapter::runtime::Env;
 
@@ -32,8 +36,6 @@ use self::topics::Topic;
 pub(super) use self::topics::create;
 use super::select::Selection;
 use super::{TIMEOUT_MS, WORKERS, timeout_as_unreachable};
-use crate::output::{Failure, Format, MESSAGE_SEPARATOR, Row, help, print_diagnostic, render};
-use crate::signals::Signals;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between refreshes of topics, configs and group offsets with `--follow`.

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use gateway::client::groups;
+use gateway_client::groups;
+use gateway_commands::output::{Failure, check};
 
 use super::Run;
 use crate::commands::migration::select::GroupOffsets;
-use crate::output::{Failure, check};
 
 /// ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID and REBALANCE_IN_PROGRESS: the group has members.
 const GROUP_ACTIVE_ERRORS: [i16; 3] = [22, 25, 27];

@@ -3,15 +3,14 @@
 //! no offset gaps, so empty *filler* batches cover those left by compaction or retention.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use gateway::client::batches::split;
-use gateway::client::fetch::FetchedPartition;
-use gateway::client::remote::Bounds;
-use gateway::client::topics::PartitionId;
+use gateway_client::batches::split;
+use gateway_client::fetch::FetchedPartition;
+use gateway_client::remote::Bounds;
+use gateway_client::topics::PartitionId;
+use gateway_commands::output::Failure;
 use store_adapter::batch::{Batch, BatchHeader};
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 use uuid::Uuid;
-
-use crate::output::Failure;
 
 /// The largest batch that the default store accepts.
 pub(in crate::commands::migration) const BATCH_LEN_MAX: usize = 64 << 20;

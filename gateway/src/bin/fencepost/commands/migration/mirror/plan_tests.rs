@@ -1,4 +1,4 @@
-use gateway::client::batch_builder::{BatchBuilder, Producer};
+use gateway_client::batch_builder::{BatchBuilder, Producer};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use store_adapter::ids::LeaderEpoch;
 

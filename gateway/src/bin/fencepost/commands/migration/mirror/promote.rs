@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use gateway::client::configs;
-use gateway::client::groups::describe;
-use gateway::client::remote::{Bounds, ClusterClient, all};
-use gateway::client::topics::PartitionId;
 use gateway::import::{ABORT_TAG, ACKS, COPIED_CONFIG, PROMOTED_CONFIG, SOURCE_CONFIG};
+use gateway_client::configs;
+use gateway_client::groups::describe;
+use gateway_client::remote::{Bounds, ClusterClient, all};
+use gateway_client::topics::PartitionId;
+use gateway_commands::output::{Failure, MESSAGE_SEPARATOR, print_diagnostic};
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 
 use super::topics::set_configs;
 use super::{MirrorRow, Run};
 use crate::commands::migration::cut_over::CutOver;
 use crate::commands::migration::select::Selection;
-use crate::output::{Failure, MESSAGE_SEPARATOR, print_diagnostic};
 
 /// How long the source's end offsets must remain unchanged.
 const QUIET_PERIOD: Duration = Duration::from_secs(5);

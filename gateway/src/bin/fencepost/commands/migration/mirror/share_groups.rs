@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use gateway::client::share_groups;
-use gateway::client::topics::PartitionId;
+use gateway_client::share_groups;
+use gateway_client::topics::PartitionId;
+use gateway_commands::output::{Failure, check};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::AlterShareGroupOffsetsRequest;
 
 use super::Run;
 use super::offsets::{HIGHER_ON_TARGET, PAST_THE_END};
 use crate::commands::migration::select::{ShareGroups, StartOffsets, share_notes};
-use crate::output::{Failure, check};
 
 const UNSUPPORTED: &str = "the target has no share groups; upgrade it, or enable them";
 /// The errors of AlterShareGroupOffsets that skip a group.

@@ -1,10 +1,11 @@
 //! Creates the target topics of `fencepost mirror`, and keeps their partition counts and configs in
 //! sync with the source. Each is a read-only *mirror* until it is *promoted* to an ordinary topic.
 
-use gateway::client::configs::{self, ConfigMap, Source, TOPIC_RESOURCE};
-use gateway::client::remote::{ClusterClient, all};
-use gateway::client::topics::str_bytes;
 use gateway::import::SOURCE_CONFIG;
+use gateway_client::configs::{self, ConfigMap, Source, TOPIC_RESOURCE};
+use gateway_client::remote::{ClusterClient, all};
+use gateway_client::topics::str_bytes;
+use gateway_commands::output::{Failure, check, check_with_message};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, TopicName};
@@ -13,7 +14,6 @@ use super::plan::PartitionCopy;
 use super::{POLL_INTERVAL, Run};
 use crate::commands::migration::cut_over::{CutOver, Ends, identity};
 use crate::commands::migration::portable::{self, Configs, PortableConfigs, portable};
-use crate::output::{Failure, check, check_with_message};
 
 /// `REQUEST_TIMED_OUT (7)`, `TOPIC_ALREADY_EXISTS (36)` and `INVALID_PARTITIONS (37)`: the change
 /// may have been applied, by a retry or another `mirror` process. The next refresh shows if it was.

@@ -1,10 +1,11 @@
 //! The group config check of `fencepost verify`.
 
+use gateway_commands::output::Failure;
+
 use super::groups::GroupComparison;
 use super::{Clusters, Verify};
 use crate::commands::migration::group_configs::{DELIVERY_KEYS, differing, read_both, value};
 use crate::commands::migration::report::{Level, Report};
-use crate::output::Failure;
 
 /// A config that affects a share group's deliveries must be equal. Others give notes.
 pub(super) async fn compare(

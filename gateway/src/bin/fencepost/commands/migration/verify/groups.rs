@@ -6,17 +6,17 @@
 
 use std::collections::BTreeMap;
 
-use gateway::client::cursor::Cursor;
-use gateway::client::remote::{ClusterClient, all};
-use gateway::client::topics::PartitionId;
+use gateway_client::cursor::Cursor;
+use gateway_client::remote::{ClusterClient, all};
+use gateway_client::topics::PartitionId;
+use gateway_commands::group::plan;
+use gateway_commands::output::{Failure, print_diagnostic};
 
 use super::partition::{Outcome, PartitionPair};
 use super::{Clusters, Match, Verify};
-use crate::commands::group::plan;
 use crate::commands::migration::pluralize;
 use crate::commands::migration::report::{Level, Report};
 use crate::commands::migration::select::{ShareGroups, share_notes};
-use crate::output::{Failure, print_diagnostic};
 
 /// Committed offsets or start offsets by group, keyed by LEFT's topic names.
 type Offsets = BTreeMap<String, Result<BTreeMap<PartitionId, i64>, Failure>>;

@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use gateway::client::ConnectOptions;
-use gateway::client::remote::ClusterClient;
-use gateway::client::security::Security;
+use gateway_client::ConnectOptions;
+use gateway_client::remote::ClusterClient;
+use gateway_client::security::Security;
+use gateway_commands::output::Failure;
 
 use self::groups::GroupComparison;
 use self::partition::{Outcome, PartitionPair};
@@ -24,7 +25,6 @@ pub(super) use self::table::Table;
 use super::report::{Level, Report, Reporting, write_file};
 use super::select::Selection;
 use super::{TIMEOUT_MS, WORKERS, as_inconclusive, duration, pluralize};
-use crate::output::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use gateway::client::remote::Bounds;
-use gateway::client::topics::PartitionId;
+use gateway_client::remote::Bounds;
+use gateway_client::topics::PartitionId;
+use gateway_commands::output::Failure;
 
 use super::records::{Comparison, StopReason};
 use super::{Clusters, Match, Verify};
-use crate::output::Failure;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {

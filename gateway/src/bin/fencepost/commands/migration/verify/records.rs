@@ -5,14 +5,14 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use bytes::Bytes;
-use gateway::client::cursor::{Cursor, Entry, hash};
-use gateway::client::remote::all;
+use gateway_client::cursor::{Cursor, Entry, hash};
+use gateway_client::remote::all;
+use gateway_commands::output::Failure;
 
 use super::partition::PartitionPair;
 use super::table::Table;
 use super::{Clusters, Match, Verify};
 use crate::commands::migration::{WORKERS, pluralize};
-use crate::output::Failure;
 
 /// Bytes of a key or value that a report shows.
 const PREVIEW_LEN_MAX: usize = 200;

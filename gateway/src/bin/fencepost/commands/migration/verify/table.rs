@@ -53,8 +53,9 @@ impl<V: Default> Table<V> {
 
 #[cfg(test)]
 mod tests {
+    use gateway_client::cursor::hash;
+
     use super::*;
-    use gateway::client::cursor::hash;
 
     #[test]
     fn small_table_counts_each_key_in_exactly_one_pass() {

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use gateway::client::configs::{self, ConfigMap, Source};
 use gateway::import;
+use gateway_client::configs::{self, ConfigMap, Source};
+use gateway_commands::output::{Failure, check};
 use kafka_protocol::error::ResponseError;
 
 use super::partition::PartitionPair;
@@ -12,7 +13,6 @@ use super::{Clusters, Match, Verify};
 use crate::commands::migration::cut_over::{CutOver, read_ends};
 use crate::commands::migration::portable;
 use crate::commands::migration::report::{Level, Report};
-use crate::output::{Failure, check};
 
 /// The configs that decide which records exist, and what they hold.
 const ESSENTIAL: [&str; 4] = [

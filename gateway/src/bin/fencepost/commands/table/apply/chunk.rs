@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use base64::display::Base64Display;
 use base64::prelude::BASE64_STANDARD;
-use gateway::client::batches::FetchedRecord;
+use gateway_client::batches::FetchedRecord;
 
 const BYTES_MAX: usize = 4 << 20;
 const RECORDS_MAX: usize = 20_000;

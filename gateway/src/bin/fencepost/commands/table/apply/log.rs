@@ -1,11 +1,11 @@
 //! A table with one row for each record, and its rows in the binary format of COPY. No I/O.
 
 use bytes::{BufMut as _, Bytes};
+use gateway_commands::output::Failure;
 
 use super::chunk::Record;
 use super::upsert::Column;
 use crate::commands::table::database::quote;
-use crate::output::Failure;
 
 const CONTENT_TYPES: &[&str] = &["bytea", "text", "json", "jsonb"];
 /// The columns, and the types that they may have.

@@ -12,9 +12,11 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use clap::Args;
-use gateway::client::remote::{Bounds, ClusterClient, all};
-use gateway::client::topics::Cluster;
-use gateway::client::{Client, groups};
+use gateway_client::remote::{Bounds, ClusterClient, all};
+use gateway_client::topics::Cluster;
+use gateway_client::{Client, groups};
+use gateway_commands::connect::ConnectArgs;
+use gateway_commands::output::{Failure, check, print_diagnostic};
 use store_adapter::postgres::Session;
 use tokio::sync::mpsc;
 
@@ -24,8 +26,6 @@ use self::reader::Reader;
 use self::writer::Writer;
 use super::database::Table;
 use super::job::{Job, JobArgs, keep_alive, take_over};
-use crate::commands::connect::ConnectArgs;
-use crate::output::{Failure, check, print_diagnostic};
 
 const COLUMN_TYPES: [&str; 3] = ["bytea", "text", "jsonb"];
 

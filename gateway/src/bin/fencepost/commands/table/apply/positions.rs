@@ -1,12 +1,12 @@
 //! The table `fencepost_apply.positions`, which holds the next offset for each table and partition.
 
-use gateway::client::remote::Bounds;
+use gateway_client::remote::Bounds;
+use gateway_commands::output::{Failure, print_diagnostic};
 use store_adapter::postgres::Session;
 use uuid::Uuid;
 
 use super::chunk::{Offsets, has_reached};
 use crate::commands::table::database::{Table, transact};
-use crate::output::{Failure, print_diagnostic};
 
 /// A `regclass` follows its table through renames and dumps. A recreated table has no offsets.
 const INSTALL: &str = "DO $$ BEGIN

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use gateway::client::batches::{self, ReadOptions};
-use gateway::client::cursor::SLOW_STORAGE_HINT;
-use gateway::client::list_offsets::Isolation;
-use gateway::client::remote::{ClusterClient, all};
-use gateway::client::topics::Cluster;
+use gateway_client::batches::{self, ReadOptions};
+use gateway_client::cursor::SLOW_STORAGE_HINT;
+use gateway_client::list_offsets::Isolation;
+use gateway_client::remote::{ClusterClient, all};
+use gateway_client::topics::Cluster;
+use gateway_commands::output::Failure;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use tokio::sync::mpsc;
 
 use super::chunk::{Chunk, Offsets, has_reached};
-use crate::output::Failure;
 
 /// How often it looks for new partitions.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);

@@ -4,6 +4,8 @@
 use std::pin::pin;
 
 use futures_util::SinkExt as _;
+use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_commands::postgres::has_state;
 use tokio_postgres::Error;
 use tokio_postgres::types::Type;
 
@@ -11,8 +13,6 @@ use super::chunk::{Chunk, Offsets, Record};
 use super::positions::Positions;
 use super::upsert::{self, Column};
 use super::{Applier, log};
-use crate::commands::table::database::has_state;
-use crate::output::{Failure, print_diagnostic};
 
 /// SQLSTATE prefixes that blame a value: invalid data, constraints, size limits, an exception of a
 /// trigger, and the codes with which `tsvector` and the types of extensions reject input.

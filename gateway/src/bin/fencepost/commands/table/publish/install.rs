@@ -1,15 +1,15 @@
 //! Installs and removes the schema `fencepost_tables`, and the triggers and topics of tables.
 
-use gateway::client::Client;
-use gateway::client::topics::Cluster;
+use gateway_client::Client;
+use gateway_client::producer::sender::await_topic;
+use gateway_client::topics::Cluster;
+use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_commands::topic::create::create_compacted;
 use store_adapter::postgres::Session;
 use tokio_postgres::Error;
 use uuid::Uuid;
 
-use crate::commands::produce::sender::await_topic;
 use crate::commands::table::database::{Table, quote, transact};
-use crate::commands::topic::create::create_compacted;
-use crate::output::{Failure, print_diagnostic};
 
 /// The version of the schema.
 const FORMAT: i32 = 1;

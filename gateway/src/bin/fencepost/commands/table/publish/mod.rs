@@ -7,13 +7,13 @@ mod producer;
 mod relay;
 
 use clap::Args;
+use gateway_commands::connect::ConnectArgs;
+use gateway_commands::output::{Failure, printable};
+use gateway_commands::topic::delete::delete_if_exists;
 
 use self::relay::Relay;
 use super::database::{DatabaseArgs, Table};
 use super::job::{Job as _, JobArgs, keep_alive};
-use crate::commands::connect::ConnectArgs;
-use crate::commands::topic::delete::delete_if_exists;
-use crate::output::{Failure, printable};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct Publish {

@@ -1,12 +1,11 @@
 //! The relay's position: the last batch that the broker has committed. It is the last record of the
 //! position topic, and the database must agree with it.
 
-use gateway::client::RETRY_BACKOFF;
-use gateway::client::cursor::Cursor;
-use gateway::client::remote::ClusterClient;
-use gateway::client::topics::omitted_error;
-
-use crate::output::Failure;
+use gateway_client::RETRY_BACKOFF;
+use gateway_client::cursor::Cursor;
+use gateway_client::remote::ClusterClient;
+use gateway_client::topics::omitted_error;
+use gateway_commands::output::Failure;
 
 /// Reads the broker's position. The caller has fenced earlier relays, so it cannot change.
 pub(super) async fn read(

@@ -4,16 +4,15 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use gateway::client::Client;
-use gateway::client::batch_builder::{BatchBuilder, Header, partition_of};
-use gateway::client::leaders::Scope;
-use gateway::client::topics::Cluster;
+use gateway_client::Client;
+use gateway_client::batch_builder::{BatchBuilder, Header, partition_of};
+use gateway_client::leaders::Scope;
+use gateway_client::producer::sender::{SendError, Sender, await_topic};
+use gateway_client::producer::session::Session;
+use gateway_client::producer::{BATCH_LEN, PENDING_LEN};
+use gateway_client::topics::Cluster;
+use gateway_commands::output::Failure;
 use kafka_protocol::error::ResponseError as Code;
-
-use crate::commands::produce::sender::{SendError, Sender, await_topic};
-use crate::commands::produce::session::Session;
-use crate::commands::produce::{BATCH_LEN, PENDING_LEN};
-use crate::output::Failure;
 
 /// The ID of the position record. No outbox record has it.
 const POSITION_ID: i64 = i64::MAX;
@@ -160,6 +159,7 @@ impl Producer {
             |SendError {
                  reason, rejected, ..
              }| {
+                let reason = Failure::from(reason);
                 // The coordinator may not know a new topic yet.
                 let rejected = rejected.filter(|_| !reason.is_transient());
                 DeliveryError::new(rejected.map(u64::cast_signed), reason)

@@ -5,16 +5,16 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use gateway::client::batch_builder::Header;
-use gateway::client::remote::ClusterClient;
+use gateway_client::batch_builder::Header;
+use gateway_client::remote::ClusterClient;
+use gateway_commands::connect::ConnectArgs;
+use gateway_commands::output::{Failure, print_diagnostic};
 use store_adapter::postgres::Session;
 
 use super::producer::{Defect, DeliveryError, Producer, needs_new_epoch};
 use super::{Publish, install, position};
-use crate::commands::connect::ConnectArgs;
 use crate::commands::table::database::Table;
 use crate::commands::table::job::{Job, take_over};
-use crate::output::{Failure, print_diagnostic};
 
 /// The least time between two batches, and the most between two polls of an empty outbox.
 const POLL_MIN: Duration = Duration::from_millis(10);

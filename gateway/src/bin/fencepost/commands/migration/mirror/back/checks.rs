@@ -1,14 +1,14 @@
 //! The checks that stop a rollback: clients that are still running, records that others wrote to
 //! the original, and records that are gone.
 
-use gateway::client::cursor::{Cursor, Entry, hash};
-use gateway::client::remote::all;
+use gateway_client::cursor::{Cursor, Entry, hash};
+use gateway_client::remote::all;
+use gateway_commands::output::Failure;
 
 use super::Rollback;
 use super::partition::{Partition, RECOPY_ADVICE, SKIP_ADVICE};
 use crate::commands::migration::pluralize;
 use crate::commands::migration::verify::Table;
-use crate::output::Failure;
 
 /// Memory for the keys of a compacted partition. A larger one is read several times.
 const KEY_TABLE_LEN: usize = 128 << 20;

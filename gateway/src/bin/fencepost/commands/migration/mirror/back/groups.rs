@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gateway::client::groups::describe;
+use gateway_client::groups::describe;
+use gateway_commands::output::{Failure, print_diagnostic};
 
 use super::Rollback;
 use super::partition::{Groups, Partition};
 use crate::commands::migration::pluralize;
 use crate::commands::migration::select::{GroupOffsets, Selection};
-use crate::output::{Failure, print_diagnostic};
 
 impl Rollback<'_> {
     /// Updates the group offsets of `partitions`.

@@ -11,16 +11,16 @@ mod writer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use gateway::client::configs::{self, ConfigMap};
-use gateway::client::cursor::Cursor;
-use gateway::client::remote::ClusterClient;
 use gateway::import::HOSTS_CONFIG;
+use gateway_client::configs::{self, ConfigMap};
+use gateway_client::cursor::Cursor;
+use gateway_client::remote::ClusterClient;
+use gateway_commands::output::{Failure, MESSAGE_SEPARATOR, print_diagnostic};
 
 use self::partition::{Chunk, Partition};
 use self::writer::Writer;
 use super::promote::fail_if_any;
 use super::{Mirror, MirrorRow, Progress};
-use crate::output::{Failure, MESSAGE_SEPARATOR, print_diagnostic};
 
 /// The least time for which the source must remain unchanged.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);

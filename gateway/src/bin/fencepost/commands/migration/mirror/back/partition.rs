@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use gateway::client::batch_builder::BatchBuilder;
-use gateway::client::cursor::Entry;
-use gateway::client::groups::CommittedOffset;
-use gateway::client::remote::Bounds;
-use gateway::client::topics::PartitionId;
+use gateway_client::batch_builder::BatchBuilder;
+use gateway_client::cursor::Entry;
+use gateway_client::groups::CommittedOffset;
+use gateway_client::producer::{BATCH_LEN, PENDING_LEN};
+use gateway_client::remote::Bounds;
+use gateway_client::topics::PartitionId;
 use serde::{Deserialize, Serialize};
-
-use crate::commands::produce::{BATCH_LEN, PENDING_LEN};
 
 pub(super) const SKIP_ADVICE: &str = "--skip-deleted continues without them";
 pub(super) const RECOPY_ADVICE: &str = "leave the topic out with --topics, or delete it on the \

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use gateway::client::RETRY_BACKOFF;
-use gateway::client::configs::{self, ConfigMap, Source};
-use gateway::client::remote::{ClusterClient, all};
-use gateway::client::topics::PartitionId;
 use gateway::import::SOURCE_CONFIG;
+use gateway_client::RETRY_BACKOFF;
+use gateway_client::configs::{self, ConfigMap, Source};
+use gateway_client::remote::{ClusterClient, all};
+use gateway_client::topics::PartitionId;
+use gateway_commands::output::{Failure, check, print_diagnostic};
 
 use super::Rollback;
 use super::partition::{Checkpoint, Partition, RECOPY_ADVICE};
@@ -18,7 +19,6 @@ use crate::commands::migration::mirror::promote::fail_if_any;
 use crate::commands::migration::mirror::topics::{add_partitions, create};
 use crate::commands::migration::portable::{self, Configs, RETENTION, portable};
 use crate::commands::migration::select::Selection;
-use crate::output::{Failure, check, print_diagnostic};
 
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 

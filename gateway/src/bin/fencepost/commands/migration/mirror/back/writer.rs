@@ -3,19 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use gateway::client::batch_builder::BatchBuilder;
-use gateway::client::cursor::Cursor;
-use gateway::client::leaders::Scope;
-use gateway::client::remote::{ClusterClient, all};
-use gateway::client::topics::{Cluster, PartitionId};
-use gateway::client::{Client, RETRY_BACKOFF};
+use gateway_client::batch_builder::BatchBuilder;
+use gateway_client::cursor::Cursor;
+use gateway_client::leaders::Scope;
+use gateway_client::producer::BATCH_LEN;
+use gateway_client::producer::sender::Sender;
+use gateway_client::producer::session::Session;
+use gateway_client::remote::{ClusterClient, all};
+use gateway_client::topics::{Cluster, PartitionId};
+use gateway_client::{Client, RETRY_BACKOFF};
+use gateway_commands::output::Failure;
 use kafka_protocol::error::ResponseError as Code;
 
 use super::partition::Checkpoint;
-use crate::commands::produce::BATCH_LEN;
-use crate::commands::produce::sender::Sender;
-use crate::commands::produce::session::Session;
-use crate::output::Failure;
 
 pub(super) const CHECKPOINT_TOPIC: &str = "__fencepost_rollback";
 /// All runs share it, so that each fences the one before.
@@ -43,7 +43,7 @@ impl Writer {
         let sent = self
             .sender
             .send(&mut self.client, [(id.clone(), batch)].into());
-        Box::pin(sent).await.map_err(|it| it.reason)
+        Box::pin(sent).await.map_err(|it| it.reason.into())
     }
 
     /// Writes batches, and fails unless they end at `expected_end`.
@@ -84,7 +84,7 @@ impl Writer {
             batch.push(number, self.client.now_ms(), record, &[]);
         }
         self.send(&id, batch).await?;
-        Box::pin(self.sender.end(&mut self.client, true)).await
+        Ok(Box::pin(self.sender.end(&mut self.client, true)).await?)
     }
 
     /// Waits until the last transaction has all its markers. The coordinator begins no other
@@ -93,7 +93,7 @@ impl Writer {
         let id = (CHECKPOINT_TOPIC.to_owned(), 0);
         let added = self.sender.session.add_partitions(&mut self.client, [&id]);
         added.await.map_err(|it| it.0)?;
-        self.sender.end(&mut self.client, false).await
+        Ok(self.sender.end(&mut self.client, false).await?)
     }
 
     /// Tries to abort an open transaction, so that consumers need not wait for its timeout.

@@ -1,0 +1,316 @@
+//! The fetch loop of `fencepost consume`: reads each partition up to its stop offset and prints the
+//! records.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use gateway_client::batches::{self, FetchedRecord, ReadOptions};
+use gateway_client::fetch::{Fetch, OFFSET_OUT_OF_RANGE};
+use gateway_client::leaders::{Leaders, RetryTimer, Scope};
+use gateway_client::list_offsets::{EARLIEST, Isolation, LATEST, offsets_at};
+use gateway_client::topics::{Cluster, PartitionId};
+use gateway_client::{Client, is_retriable};
+use kafka_protocol::messages::fetch_response::PartitionData;
+
+use super::check_write;
+use super::format::{Printer, RecordSource};
+use super::ranges::{Range, out_of_range_message};
+use crate::output::{Failure, check, print_diagnostic};
+
+/// Maximum wait for one Fetch of every partition, divided among the requests.
+const MAX_WAIT: Duration = Duration::from_millis(500);
+/// Maximum bytes per Fetch response, unless a single batch is larger.
+const FETCH_MAX_BYTES: i32 = 8 << 20;
+/// Maximum bytes per partition in a response.
+const PARTITION_MAX_BYTES: i32 = 1 << 20;
+
+/// Why reading ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StopReason {
+    /// All requested records were printed.
+    Done,
+    /// The output pipe was closed.
+    OutputClosed,
+}
+
+/// The fetch state of one partition.
+#[derive(Debug, Clone, Copy)]
+struct FetchState {
+    next: i64,
+    stop: i64,
+    /// Whether the position has reached the last stable offset.
+    reached_lso: bool,
+}
+
+/// Reads the selected partitions of one topic.
+#[derive(Debug)]
+pub(super) struct Reader {
+    topic: String,
+    partitions: BTreeMap<i32, FetchState>,
+    isolation: Isolation,
+    /// Whether markers and aborted records are printed too (`--txn`).
+    shows_all: bool,
+    /// Records that may still be printed.
+    remaining: Option<u64>,
+    /// Rotates the partition order in requests, so that no partition starves.
+    rotation: usize,
+}
+
+/// The outcome of fetching a partition.
+enum Step {
+    Read,
+    /// Refresh the metadata and retry.
+    Retry(Failure),
+    /// The fetch offset of this partition is out of range.
+    OutOfRange(i32),
+    Ended(StopReason),
+}
+
+impl Reader {
+    pub(super) fn new(
+        topic: &str,
+        ranges: &BTreeMap<PartitionId, Range>,
+        isolation: Isolation,
+        shows_all: bool,
+        count: Option<u64>,
+    ) -> Self {
+        let partitions = ranges.iter().map(|((_, partition), range)| {
+            let state = FetchState {
+                next: range.from,
+                stop: range.stop,
+                reached_lso: false,
+            };
+            (*partition, state)
+        });
+        Self {
+            topic: topic.to_owned(),
+            partitions: partitions.collect(),
+            isolation,
+            shows_all,
+            remaining: count,
+            rotation: 0,
+        }
+    }
+
+    /// Reads until all requested records are printed.
+    ///
+    /// # Errors
+    /// If a retriable error persists, unless `retry_forever` is set and the topic still exists.
+    pub(super) async fn run(
+        &mut self,
+        client: &mut Client,
+        printer: &Printer,
+        out: &mut impl Write,
+        retry_forever: bool,
+    ) -> Result<StopReason, Failure> {
+        let (mut timer, mut has_warned) = (RetryTimer::start(client), false);
+        let topic = [self.topic.clone()];
+        let cluster = Cluster::load_checked(client, Some(&topic)).await?;
+        let topic_id = cluster.topic_id(&self.topic);
+        client.add_bootstrap(cluster.brokers.values());
+        let mut leaders = Leaders::new(cluster, Scope::Topic(self.topic.clone()));
+        loop {
+            if self.remaining == Some(0) || self.partitions.values().all(|p| p.next >= p.stop) {
+                return Ok(StopReason::Done);
+            }
+            let step = match self.fetch_once(client, &leaders, printer, out).await {
+                Ok(step) => step,
+                Err(failure @ (Failure::Unreachable(_) | Failure::TimedOut(_))) => {
+                    Step::Retry(failure)
+                }
+                Err(failure) => return Err(failure),
+            };
+            // Flush now, because the next step may block or fail.
+            match out.flush() {
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                    return Ok(StopReason::OutputClosed);
+                }
+                flushed => check_write(flushed)?,
+            }
+            match step {
+                Step::Read => (timer, has_warned) = (RetryTimer::start(client), false),
+                Step::Ended(stop_reason) => return Ok(stop_reason),
+                Step::OutOfRange(index) => {
+                    let tp = (self.topic.clone(), index);
+                    let next = self.partitions.get(&index).map_or(0, |p| p.next);
+                    // Query the valid range for the error message; the Fetch error lacks it.
+                    let (start, end) = bounds(client, &leaders.cluster, &tp).await?;
+                    return Err(Failure::Rejected(out_of_range_message(
+                        &tp, next, start, end,
+                    )));
+                }
+                Step::Retry(failure) => {
+                    if timer.is_expired(client) {
+                        if !retry_forever || leaders.cluster.partitions.is_empty() {
+                            return Err(failure);
+                        }
+                        if !std::mem::replace(&mut has_warned, true) {
+                            print_diagnostic(&format!("warning: {failure}; retrying"));
+                        }
+                    }
+                    leaders.prepare_retry(client).await;
+                    let id = leaders.cluster.topic_id(&self.topic);
+                    if !id.is_nil() && !topic_id.is_nil() && id != topic_id {
+                        let reason = format!("topic {} was deleted and created again", self.topic);
+                        return Err(Failure::Rejected(reason));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Sends one Fetch per leader, or two if its partitions need different isolation levels.
+    async fn fetch_once(
+        &mut self,
+        client: &mut Client,
+        leaders: &Leaders,
+        printer: &Printer,
+        out: &mut impl Write,
+    ) -> Result<Step, Failure> {
+        let cluster = &leaders.cluster;
+        let unread = self.partitions.iter().filter(|(_, it)| it.next < it.stop);
+        let tps: Vec<_> = unread.map(|(it, _)| (self.topic.clone(), *it)).collect();
+        // Group the partitions into one request per leader and isolation level.
+        let routes = leaders.route(&tps, |tp| {
+            // Only `read_committed` responses list aborted transactions.
+            let isolation = if self.shows_all && !self.partitions[&tp.1].reached_lso {
+                Isolation::ReadCommitted
+            } else {
+                self.isolation
+            };
+            (cluster.partitions[tp].leader, isolation)
+        });
+        if let Some((_, reason)) = routes.leaderless.into_iter().next() {
+            return Ok(Step::Retry(reason.into()));
+        }
+        self.rotation = self.rotation.wrapping_add(1);
+        let request_count = u32::try_from(routes.requests.len()).unwrap_or(1).max(1);
+        let wait = (MAX_WAIT / request_count).min(client.timeout() / 2);
+        for (((leader, isolation), address), mut tps) in routes.requests {
+            let count = tps.len().max(1);
+            tps.rotate_left(self.rotation % count);
+            let fetch = Fetch {
+                wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
+                max_bytes: FETCH_MAX_BYTES,
+                partition_max_bytes: PARTITION_MAX_BYTES,
+                isolation,
+                checks_metadata: false,
+            };
+            let offset = |tp: &PartitionId| self.partitions[&tp.1].next;
+            let results = fetch.send(client, cluster, &address, &tps, offset).await?;
+            for (_, fetched) in results {
+                let step = self.print_partition(&fetched.data, isolation, leader, printer, out)?;
+                if !matches!(step, Step::Read) {
+                    return Ok(step);
+                }
+            }
+        }
+        Ok(Step::Read)
+    }
+
+    /// Prints one partition's records from a Fetch response.
+    fn print_partition(
+        &mut self,
+        data: &PartitionData,
+        isolation: Isolation,
+        leader: i32,
+        printer: &Printer,
+        out: &mut impl Write,
+    ) -> Result<Step, Failure> {
+        let index = data.partition_index;
+        let Some(state) = self.partitions.get(&index).copied() else {
+            return Ok(Step::Read);
+        };
+        if data.error_code == OFFSET_OUT_OF_RANGE {
+            return Ok(Step::OutOfRange(index));
+        }
+        if let Err(failure) = check(data.error_code, || format!("{}-{index}", self.topic)) {
+            return if is_retriable(data.error_code) {
+                Ok(Step::Retry(failure))
+            } else {
+                Err(failure)
+            };
+        }
+        let lso = data.last_stable_offset;
+        let reached_lso = state.next >= lso;
+        let is_read_committed = isolation == Isolation::ReadCommitted;
+        if self.shows_all && !is_read_committed && !reached_lso {
+            // The last stable offset advanced. Refetch with `read_committed` to get the aborted
+            // transactions.
+            self.set_position(index, state.next, false);
+            return Ok(Step::Read);
+        }
+        let options = self.read_options(data, &state);
+        let source = RecordSource {
+            topic: &self.topic,
+            partition: index,
+            leader,
+        };
+        let mut remaining = self.remaining;
+        let mut printed = Ok(());
+        let show = |record: &FetchedRecord<'_>| {
+            if remaining == Some(0) {
+                return ControlFlow::Break(());
+            }
+            printed = printer.print(out, source, record);
+            remaining = remaining.map(|remaining| remaining - 1);
+            if printed.is_err() || remaining == Some(0) {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        };
+        let records = data.records.clone().unwrap_or_default();
+        let next = batches::read(records, &options, show);
+        let next =
+            next.map_err(|reason| Failure::Rejected(format!("{}-{index}, {reason}", self.topic)))?;
+        self.remaining = remaining;
+        match printed {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                return Ok(Step::Ended(StopReason::OutputClosed));
+            }
+            printed => check_write(printed)?,
+        }
+        let reads_past_lso = self.isolation == Isolation::ReadUncommitted;
+        self.set_position(index, next, reads_past_lso && next >= lso);
+        if self.remaining == Some(0) {
+            return Ok(Step::Ended(StopReason::Done));
+        }
+        Ok(Step::Read)
+    }
+
+    fn read_options(&self, data: &PartitionData, state: &FetchState) -> ReadOptions {
+        ReadOptions {
+            position: state.next,
+            end_offset: state.stop,
+            last_stable_offset: data.last_stable_offset,
+            aborted: batches::aborted_transactions(data),
+            shows_all: self.shows_all,
+        }
+    }
+
+    fn set_position(&mut self, index: i32, next: i64, reached_lso: bool) {
+        if let Some(state) = self.partitions.get_mut(&index) {
+            state.next = next;
+            state.reached_lso = reached_lso;
+        }
+    }
+}
+
+/// Returns the start and end offsets of a partition.
+async fn bounds(
+    client: &mut Client,
+    cluster: &Cluster,
+    tp: &PartitionId,
+) -> Result<(i64, i64), Failure> {
+    let leaders = cluster.leaders();
+    let mut bounds = [0; 2];
+    for (bound, time) in bounds.iter_mut().zip([EARLIEST, LATEST]) {
+        let found = offsets_at(client, &leaders, [tp], time).await?;
+        *bound = found.get(tp).copied().flatten().unwrap_or(0);
+    }
+    let [start, end] = bounds;
+    Ok((start, end))
+}

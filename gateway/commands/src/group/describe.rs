@@ -1,0 +1,387 @@
+//! `fencepost group describe`: shows the offsets and lag, members or state of groups, in the
+//! columns of `kafka-consumer-groups --describe`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use gateway_client::list_offsets::{LATEST, offsets_at};
+use gateway_client::remote::all;
+use gateway_client::topics::{Cluster, PartitionId};
+use gateway_client::{Client, CoordinatorKey, groups, share_groups};
+use kafka_protocol::messages::ConsumerProtocolAssignment;
+use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::protocol::Decodable;
+use serde::Serialize;
+
+use super::{GroupArgs, partial_result, scope};
+use crate::output::{Failure, Format, Row, help, render};
+
+/// Arguments of `fencepost group describe`.
+#[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "flags")]
+pub(super) struct Describe {
+    #[command(flatten)]
+    groups: GroupArgs,
+    /// Show committed offsets and lag (the default)
+    #[arg(long, conflicts_with_all = ["members", "state"])]
+    offsets: bool,
+    /// Show the members and their assignments
+    #[arg(long, conflicts_with = "state")]
+    members: bool,
+    /// Show the group's state and coordinator
+    #[arg(long)]
+    state: bool,
+    /// Also show the leader epoch of each committed offset
+    #[arg(long)]
+    verbose: bool,
+}
+
+/// The rows collected for the selected view.
+#[derive(Debug, Default)]
+struct Rows {
+    offsets: Vec<OffsetRow>,
+    members: Vec<MemberRow>,
+    states: Vec<StateRow>,
+}
+
+impl Describe {
+    pub(super) fn help(&self) -> Result<String, Failure> {
+        if self.members {
+            help::<MemberRow>()
+        } else if self.state {
+            help::<StateRow>()
+        } else if self.verbose {
+            help::<VerboseRow>()
+        } else {
+            help::<OffsetRow>()
+        }
+    }
+
+    pub(super) async fn run(&self, client: &mut Client, format: Format) -> Result<String, Failure> {
+        let mut collected = Rows::default();
+        let mut first_failure = None;
+        for group in self.groups.names(client).await? {
+            let description = groups::describe(client, &group).await?;
+            if description.group_state.as_str() != "Dead" {
+                self.collect_rows(client, &group, &description, &mut collected)
+                    .await?;
+            } else if !self.groups.all_groups {
+                // With `--all-groups`, a group deleted since the listing is not an error.
+                let not_found = Failure::Rejected(format!("group {group} does not exist"));
+                first_failure = first_failure.or(Some(not_found));
+            }
+        }
+        let output = if self.members {
+            render(&collected.members, format)?
+        } else if self.state {
+            render(&collected.states, format)?
+        } else if self.verbose {
+            let rows: Vec<VerboseRow> = collected.offsets.into_iter().map(VerboseRow).collect();
+            render(&rows, format)?
+        } else {
+            render(&collected.offsets, format)?
+        };
+        match first_failure {
+            Some(failure) if self.groups.groups.len() == 1 => Err(failure),
+            first_failure => partial_result(output, first_failure),
+        }
+    }
+
+    async fn collect_rows(
+        &self,
+        client: &mut Client,
+        group: &str,
+        description: &DescribedGroup,
+        collected: &mut Rows,
+    ) -> Result<(), Failure> {
+        if self.members {
+            let members = description.members.iter();
+            collected
+                .members
+                .extend(members.map(|m| member_row(group, m)));
+        } else if self.state {
+            collected
+                .states
+                .push(state_row(client, group, description).await?);
+        } else {
+            collected
+                .offsets
+                .extend(offset_rows(client, group, description).await?);
+        }
+        Ok(())
+    }
+}
+
+/// A partition of a group, in the columns of `kafka-consumer-groups --describe`.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct OffsetRow {
+    group: String,
+    topic: String,
+    partition: i32,
+    leader_epoch: Option<i32>,
+    current_offset: Option<i64>,
+    log_end_offset: Option<i64>,
+    lag: Option<i64>,
+    consumer_id: Option<String>,
+    host: Option<String>,
+    client_id: Option<String>,
+}
+
+impl Row for OffsetRow {
+    const HEADINGS: &'static [&'static str] = &[
+        "GROUP",
+        "TOPIC",
+        "PARTITION",
+        "CURRENT-OFFSET",
+        "LOG-END-OFFSET",
+        "LAG",
+        "CONSUMER-ID",
+        "HOST",
+        "CLIENT-ID",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let number = |value: Option<i64>| value.map_or("-".to_owned(), |value| value.to_string());
+        let word = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
+        vec![
+            self.group.clone(),
+            self.topic.clone(),
+            self.partition.to_string(),
+            number(self.current_offset),
+            number(self.log_end_offset),
+            number(self.lag),
+            word(&self.consumer_id),
+            word(&self.host),
+            word(&self.client_id),
+        ]
+    }
+}
+
+/// An [`OffsetRow`] that also shows the leader epoch.
+#[derive(Debug, Default, Serialize)]
+#[serde(transparent)]
+struct VerboseRow(OffsetRow);
+
+impl Row for VerboseRow {
+    const HEADINGS: &'static [&'static str] = &[
+        "GROUP",
+        "TOPIC",
+        "PARTITION",
+        "LEADER-EPOCH",
+        "CURRENT-OFFSET",
+        "LOG-END-OFFSET",
+        "LAG",
+        "CONSUMER-ID",
+        "HOST",
+        "CLIENT-ID",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let epoch = self.0.leader_epoch;
+        let epoch = epoch.map_or("-".to_owned(), |epoch| epoch.to_string());
+        let mut cells = self.0.cells();
+        cells.insert(3, epoch);
+        cells
+    }
+}
+
+/// One row for each partition that has an offset or is assigned to a member.
+async fn offset_rows(
+    client: &mut Client,
+    group: &str,
+    description: &DescribedGroup,
+) -> Result<Vec<OffsetRow>, Failure> {
+    let is_share = groups::is_share(description);
+    // The offset, leader epoch and reported lag of each partition.
+    let committed: BTreeMap<_, _> = if is_share {
+        let offsets = all(share_groups::offsets(client, group).await?)?.into_iter();
+        offsets
+            .map(|(tp, it)| (tp, (it.start, it.leader_epoch, it.lag)))
+            .collect()
+    } else {
+        // Fetched without `require_stable`, so an open transaction does not fail the command.
+        let offsets = groups::committed_offsets(client, group, false)
+            .await?
+            .into_iter();
+        offsets
+            .map(|(tp, it)| (tp, (Some(it.offset), it.leader_epoch, None)))
+            .collect()
+    };
+    let mut owners: BTreeMap<PartitionId, &DescribedGroupMember> = BTreeMap::new();
+    for member in &description.members {
+        owners.extend(
+            assigned_partitions(member)
+                .into_iter()
+                .map(|tp| (tp, member)),
+        );
+    }
+    let mut topic_partitions: Vec<PartitionId> =
+        committed.keys().chain(owners.keys()).cloned().collect();
+    topic_partitions.sort();
+    topic_partitions.dedup();
+    let topics = scope::topics(&topic_partitions);
+    // The end offset is unknown for a leaderless partition or a deleted topic, which `false` keeps
+    // from being created again.
+    let leaders = Cluster::load(client, Some(&topics), false).await?.leaders();
+    let with_leader = topic_partitions
+        .iter()
+        .filter(|tp| leaders.contains_key(*tp));
+    let ends = offsets_at(client, &leaders, with_leader, LATEST).await?;
+    let rows = topic_partitions.into_iter().map(|tp| {
+        let (current, leader_epoch, lag) = committed.get(&tp).copied().unwrap_or_default();
+        let end = ends.get(&tp).copied().flatten();
+        // No member of a share group owns a partition.
+        let owner = owners.get(&tp).filter(|_| !is_share);
+        OffsetRow {
+            group: group.to_owned(),
+            leader_epoch,
+            current_offset: current,
+            log_end_offset: end,
+            // Negative if the committed offset is past the end offset.
+            lag: lag.or(current.zip(end).map(|(current, end)| end - current)),
+            consumer_id: owner.map(|member| member.member_id.to_string()),
+            host: owner.map(|member| member.client_host.to_string()),
+            client_id: owner.map(|member| member.client_id.to_string()),
+            topic: tp.0,
+            partition: tp.1,
+        }
+    });
+    Ok(rows.collect())
+}
+
+/// Decodes a member's assigned partitions, if it uses the consumer protocol.
+fn assigned_partitions(member: &DescribedGroupMember) -> Vec<PartitionId> {
+    let mut bytes = member.member_assignment.clone();
+    let Some((version, _)) = bytes.split_first_chunk::<2>() else {
+        return Vec::new();
+    };
+    // Newer versions only append fields, so they decode as the last known one.
+    let version = i16::from_be_bytes(*version).clamp(0, 3);
+    bytes = bytes.slice(2..);
+    let Ok(assignment) = ConsumerProtocolAssignment::decode(&mut bytes, version) else {
+        return Vec::new();
+    };
+    let topics = assignment.assigned_partitions.iter();
+    topics
+        .flat_map(|topic| {
+            let name = topic.topic.to_string();
+            topic.partitions.iter().map(move |p| (name.clone(), *p))
+        })
+        .collect()
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MemberRow {
+    group: String,
+    consumer_id: String,
+    group_instance_id: Option<String>,
+    host: String,
+    client_id: String,
+    partitions: usize,
+    assignment: BTreeMap<String, Vec<i32>>,
+}
+
+impl Row for MemberRow {
+    const HEADINGS: &'static [&'static str] = &[
+        "GROUP",
+        "CONSUMER-ID",
+        "GROUP-INSTANCE-ID",
+        "HOST",
+        "CLIENT-ID",
+        "#PARTITIONS",
+        "ASSIGNMENT",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let assignment: Vec<String> = self
+            .assignment
+            .iter()
+            .map(|(topic, partitions)| {
+                let numbers: Vec<String> = partitions.iter().map(i32::to_string).collect();
+                format!("{topic}({})", numbers.join(","))
+            })
+            .collect();
+        vec![
+            self.group.clone(),
+            self.consumer_id.clone(),
+            self.group_instance_id
+                .clone()
+                .unwrap_or_else(|| "-".to_owned()),
+            self.host.clone(),
+            self.client_id.clone(),
+            self.partitions.to_string(),
+            if assignment.is_empty() {
+                "-".to_owned()
+            } else {
+                assignment.join(" ")
+            },
+        ]
+    }
+}
+
+fn member_row(group: &str, member: &DescribedGroupMember) -> MemberRow {
+    let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    let topic_partitions = assigned_partitions(member);
+    let partitions = topic_partitions.len();
+    for (topic, partition) in topic_partitions {
+        assignment.entry(topic).or_default().push(partition);
+    }
+    for partitions in assignment.values_mut() {
+        partitions.sort_unstable();
+    }
+    MemberRow {
+        group: group.to_owned(),
+        consumer_id: member.member_id.to_string(),
+        group_instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
+        host: member.client_host.to_string(),
+        client_id: member.client_id.to_string(),
+        partitions,
+        assignment,
+    }
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct StateRow {
+    group: String,
+    coordinator: String,
+    assignment_strategy: String,
+    state: String,
+    members: usize,
+}
+
+impl Row for StateRow {
+    const HEADINGS: &'static [&'static str] = &[
+        "GROUP",
+        "COORDINATOR",
+        "ASSIGNMENT-STRATEGY",
+        "STATE",
+        "#MEMBERS",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.group.clone(),
+            self.coordinator.clone(),
+            self.assignment_strategy.clone(),
+            self.state.clone(),
+            self.members.to_string(),
+        ]
+    }
+}
+
+async fn state_row(
+    client: &mut Client,
+    group: &str,
+    description: &DescribedGroup,
+) -> Result<StateRow, Failure> {
+    Ok(StateRow {
+        group: group.to_owned(),
+        coordinator: client.coordinator(CoordinatorKey::Group(group)).await?.1,
+        assignment_strategy: description.protocol_data.to_string(),
+        state: description.group_state.to_string(),
+        members: description.members.len(),
+    })
+}
