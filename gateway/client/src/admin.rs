@@ -1,7 +1,6 @@
 //! A client of a broker's HTTP admin API, for commands that the Kafka protocol cannot express.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -92,12 +91,18 @@ impl Admin {
         Self { token, ..self }
     }
 
-    /// Takes the bearer token of each request from a file of at most 1 MiB.
-    pub fn with_token_file(self, path: PathBuf) -> io::Result<Self> {
-        let token_file = Some(Reloading::new("the admin token", move |_| {
-            read_text(&path, 1).map(|it| it.trim().to_owned())
-        })?);
-        Ok(Self { token_file, ..self })
+    /// A client that takes the bearer token of each request from a file of at most 1 MiB.
+    pub fn open(address: &str, token_file: Option<&str>) -> Result<Self, ClientError> {
+        let mut admin = Self::new(address);
+        if let Some(name) = token_file {
+            let path = PathBuf::from(name);
+            let token = Reloading::new("the admin token", move |_| {
+                read_text(&path, 1).map(|it| it.trim().to_owned())
+            });
+            admin.token_file =
+                Some(token.map_err(|it| ClientError::Usage(format!("{name}: {it}")))?);
+        }
+        Ok(admin)
     }
 
     pub async fn cluster(&self) -> Result<Membership, ClientError> {

@@ -24,6 +24,7 @@ pub mod list_offsets;
 pub mod produce;
 pub mod producer;
 pub mod remote;
+pub mod sandbox;
 pub mod security;
 pub mod share_groups;
 mod topic_ids;

@@ -10,12 +10,12 @@ use kafka_protocol::messages::write_txn_markers_request::{
 };
 use kafka_protocol::messages::{
     DescribeProducersRequest, DescribeTransactionsRequest, DescribeTransactionsResponse,
-    WriteTxnMarkersRequest,
+    InitProducerIdRequest, WriteTxnMarkersRequest,
 };
 
-use super::Client;
 use super::error::{ClientError, check};
 use super::topics::{Cluster, PartitionId, omitted_error, str_bytes};
+use super::{Client, CoordinatorKey};
 
 pub const TXN_TOPIC: &str = "__transaction_state";
 /// A name that nobody uses. Describing it creates nothing.
@@ -146,6 +146,18 @@ pub async fn write_abort_marker(
     let topics = response.markers.iter().flat_map(|it| &it.topics);
     let result = topics.flat_map(|it| &it.partitions).next();
     Ok(result.ok_or_else(|| omitted_error(tp))?.error_code)
+}
+
+/// Aborts the open transaction of an ID and fences its producer, as a new producer would.
+pub async fn fence(client: &mut Client, id: &str, timeout_ms: i32) -> Result<(), ClientError> {
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(str_bytes(id).into()))
+        .with_transaction_timeout_ms(timeout_ms);
+    let key = CoordinatorKey::Transaction(id);
+    let response = client
+        .call_coordinator(key, |_| request.clone(), |it| it.error_code)
+        .await?;
+    check(response.error_code, || format!("failed to fence {key}"))
 }
 
 #[cfg(test)]

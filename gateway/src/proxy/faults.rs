@@ -7,16 +7,14 @@ use std::time::Duration;
 use admin_api::{Fault, FaultError, FaultRule, Faults};
 use coordinator::machine::txn::TxnState;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
+use kafka_protocol::messages::ProduceRequest;
 use store_adapter::batch::BatchHeader;
 use uuid::Uuid;
 
 use super::request::{Action, Request};
 use super::stack::Session;
 use super::{Mode, Proxy};
-use crate::client::error::{ClientError, check};
-use crate::client::topics::str_bytes;
-use crate::client::{Client, CoordinatorKey};
+use crate::client::transactions::fence;
 use crate::layers::faults::{Effect, RequestAttributes};
 use crate::protocol::api::ApiRequest;
 use crate::protocol::retriable::is_retriable;
@@ -42,22 +40,6 @@ impl Faults for Proxy {
     fn list(&self) -> Vec<Fault> {
         self.rules.list()
     }
-}
-
-/// Aborts the open transaction of an ID and fences its producer, as a new producer would.
-pub(super) async fn fence(
-    client: &mut Client,
-    id: &str,
-    timeout_ms: i32,
-) -> Result<(), ClientError> {
-    let request = InitProducerIdRequest::default()
-        .with_transactional_id(Some(str_bytes(id).into()))
-        .with_transaction_timeout_ms(timeout_ms);
-    let key = CoordinatorKey::Transaction(id);
-    let response = client
-        .call_coordinator(key, |_| request.clone(), |it| it.error_code)
-        .await?;
-    check(response.error_code, || format!("failed to fence {key}"))
 }
 
 /// A producer ID, and a partition's topic name, topic ID and index.

@@ -28,10 +28,10 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use self::frames::Frames;
-pub use self::sandbox::{Kind, Sandbox};
 use self::topology::Topology;
 use crate::client::connection::{RESPONSE_LEN_MAX, Stream};
 use crate::client::error::ClientError;
+pub use crate::client::sandbox::{Kind, Sandbox};
 use crate::client::security::Security;
 use crate::client::topics::Cluster;
 use crate::client::{Client, ConnectOptions, with_timeout};

@@ -15,6 +15,7 @@ use tower::{Service, ServiceExt as _, service_fn};
 
 use super::faults::RejectedFirstBatches;
 use super::request::Request;
+use super::sandbox::confine;
 use super::sasl::{Login, MECHANISMS};
 use super::{Mode, Proxy};
 use crate::inventory::{CachedEntry, Sighting};
@@ -130,7 +131,7 @@ impl Session {
 
     async fn confine(&self, request: Request) -> Result<Request> {
         match &self.proxy.mode {
-            Mode::Sandboxed(sandbox) => Box::pin(sandbox.confine(&self.proxy, request)).await,
+            Mode::Sandboxed(sandbox) => Box::pin(confine(sandbox, &self.proxy, request)).await,
             _ => Ok(request),
         }
     }

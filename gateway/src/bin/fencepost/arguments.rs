@@ -14,6 +14,7 @@ use gateway_commands::group::Group;
 use gateway_commands::produce::Produce;
 use gateway_commands::topic::Topic;
 use gateway_commands::user::User;
+use gateway_migration::{Assess, Drill, Mirror, Verify};
 
 use crate::commands::completions::Completions;
 use crate::commands::configuration::{CheckConfig, Configuration};
@@ -22,7 +23,6 @@ use crate::commands::demo::Demo;
 use crate::commands::doctor::Doctor;
 use crate::commands::fault::Fault;
 use crate::commands::health::Health;
-use crate::commands::migration::{Assess, Drill, Mirror, Verify};
 use crate::commands::proxy::Proxy;
 use crate::commands::store::Store;
 use crate::commands::txn::Txn;
@@ -89,7 +89,7 @@ pub(super) enum Command {
     Store(Store),
     /// Move records between PostgreSQL tables and topics, exactly once
     #[cfg(feature = "postgres")]
-    Table(crate::commands::table::TableCommand),
+    Table(gateway_tables::TableCommand),
     /// Manage topics
     Topic(Topic),
     /// Inspect and abort transactions

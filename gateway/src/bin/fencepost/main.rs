@@ -15,6 +15,7 @@ use futures_util::FutureExt as _;
 use gateway_commands::output::{self, Failure};
 
 use self::arguments::{Arguments, Command};
+use self::commands::migration::ThisBroker;
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
@@ -40,15 +41,15 @@ fn main() -> ExitCode {
         Command::Proxy(proxy) => output::finish(proxy.run()),
         Command::Store(store) => run_async(store.run()),
         #[cfg(feature = "postgres")]
-        Command::Table(table) => run_async(table.run()),
+        Command::Table(table) => run_async(table.run(commands::store::location::parse_server)),
         Command::Topic(topic) => run_async(topic.run()),
         Command::Txn(txn) => run_async(txn.run()),
         Command::Acl(acl) => run_async(acl.run()),
         Command::User(user) => run_async(user.run()),
-        Command::Assess(assess) => run_async(assess.run()),
-        Command::Drill(drill) => run_async(drill.run()),
+        Command::Assess(assess) => run_async(assess.run(&ThisBroker)),
+        Command::Drill(drill) => run_async(drill.run(&ThisBroker)),
         Command::Fault(fault) => run_async(fault.run()),
-        Command::Mirror(mirror) => run_async(mirror.run()),
+        Command::Mirror(mirror) => run_async(mirror.run(&ThisBroker)),
         Command::Verify(verify) => run_async(verify.run()),
         Command::Volume(volume) => run_async(volume.run()),
     }

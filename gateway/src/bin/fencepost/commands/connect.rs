@@ -23,12 +23,8 @@ pub(crate) struct AdminArgs {
 impl AdminArgs {
     /// Creates the admin API client, with the token if a file (of at most 1 MiB) is given.
     pub(crate) fn open(&self) -> Result<Admin, Failure> {
-        let admin = Admin::new(&self.admin.clone().unwrap_or_else(default_address));
-        let Some(path) = &self.admin_token_file else {
-            return Ok(admin);
-        };
-        let admin = admin.with_token_file(path.into());
-        admin.map_err(|error| Failure::Usage(format!("{path}: {error}")))
+        let address = self.admin.clone().unwrap_or_else(default_address);
+        Ok(Admin::open(&address, self.admin_token_file.as_deref())?)
     }
 
     /// Like [`Self::open_for`], but a cluster without an admin port is read through the Kafka

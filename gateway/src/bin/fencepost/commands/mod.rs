@@ -13,7 +13,5 @@ pub(crate) mod migration;
 pub(crate) mod proxy;
 mod service;
 pub(crate) mod store;
-#[cfg(feature = "postgres")]
-pub(crate) mod table;
 pub(crate) mod txn;
 pub(crate) mod volume;

@@ -29,15 +29,19 @@ impl fmt::Display for Location {
     }
 }
 
+/// Parses the URL that `flag` has given.
+pub(crate) fn parse_server(flag: &'static str, url: &str) -> Result<Server, Failure> {
+    let mut settings = Settings::default();
+    settings.set("state", url, Origin::Flag(flag));
+    let server = settings
+        .state()
+        .map_err(|error| Failure::Usage(error.to_string()))?;
+    server.ok_or_else(|| Failure::Usage(format!("{flag} needs a URL")))
+}
+
 impl Location {
-    /// Parses the URL that `flag` has given.
     pub(crate) fn server(flag: &'static str, url: &str) -> Result<Self, Failure> {
-        let mut settings = Settings::default();
-        settings.set("state", url, Origin::Flag(flag));
-        let server = settings
-            .state()
-            .map_err(|error| Failure::Usage(error.to_string()))?;
-        (server.map(Self::Server)).ok_or_else(|| Failure::Usage(format!("{flag} needs a URL")))
+        parse_server(flag, url).map(Self::Server)
     }
 
     pub(super) fn failure(&self, error: StoreError) -> Failure {

@@ -8,7 +8,7 @@ mod dump;
 mod export;
 mod holes;
 mod json;
-pub(super) mod location;
+pub(crate) mod location;
 mod partition_files;
 pub(super) mod recover;
 mod scratch;

@@ -1,0 +1,138 @@
+//! The other cluster of `drill --against`: the proxy in front of it, and the removal of what a run
+//! has created there.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use gateway_client::sandbox::{Kind, Sandbox};
+use gateway_client::topics::{Cluster, str_bytes};
+use gateway_client::{Client, ConnectOptions, CoordinatorKey, RETRY_BACKOFF, groups};
+use gateway_commands::output::Failure;
+use gateway_commands::{group, topic};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::LeaveGroupRequest;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::Drill;
+use crate::TIMEOUT_MS;
+use crate::broker::{Addresses, Broker};
+
+/// Outlasts the default session timeout, for members that cannot be removed.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(70);
+
+pub(super) struct Against {
+    pub(super) address: String,
+    pub(super) sandbox: Arc<Sandbox>,
+    connect: ConnectOptions,
+}
+
+impl Against {
+    pub(super) async fn open(drill: &Drill) -> Result<Option<Self>, Failure> {
+        let Some(address) = drill.against.clone() else {
+            return Ok(None);
+        };
+        let connect = ConnectOptions::to(&address, drill.command_config.as_ref(), TIMEOUT_MS);
+        // Through the proxy, a failure to connect would have no reason.
+        Cluster::load(&mut Client::new(&connect), Some(&[]), false).await?;
+        let sandbox = Arc::new(Sandbox::new(drill.partitions.into()));
+        Ok(Some(Self {
+            address,
+            sandbox,
+            connect,
+        }))
+    }
+
+    /// Runs a proxy in this process until the guard is dropped.
+    pub(super) fn start_proxy(
+        &self,
+        fencepost: &dyn Broker,
+    ) -> anyhow::Result<(DropGuard, Addresses)> {
+        let stop = CancellationToken::new();
+        let addresses =
+            fencepost.start_proxy(&self.connect, Arc::clone(&self.sandbox), stop.clone())?;
+        Ok((stop.drop_guard(), addresses))
+    }
+
+    /// Removes what the last run has created. Its application must have ended.
+    pub(super) async fn clean(&self) -> Result<(), Failure> {
+        let client = &mut Client::new(&self.connect);
+        let (deadline, mut left) = (client.monotonic() + REMOVAL_TIMEOUT, Vec::new());
+        for resource in self.sandbox.owned() {
+            let (kind, name) = &resource;
+            loop {
+                match Box::pin(remove(client, *kind, name)).await {
+                    Ok(()) => self.sandbox.disown(&resource),
+                    Err(it)
+                        if (it.is_transient() || it.is(ResponseError::NonEmptyGroup))
+                            && client.monotonic() < deadline =>
+                    {
+                        client.sleep(RETRY_BACKOFF).await;
+                        continue;
+                    }
+                    Err(reason) => left.push(format!("the {kind} {name} ({reason})")),
+                }
+                break;
+            }
+        }
+        if left.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::Inconclusive(format!(
+            "failed to remove {} from {}",
+            left.join(", "),
+            self.address
+        )))
+    }
+}
+
+async fn remove(client: &mut Client, kind: Kind, name: &str) -> Result<(), Failure> {
+    match kind {
+        Kind::Group => {
+            remove_members(client, name).await?;
+            match group::delete::delete(client, name).await {
+                Err(failure) if failure.is(ResponseError::GroupIdNotFound) => Ok(()),
+                result => result,
+            }
+        }
+        Kind::Topic => {
+            topic::delete::delete_if_exists(client, name).await?;
+            // The next run would take a topic that a broker still lists for someone else's.
+            for broker in client.brokers().await?.values() {
+                let cluster =
+                    Cluster::load(&mut client.fork_to(broker), Some(&[name.to_owned()]), false)
+                        .await?;
+                if cluster
+                    .topics
+                    .values()
+                    .any(|it| it.code != ResponseError::UnknownTopicOrPartition.code())
+                {
+                    return Err(Failure::Inconclusive(format!("{broker} still lists it")));
+                }
+            }
+            Ok(())
+        }
+        _ => Ok(Sandbox::release(client, name).await?),
+    }
+}
+
+/// Removes a group's members, as their session timeouts would. If the broker rejects that, the
+/// timeouts still do it.
+pub(super) async fn remove_members(client: &mut Client, group: &str) -> Result<(), Failure> {
+    for member in groups::describe(client, group).await?.members {
+        let identity = MemberIdentity::default()
+            .with_member_id(member.member_id)
+            .with_group_instance_id(member.group_instance_id);
+        let request = LeaveGroupRequest::default()
+            .with_group_id(str_bytes(group).into())
+            .with_members(vec![identity]);
+        client
+            .call_coordinator(
+                CoordinatorKey::Group(group),
+                |_| request.clone(),
+                |it| it.error_code,
+            )
+            .await?;
+    }
+    Ok(())
+}

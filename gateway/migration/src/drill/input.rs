@@ -1,0 +1,152 @@
+//! The records that `fencepost drill` feeds to the application under test. They are split into
+//! consecutive slices, so that a fault can be injected between two of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use gateway_client::batch_builder::{BatchBuilder, partition_of};
+use gateway_client::leaders::Scope;
+use gateway_client::producer::sender::Sender;
+use gateway_client::producer::session::Session;
+use gateway_client::remote::ClusterClient;
+use gateway_client::topics::PartitionId;
+use gateway_commands::output::Failure;
+use gateway_formats::text::read_text;
+use store_adapter::runtime::Env;
+use twox_hash::XxHash64;
+
+use super::Drill;
+use super::records::{self, Record};
+
+pub(super) const SLICES: usize = 5;
+const FILE_MIB_MAX: u64 = 16;
+const DEFAULT_RECORDS: u64 = 1_000;
+const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
+
+/// One batch for each partition that the slice has records for.
+pub(super) type Slice = BTreeMap<PartitionId, BatchBuilder>;
+
+pub(super) struct Input {
+    pub(super) topics: BTreeSet<String>,
+    /// At least one, and none is empty.
+    pub(super) slices: Vec<Slice>,
+}
+
+pub(super) fn topic_and_file(text: &str) -> Result<(String, PathBuf), &'static str> {
+    let (topic, file) = text.split_once('=').ok_or("must be TOPIC=FILE")?;
+    Ok((topic.to_owned(), file.into()))
+}
+
+fn read_file<T>(path: &Path, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, Failure> {
+    let text = read_text(path, FILE_MIB_MAX).map_err(|it| it.to_string());
+    text.and_then(|it| parse(&it))
+        .map_err(|reason| Failure::Usage(format!("{}: {reason}", path.display())))
+}
+
+fn text_record(key: Option<&str>, value: &str) -> Record {
+    Record {
+        key: key.map(Into::into),
+        value: Some(value.into()),
+        ..Record::default()
+    }
+}
+
+fn default_records(seed: u64) -> Vec<Record> {
+    let record = |id: u64| {
+        let random = XxHash64::oneshot(seed, &id.to_be_bytes());
+        let (user, amount) = (format!("user-{}", random % 50), (random >> 32) % 1_000);
+        let value = format!(r#"{{"id":{id},"user":"{user}","amount":{amount}}}"#);
+        text_record(Some(&user), &value)
+    };
+    (0..DEFAULT_RECORDS).map(record).collect()
+}
+
+fn parse(text: &str, delimiter: Option<&str>) -> Result<Vec<Record>, &'static str> {
+    if text.contains('\0') {
+        return Err("the file contains NUL bytes; save it as UTF-8 text");
+    }
+    let record = |(_, line): (_, &str)| match delimiter.and_then(|it| line.split_once(it)) {
+        Some((key, value)) => text_record(Some(key), value),
+        None => text_record(None, line),
+    };
+    let records: Vec<_> = records::lines(text).map(record).collect();
+    if records.is_empty() {
+        return Err("the file has no records");
+    }
+    Ok(records)
+}
+
+impl Input {
+    pub(super) fn read(drill: &Drill) -> Result<Self, Failure> {
+        let mut by_topic: BTreeMap<String, Vec<Record>> = BTreeMap::new();
+        let delimiter = drill
+            .key_delimiter
+            .as_ref()
+            .map(|it| it.replace("\\t", "\t"));
+        for (topic, path) in &drill.input {
+            let records = read_file(path, |text| Ok(parse(text, delimiter.as_deref())?))?;
+            by_topic.entry(topic.clone()).or_default().extend(records);
+        }
+        let has_keys = by_topic.values().flatten().any(|it| it.key.is_some());
+        if let Some(delimiter) = drill.key_delimiter.as_ref().filter(|_| !has_keys) {
+            let reason =
+                format!("no line of an --input file contains the key delimiter '{delimiter}'");
+            return Err(Failure::Usage(reason));
+        }
+        for path in &drill.records {
+            for (topic, record) in read_file(path, records::parse)? {
+                by_topic.entry(topic).or_default().push(record);
+            }
+        }
+        if by_topic.is_empty() {
+            by_topic.insert("input".to_owned(), default_records(drill.seed));
+        }
+        Ok(Self {
+            slices: slices(&by_topic, drill.partitions.into()),
+            topics: by_topic.into_keys().collect(),
+        })
+    }
+}
+
+/// Builds the batches once, so that every run gets the same timestamps.
+fn slices(by_topic: &BTreeMap<String, Vec<Record>>, partitions: u32) -> Vec<Slice> {
+    let now_ms = Env::real().clock.wall_ms();
+    let mut slices: [Slice; SLICES] = Default::default();
+    for (topic, records) in by_topic {
+        for ((index, record), round_robin) in
+            records.iter().enumerate().zip((0..partitions).cycle())
+        {
+            let key = record.key.as_deref();
+            let keyless = record.partition.map_or(round_robin, |it| it % partitions);
+            let partition = key
+                .map_or(keyless, |key| partition_of(key, partitions))
+                .cast_signed();
+            let batch = slices[index * SLICES / records.len()].entry((topic.clone(), partition));
+            batch.or_default().push(
+                0,
+                record.timestamp.unwrap_or(now_ms),
+                (key, record.value.as_deref()),
+                &record.headers,
+            );
+        }
+    }
+    slices.into_iter().filter(|it| !it.is_empty()).collect()
+}
+
+/// Writes the records in transactions that are aborted, one for each topic.
+pub(super) async fn write_aborted(
+    remote: &mut ClusterClient,
+    slice: &Slice,
+) -> Result<(), Failure> {
+    let client = &mut remote.client;
+    // Other drills may use the same cluster.
+    let id = format!("fencepost-drill-{}", uuid::Uuid::new_v4());
+    let session = Session::begin(client, Some((&id, TRANSACTION_TIMEOUT_MS))).await?;
+    let mut sender = Sender::new(session, (*remote.cluster).clone(), Scope::Cluster);
+    sender
+        .send(client, slice.clone())
+        .await
+        .map_err(|it| it.reason)?;
+    // `false` aborts.
+    Ok(sender.end(client, false).await?)
+}

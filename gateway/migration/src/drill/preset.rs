@@ -1,0 +1,110 @@
+//! The predefined fault scenarios (presets) under which `fencepost drill` runs an application.
+
+use clap::ValueEnum;
+use gateway_client::CLIENT_ID;
+use serde_json::{Value, json};
+
+use crate::report::Level;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Preset {
+    LostProduceResponse,
+    LostCommitResponse,
+    CoordinatorMove,
+    Fence,
+    Timeout,
+    BrokerKill,
+    KillAtCommit,
+    KillAtOffsetCommit,
+    AbortedInput,
+    Rebalance,
+    Zombie,
+}
+
+/// The process that is killed or paused when a fault has fired.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Victim {
+    Broker,
+    Application,
+    /// The application is paused until a second instance has replaced it, and then resumed.
+    Zombie,
+}
+
+impl Preset {
+    pub(super) fn name(self) -> String {
+        self.to_possible_value()
+            .map(|it| it.get_name().to_owned())
+            .unwrap_or_default()
+    }
+
+    /// The verdict if the preset took effect and the output is correct.
+    pub(super) fn pass_verdict(self) -> (Level, String) {
+        let effect = match self {
+            Self::LostProduceResponse => "a Produce response was lost",
+            Self::LostCommitResponse => "the response to a commit was lost",
+            Self::CoordinatorMove => "a coordinator moved during a commit",
+            Self::Fence => "the producer was fenced at its commit",
+            Self::Timeout => "a transaction timed out before its commit",
+            Self::BrokerKill => "the broker was killed before a Produce response",
+            Self::KillAtCommit => "the application was killed while it committed a transaction",
+            Self::KillAtOffsetCommit => "the application was killed while it committed offsets",
+            Self::AbortedInput => "aborted transactions were added to the input",
+            Self::Rebalance => "a second instance joined the group",
+            Self::Zombie => "an instance was paused, replaced and resumed",
+        };
+        (Level::Pass, format!("the output is right after {effect}"))
+    }
+
+    /// Whether a proxy cannot cause it.
+    pub(super) fn needs_broker(self) -> bool {
+        matches!(self, Self::Timeout | Self::BrokerKill)
+    }
+
+    /// Whether the application loses a connection.
+    pub(super) fn disconnects(self) -> bool {
+        matches!(
+            self,
+            Self::LostProduceResponse | Self::LostCommitResponse | Self::BrokerKill
+        )
+    }
+
+    pub(super) fn victim(self) -> Option<Victim> {
+        match self {
+            Self::BrokerKill => Some(Victim::Broker),
+            Self::KillAtCommit | Self::KillAtOffsetCommit => Some(Victim::Application),
+            Self::Zombie => Some(Victim::Zombie),
+            _ => None,
+        }
+    }
+
+    /// The fault rules for the admin API. If the preset has a victim, they keep firing until that
+    /// process is stopped, so that a retry cannot succeed first.
+    pub(super) fn rules(self) -> Vec<Value> {
+        let commits = &["EndTxn", "OffsetCommit"][..];
+        let offset_commits = &["OffsetCommit", "TxnOffsetCommit"][..];
+        let heartbeats = &["Heartbeat", "ConsumerGroupHeartbeat"][..];
+        let (kind, apis, ms) = match self {
+            Self::LostProduceResponse => ("lose-response", &["Produce"][..], None),
+            Self::LostCommitResponse => ("lose-response", commits, None),
+            Self::CoordinatorMove => ("coordinator-move", commits, Some(500)),
+            Self::Fence => ("fence", &["EndTxn"][..], None),
+            Self::Timeout => ("timeout", &["EndTxn"][..], None),
+            Self::BrokerKill => ("delay", &["Produce"][..], Some(60_000)),
+            Self::KillAtCommit => ("disconnect", &["EndTxn"][..], None),
+            Self::KillAtOffsetCommit => ("disconnect", offset_commits, None),
+            Self::AbortedInput => return Vec::new(),
+            // The first instance then gets more input before it learns of the rebalance.
+            Self::Rebalance => ("delay", heartbeats, Some(500)),
+            Self::Zombie => ("error", offset_commits, None),
+        };
+        let times = (self.victim().is_none() && self != Self::Rebalance).then_some(1);
+        let code = (kind == "error").then_some("COORDINATOR_LOAD_IN_PROGRESS");
+        let rule = |api| {
+            json!({
+                "kind": kind, "api": api, "ms": ms, "code": code, "times": times,
+                "exceptClientId": CLIENT_ID,
+            })
+        };
+        apis.iter().map(rule).collect()
+    }
+}

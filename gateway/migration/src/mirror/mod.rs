@@ -1,0 +1,378 @@
+//! `fencepost mirror`: copies topics into Fencepost at the same offsets. A copy is a read-only
+//! *mirror* until it is *promoted* to an ordinary topic. The target holds all state, so any run
+//! resumes an earlier one. The source is only read. [`back`] copies in the other direction.
+
+mod back;
+mod copy;
+mod group_configs;
+mod offsets;
+mod plan;
+mod promote;
+mod share_groups;
+mod topics;
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::future::join_all;
+use gateway_client::remote::ClusterClient;
+use gateway_client::security::Security;
+use gateway_client::topics::PartitionId;
+use gateway_client::{ConnectOptions, acls, configs};
+use gateway_commands::output::{
+    Failure, Format, MESSAGE_SEPARATOR, Row, help, print_diagnostic, render,
+};
+use gateway_commands::signals::Signals;
+use gateway_formats::import::HOSTS_CONFIG;
+use serde::Serialize;
+use store_adapter::runtime::Env;
+
+use self::copy::Worker;
+pub(super) use self::plan::BATCH_LEN_MAX;
+use self::plan::PartitionCopy;
+use self::topics::Topic;
+pub(super) use self::topics::create;
+use super::select::Selection;
+use super::{TIMEOUT_MS, WORKERS, timeout_as_unreachable};
+use crate::broker::Broker;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between refreshes of topics, configs and group offsets with `--follow`.
+const SYNC_INTERVAL: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Arguments of `fencepost mirror`.
+#[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "flags")]
+pub struct Mirror {
+    /// Bootstrap address of the source cluster
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "force")]
+    from: Option<String>,
+    /// Bootstrap address of the Fencepost cluster; with --back, of the original cluster
+    #[arg(long, value_name = "HOST:PORT")]
+    to: String,
+    #[command(flatten)]
+    selection: Selection,
+    /// Keep copying new records, topics, configs and group offsets until the topics are promoted
+    #[arg(long, group = "mode")]
+    follow: bool,
+    /// Copy what is there, then make the copy writable while the source stays in use
+    #[arg(long, group = "mode")]
+    detach: bool,
+    /// Cut over: check that the source is idle and fully copied, then make the topics writable
+    #[arg(long, group = "mode")]
+    promote: bool,
+    /// Roll back: copy the records committed since the cut-over from Fencepost (--from) into the
+    /// original topics (--to), and move the groups there
+    #[arg(long, group = "mode", conflicts_with_all = ["force", "acls"])]
+    back: bool,
+    /// Promote without contacting the source, and abort the copied transactions that are open
+    #[arg(long, requires = "promote", conflicts_with_all = ["follow", "detach"])]
+    force: bool,
+    /// Continue even if the source has deleted records that were not copied
+    #[arg(long)]
+    skip_deleted: bool,
+    /// First add all ACLs of the source to the target, whichever topics are selected
+    #[arg(long, conflicts_with = "force")]
+    acls: bool,
+    /// Properties file with the TLS and SASL settings of the source
+    #[arg(long, value_name = "FILE", value_parser = Security::read)]
+    from_config: Option<Security>,
+    /// Properties file with the TLS and SASL settings of the target
+    #[arg(long, value_name = "FILE", value_parser = Security::read)]
+    to_config: Option<Security>,
+    /// Time to wait for a response, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS)]
+    timeout: u64,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+}
+
+/// The result of a run for one topic.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MirrorRow {
+    topic: String,
+    partitions: usize,
+    copied_bytes: u64,
+    state: &'static str,
+}
+
+impl Row for MirrorRow {
+    const HEADINGS: &'static [&'static str] = &["TOPIC", "PARTITIONS", "COPIED-BYTES", "STATE"];
+
+    fn cells(&self) -> Vec<String> {
+        let (partitions, bytes) = (self.partitions.to_string(), self.copied_bytes.to_string());
+        vec![self.topic.clone(), partitions, bytes, self.state.to_owned()]
+    }
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    bytes: Cell<u64>,
+    /// Number of offsets still to copy, up to the high watermarks that were last read.
+    remaining: Cell<i64>,
+}
+
+/// One run of the command.
+struct Run<'a> {
+    arguments: &'a Mirror,
+    fencepost: &'a dyn Broker,
+    source: ClusterClient,
+    target: ClusterClient,
+    /// The selected topics, as of the last refresh.
+    topics: BTreeMap<String, Topic>,
+    copies: BTreeMap<PartitionId, PartitionCopy>,
+    workers: Vec<Worker<'a>>,
+    /// Warnings that were printed.
+    printed_warnings: BTreeSet<String>,
+}
+
+impl Mirror {
+    /// Runs the command.
+    pub async fn run(self, fencepost: &dyn Broker) -> Result<String, Failure> {
+        if self.format == Format::Help {
+            return help::<MirrorRow>();
+        }
+        match Box::pin(self.mirror(fencepost)).await {
+            Ok(rows) => render(&rows, self.format),
+            // An incomplete copy is a failure (exit code 1), not an inconclusive result.
+            Err(Failure::Inconclusive(reason)) => Err(Failure::Rejected(reason)),
+            Err(failure) => Err(timeout_as_unreachable(failure)),
+        }
+    }
+
+    async fn mirror(&self, fencepost: &dyn Broker) -> Result<Vec<MirrorRow>, Failure> {
+        let connect =
+            |to, config: &Option<_>| ConnectOptions::to(to, config.as_ref(), self.timeout);
+        let mut target = ClusterClient::open(&connect(&self.to, &self.to_config)).await?;
+        // Only a Fencepost broker that supports mirrors reports this config.
+        if !self.back
+            && !target
+                .with_retries(configs::for_any_broker)
+                .await?
+                .contains_key(HOSTS_CONFIG)
+        {
+            return Err(Failure::Usage(format!(
+                "{} is not a Fencepost broker that can be a mirror; to undo a cut-over, use --back",
+                self.to
+            )));
+        }
+        let Some(from) = self.from.as_ref().filter(|_| !self.force) else {
+            if self.from.is_some() {
+                print_diagnostic(
+                    &"warning: --force ignores --from, and promotes mirrors of any source",
+                );
+            }
+            return promote::force_promote(&self.selection, &mut target).await;
+        };
+        let mut source = ClusterClient::open(&connect(from, &self.from_config)).await?;
+        if source.cluster.id == target.cluster.id {
+            let reason = format!(
+                "--from and --to have the same cluster id, {}",
+                source.cluster.id
+            );
+            return Err(Failure::Usage(reason));
+        }
+        if self.back {
+            return Box::pin(back::run(self, fencepost, source, target)).await;
+        }
+        self.selection.required_topics(&mut source).await?;
+        if self.acls {
+            let all = acls::list(&mut source.client, acls::match_all()).await?;
+            acls::create(&mut target.client, &all).await?;
+            print_diagnostic(&format!("copied {}", super::pluralize(all.len(), "ACL")));
+        }
+        let progress = Progress::default();
+        let worker = |_| Worker {
+            source: source.fork(),
+            target: target.fork(),
+            skips_deleted: self.skip_deleted,
+            progress: &progress,
+        };
+        let mut run = Run {
+            workers: (0..WORKERS).map(worker).collect(),
+            arguments: self,
+            fencepost,
+            source,
+            target,
+            topics: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            printed_warnings: BTreeSet::new(),
+        };
+        let mut signals = Signals::new().map_err(|error| Failure::Rejected(error.to_string()))?;
+        tokio::select! {
+            done = Box::pin(run.execute()) => done?,
+            never = progress.show() => match never {},
+            signal = signals.next() => if !self.follow {
+                return Err(Failure::Rejected(format!("{signal}: run the command again to resume")));
+            },
+        }
+        Ok(run.rows())
+    }
+}
+
+impl Progress {
+    async fn show(&self) -> std::convert::Infallible {
+        let (clock, mut reported_bytes) = (Env::real().clock, 0);
+        loop {
+            clock.sleep(PROGRESS_INTERVAL).await;
+            let bytes = self.bytes.get();
+            if bytes > reported_bytes {
+                let rate = (bytes - reported_bytes) / PROGRESS_INTERVAL.as_secs() / 1_000;
+                let (copied, left) = (bytes / 1_000, self.remaining.get().max(0));
+                print_diagnostic(&format!(
+                    "copied {copied} kB at {rate} kB/s; {left} offsets to go"
+                ));
+                reported_bytes = bytes;
+            }
+        }
+    }
+}
+
+impl Run<'_> {
+    async fn execute(&mut self) -> Result<(), Failure> {
+        if self.arguments.follow {
+            return self.follow().await;
+        }
+        self.catch_up().await?;
+        if self.arguments.promote && !self.mirrors().is_empty() {
+            return self.cut_over().await;
+        }
+        if self.arguments.promote || self.arguments.detach {
+            self.make_writable().await?;
+        }
+        Ok(())
+    }
+
+    /// Copies continuously, and retries through an outage of either cluster without a time limit.
+    async fn follow(&mut self) -> Result<(), Failure> {
+        let mut is_failing = false;
+        loop {
+            match self.follow_one_interval().await {
+                Ok(true) => return Ok(()),
+                Ok(false) if std::mem::take(&mut is_failing) => {
+                    print_diagnostic(&"the copy has resumed");
+                }
+                Ok(false) => {}
+                Err(failure) if failure.is_transient() => {
+                    print_diagnostic(&format!("warning: {failure}; retrying"));
+                    is_failing = true;
+                    self.source.client.sleep(SYNC_INTERVAL).await;
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    /// Follows for one [`SYNC_INTERVAL`]. Returns whether every topic has been promoted.
+    async fn follow_one_interval(&mut self) -> Result<bool, Failure> {
+        self.catch_up().await?;
+        if self.mirrors().is_empty() && !self.topics.is_empty() {
+            return Ok(true);
+        }
+        let deadline = self.source.client.monotonic() + SYNC_INTERVAL;
+        while self.source.client.monotonic() < deadline {
+            self.source.client.sleep(POLL_INTERVAL).await;
+            self.copy_to_end().await?;
+        }
+        Ok(false)
+    }
+
+    /// Copies topics, records, group configs and group offsets as they are now.
+    async fn catch_up(&mut self) -> Result<(), Failure> {
+        self.sync_topics().await?;
+        // Read the group offsets before the records, so that the copy reaches every offset.
+        let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
+        // `false` is OffsetFetch's `require_stable`.
+        let groups = selection.groups(&mut self.source, &mirrors, false).await?;
+        let share_groups = selection.share_groups(&mut self.source, &mirrors).await?;
+        while !self.copy_to_end().await? {
+            self.source.client.sleep(POLL_INTERVAL).await;
+            self.sync_topics().await?;
+        }
+        Box::pin(self.copy_group_configs(&groups, &share_groups)).await?;
+        Box::pin(self.copy_start_offsets(&share_groups)).await?;
+        self.commit_offsets(&groups).await.map(drop)
+    }
+
+    /// Copies up to the current high watermarks. Returns whether every partition caught up.
+    async fn copy_to_end(&mut self) -> Result<bool, Failure> {
+        let mut assignments: Vec<Vec<&mut PartitionCopy>> =
+            self.workers.iter().map(|_| Vec::new()).collect();
+        let copies = self.copies.values_mut();
+        let copies = copies.filter(|it| {
+            self.topics
+                .get(&it.topic_partition.0)
+                .is_some_and(|it| !it.is_promoted)
+        });
+        for (number, copy) in copies.enumerate() {
+            assignments[number % WORKERS].push(copy);
+        }
+        let tasks = self
+            .workers
+            .iter_mut()
+            .zip(assignments)
+            .map(|(worker, assignment)| {
+                worker.source.cluster = self.source.cluster.clone();
+                worker.target.cluster = self.target.cluster.clone();
+                Box::pin(worker.copy_to_end(assignment))
+            });
+        let is_complete = join_all(tasks).await.into_iter().all(|complete| complete);
+        let mut failures: Vec<_> = self
+            .copies
+            .values_mut()
+            .filter_map(|it| it.failure.take())
+            .collect();
+        if failures.is_empty() {
+            return Ok(is_complete);
+        }
+        failures.dedup();
+        let (transient, permanent): (Vec<_>, Vec<_>) =
+            failures.into_iter().partition(Failure::is_transient);
+        let joined = |failures: &[Failure]| {
+            let lines: Vec<String> = failures.iter().map(ToString::to_string).collect();
+            lines.join(MESSAGE_SEPARATOR)
+        };
+        if !permanent.is_empty() {
+            return Err(Failure::Rejected(joined(&permanent)));
+        }
+        let connection_error = transient.iter().find(|it| it.is_connection_error());
+        Err(connection_error
+            .map_or_else(|| Failure::Inconclusive(joined(&transient)), Clone::clone))
+    }
+
+    /// The selected topics that have not been promoted.
+    fn mirrors(&self) -> Vec<String> {
+        let mirrors = self.topics.iter().filter(|(_, topic)| !topic.is_promoted);
+        mirrors.map(|(name, _)| name.clone()).collect()
+    }
+
+    fn warn(&mut self, text: &str) {
+        if self.printed_warnings.insert(text.to_owned()) {
+            print_diagnostic(&format!("warning: {text}"));
+        }
+    }
+
+    fn rows(&self) -> Vec<MirrorRow> {
+        let rows = self.topics.iter().map(|(name, topic)| {
+            let topic_partitions = || self.target.cluster.partitions_of(name);
+            MirrorRow {
+                topic: name.clone(),
+                partitions: topic_partitions().count(),
+                copied_bytes: topic_partitions()
+                    .filter_map(|(tp, _)| Some(self.copies.get(tp)?.bytes))
+                    .sum(),
+                state: match (topic.is_promoted, self.arguments.detach) {
+                    (false, _) => "mirror",
+                    (true, false) => "promoted",
+                    (true, true) => "detached",
+                },
+            }
+        });
+        rows.collect()
+    }
+}

@@ -1,0 +1,68 @@
+//! Gives the migration commands what they need from the broker.
+
+use std::io;
+use std::process::Command;
+use std::sync::Arc;
+
+use gateway::api::api_table;
+use gateway::config::{Config, Origin, Settings, TopicRules};
+use gateway::proxy::{Mode, Sandbox};
+use gateway::topic_config::keys::{self, Use};
+use gateway::topic_config::resolve;
+use gateway_client::ConnectOptions;
+use gateway_migration::{Addresses, Broker};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) struct ThisBroker;
+
+impl Broker for ThisBroker {
+    fn default_config(&self, key: &str) -> String {
+        Settings::default().get(key).value
+    }
+
+    fn min_version(&self, api_key: i16) -> Option<i16> {
+        let api = api_table().into_iter().find(|it| it.key == api_key)?;
+        Some(*api.versions.start())
+    }
+
+    fn applies_topic_config(&self, key: &str) -> bool {
+        keys::find(key).is_some_and(|it| matches!(it.usage, Use::Rules(_)))
+    }
+
+    fn ignores_topic_config(&self, key: &str, value: &str) -> bool {
+        keys::find(key).is_some_and(|it| matches!(it.usage, Use::Fixed(_)) && it.default != value)
+    }
+
+    fn check_topic_config(&self, key: &str, value: &str) -> Result<(), String> {
+        let config = [(key.to_owned(), value.to_owned())].into();
+        let mut resolved = resolve(&TopicRules::default(), &config);
+        resolved.refused.pop().map_or(Ok(()), Err)
+    }
+
+    fn serve_command(&self) -> io::Result<Command> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg("serve");
+        Ok(command)
+    }
+
+    fn start_proxy(
+        &self,
+        cluster: &ConnectOptions,
+        sandbox: Arc<Sandbox>,
+        stop: CancellationToken,
+    ) -> anyhow::Result<Addresses> {
+        let mut settings = Settings::default();
+        for (key, value) in [
+            ("listeners", "PLAINTEXT://127.0.0.1:0"),
+            ("admin.listen", "127.0.0.1:0"),
+            ("enable.faults", "true"),
+        ] {
+            settings.set(key, value, Origin::Flag("--against"));
+        }
+        let config = Config::new(&settings)?;
+        let (kafka, admin) =
+            gateway::start_proxy((cluster, &config, Mode::Sandboxed(sandbox)), stop)?;
+        let admin = admin.to_string();
+        Ok(Addresses { kafka, admin })
+    }
+}

@@ -1,0 +1,230 @@
+//! `fencepost table apply`: `reader` fetches chunks of committed records, while `writer` commits
+//! the previous one together with its `positions`. `log` and `upsert` build the rows.
+
+mod chunk;
+mod log;
+mod positions;
+mod reader;
+mod upsert;
+mod writer;
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use clap::Args;
+use gateway_client::remote::{Bounds, ClusterClient, all};
+use gateway_client::topics::Cluster;
+use gateway_client::{Client, groups};
+use gateway_commands::connect::ConnectArgs;
+use gateway_commands::output::{Failure, check, print_diagnostic};
+use store_adapter::postgres::Session;
+use tokio::sync::mpsc;
+
+use self::chunk::Offsets;
+use self::positions::Positions;
+use self::reader::Reader;
+use self::writer::Writer;
+use super::database::{ParseUrl, Table};
+use super::job::{Job, JobArgs, keep_alive, take_over};
+
+const COLUMN_TYPES: [&str; 3] = ["bytea", "text", "jsonb"];
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct Apply {
+    #[command(flatten)]
+    job: JobArgs,
+    /// The topic to read
+    #[arg(long, value_name = "NAME", value_parser = super::topic_name)]
+    topic: String,
+    /// The table to write; without --upsert, a missing one is created
+    #[arg(long, value_name = "NAME")]
+    table: String,
+    /// Map JSON fields to the table's columns, by primary key; a tombstone deletes its row
+    #[arg(long, conflicts_with_all = ["key_type", "value_type"])]
+    upsert: bool,
+    /// Skip JSON fields that have no column
+    #[arg(long, requires = "upsert")]
+    ignore_unknown_fields: bool,
+    /// Type of the key column of a new table
+    #[arg(long, value_name = "TYPE", default_value = "bytea", value_parser = COLUMN_TYPES)]
+    key_type: String,
+    /// Type of the value column of a new table
+    #[arg(long, value_name = "TYPE", default_value = "bytea", value_parser = COLUMN_TYPES)]
+    value_type: String,
+    /// The group that shows the lag [default: fencepost-apply-DATABASE.SCHEMA.TABLE]
+    #[arg(long, value_name = "ID")]
+    group: Option<String>,
+    /// Continue from the earliest record of a partition whose saved offset no longer exists
+    #[arg(long)]
+    reset: bool,
+}
+
+impl Apply {
+    pub(super) async fn run(
+        self,
+        connect: &ConnectArgs,
+        parse_url: ParseUrl,
+    ) -> Result<String, Failure> {
+        let database = self.job.database.parse(parse_url)?;
+        let db = database.connect().await?;
+        let mut applier = keep_alive(&db, self.start(connect, &db)).await?;
+        self.job.supervise(&database, db, &mut applier).await?;
+        Ok(format!("Records applied: {}\n", applier.records()))
+    }
+
+    async fn start(&self, connect: &ConnectArgs, db: &Session) -> Result<Applier<'_>, Failure> {
+        let mut remote = ClusterClient::open(&connect.options()).await?;
+        let bounds = self.bounds(&mut remote).await?;
+        let columns = (!self.upsert).then(|| log::definition(&self.key_type, &self.value_type));
+        let table = Table::open(db, &self.table, columns.as_deref()).await?;
+        let rights = ["INSERT", "SELECT", "UPDATE", "DELETE"];
+        let rights = if self.upsert { &rights } else { &rights[..1] };
+        table.check(db, rights, self.upsert).await?;
+        let database: String = db
+            .query_one_scalar("SELECT current_database()::text", &[])
+            .await?;
+        let group = format!("fencepost-apply-{database}.{}", table.name);
+        positions::install(db).await?;
+        if self.job.once && bounds.iter().any(|it| it.1.stable < it.1.end) {
+            print_diagnostic(&"the topic has an open transaction, which --once waits for");
+        }
+        Ok(Applier {
+            args: self,
+            remote,
+            table,
+            dead_letters: self.job.dead_letters(db).await?,
+            group: self.group.clone().unwrap_or(group),
+            ends: (self.job.once).then(|| bounds.iter().map(|it| (it.0, it.1.end)).collect()),
+            resets: Cell::new(self.reset),
+            applied: RefCell::default(),
+            records: Cell::new(0),
+        })
+    }
+
+    /// Refreshes the metadata, and returns the bounds of each partition.
+    async fn bounds(&self, remote: &mut ClusterClient) -> Result<Vec<(i32, Bounds)>, Failure> {
+        let topic = std::slice::from_ref(&self.topic);
+        Cluster::load_checked(&mut remote.client, Some(topic)).await?;
+        remote.refresh().await?;
+        let tps = remote.cluster.partition_ids(topic);
+        let bounds = all(remote.bounds(&tps).await)?;
+        Ok(bounds.into_iter().map(|(tp, it)| (tp.1, it)).collect())
+    }
+}
+
+#[derive(Debug)]
+struct Applier<'a> {
+    args: &'a Apply,
+    remote: ClusterClient,
+    table: Table,
+    dead_letters: Option<Table>,
+    group: String,
+    /// Where `--once` stops.
+    ends: Option<Offsets>,
+    /// Whether `--reset` has yet to be applied.
+    resets: Cell<bool>,
+    /// The offsets that are committed in the database.
+    applied: RefCell<Offsets>,
+    records: Cell<u64>,
+}
+
+impl Applier<'_> {
+    async fn commit_to_group(&self, client: &mut Client, offsets: &Offsets) -> Result<(), Failure> {
+        let tps: Vec<_> = offsets
+            .keys()
+            .map(|it| (self.args.topic.clone(), *it))
+            .collect();
+        let offsets = tps.iter().map(|tp| (tp, offsets[&tp.1], ""));
+        let rejected = groups::commit(client, &self.group, offsets).await?;
+        (rejected.values()).try_for_each(|code| check(*code, || format!("group {}", self.group)))
+    }
+
+    /// Copies the offsets to the group each second. A failure does not affect the table.
+    async fn show_lag(&self) {
+        let (mut client, mut shown, mut is_failing) = (self.remote.client.fork(), None, false);
+        for second in 0_u64.. {
+            // Unchanged offsets are committed every ten minutes, so that they do not expire.
+            let current = (self.applied.borrow().clone(), second / 600);
+            if shown.as_ref() != Some(&current) {
+                let outcome = self.commit_to_group(&mut client, &current.0).await;
+                if let (Err(failure), false) = (&outcome, is_failing) {
+                    print_diagnostic(&format!("warning: failed to show the lag: {failure}"));
+                }
+                (is_failing, shown) = (outcome.is_err(), outcome.ok().map(|()| current));
+            }
+            client.sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+impl Job for Applier<'_> {
+    async fn attempt(&mut self, db: &Session) -> Result<(), Failure> {
+        // Writes wait for the application's locks, and its triggers get the usual plans. A date
+        // such as 01/02/2024 is rejected rather than guessed.
+        db.batch_execute("SET lock_timeout = 0; RESET enable_seqscan; SET datestyle = YMD")
+            .await?;
+        let (table, topic, ends) = (&self.table, self.args.topic.as_str(), self.ends.as_ref());
+        let positions = Positions { db, table, topic };
+        let id_at_startup = self.remote.cluster.topic_id(topic);
+        let is_done = async || positions.have_reached(id_at_startup, ends).await;
+        if !take_over(db, &table.apply_lock(topic), &self.resets, is_done).await? {
+            return Ok(());
+        }
+        let is_published = "SELECT FROM pg_trigger WHERE tgrelid = $1 \
+            AND tgname = 'fencepost_publish' \
+            AND tgargs = convert_to($2, 'UTF8') || decode('00', 'hex')";
+        if db.execute(is_published, &[&table.oid, &topic]).await? > 0 {
+            return Err(table.loop_error(topic));
+        }
+        let mut remote = self.remote.fork();
+        let bounds = self.args.bounds(&mut remote).await?;
+        let offsets = positions
+            .resume(remote.cluster.topic_id(topic), &bounds, self.resets.get())
+            .await?;
+        self.resets.set(false);
+        self.applied.replace(offsets.clone());
+        let writer = Writer {
+            applier: self,
+            positions,
+        };
+        writer.check_table(bounds.len()).await?;
+        print_diagnostic(&format!("applying topic {topic} to {}", table.name));
+        let (chunks, mut received) = mpsc::channel(1);
+        let read = async {
+            Ok(Reader {
+                remote,
+                topic,
+                offsets,
+                chunks,
+            }
+            .run(ends)
+            .await)
+        };
+        let write = async {
+            while let Some(chunk) = received.recv().await {
+                writer.write(&chunk).await?;
+            }
+            Ok::<_, Failure>(())
+        };
+        // If the reader fails, the records before the failure are still written.
+        let both = async { tokio::try_join!(Box::pin(read), Box::pin(write))?.0 };
+        tokio::select! {
+            biased;
+            outcome = both => outcome,
+            () = Box::pin(self.show_lag()) => Ok(()),
+        }
+    }
+
+    async fn clean_up(&mut self) {
+        let offsets = self.applied.take();
+        if !offsets.is_empty() {
+            self.commit_to_group(&mut self.remote.client.fork(), &offsets)
+                .await
+                .ok();
+        }
+    }
+
+    fn records(&self) -> u64 {
+        self.records.get()
+    }
+}

@@ -1,0 +1,138 @@
+//! The table `fencepost_apply.positions`, which holds the next offset for each table and partition.
+
+use gateway_client::remote::Bounds;
+use gateway_commands::output::{Failure, print_diagnostic};
+use store_adapter::postgres::Session;
+use uuid::Uuid;
+
+use super::chunk::{Offsets, has_reached};
+use crate::database::{Table, transact};
+
+/// A `regclass` follows its table through renames and dumps. A recreated table has no offsets.
+const INSTALL: &str = "DO $$ BEGIN
+        IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'fencepost_apply') THEN
+            CREATE SCHEMA fencepost_apply;
+        END IF;
+        IF to_regclass('fencepost_apply.positions') IS NULL THEN
+            CREATE TABLE fencepost_apply.positions (
+                relation regclass, topic text, partition integer, topic_id uuid NOT NULL,
+                next_offset bigint NOT NULL, PRIMARY KEY (relation, topic, partition));
+        END IF;
+    END $$;
+    DELETE FROM fencepost_apply.positions
+    WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = relation)";
+
+pub(super) async fn install(db: &Session) -> Result<(), Failure> {
+    transact(db, async || db.batch_execute(INSTALL).await).await
+}
+
+/// Why reading cannot continue from a saved offset.
+fn obstacle(is_same_topic: bool, offset: i64, Bounds { start, end, .. }: Bounds) -> Option<String> {
+    if !is_same_topic {
+        Some("the topic was created again, or is in another cluster".to_owned())
+    } else if offset < start {
+        Some(format!(
+            "retention removed offsets {offset} to {} before they were applied",
+            start - 1
+        ))
+    } else {
+        (offset > end).then(|| format!("it ends at {end}, before the saved offset {offset}"))
+    }
+}
+
+/// The positions of one table in one topic.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Positions<'a> {
+    pub(super) db: &'a Session,
+    pub(super) table: &'a Table,
+    pub(super) topic: &'a str,
+}
+
+impl Positions<'_> {
+    /// The saved offsets, and the ID of their topic.
+    async fn load(self) -> Result<(Offsets, Option<Uuid>), Failure> {
+        let sql = "SELECT partition, next_offset, topic_id FROM fencepost_apply.positions \
+                   WHERE relation = $1::oid AND topic = $2";
+        let rows = self.db.query(sql, &[&self.table.oid, &self.topic]).await?;
+        let offsets = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
+        Ok((offsets, rows.first().map(|it| it.get(2))))
+    }
+
+    /// Whether the saved offsets belong to this topic, and have reached its `ends`.
+    pub(super) async fn have_reached(
+        self,
+        topic_id: Uuid,
+        ends: Option<&Offsets>,
+    ) -> Result<bool, Failure> {
+        let (saved, saved_id) = self.load().await?;
+        Ok(saved_id == Some(topic_id) && has_reached(&saved, ends))
+    }
+
+    /// Checks the saved offsets against the topic, and saves those to continue from.
+    pub(super) async fn resume(
+        self,
+        topic_id: Uuid,
+        bounds: &[(i32, Bounds)],
+        resets: bool,
+    ) -> Result<Offsets, Failure> {
+        let ((saved, saved_id), mut offsets) = (self.load().await?, Offsets::new());
+        let is_same_topic = saved_id.is_none_or(|it| it == topic_id);
+        for &(partition, bounds) in bounds {
+            // A partition that was added later must be read whole.
+            let first = if saved.is_empty() { bounds.start } else { 0 };
+            let mut offset = saved.get(&partition).copied().unwrap_or(first);
+            if let Some(obstacle) = obstacle(is_same_topic, offset, bounds) {
+                let problem = format!("{}-{partition}: {obstacle}", self.topic);
+                offset = bounds.start;
+                if !resets {
+                    let advice = format!("To continue from offset {offset}, pass --reset");
+                    return Err(Failure::Rejected(format!("{problem}. {advice}")));
+                }
+                print_diagnostic(&format!(
+                    "warning: {problem}; continuing from offset {offset}"
+                ));
+            }
+            offsets.insert(partition, offset);
+        }
+        let sql = "WITH stale AS (
+                DELETE FROM fencepost_apply.positions
+                WHERE relation = $1::oid AND topic = $2
+                    AND topic_id <> $3 AND partition <> ALL ($4))
+            INSERT INTO fencepost_apply.positions
+            SELECT $1::oid, $2, unnest($4::integer[]), $3, unnest($5::bigint[])
+            ON CONFLICT (relation, topic, partition)
+            DO UPDATE SET topic_id = excluded.topic_id, next_offset = excluded.next_offset";
+        let (partitions, next): (Vec<i32>, Vec<i64>) = offsets.iter().unzip();
+        self.db
+            .execute(
+                sql,
+                &[&self.table.oid, &self.topic, &topic_id, &partitions, &next],
+            )
+            .await?;
+        Ok(offsets)
+    }
+
+    /// Moves offsets in the open transaction, if the table of this name still has the `old` ones.
+    pub(super) async fn advance(self, old: &Offsets, new: &Offsets) -> Result<(), Failure> {
+        let sql = "UPDATE fencepost_apply.positions SET next_offset = m.later
+            FROM unnest($3::integer[], $4::bigint[], $5::bigint[]) m (number, earlier, later)
+            WHERE relation = $1::text::regclass AND topic = $2
+                AND partition = m.number AND next_offset = m.earlier";
+        let (partitions, later): (Vec<i32>, Vec<i64>) = new.iter().unzip();
+        let earlier: Vec<_> = new.keys().map(|it| old.get(it)).collect();
+        let (statement, name) = (self.db.prepare_cached(sql).await?, &self.table.name);
+        let count = self
+            .db
+            .execute(
+                &statement,
+                &[name, &self.topic, &partitions, &earlier, &later],
+            )
+            .await?;
+        if count == new.len() as u64 {
+            return Ok(());
+        }
+        Err(Failure::Rejected(format!(
+            "{name} was replaced, or its saved offsets were changed"
+        )))
+    }
+}
