@@ -1,6 +1,7 @@
 //! The Kafka formats that both the broker and the client read. **Internal, except for what
 //! `gateway` exports.**
 
+pub mod batch_status;
 pub mod error_name;
 pub mod import;
 pub mod jaas;

@@ -14,11 +14,12 @@ use coordinator::machine::group::GroupError;
 use coordinator::machine::group::offsets::OffsetTable;
 use coordinator::machine::txn::{TxnEntry, TxnError};
 use coordinator::service::txns::SlotGap;
+use gateway_inspector::shared::worker::start_worker;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::admin;
-use super::admin::transactions::{id_pattern, kafka_code, start_worker};
+use super::admin::transactions::{id_pattern, kafka_code};
 use super::gateway::StartError;
 use super::security::reload_periodically;
 use super::sockets::{bind_endpoint, host_and_port};

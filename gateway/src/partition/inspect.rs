@@ -6,6 +6,7 @@
 
 use coordinator::machine::producer::{AbortedTxn, BatchMeta, MarkerInfo, ProducerStates};
 use coordinator::machine::txn::Trace;
+use gateway_formats::batch_status::BatchStatus;
 use store_adapter::batch::BatchHeader;
 use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::ProducerId;
@@ -47,37 +48,28 @@ fn first_offset(producers: &ProducerStates, pid: ProducerId) -> Option<i64> {
     producers.producer(pid)?.current_txn_first_offset
 }
 
-/// The transactional status of a batch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BatchStatus {
-    /// Also for a batch outside any transaction.
-    Committed,
-    Aborted,
-    Open,
-    /// A control batch, and whether it commits if it is a transaction marker.
-    Marker(Option<bool>),
-}
-
-impl BatchStatus {
-    fn of(batch: &StoredBatch, producers: &ProducerStates, aborted: &[AbortedTxn]) -> Self {
-        let (header, offset) = (BatchHeader::read(&batch.bytes), batch.base_offset);
-        let pid = match header {
-            Ok(header) if header.is_control() => {
-                return Self::Marker(EndTxnMarker::read(&batch.bytes).map(|it| it.commit));
-            }
-            Ok(header) if header.is_transactional() => header.producer_id,
-            _ => return Self::Committed,
-        };
-        let covers = |txn: &AbortedTxn| {
-            txn.producer_id == pid && (txn.first_offset..txn.last_offset).contains(&offset)
-        };
-        if first_offset(producers, pid).is_some_and(|first| first <= offset) {
-            Self::Open
-        } else if aborted.iter().any(covers) {
-            Self::Aborted
-        } else {
-            Self::Committed
+fn status_of(
+    batch: &StoredBatch,
+    producers: &ProducerStates,
+    aborted: &[AbortedTxn],
+) -> BatchStatus {
+    let (header, offset) = (BatchHeader::read(&batch.bytes), batch.base_offset);
+    let pid = match header {
+        Ok(header) if header.is_control() => {
+            return BatchStatus::Marker(EndTxnMarker::read(&batch.bytes).map(|it| it.commit));
         }
+        Ok(header) if header.is_transactional() => header.producer_id,
+        _ => return BatchStatus::Committed,
+    };
+    let covers = |txn: &AbortedTxn| {
+        txn.producer_id == pid && (txn.first_offset..txn.last_offset).contains(&offset)
+    };
+    if first_offset(producers, pid).is_some_and(|first| first <= offset) {
+        BatchStatus::Open
+    } else if aborted.iter().any(covers) {
+        BatchStatus::Aborted
+    } else {
+        BatchStatus::Committed
     }
 }
 
@@ -120,7 +112,7 @@ impl Partition {
             if state.aborted_index_version == index_version {
                 let aborted = state.producers.aborted(from, end);
                 let with_status = |batch| {
-                    let status = BatchStatus::of(&batch, &state.producers, &aborted);
+                    let status = status_of(&batch, &state.producers, &aborted);
                     (batch, status)
                 };
                 return Ok(batches.into_iter().map(with_status).collect());

@@ -42,19 +42,6 @@ mod visible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use coordinator::machine::producer::ProducerStates;
-use coordinator::machine::txn::Traces;
-use coordinator::service::fences::FenceTable;
-use parking_lot::Mutex;
-use store_adapter::ids::{LeaderEpoch, LogId};
-use store_adapter::runtime::Env;
-use store_adapter::store::LogStore;
-use store_adapter::volume::SpaceWatch;
-use tokio::sync::{Notify, Semaphore, watch};
-
-use crate::metrics::{ProduceCheckCounters, StoreFailures};
-use visible::UNKNOWN_SIZE_BYTES;
-
 pub use append::{AppendInfo, AppendTicket};
 pub use compaction::{
     AbortedIndex, CleanerFilter, CompactionOutcome, CompactionPass, CompactionRules,
@@ -62,18 +49,27 @@ pub use compaction::{
     compact_together, last_batches,
 };
 pub use completion::CompletionQueue;
+use coordinator::machine::producer::ProducerStates;
+use coordinator::machine::txn::Traces;
+use coordinator::service::fences::FenceTable;
 pub use epochs::EpochEnd;
 pub use error::{AppendError, ReadError};
 pub use guard::{Guard, TxnStart};
 pub(crate) use import::ImportError;
-pub(crate) use inspect::BatchStatus;
 pub use marker::Marker;
 pub use offload::DECOMPRESSED_ON_WORKER_MAX;
 pub use open::Recovery;
+use parking_lot::Mutex;
 pub use read::{Isolation, ListedOffset, ReadOutcome};
 pub use retention::{RetentionInput, RetentionPlanner, RetentionRules, nothing_expired};
 pub use snapshot::{PartitionSnapshot, SnapshotFiles, SnapshotScheduler};
+use store_adapter::ids::{LeaderEpoch, LogId};
+use store_adapter::runtime::Env;
+use store_adapter::store::LogStore;
+use store_adapter::volume::SpaceWatch;
+use tokio::sync::{Notify, Semaphore, watch};
 pub use trim::TrimError;
+use visible::UNKNOWN_SIZE_BYTES;
 pub use visible::VisibleOffsets;
 
 // Former names, kept for compatibility.
@@ -88,6 +84,7 @@ pub use self::{
     TxnStart as Opening, VisibleOffsets as Visible, last_batches as last_written,
     nothing_expired as keeps_all,
 };
+use crate::metrics::{ProduceCheckCounters, StoreFailures};
 
 /// Whether the partition accepts appends.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,8 @@ use coordinator::machine::producer::ProducerEntry;
 use coordinator::machine::txn::Trace;
 use coordinator::service::groups::Groups;
 use coordinator::volume::format::HistoryLine;
-use kafka_protocol::messages::{AlterShareGroupOffsetsResponse, OffsetCommitResponse};
+use gateway_inspector::shared::RETENTION_KEYS;
+use gateway_inspector::shared::resets::{check_altered, check_commit};
 use kafka_protocol::protocol::StrBytes;
 use store_adapter::ids::ProducerId;
 
@@ -19,15 +20,11 @@ use super::{config, records};
 use crate::app::boot::RunningBroker;
 use crate::broker::txns::activity::Activity;
 use crate::broker::{Broker, HostedTopic, TopicLookupError};
-use crate::client::error::check;
 use crate::client::groups::{COMMIT_VERSION_MAX, commit_request};
 use crate::client::share_groups::alter_request;
 use crate::client::topics::PartitionId;
 use crate::partition::{Isolation, Partition};
 use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
-
-pub(in crate::app) const RETENTION_KEYS: [&str; 3] =
-    ["cleanup.policy", "retention.ms", "retention.bytes"];
 
 #[derive(Debug)]
 pub(super) struct BrokerData {
@@ -90,37 +87,6 @@ fn topic_view(hosted: &HostedTopic) -> Topic {
         .zip(values)
         .collect();
     topic
-}
-
-/// Checks that all `count` offsets of a reset were committed.
-pub(in crate::app) fn check_commit(
-    response: &OffsetCommitResponse,
-    count: usize,
-) -> Result<(), Problem> {
-    let partitions = response.topics.iter().flat_map(|it| &it.partitions);
-    check_codes(partitions.map(|it| it.error_code), count)
-}
-
-/// Like [`check_commit`], for a share group.
-pub(in crate::app) fn check_altered(
-    response: &AlterShareGroupOffsetsResponse,
-    count: usize,
-) -> Result<(), Problem> {
-    if response.error_code != 0 {
-        return check_codes([response.error_code].into_iter(), count);
-    }
-    let partitions = response.responses.iter().flat_map(|it| &it.partitions);
-    check_codes(partitions.map(|it| it.error_code), count)
-}
-
-fn check_codes(mut codes: impl Iterator<Item = i16> + Clone, count: usize) -> Result<(), Problem> {
-    let accepted = codes.clone().filter(|code| *code == 0).count();
-    let omitted = if accepted == count { 0 } else { -1 };
-    let code = codes.find(|code| *code != 0).unwrap_or(omitted);
-    let checked = check(code, || {
-        format!("{accepted} of {count} offsets were confirmed")
-    });
-    checked.map_err(|error| Problem::retry_later(error.to_string()))
 }
 
 impl DataViews for BrokerData {

@@ -3,7 +3,6 @@
 //! free for health probes.
 
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,8 +19,8 @@ use coordinator::machine::txn::{Session, TxnEntry, TxnError};
 use coordinator::service::cluster::{BrokerFile, QueuedMarkers, SharedFiles};
 use coordinator::service::txns::{SlotGap, Txns};
 use coordinator::volume::format::{FencesFile, IdBlockFile};
-use futures_util::StreamExt;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
+use gateway_inspector::shared::worker::start_worker;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 use store_adapter::runtime::Env;
 use store_adapter::volume::Volume;
@@ -34,8 +33,7 @@ use crate::app::sockets::host_and_port;
 use crate::broker::Broker;
 use crate::broker::txns::history::History;
 use crate::broker::txns::hold::{Hold, Holds};
-use crate::handlers::error_code;
-use crate::handlers::list_transactions;
+use crate::handlers::{error_code, list_transactions};
 use crate::layers::faults::Injector;
 use crate::metrics::error_name;
 use crate::protocol::retriable::is_retriable;
@@ -44,7 +42,7 @@ use crate::protocol::retriable::is_retriable;
 const IDS_PER_RUN_MAX: usize = 10_000;
 /// Transactional IDs processed concurrently.
 const CONCURRENCY_MAX: usize = 64;
-/// Maximum jobs queued for the I/O task, and for the worker.
+/// Maximum jobs queued for the I/O task.
 const JOBS_MAX: usize = 64;
 
 /// The transactions of a broker.
@@ -381,21 +379,6 @@ async fn run_for_ids<F: Future<Output = Result<bool, String>> + Send>(
 }
 
 type ReadJob = Box<dyn FnOnce(SharedFiles) -> BoxFuture<'static, ()> + Send>;
-
-/// Starts a dedicated thread that runs jobs one at a time, until the sender is dropped.
-pub(in crate::app) fn start_worker(env: &Env) -> mpsc::Sender<Job> {
-    let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
-    let task = async move {
-        while let Some(job) = queue.recv().await {
-            // A panic in one job must not affect the others.
-            if std::panic::catch_unwind(AssertUnwindSafe(job)).is_err() {
-                tracing::error!("an admin API request handler panicked");
-            }
-        }
-    };
-    drop(env.runtime.spawn_io("admin-work", Box::pin(task)));
-    jobs
-}
 
 /// Reads files on the volume, one job at a time. Dropping it ends the task.
 #[derive(Debug)]

@@ -1,9 +1,10 @@
 //! Log targets are module paths. A filter that names a module's former path still selects it.
 
 /// Former and current paths of the modules that log.
-const MOVED: [(&str, &str); 12] = [
+const MOVED: [(&str, &str); 13] = [
     ("fencepost::command", "fencepost::serve"),
     ("gateway::admin", "gateway::app::admin"),
+    ("gateway::app::inspector", "gateway_inspector"),
     ("gateway::boot", "gateway::app::boot"),
     ("gateway::gateway", "gateway::app::gateway"),
     ("gateway::starting", "gateway::app::starting"),

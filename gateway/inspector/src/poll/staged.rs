@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use admin_api::views::OFFSETS_TOPIC;
 use coordinator::machine::group::offsets::{StagedOffset, StagedTxn};
+use gateway_client::error::ClientError;
+use gateway_client::list_offsets::Isolation;
+use gateway_client::topics::PartitionId;
 use store_adapter::ids::ProducerId;
 
 use super::Poll;
-use crate::app::inspector::internal_topics::{offset_commit, visit};
-use crate::app::inspector::snapshot::Snapshot;
-use crate::client::error::ClientError;
-use crate::client::list_offsets::Isolation;
-use crate::client::topics::PartitionId;
+use crate::internal_topics::{offset_commit, visit};
+use crate::snapshot::Snapshot;
 
 /// Bytes that are read from a transaction's first offset commit on.
 const READ_BYTES: i32 = 64 << 10;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use coordinator::machine::producer::{BatchMetadata, ProducerEntry, Window};
 use coordinator::machine::txn::TxnEntry;
+use gateway_client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
+use gateway_client::remote::Bounds;
+use gateway_client::topics::PartitionId;
+use gateway_client::transactions::producers_request;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
 use store_adapter::ids::{ProducerEpoch, Sequence};
 
 use super::Poll;
-use crate::app::inspector::snapshot::{Log, Producers, Snapshot};
-use crate::client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
-use crate::client::remote::Bounds;
-use crate::client::topics::PartitionId;
-use crate::client::transactions::producers_request;
+use crate::snapshot::{Log, Producers, Snapshot};
 
 /// Partitions in one DescribeProducers request. Its response also lists every idle producer.
 const DESCRIBED_MAX: usize = 200;

@@ -7,19 +7,19 @@ use admin_api::Problem;
 use admin_api::views::ExternalViews as _;
 use coordinator::machine::producer::ProducerEntry;
 use coordinator::machine::txn::{TxnEntry, TxnState};
+use gateway_client::RETRY_BACKOFF;
+use gateway_client::error::{ClientError, check};
+use gateway_client::groups::{COMMIT_VERSION_MAX, commit_request};
+use gateway_client::share_groups::alter_request;
+use gateway_client::topics::{PartitionId, str_bytes};
+use gateway_client::transactions::{describe_request, write_abort_marker};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{InitProducerIdRequest, OffsetFetchRequest};
 
 use super::Inspector;
 use super::poll::transactions::txn_entry;
 use super::reads::problem;
-use crate::app::admin::data::{check_altered, check_commit};
-use crate::client::RETRY_BACKOFF;
-use crate::client::error::{ClientError, check};
-use crate::client::groups::{COMMIT_VERSION_MAX, commit_request};
-use crate::client::share_groups::alter_request;
-use crate::client::topics::{PartitionId, str_bytes};
-use crate::client::transactions::{describe_request, write_abort_marker};
+use crate::shared::resets::{check_altered, check_commit};
 
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 const UNSTABLE_OFFSET_COMMIT: i16 = 88;

@@ -17,17 +17,17 @@ use std::sync::Arc;
 
 use admin_api::views::PollStatus;
 use futures_util::future::join_all;
+use gateway_client::error::ClientError;
+use gateway_client::topics::Cluster;
+use gateway_client::visibility::Visibility;
+use gateway_client::{Client, ConnectOptions};
+use gateway_formats::error_name::name as error_name;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Request;
 use parking_lot::Mutex;
 
 use super::brokers::Brokers;
 use super::snapshot::Snapshot;
-use crate::client::error::ClientError;
-use crate::client::topics::Cluster;
-use crate::client::visibility::Visibility;
-use crate::client::{Client, ConnectOptions};
-use crate::metrics::error_name;
 
 /// The APIs of KIP-664.
 const REQUIRED_APIS: [ApiKey; 3] = [

@@ -9,9 +9,8 @@ use admin_api::views::{ExternalGroup, NoPartition, PollStatus};
 use coordinator::machine::group::offsets::OffsetTable;
 use coordinator::machine::producer::ProducerEntry;
 use coordinator::machine::txn::TxnEntry;
-
-use crate::client::remote::Bounds;
-use crate::client::topics::{Cluster, PartitionId};
+use gateway_client::remote::Bounds;
+use gateway_client::topics::{Cluster, PartitionId};
 
 /// What each partition, transactional ID and committed offset adds to the time between polls.
 const INTERVAL_PER_ITEM: Duration = Duration::from_micros(500);

@@ -4,16 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gateway_client::error::{ClientError, check};
+use gateway_client::fetch::Fetch;
+use gateway_client::list_offsets::Isolation;
+use gateway_client::topics::{Cluster, PartitionId, omitted_error};
+use gateway_client::{Client, ConnectOptions};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::protocol::Request;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
-
-use crate::client::error::{ClientError, check};
-use crate::client::fetch::Fetch;
-use crate::client::list_offsets::Isolation;
-use crate::client::topics::{Cluster, PartitionId, omitted_error};
-use crate::client::{Client, ConnectOptions};
 
 pub(super) struct Brokers {
     connect: ConnectOptions,

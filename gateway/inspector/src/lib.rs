@@ -1,5 +1,4 @@
-//! The admin API for any Kafka cluster, behind `fencepost console`. **Internal: it is public only
-//! for the `fencepost` binary.**
+//! The admin API for any Kafka cluster, behind `fencepost console`. **Internal.**
 //!
 //! One task polls the cluster into a snapshot, from which `views` serves every viewer. Another
 //! follows the transaction log into the history. Only `reads` and `actions` send requests on behalf
@@ -11,17 +10,22 @@ mod history;
 mod internal_topics;
 mod poll;
 mod reads;
+pub mod shared;
 mod snapshot;
 mod txn_log;
 mod views;
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::views::{ExternalViews as _, Job};
+use admin_api::views::{ExternalViews as _, IdPattern, Job, KafkaCode};
 use admin_api::{Dependencies, Token};
 use arc_swap::ArcSwap;
+use coordinator::machine::txn::TxnError;
+use gateway_client::ConnectOptions;
+use gateway_client::admin::Admin;
+use gateway_client::error::ClientError;
 use parking_lot::Mutex;
 use store_adapter::runtime::Env;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -30,18 +34,9 @@ use tokio_util::sync::CancellationToken;
 use self::brokers::Brokers;
 use self::history::History;
 use self::poll::Poller;
+use self::shared::worker::start_worker;
 use self::snapshot::Snapshot;
 use self::txn_log::LogReader;
-use super::admin::{self, transactions::start_worker};
-use super::gateway::StartError;
-use super::security::reload_periodically;
-use crate::client::ConnectOptions;
-use crate::client::admin::Admin;
-use crate::client::error::ClientError;
-use crate::client::security::Security;
-use crate::config::admin::{ANONYMOUS_ACCESS, TokenFiles};
-use crate::config::security::SecurityConfig;
-use crate::config::{Config, Settings};
 
 /// How often the transaction log is read.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,11 +53,33 @@ pub enum HistoryScope {
     Of(String),
 }
 
+/// The rules in which the console must agree with a broker.
+pub trait BrokerRules: std::fmt::Debug + Send + Sync {
+    /// The value of an `admin.*` config.
+    fn setting(&self, key: &str) -> String;
+    /// The error that a Kafka client would get.
+    fn kafka_code(&self, error: TxnError) -> KafkaCode;
+    /// Compiles a pattern of transactional IDs, as ListTransactions does.
+    fn id_pattern(&self, pattern: &str) -> Result<IdPattern, String>;
+}
+
+/// How an inspector runs.
+#[derive(Debug)]
+pub struct Setup {
+    /// What it takes from the broker.
+    pub rules: Box<dyn BrokerRules>,
+    /// Whether viewers may abort transactions and reset offsets.
+    pub allows_actions: bool,
+    /// The default depends on the size of the cluster.
+    pub poll_interval: Option<Duration>,
+    /// Ends the admin API.
+    pub stop: CancellationToken,
+}
+
 /// The state that the tasks and the admin API share.
 struct Inspector {
     env: Env,
-    /// The `admin.*` configs.
-    settings: Settings,
+    rules: Box<dyn BrokerRules>,
     allows_actions: bool,
     snapshot: watch::Sender<Arc<Snapshot>>,
     history: Mutex<History>,
@@ -77,19 +94,15 @@ struct Inspector {
 }
 
 impl Inspector {
-    /// Starts to poll. The default `interval` depends on the size of the cluster.
-    fn start(
-        connect: &ConnectOptions,
-        settings: Settings,
-        (allows_actions, interval): (bool, Option<Duration>),
-        stop: CancellationToken,
-    ) -> Arc<Self> {
-        let (env, (refreshes, mut requests)) = (Env::real(), mpsc::unbounded_channel());
+    /// Starts to poll.
+    fn start(connect: &ConnectOptions, setup: Setup) -> Arc<Self> {
+        let env = Env::real();
+        let (refreshes, mut requests) = mpsc::unbounded_channel();
         let now_ms = env.clock.wall_ms();
         let empty = Snapshot::unusable(now_ms, "the first poll has not finished".to_owned());
         let inspector = Arc::new(Self {
-            settings,
-            allows_actions,
+            rules: setup.rules,
+            allows_actions: setup.allows_actions,
             snapshot: watch::Sender::new(Arc::new(empty)),
             history: Mutex::new(History::new(now_ms)),
             brokers: Brokers::new(connect),
@@ -97,7 +110,7 @@ impl Inspector {
             refreshes,
             jobs: start_worker(&env),
             env,
-            stop,
+            stop: setup.stop,
         });
         let (this, mut poller) = (Arc::clone(&inspector), Poller::new(connect));
         inspector.run("poll", async move {
@@ -108,7 +121,7 @@ impl Inspector {
                 let mut snapshot = Box::pin(poller.poll(&previous, !waiting.is_empty())).await;
                 this.history.lock().set_update_times(&mut snapshot);
                 snapshot.log_changes(&previous);
-                let pause = interval.unwrap_or(snapshot.default_interval());
+                let pause = setup.poll_interval.unwrap_or(snapshot.default_interval());
                 this.cache.store(Arc::new(reads::Cache::new()));
                 this.snapshot.send_replace(Arc::new(snapshot));
                 drop(previous);
@@ -143,14 +156,13 @@ impl Inspector {
         });
     }
 
-    /// Binds the admin port. The future serves it.
+    /// Serves the admin port.
     fn listen(
         self: &Arc<Self>,
-        address: SocketAddr,
+        listener: TcpListener,
         token: Option<Token>,
         options: admin_api::Options,
-    ) -> Result<(SocketAddr, impl Future<Output = ()> + use<>), StartError> {
-        let (listener, address) = admin::bind(address)?;
+    ) -> impl Future<Output = ()> + use<> {
         let deps = Dependencies {
             views: self.clone(),
             txns: self.clone(),
@@ -158,48 +170,24 @@ impl Inspector {
             faults: false,
         };
         let serving = options.serve(listener, deps, self.stop.clone().cancelled_owned());
-        Ok((address, async {
+        async {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "failed to serve the admin port");
             }
-        }))
+        }
     }
 }
 
-/// Whether a console would lend its credentials to every local user. It then hides record contents
-/// and must not allow actions.
-pub fn lacks_token(connect: &ConnectOptions, config: &Config) -> bool {
-    connect.security.as_ref().is_some_and(Security::is_secured)
-        && config.admin_token.is_none()
-        && !config.broker.settings.is_true(ANONYMOUS_ACCESS)
-}
-
-/// Starts a console with the `admin.*` settings of `config`. The future serves it until `stop`.
-pub fn console(
-    (connect, config): (&ConnectOptions, &Config),
-    allows_actions: bool,
-    poll_interval: Option<Duration>,
-    stop: CancellationToken,
-) -> Result<(SocketAddr, impl Future<Output = ()> + use<>), StartError> {
-    let settings = Settings::clone(&config.broker.settings);
-    let security = SecurityConfig::new(&settings, &config.listeners)?;
-    let tokens = TokenFiles::new(config, &security.read_tokens);
-    let mut options = admin::options(&security);
-    options.tokens = tokens.as_ref().map(|it| it.tokens.clone());
-    options.needs_token = lacks_token(connect, config);
-    let inspector = Inspector::start(
-        connect,
-        settings,
-        (allows_actions, poll_interval),
-        stop.clone(),
-    );
-    let listening = inspector.listen(config.admin, None, options)?;
+/// Starts to poll a cluster. The future serves its console on `listener` until `stop`.
+pub fn serve(
+    connect: &ConnectOptions,
+    setup: Setup,
+    listener: TcpListener,
+    options: admin_api::Options,
+) -> impl Future<Output = ()> + use<> {
+    let inspector = Inspector::start(connect, setup);
     inspector.follow_log(LogReader::new(connect, HistoryScope::Recent));
-    reload_periodically(&inspector.env, stop, move || {
-        security.all_tls().for_each(|tls| tls.reload());
-        tokens.iter().for_each(TokenFiles::reload);
-    });
-    Ok(listening)
+    inspector.listen(listener, None, options)
 }
 
 /// Reads a cluster, and returns a client of a read-only admin API for it. The API runs in this
@@ -207,13 +195,15 @@ pub fn console(
 pub async fn open(
     connect: &ConnectOptions,
     history: Option<HistoryScope>,
+    rules: Box<dyn BrokerRules>,
 ) -> Result<Admin, ClientError> {
-    let inspector = Inspector::start(
-        connect,
-        Settings::default(),
-        (false, None),
-        CancellationToken::new(),
-    );
+    let setup = Setup {
+        rules,
+        allows_actions: false,
+        poll_interval: None,
+        stop: CancellationToken::new(),
+    };
+    let inspector = Inspector::start(connect, setup);
     inspector.refresh().await;
     let snapshot = inspector.snapshot();
     if !snapshot.status.is_usable {
@@ -228,9 +218,10 @@ pub async fn open(
     }
     let secret = uuid::Uuid::new_v4().simple().to_string();
     let token = Token::new(&secret).map_err(ClientError::Rejected)?;
-    let any_port = (Ipv4Addr::LOCALHOST, 0).into();
-    let listening = inspector.listen(any_port, Some(token), admin_api::Options::default());
-    let (address, serving) = listening.map_err(|it| ClientError::Rejected(it.to_string()))?;
+    let failed = |error| ClientError::Rejected(format!("failed to bind a loopback port: {error}"));
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    let serving = inspector.listen(listener, Some(token), admin_api::Options::default());
     inspector.run("admin", serving);
     let mut admin = Admin::new(&address.to_string()).with_token(Some(secret));
     admin.name = snapshot.any_address();

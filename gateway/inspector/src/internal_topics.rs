@@ -4,11 +4,10 @@ use std::ops::ControlFlow;
 
 use bytes::Buf as _;
 use coordinator::machine::txn::{TxnEntry, TxnState};
+use gateway_client::batches::{self, FetchedRecord, ReadOptions};
+use gateway_client::compact;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
-
-use crate::client::batches::{self, FetchedRecord, ReadOptions};
-use crate::client::compact;
 
 /// Sets the start of a transaction, -1 for none. It also stands in for the transaction's number.
 pub(super) fn set_start(entry: &mut TxnEntry, start_ms: i64) {

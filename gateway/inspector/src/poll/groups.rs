@@ -6,6 +6,9 @@ use std::sync::Arc;
 use admin_api::views::{ExternalGroup, ExternalMember, OFFSETS_TOPIC};
 use coordinator::machine::group::assigned_partitions;
 use coordinator::machine::group::offsets::{CommittedOffset, TableParts};
+use gateway_client::error::ClientError;
+use gateway_client::topics::str_bytes;
+use gateway_client::{Client, RETRY_BACKOFF, configs, share_groups};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
@@ -17,10 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Poll;
 use super::staged::Staged;
-use crate::app::inspector::snapshot::Snapshot;
-use crate::client::error::ClientError;
-use crate::client::topics::str_bytes;
-use crate::client::{Client, RETRY_BACKOFF, configs, share_groups};
+use crate::snapshot::Snapshot;
 
 /// Groups in one request.
 const GROUPS_MAX: usize = 200;

@@ -2,6 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gateway_client::error::{ClientError, check};
+use gateway_client::fetch::{Fetch, OFFSET_OUT_OF_RANGE};
+use gateway_client::list_offsets::Isolation;
+use gateway_client::topics::PartitionId;
+use gateway_client::transactions::{TXN_TOPIC, slot_of};
+use gateway_client::{Client, ConnectOptions};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use parking_lot::Mutex;
@@ -10,12 +16,6 @@ use super::HistoryScope;
 use super::history::History;
 use super::internal_topics::{txn_key, txn_value, visit};
 use super::snapshot::Snapshot;
-use crate::client::error::{ClientError, check};
-use crate::client::fetch::{Fetch, OFFSET_OUT_OF_RANGE};
-use crate::client::list_offsets::Isolation;
-use crate::client::topics::PartitionId;
-use crate::client::transactions::{TXN_TOPIC, slot_of};
-use crate::client::{Client, ConnectOptions};
 
 const FETCH: Fetch = Fetch {
     wait_ms: 0,

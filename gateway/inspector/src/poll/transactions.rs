@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator::machine::txn::{TxnEntry, TxnState};
+use gateway_client::transactions::{SlotProbe, TXN_TOPIC, describe_request, slot_count};
+use gateway_client::visibility::Visibility;
 use kafka_protocol::messages::ListTransactionsRequest;
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use super::Poll;
-use crate::app::inspector::internal_topics::set_start;
-use crate::app::inspector::snapshot::{Log, Snapshot, Txn};
-use crate::client::transactions::{SlotProbe, TXN_TOPIC, describe_request, slot_count};
-use crate::client::visibility::Visibility;
+use crate::internal_topics::set_start;
+use crate::snapshot::{Log, Snapshot, Txn};
 
 /// Kafka's default, for a cluster that does not list its transaction log.
 const DEFAULT_SLOTS: u32 = 50;

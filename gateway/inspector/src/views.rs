@@ -16,14 +16,13 @@ use coordinator::machine::producer::{Image, ProducerEntry, ProducerStates};
 use coordinator::machine::txn::{TxnEntry, TxnError};
 use coordinator::service::txns::{SlotGap, SlotState};
 use coordinator::volume::format::HistoryLine;
+use gateway_client::topics::PartitionId;
+use gateway_client::transactions::slot_of;
 use store_adapter::ids::ProducerId;
 use tokio::sync::oneshot;
 
 use super::Inspector;
 use super::snapshot::{Producers, Snapshot};
-use crate::app::admin::transactions::{id_pattern, kafka_code};
-use crate::client::topics::PartitionId;
-use crate::client::transactions::slot_of;
 
 type Pending<'a, T> = BoxFuture<'a, Result<T, Problem>>;
 
@@ -81,11 +80,11 @@ impl TxnViews for Inspector {
     }
 
     fn kafka_code(&self, error: TxnError) -> KafkaCode {
-        kafka_code(error)
+        self.rules.kafka_code(error)
     }
 
     fn id_pattern(&self, pattern: &str) -> Result<IdPattern, String> {
-        id_pattern(pattern)
+        self.rules.id_pattern(pattern)
     }
 
     fn slot_of(&self, id: &str) -> u32 {
@@ -255,7 +254,7 @@ impl DataViews for Inspector {
     }
 
     fn setting(&self, key: &str) -> Option<String> {
-        Some(self.settings.get(key).value)
+        Some(self.rules.setting(key))
     }
 
     fn events(&self, from: u64) -> Option<(Vec<HistoryLine>, u64)> {
