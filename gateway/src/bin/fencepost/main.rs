@@ -6,13 +6,14 @@ mod commands;
 #[cfg(test)]
 mod docs;
 mod serve;
+mod sources;
 
 use std::future::Future;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use futures_util::FutureExt as _;
-use gateway_commands::output::{self, Failure};
+use gateway_commands::output::{self, Failure, Format};
 
 use self::arguments::{Arguments, Command};
 use self::commands::migration::ThisBroker;
@@ -27,9 +28,14 @@ fn main() -> ExitCode {
     }
     // Invalid arguments end the process here, with code 2.
     match Arguments::parse().command() {
+        Command::Serve(serve) if serve.check_config => output::finish(
+            commands::configuration::check(&serve.sources, Format::Table),
+        ),
         Command::Serve(serve) => serve::run(&serve),
         Command::CheckConfig(check) => output::finish(check.run()),
-        Command::Completions(completions) => output::finish(Ok(completions.script())),
+        Command::Completions(completions) => output::finish(Ok(
+            completions.script(<Arguments as CommandFactory>::command())
+        )),
         Command::Config(config) => output::finish(config.run()),
         Command::Console(console) => output::finish(console.run()),
         Command::Consume(consume) => run_async(consume.run()),

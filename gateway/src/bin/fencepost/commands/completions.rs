@@ -1,9 +1,7 @@
 //! `fencepost completions`: shell completion scripts.
 
-use clap::{Args, CommandFactory};
+use clap::Args;
 use clap_complete::Shell;
-
-use crate::arguments::Arguments;
 
 #[derive(Debug, Args)]
 pub(crate) struct Completions {
@@ -14,8 +12,7 @@ pub(crate) struct Completions {
 
 impl Completions {
     /// Returns the completion script.
-    pub(crate) fn script(&self) -> String {
-        let mut command = <Arguments as CommandFactory>::command();
+    pub(crate) fn script(&self, mut command: clap::Command) -> String {
         let name = command.get_name().to_owned();
         // `generate` panics on a write error such as a closed pipe, so it writes to a buffer.
         let mut script = Vec::new();

@@ -12,8 +12,8 @@ use gateway_commands::output::{
 };
 use serde::Serialize;
 
-use crate::arguments::{Sources, environment};
 use crate::serve::logging;
+use crate::sources::{Sources, environment};
 
 /// Arguments of `fencepost check-config`.
 #[derive(Debug, Clone, Args)]

@@ -70,7 +70,7 @@ impl AdminArgs {
 
 /// The admin address that a broker would take from this process's environment.
 pub(crate) fn default_address() -> String {
-    let settings = crate::arguments::environment_settings();
+    let settings = crate::sources::environment_settings();
     let bind_address = settings.get("admin.listen").value;
     let is_https = (settings.get("admin.tls.enable").value).eq_ignore_ascii_case("true");
     let scheme = if is_https { "https://" } else { "" };

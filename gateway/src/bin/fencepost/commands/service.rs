@@ -8,8 +8,8 @@ use futures_util::future::LocalBoxFuture;
 use gateway::config::{Config, ConfigError, Origin, Settings};
 use gateway_commands::output::Failure;
 
-use crate::arguments::{environment, environment_settings, key_and_value};
 use crate::serve::{logging, token};
+use crate::sources::{environment, environment_settings, key_and_value};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct ServiceArgs {

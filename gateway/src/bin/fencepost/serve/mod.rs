@@ -12,25 +12,37 @@ pub(crate) mod token;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+use clap::Args;
 use futures_util::FutureExt as _;
 use gateway::config::Config;
 use gateway::{Addresses, Gateway};
-use gateway_commands::output::{self, Format, print_diagnostic};
+use gateway_commands::output::print_diagnostic;
 use gateway_commands::signals::Signals;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::arguments::{Serve, environment};
-use crate::commands::configuration;
+use crate::sources::{Sources, environment};
+
+#[derive(Debug, Clone, Default, Args)]
+pub(super) struct Serve {
+    #[command(flatten)]
+    pub(super) sources: Sources,
+    /// When ready, print the addresses as one line of JSON (useful with port 0)
+    #[arg(long)]
+    print_addresses: bool,
+    /// Write a random token to the file of --admin-token-file if that file does not exist
+    #[arg(long)]
+    generate_admin_token: bool,
+    /// Validate the configuration and exit, like check-config
+    #[arg(long)]
+    pub(super) check_config: bool,
+}
 
 const EXIT_FAILURE: u8 = 1;
 const EXIT_USAGE: u8 = 2;
 
 /// Runs the broker until it stops.
 pub(crate) fn run(arguments: &Serve) -> ExitCode {
-    if arguments.check_config {
-        return output::finish(configuration::check(&arguments.sources, Format::Table));
-    }
     let sources = &arguments.sources;
     let configured = sources.settings(environment()).and_then(|settings| {
         if arguments.generate_admin_token {

@@ -39,7 +39,7 @@ use store_adapter::runtime::Env;
 use store_adapter::volume::{Volume, VolumeError, VolumeStatus, block_on};
 use tokio::sync::oneshot;
 
-use crate::arguments::data_dir_or_default;
+use crate::sources::data_dir_or_default;
 
 /// How long an unverifiable registration is watched for changes: two heartbeat intervals.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(2);

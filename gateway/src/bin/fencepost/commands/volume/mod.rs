@@ -16,7 +16,7 @@ use super::health::{CheckResult, State};
 use super::store::location::Location;
 use super::store::recover::Recover;
 use super::store::run_blocking;
-use crate::arguments::data_dir_or_default;
+use crate::sources::data_dir_or_default;
 
 /// Arguments of `fencepost volume`.
 #[derive(Debug, Clone, Args)]
