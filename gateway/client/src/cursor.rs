@@ -10,7 +10,6 @@ use store_adapter::compression::{DECOMPRESSED_MAX, decompress};
 use store_adapter::records::Records;
 use twox_hash::XxHash3_128;
 
-use super::RETRY_BACKOFF;
 use super::batch_builder::Header;
 use super::batches::{self, TxnStatus, TxnTracker};
 use super::error::{ClientError, check};
@@ -188,15 +187,12 @@ impl<'a> Cursor<'a> {
 
     /// Fetches until there is a batch, or a batch shows that the range has ended.
     async fn fetch(&mut self) -> Result<(), ClientError> {
-        let mut stalled_since = None;
+        let mut retry = None;
         while self.batches.is_empty() && self.fetch_offset < self.range.end {
-            let client = &self.remote.client;
-            match stalled_since {
-                None => stalled_since = Some(client.monotonic()),
-                Some(stalled_since) if client.monotonic() > stalled_since + client.timeout() => {
-                    return Err(self.stalled_error());
-                }
-                Some(_) => client.sleep(RETRY_BACKOFF).await,
+            match &mut retry {
+                None => retry = Some(self.remote.client.retry()),
+                Some(retry) if retry.is_expired() => return Err(self.stalled_error()),
+                Some(retry) => retry.back_off().await,
             }
             let fetch = (self.remote).fetch_one(
                 self.partition,
@@ -225,7 +221,7 @@ impl<'a> Cursor<'a> {
                 if header.last_offset() < self.fetch_offset {
                     continue;
                 }
-                (self.fetch_offset, stalled_since) = (header.last_offset().saturating_add(1), None);
+                (self.fetch_offset, retry) = (header.last_offset().saturating_add(1), None);
                 self.has_passed_commit |=
                     marker == Some(true) && header.base_offset < self.range.end;
                 let has_data = !header.is_control() && header.records_count != 0;

@@ -7,7 +7,10 @@ use kafka_protocol::protocol::StrBytes;
 /// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// The broker rejected the request, or its response cannot be used.
+    /// The broker responded with an error code.
+    #[error("{text}")]
+    Kafka { error: ResponseError, text: String },
+    /// The request was rejected without an error code, or its response cannot be used.
     #[error("{0}")]
     Rejected(String),
     /// The caller's input is invalid.
@@ -27,33 +30,26 @@ impl ClientError {
         matches!(self, Self::Unreachable(_) | Self::TimedOut(_))
     }
 
-    /// Whether [`check`] created this error from `error`.
-    pub fn is(&self, error: ResponseError) -> bool {
-        let (name, code) = (error_name::name(error.code()), error.code());
-        matches!(self, Self::Rejected(text) if text.contains(&format!(": {name} ({code})")))
+    /// Whether the broker responded with this error.
+    pub fn is(&self, wanted: ResponseError) -> bool {
+        matches!(self, Self::Kafka { error, .. } if *error == wanted)
+    }
+
+    /// Whether an ACL is missing.
+    pub fn is_unauthorized(&self) -> bool {
+        let errors = [
+            ResponseError::TopicAuthorizationFailed,
+            ResponseError::GroupAuthorizationFailed,
+            ResponseError::ClusterAuthorizationFailed,
+            ResponseError::TransactionalIdAuthorizationFailed,
+        ];
+        errors.into_iter().any(|it| self.is(it))
     }
 }
 
 /// Converts a Kafka error code to an error. `context` describes the request.
 pub fn check(code: i16, context: impl FnOnce() -> String) -> Result<(), ClientError> {
-    match ResponseError::try_from_code(code) {
-        None => Ok(()),
-        Some(error) => {
-            let name = error_name::name(code);
-            let advice = match error {
-                ResponseError::UnknownTopicOrPartition => "; see `fencepost topic list`",
-                ResponseError::TransactionalIdNotFound => "; see `fencepost txn list`",
-                ResponseError::InvalidTopicException => {
-                    "; a name has 1 to 249 letters, digits, '.', '_' or '-'"
-                }
-                _ => "",
-            };
-            Err(ClientError::Rejected(format!(
-                "{}: {name} ({code}){advice}",
-                context()
-            )))
-        }
-    }
+    check_with_message(code, None, context)
 }
 
 /// Like [`check`], but includes the broker's error message.
@@ -62,15 +58,25 @@ pub fn check_with_message(
     message: Option<&StrBytes>,
     context: impl FnOnce() -> String,
 ) -> Result<(), ClientError> {
-    let detail = message.map(StrBytes::as_str).unwrap_or_default();
-    check(code, context).map_err(|error| match error {
-        // The broker's message replaces the generic advice, unless it is a single word, which only
-        // repeats the error code.
-        ClientError::Rejected(text) if detail.contains(' ') => {
-            let end = format!("({code})");
-            let head = text.rsplit_once(&end).map_or(&*text, |(head, _)| head);
-            ClientError::Rejected(format!("{head}{end}: {detail}"))
+    match ResponseError::try_from_code(code) {
+        None => Ok(()),
+        Some(error) => Err(describe(error, message, &context())),
+    }
+}
+
+fn describe(error: ResponseError, message: Option<&StrBytes>, context: &str) -> ClientError {
+    let message = message.map(StrBytes::as_str).unwrap_or_default();
+    let detail = match error {
+        // A single word only repeats the error code.
+        _ if message.contains(' ') => &format!(": {message}"),
+        ResponseError::UnknownTopicOrPartition => "; see `fencepost topic list`",
+        ResponseError::TransactionalIdNotFound => "; see `fencepost txn list`",
+        ResponseError::InvalidTopicException => {
+            "; a name has 1 to 249 letters, digits, '.', '_' or '-'"
         }
-        other => other,
-    })
+        _ => "",
+    };
+    let code = error.code();
+    let text = format!("{context}: {} ({code}){detail}", error_name::name(code));
+    ClientError::Kafka { error, text }
 }

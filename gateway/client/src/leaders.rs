@@ -2,29 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
+use super::Client;
 use super::error::ClientError;
 use super::topics::{Cluster, PartitionId};
-use super::{Client, RETRY_BACKOFF};
-
-/// Limits how long requests are retried.
-#[derive(Debug, Clone, Copy)]
-pub struct RetryTimer {
-    pub(super) deadline: Duration,
-}
-
-impl RetryTimer {
-    pub fn start(client: &Client) -> Self {
-        Self {
-            deadline: client.monotonic() + client.retry_timeout(),
-        }
-    }
-
-    pub fn is_expired(self, client: &Client) -> bool {
-        client.monotonic() >= self.deadline
-    }
-}
 
 /// Which metadata a refresh requests, and which responses it ignores.
 #[derive(Debug)]
@@ -81,10 +62,8 @@ impl Leaders {
         routes
     }
 
-    /// Backs off and refreshes the metadata. If the refresh fails, the next attempt reports the
-    /// problem.
-    pub async fn prepare_retry(&mut self, client: &mut Client) {
-        client.sleep(RETRY_BACKOFF).await;
+    /// Refreshes the metadata. If that fails, the next attempt reports the problem.
+    pub async fn refresh(&mut self, client: &mut Client) {
         let topics = match &self.scope {
             Scope::Cluster => None,
             Scope::Topic(name) | Scope::ExistingTopic(name) => Some(std::slice::from_ref(name)),

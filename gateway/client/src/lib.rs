@@ -24,6 +24,7 @@ pub mod list_offsets;
 pub mod produce;
 pub mod producer;
 pub mod remote;
+pub mod retry;
 pub mod sandbox;
 pub mod security;
 pub mod share_groups;
@@ -46,11 +47,10 @@ use store_adapter::runtime::{Clock, Env};
 
 use self::connection::Connection;
 use self::error::{ClientError, check};
+use self::retry::Retry;
 use self::security::Security;
 
 pub const CLIENT_ID: &str = "fencepost";
-/// The backoff after a retriable error.
-pub const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The default timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Returned while the coordinator loads its state.
@@ -240,10 +240,19 @@ impl Client {
         self.timeout
     }
 
-    /// How long a request is retried. One that timed out still gets another attempt, because its
-    /// broker may have been replaced.
-    pub fn retry_timeout(&self) -> Duration {
-        self.timeout * 3 / 2
+    /// Retries for as long as one request may take.
+    pub fn retry(&self) -> Retry {
+        self.retry_for(self.timeout)
+    }
+
+    /// Retries for so long that a request that timed out gets another attempt, because its broker
+    /// may have been replaced.
+    pub fn retry_past_timeout(&self) -> Retry {
+        self.retry_for(self.timeout * 3 / 2)
+    }
+
+    pub fn retry_for(&self, limit: Duration) -> Retry {
+        Retry::new(&self.clock, limit)
     }
 
     /// The timeout as a request carries it, in milliseconds.
@@ -251,7 +260,6 @@ impl Client {
         i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Sleeps before a retry.
     pub async fn sleep(&self, time: Duration) {
         self.clock.sleep(time).await;
     }
@@ -302,14 +310,13 @@ impl Client {
         &mut self,
         key: CoordinatorKey<'_>,
     ) -> Result<(i32, String), ClientError> {
-        let deadline = self.monotonic() + self.timeout;
+        let mut retry = self.retry();
         loop {
             let (code, node, address) = self.find_coordinator(key).await?;
-            if !COORDINATOR_ERRORS.contains(&code) || self.monotonic() >= deadline {
+            if !COORDINATOR_ERRORS.contains(&code) || !retry.again().await {
                 check(code, || format!("coordinator of {key}"))?;
                 return Ok((node, address));
             }
-            self.sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -368,7 +375,7 @@ impl Client {
         let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
         let retry_loop = async {
             // A transaction usually completes within milliseconds.
-            let mut backoff = Duration::from_millis(2);
+            let mut retry = self.retry().starting_at(Duration::from_millis(2));
             loop {
                 let (_, coordinator) = self.coordinator(key).await?;
                 let response = self
@@ -377,8 +384,7 @@ impl Client {
                 if !key.is_retriable(code(&response)) {
                     return Ok(response);
                 }
-                self.clock.sleep(backoff).await;
-                backoff = (backoff * 2).min(RETRY_BACKOFF);
+                retry.back_off().await;
             }
         };
         let target = format!("coordinator of {key}");
@@ -393,13 +399,12 @@ impl Client {
         mut build: impl FnMut(i16) -> R,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, ClientError> {
-        let deadline = self.monotonic() + self.timeout;
+        let mut retry = self.retry();
         loop {
             let response = self.call(Some(address), &mut build).await?;
-            if !COORDINATOR_ERRORS.contains(&code(&response)) || self.monotonic() >= deadline {
+            if !COORDINATOR_ERRORS.contains(&code(&response)) || !retry.again().await {
                 return Ok(response);
             }
-            self.sleep(RETRY_BACKOFF).await;
         }
     }
 

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
@@ -13,12 +12,13 @@ use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 use super::batch_builder::{BatchBuilder, Producer};
 use super::error::{ClientError, check, check_with_message};
 use super::fetch::{Fetch, FetchedPartition, OFFSET_OUT_OF_RANGE};
-use super::leaders::{Leaders, RetryTimer, Scope};
+use super::leaders::{Leaders, Scope};
 use super::list_offsets::{self, EARLIEST, Isolation, LATEST};
 use super::produce::Produce;
+use super::retry::Retry;
 use super::topic_ids::TOPIC_ID_VERSION;
-use super::topics::{Cluster, PartitionId};
-use super::{Client, ConnectOptions, RETRY_BACKOFF, is_retriable};
+use super::topics::{Cluster, PartitionId, omitted_error};
+use super::{Client, ConnectOptions, is_retriable};
 
 /// Bytes of a Fetch response, unless its first batch is larger.
 const FETCH_LEN: i32 = 4 << 20;
@@ -87,9 +87,41 @@ impl ClusterClient {
         Ok(())
     }
 
-    /// The retry deadline. It allows another attempt after a request has timed out.
-    pub fn deadline(&self) -> Duration {
-        RetryTimer::start(&self.client).deadline
+    /// The retries of an operation on this cluster.
+    pub fn retry(&self) -> Retry {
+        self.client.retry_past_timeout()
+    }
+
+    /// Refreshes the metadata until a topic has `count` partitions. Returns whether it has.
+    pub async fn await_partitions(
+        &mut self,
+        topic: &str,
+        count: usize,
+        mut retry: Retry,
+    ) -> Result<bool, ClientError> {
+        while self.cluster.partitions_of(topic).count() < count {
+            if !retry.again().await {
+                return Ok(false);
+            }
+            self.refresh().await?;
+        }
+        Ok(true)
+    }
+
+    /// The bounds of a partition, once it has no open transaction.
+    pub async fn stable_bounds(&mut self, tp: &PartitionId) -> Result<Bounds, ClientError> {
+        let mut retry = self.retry();
+        loop {
+            let bounds = self.bounds([tp]).await.remove(tp);
+            let bounds = bounds.ok_or_else(|| omitted_error(tp))??;
+            if bounds.stable == bounds.end {
+                return Ok(bounds);
+            }
+            if !retry.again().await {
+                let reason = format!("topic {} has an open transaction", tp.0);
+                return Err(ClientError::TimedOut(reason));
+            }
+        }
     }
 
     /// Retries `send` while it loses its connection.
@@ -97,14 +129,10 @@ impl ClusterClient {
         &mut self,
         send: impl AsyncFn(&mut Client) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let timer = RetryTimer::start(&self.client);
+        let mut retry = self.retry();
         loop {
             match Box::pin(send(&mut self.client)).await {
-                Err(failure)
-                    if failure.is_connection_error() && !timer.is_expired(&self.client) =>
-                {
-                    self.client.sleep(RETRY_BACKOFF).await;
-                }
+                Err(failure) if failure.is_connection_error() && retry.again().await => {}
                 outcome => return outcome,
             }
         }
@@ -140,7 +168,8 @@ impl ClusterClient {
             &[&PartitionId],
         ) -> Result<Vec<Reply<T>>, ClientError>,
     ) -> PerPartition<T> {
-        let (mut outcomes, timer) = (PerPartition::new(), RetryTimer::start(&self.client));
+        let mut outcomes = PerPartition::new();
+        let mut retry = self.retry();
         let mut leaders = Leaders::new(Rc::clone(&self.cluster), Scope::Cluster);
         loop {
             let (cluster, mut retriable) = (&leaders.cluster, BTreeMap::new());
@@ -185,12 +214,12 @@ impl ClusterClient {
                     destination.insert(tp, outcome);
                 }
             }
-            if retriable.is_empty() || timer.is_expired(&self.client) {
+            if retriable.is_empty() || !retry.again().await {
                 outcomes.append(&mut retriable);
                 return outcomes;
             }
             tps.retain(|tp| retriable.contains_key(*tp));
-            leaders.prepare_retry(&mut self.client).await;
+            leaders.refresh(&mut self.client).await;
             self.cluster = Rc::clone(&leaders.cluster);
         }
     }

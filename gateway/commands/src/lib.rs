@@ -10,7 +10,7 @@ pub mod faults;
 pub mod group;
 pub mod output;
 #[cfg(feature = "postgres")]
-pub mod postgres;
+mod postgres;
 pub mod produce;
 pub mod signals;
 pub mod topic;

@@ -2,14 +2,15 @@
 //! checks its transaction once more immediately before it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use admin_api::Problem;
 use admin_api::views::ExternalViews as _;
 use coordinator::machine::producer::ProducerEntry;
 use coordinator::machine::txn::{TxnEntry, TxnState};
-use gateway_client::RETRY_BACKOFF;
 use gateway_client::error::{ClientError, check};
 use gateway_client::groups::{COMMIT_VERSION_MAX, commit_request};
+use gateway_client::retry::Retry;
 use gateway_client::share_groups::alter_request;
 use gateway_client::topics::{PartitionId, str_bytes};
 use gateway_client::transactions::{describe_request, write_abort_marker};
@@ -23,7 +24,7 @@ use crate::shared::resets::{check_altered, check_commit};
 
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 const UNSTABLE_OFFSET_COMMIT: i16 = 88;
-const FENCE_ATTEMPTS: usize = 20;
+const FENCE_RETRY_LIMIT: Duration = Duration::from_secs(2);
 /// The transaction timeout in a fencing request. The coordinator also uses it as the timeout of its
 /// own write. It is low because `transaction.max.timeout.ms` may have been lowered.
 const FENCE_TIMEOUT_MS: i32 = 30_000;
@@ -87,7 +88,8 @@ impl Inspector {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(str_bytes(id).into()))
             .with_transaction_timeout_ms(shown.timeout_ms.min(FENCE_TIMEOUT_MS));
-        for _ in 0..FENCE_ATTEMPTS {
+        let mut retry = Retry::new(&self.env.clock, FENCE_RETRY_LIMIT);
+        while !retry.is_expired() {
             let response = self.brokers.call(&coordinator, 4, request.clone()).await;
             let code = response.map_err(|it| unconfirmed(&it))?.error_code;
             if code != CONCURRENT_TRANSACTIONS {
@@ -95,7 +97,7 @@ impl Inspector {
                     .map(|()| "fenced")
                     .map_err(problem);
             }
-            self.env.clock.sleep(RETRY_BACKOFF).await;
+            retry.back_off().await;
             let now = self
                 .current_entry(&coordinator, id)
                 .await

@@ -85,9 +85,7 @@ impl Inspector {
 /// The response for a failed request to the cluster.
 pub(super) fn problem(error: ClientError) -> Problem {
     match error {
-        ClientError::Rejected(text) if text.contains("_AUTHORIZATION_FAILED (") => {
-            Problem::forbidden(text)
-        }
+        error if error.is_unauthorized() => Problem::forbidden(error.to_string()),
         error => Problem::retry_later(error.to_string()),
     }
 }

@@ -13,7 +13,7 @@ use gateway_client::list_offsets::Isolation;
 use gateway_client::remote::{Bounds, ClusterClient, all};
 use gateway_client::security::Security;
 use gateway_client::topics::{Cluster, PartitionId, PartitionMetadata};
-use gateway_client::{Client, ConnectOptions, RETRY_BACKOFF};
+use gateway_client::{Client, ConnectOptions};
 use gateway_commands::output::{Failure, check};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsRequest};
 
@@ -399,18 +399,17 @@ async fn first_batches(
     topic_partition: &PartitionId,
     mut bounds: Bounds,
 ) -> Result<Bytes, Failure> {
-    let deadline = source.client.monotonic() + source.client.timeout();
+    let mut retry = source.client.retry();
     while bounds.start < bounds.end {
         let fetch = source.fetch_one(topic_partition, bounds.start, Isolation::ReadUncommitted);
         let records = fetch.await?.and_then(|it| it.data.records);
         if let Some(records) = records.filter(|it| !it.is_empty()) {
             return Ok(records);
         }
-        if source.client.monotonic() > deadline {
+        if !retry.again().await {
             let reason = format!("the broker returns no records; {SLOW_STORAGE_HINT}");
             return Err(Failure::Inconclusive(reason));
         }
-        source.client.sleep(RETRY_BACKOFF).await;
         // Retention may have moved the start.
         bounds = all(source.bounds([topic_partition]).await)?[topic_partition];
     }

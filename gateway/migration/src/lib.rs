@@ -38,7 +38,7 @@ fn timeout_as_unreachable(failure: Failure) -> Failure {
 /// Maps the error of a check that could not be completed. Exit code 1 is reserved for findings.
 fn as_inconclusive(failure: Failure) -> Failure {
     match failure {
-        Failure::Rejected(reason) => Failure::Inconclusive(reason),
+        Failure::Kafka { text, .. } | Failure::Rejected(text) => Failure::Inconclusive(text),
         other => timeout_as_unreachable(other),
     }
 }

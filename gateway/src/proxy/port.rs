@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gateway_client::retry::RETRY_BACKOFF;
 use socket2::{Domain, Socket, Type};
 use tokio_util::sync::CancellationToken;
 
 use super::{Proxy, connection};
-use crate::client::RETRY_BACKOFF;
 use crate::client::error::ClientError;
 use crate::net::server::Listener;
 

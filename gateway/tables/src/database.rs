@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use gateway_commands::output::{Failure, print_diagnostic};
-use gateway_commands::postgres::has_state;
 use store_adapter::postgres::{PostgresConfig, Session, open_session};
 use store_adapter::runtime::Env;
 use store_adapter::server::Server;
@@ -24,6 +23,10 @@ const LOCK_ATTEMPTS: u32 = 10;
 const DEAD_LETTER_COLUMNS: &str = "topic text NOT NULL, partition integer, \"offset\" bigint, \
     \"timestamp\" timestamptz, key bytea, value bytea, headers jsonb, error text NOT NULL, \
     failed_at timestamptz NOT NULL DEFAULT now()";
+
+pub(super) fn has_state(error: &Error, prefixes: &[&str]) -> bool {
+    (error.code()).is_some_and(|state| prefixes.iter().any(|it| state.code().starts_with(it)))
+}
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct DatabaseArgs {

@@ -10,10 +10,10 @@ use store_adapter::ids::Sequence;
 use super::session::Session;
 use crate::batch_builder::BatchBuilder;
 use crate::error::{ClientError, check, check_with_message};
-use crate::leaders::{Leaders, RetryTimer, Scope};
+use crate::leaders::{Leaders, Scope};
 use crate::produce::Produce;
 use crate::topics::{Cluster, PartitionId};
-use crate::{Client, RETRY_BACKOFF, is_retriable};
+use crate::{Client, is_retriable};
 
 /// The last Produce version before transaction protocol 2. It still identifies topics by name.
 const PRODUCE_VERSION_MAX: i16 = 11;
@@ -123,7 +123,7 @@ impl Sender {
         let mut queues: Queues = batches
             .map(|(partition, batch)| (partition, VecDeque::from([batch])))
             .collect();
-        let mut timer = RetryTimer::start(client);
+        let mut retry = client.retry_past_timeout();
         // Whether any attempt had an unknown outcome.
         let mut maybe_written = false;
         while !queues.is_empty() {
@@ -132,13 +132,13 @@ impl Sender {
                 .await;
             let reason = match result {
                 Ok(None) => {
-                    timer = RetryTimer::start(client);
+                    retry.restart();
                     continue;
                 }
                 Ok(Some(reason)) => reason,
                 Err(unacked) => return Err(unacked),
             };
-            if timer.is_expired(client) {
+            if !retry.again().await {
                 return Err(SendError {
                     reason,
                     record: first_unacked(&queues),
@@ -146,7 +146,7 @@ impl Sender {
                     rejected: None,
                 });
             }
-            self.leaders.prepare_retry(client).await;
+            self.leaders.refresh(client).await;
         }
         Ok(())
     }
@@ -300,7 +300,7 @@ pub async fn await_topic(
     topic: &str,
     create: bool,
 ) -> Result<Cluster, ClientError> {
-    let deadline = client.monotonic() + client.timeout();
+    let mut retry = client.retry();
     loop {
         let cluster = Cluster::load(client, Some(&[topic.to_owned()]), create).await?;
         let code = cluster
@@ -311,7 +311,7 @@ pub async fn await_topic(
         if code == 0 && !leaders.is_empty() && leaders.len() == cluster.partitions.len() {
             return Ok(cluster);
         }
-        if client.monotonic() >= deadline || code != 0 && !is_retriable(code) {
+        if code != 0 && !is_retriable(code) || !retry.again().await {
             check(code, || format!("topic {topic}"))?;
             if leaders.is_empty() {
                 check(LEADER_NOT_AVAILABLE, || {
@@ -320,7 +320,6 @@ pub async fn await_topic(
             }
             return Ok(cluster);
         }
-        client.sleep(RETRY_BACKOFF).await;
     }
 }
 

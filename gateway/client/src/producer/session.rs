@@ -19,7 +19,7 @@ use store_adapter::ids::{ProducerEpoch, ProducerId};
 use crate::batch_builder::Producer;
 use crate::error::{ClientError, check};
 use crate::topics::{PartitionId, str_bytes};
-use crate::{Client, CoordinatorKey, RETRY_BACKOFF, is_retriable};
+use crate::{Client, CoordinatorKey, is_retriable};
 
 /// The last AddPartitionsToTxn version for clients. Newer versions are for brokers.
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
@@ -215,16 +215,14 @@ async fn call_with_retries<R: Request>(
     build: impl Fn(i16) -> R,
     code: impl Fn(&R::Response) -> i16,
 ) -> Result<R::Response, ClientError> {
-    let deadline = client.monotonic() + client.retry_timeout();
+    let mut retry = client.retry_past_timeout();
     loop {
         let key = CoordinatorKey::Transaction(id);
         let response = client
             .call_coordinator_with_max_version(key, max_version, &build, &code)
             .await;
         match response {
-            Err(failure) if failure.is_connection_error() && client.monotonic() < deadline => {
-                client.sleep(RETRY_BACKOFF).await;
-            }
+            Err(failure) if failure.is_connection_error() && retry.again().await => {}
             response => return response,
         }
     }
@@ -232,7 +230,7 @@ async fn call_with_retries<R: Request>(
 
 /// Requests a new producer ID, retrying on transient errors.
 async fn init_idempotent(client: &mut Client) -> Result<InitProducerIdResponse, ClientError> {
-    let deadline = client.monotonic() + client.timeout();
+    let mut retry = client.retry();
     loop {
         let build = |_| {
             InitProducerIdRequest::default()
@@ -242,9 +240,8 @@ async fn init_idempotent(client: &mut Client) -> Result<InitProducerIdResponse, 
                 .with_producer_epoch(-1)
         };
         let response = client.call(None, build).await?;
-        if !is_retriable(response.error_code) || client.monotonic() >= deadline {
+        if !is_retriable(response.error_code) || !retry.again().await {
             return Ok(response);
         }
-        client.sleep(RETRY_BACKOFF).await;
     }
 }

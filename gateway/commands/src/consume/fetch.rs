@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use gateway_client::batches::{self, FetchedRecord, ReadOptions};
 use gateway_client::fetch::{Fetch, OFFSET_OUT_OF_RANGE};
-use gateway_client::leaders::{Leaders, RetryTimer, Scope};
+use gateway_client::leaders::{Leaders, Scope};
 use gateway_client::list_offsets::{EARLIEST, Isolation, LATEST, offsets_at};
 use gateway_client::topics::{Cluster, PartitionId};
 use gateway_client::{Client, is_retriable};
@@ -105,7 +105,8 @@ impl Reader {
         out: &mut impl Write,
         retry_forever: bool,
     ) -> Result<StopReason, Failure> {
-        let (mut timer, mut has_warned) = (RetryTimer::start(client), false);
+        let mut retry = client.retry_past_timeout();
+        let mut has_warned = false;
         let topic = [self.topic.clone()];
         let cluster = Cluster::load_checked(client, Some(&topic)).await?;
         let topic_id = cluster.topic_id(&self.topic);
@@ -130,7 +131,10 @@ impl Reader {
                 flushed => check_write(flushed)?,
             }
             match step {
-                Step::Read => (timer, has_warned) = (RetryTimer::start(client), false),
+                Step::Read => {
+                    retry.restart();
+                    has_warned = false;
+                }
                 Step::Ended(stop_reason) => return Ok(stop_reason),
                 Step::OutOfRange(index) => {
                     let tp = (self.topic.clone(), index);
@@ -142,7 +146,7 @@ impl Reader {
                     )));
                 }
                 Step::Retry(failure) => {
-                    if timer.is_expired(client) {
+                    if retry.is_expired() {
                         if !retry_forever || leaders.cluster.partitions.is_empty() {
                             return Err(failure);
                         }
@@ -150,7 +154,8 @@ impl Reader {
                             print_diagnostic(&format!("warning: {failure}; retrying"));
                         }
                     }
-                    leaders.prepare_retry(client).await;
+                    retry.back_off().await;
+                    leaders.refresh(client).await;
                     let id = leaders.cluster.topic_id(&self.topic);
                     if !id.is_nil() && !topic_id.is_nil() && id != topic_id {
                         let reason = format!("topic {} was deleted and created again", self.topic);

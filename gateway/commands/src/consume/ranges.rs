@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use gateway_client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
 use gateway_client::topics::{Cluster, PartitionId, omitted_error};
-use gateway_client::{Client, RETRY_BACKOFF, is_retriable};
+use gateway_client::{Client, is_retriable};
 
 use crate::output::{Failure, check};
 
@@ -107,18 +107,18 @@ pub(super) async fn resolve(
     span: Span,
     isolation: Isolation,
 ) -> Result<BTreeMap<PartitionId, Range>, Failure> {
-    let deadline = client.monotonic() + client.retry_timeout();
+    let mut retry = client.retry_past_timeout();
     loop {
         let cluster = Cluster::load_checked(client, Some(&[topic.to_owned()])).await?;
         match try_ranges(client, &cluster.leaders(), partitions, span, isolation).await {
             Ok(Ok(ranges)) => return Ok(ranges),
-            Ok(Err((tp, code))) if !is_retriable(code) || client.monotonic() >= deadline => {
+            Ok(Err((tp, code))) if !is_retriable(code) || !retry.again().await => {
                 check(code, || format!("{}-{}", tp.0, tp.1))?;
             }
-            Err(failure) if !failure.is_connection_error() || client.monotonic() >= deadline => {
+            Err(failure) if !failure.is_connection_error() || !retry.again().await => {
                 return Err(failure);
             }
-            _ => client.sleep(RETRY_BACKOFF).await,
+            _ => {}
         }
     }
 }

@@ -4,19 +4,18 @@
 //! invalid argument; 3 the broker is unreachable; 4 a timeout, or an inconclusive check.
 
 pub mod bytes;
+mod failure;
 pub mod terminal;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::ValueEnum;
-use gateway_client::error::{self, ClientError};
-use gateway_client::is_retriable;
-use kafka_protocol::error::ResponseError;
-use kafka_protocol::protocol::StrBytes;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 use serde_saphyr::DoubleQuoted;
+
+pub use self::failure::{Failure, check, check_with_message};
 
 /// How a command prints what it found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -34,111 +33,6 @@ pub enum Format {
     Yaml,
     /// List the output fields and exit.
     Help,
-}
-
-/// Why a command failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
-    /// The broker rejected a request, or a check found a problem.
-    #[error("{0}")]
-    Rejected(String),
-    /// Findings in a store or a record. They may span lines, and are never transient, even if they
-    /// quote a retriable error.
-    #[error("{0}")]
-    Report(String),
-    /// An argument or the configuration is invalid.
-    #[error("{0}")]
-    Usage(String),
-    /// The connection failed or was lost.
-    #[error("{0}")]
-    Unreachable(String),
-    /// A request timed out.
-    #[error("{0}")]
-    TimedOut(String),
-    /// A check could neither pass nor fail.
-    #[error("{0}")]
-    Inconclusive(String),
-    /// The command failed, but has output to print.
-    #[error("{reason}")]
-    WithOutput {
-        /// The output.
-        output: String,
-        /// What went wrong.
-        reason: Box<Failure>,
-    },
-}
-
-impl Failure {
-    /// Attaches output to print despite this failure.
-    pub fn with_output(self, output: String) -> Self {
-        Self::WithOutput {
-            output,
-            reason: Box::new(self),
-        }
-    }
-
-    /// Whether this is a connection failure or timeout, which would affect other requests too.
-    pub fn is_connection_error(&self) -> bool {
-        matches!(self, Self::Unreachable(_) | Self::TimedOut(_))
-    }
-
-    /// Whether a retry may succeed without a change to the command or the topics.
-    pub fn is_transient(&self) -> bool {
-        let mut known = (1..).map_while(|code| {
-            ResponseError::try_from_code(code).filter(|it| !matches!(it, ResponseError::Unknown(_)))
-        });
-        self.is_connection_error()
-            || matches!(self, Self::Inconclusive(_))
-            || known.any(|error| is_retriable(error.code()) && self.is(error))
-    }
-
-    /// Whether [`check`] created this failure from `error`.
-    pub fn is(&self, error: ResponseError) -> bool {
-        matches!(self, Self::Rejected(text) if ClientError::Rejected(text.clone()).is(error))
-    }
-
-    fn print(&self) {
-        match self {
-            Self::WithOutput { reason, .. } => reason.print(),
-            Self::Report(lines) => print_error(&escape_except(lines, &['\n'])),
-            other => print_diagnostic(other),
-        }
-    }
-
-    fn code(&self) -> u8 {
-        match self {
-            Self::WithOutput { reason, .. } => reason.code(),
-            Self::Rejected(_) | Self::Report(_) => 1,
-            Self::Usage(_) => 2,
-            Self::Unreachable(_) => 3,
-            Self::TimedOut(_) | Self::Inconclusive(_) => 4,
-        }
-    }
-}
-
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Self {
-        match error {
-            ClientError::Rejected(reason) => Self::Rejected(reason),
-            ClientError::Usage(reason) => Self::Usage(reason),
-            ClientError::Unreachable(reason) => Self::Unreachable(reason),
-            ClientError::TimedOut(reason) => Self::TimedOut(reason),
-        }
-    }
-}
-
-/// Converts a Kafka error code to a failure. `context` describes the request.
-pub fn check(code: i16, context: impl FnOnce() -> String) -> Result<(), Failure> {
-    Ok(error::check(code, context)?)
-}
-
-/// Like [`check`], but includes the broker's error message.
-pub fn check_with_message(
-    code: i16,
-    message: Option<&StrBytes>,
-    context: impl FnOnce() -> String,
-) -> Result<(), Failure> {
-    Ok(error::check_with_message(code, message, context)?)
 }
 
 /// Spaces between two columns.
@@ -302,14 +196,14 @@ pub fn finish(outcome: Result<String, Failure>) -> ExitCode {
     };
     if let Some(failure) = failure.as_ref().filter(|_| output.is_empty()) {
         // Do not lock standard output: an abandoned thread may still be writing to it.
-        failure.print();
+        print_failure(failure);
         return ExitCode::from(failure.code());
     }
     let mut stdout = terminal::stdout();
     let written = stdout.write_all(output.as_bytes());
     let written = written.and_then(|()| stdout.flush());
     if let Some(failure) = failure {
-        failure.print();
+        print_failure(&failure);
         return ExitCode::from(failure.code());
     }
     match written {
@@ -320,6 +214,14 @@ pub fn finish(outcome: Result<String, Failure>) -> ExitCode {
             print_diagnostic(&format!("failed to write to standard output: {error}"));
             ExitCode::FAILURE
         }
+    }
+}
+
+fn print_failure(failure: &Failure) {
+    match failure {
+        Failure::WithOutput { reason, .. } => print_failure(reason),
+        Failure::Report(lines) => print_error(&escape_except(lines, &['\n'])),
+        other => print_diagnostic(other),
     }
 }
 
@@ -428,14 +330,5 @@ mod tests {
             let output = yaml(&serde_json::json!({ text: text })).unwrap();
             assert_eq!(output, format!("\"{written}\": \"{written}\"\n"));
         }
-    }
-
-    #[test]
-    fn error_codes_are_printed_by_name() {
-        assert_eq!(check(0, String::new), Ok(()));
-        let failure = check(25, || "group g".to_owned()).unwrap_err();
-        assert_eq!(failure.to_string(), "group g: UNKNOWN_MEMBER_ID (25)");
-        let unknown = check(9999, || "group g".to_owned()).unwrap_err();
-        assert_eq!(unknown.to_string(), "group g: UNKNOWN (9999)");
     }
 }

@@ -345,10 +345,8 @@ impl Run<'_> {
                 let committed = self.sender.end(client, true).await;
                 return match committed {
                     Ok(()) => self.summary(),
-                    Err(reason) => Err(with_message(
-                        &reason.clone().into(),
-                        format!("{reason}; {COMMIT_UNKNOWN_HINT}"),
-                    )),
+                    Err(reason) => Err(Failure::from(reason.clone())
+                        .with_text(format!("{reason}; {COMMIT_UNKNOWN_HINT}"))),
                 };
             }
             Err(RunError::Interrupted) if self.args.txn.is_none() => return self.summary(),
@@ -367,7 +365,7 @@ impl Run<'_> {
                     "{}; record {record} {written}; records acknowledged: {acked}",
                     unacked.reason
                 );
-                (unacked.reason.into(), message)
+                (Failure::from(unacked.reason), message)
             }
             RunError::Input(reason) => {
                 let message = format!("{reason}; earlier records acknowledged: {acked}");
@@ -376,7 +374,7 @@ impl Run<'_> {
             RunError::Interrupted => (Failure::Rejected(String::new()), "interrupted".to_owned()),
         };
         if self.args.txn.is_none() {
-            let failure = with_message(&failure, message);
+            let failure = failure.with_text(message);
             return Err(failure.with_output(self.summary()?));
         }
         let message = match self.sender.end(client, false).await {
@@ -385,7 +383,7 @@ impl Run<'_> {
                 format!("{message}; abort failed, leaving the transaction to time out: {reason}")
             }
         };
-        Err(with_message(&failure, message))
+        Err(failure.with_text(message))
     }
 
     fn summary(&self) -> Result<String, Failure> {
@@ -413,19 +411,6 @@ impl Run<'_> {
 
 const COMMIT_UNKNOWN_HINT: &str =
     "the outcome of the transaction is unknown; check with `fencepost txn describe`";
-
-/// The same kind of failure with a different message.
-fn with_message(failure: &Failure, message: String) -> Failure {
-    match failure {
-        Failure::Usage(_) => Failure::Usage(message),
-        Failure::Unreachable(_) => Failure::Unreachable(message),
-        Failure::Inconclusive(_) => Failure::Inconclusive(message),
-        Failure::TimedOut(_) => Failure::TimedOut(message),
-        Failure::Rejected(_) | Failure::Report(_) | Failure::WithOutput { .. } => {
-            Failure::Rejected(message)
-        }
-    }
-}
 
 /// Key and value of a line; one without a delimiter has no key.
 fn split<'a>(line: &'a [u8], delimiter: &[u8]) -> (Option<&'a [u8]>, &'a [u8]) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gateway_client::sandbox::{Kind, Sandbox};
 use gateway_client::topics::{Cluster, str_bytes};
-use gateway_client::{Client, ConnectOptions, CoordinatorKey, RETRY_BACKOFF, groups};
+use gateway_client::{Client, ConnectOptions, CoordinatorKey, groups};
 use gateway_commands::output::Failure;
 use gateway_commands::{group, topic};
 use kafka_protocol::error::ResponseError;
@@ -57,7 +57,8 @@ impl Against {
     /// Removes what the last run has created. Its application must have ended.
     pub(super) async fn clean(&self) -> Result<(), Failure> {
         let client = &mut Client::new(&self.connect);
-        let (deadline, mut left) = (client.monotonic() + REMOVAL_TIMEOUT, Vec::new());
+        let mut retry = client.retry_for(REMOVAL_TIMEOUT);
+        let mut left = Vec::new();
         for resource in self.sandbox.owned() {
             let (kind, name) = &resource;
             loop {
@@ -65,9 +66,8 @@ impl Against {
                     Ok(()) => self.sandbox.disown(&resource),
                     Err(it)
                         if (it.is_transient() || it.is(ResponseError::NonEmptyGroup))
-                            && client.monotonic() < deadline =>
+                            && retry.again().await =>
                     {
-                        client.sleep(RETRY_BACKOFF).await;
                         continue;
                     }
                     Err(reason) => left.push(format!("the {kind} {name} ({reason})")),

@@ -184,7 +184,7 @@ impl<'a> Run<'a> {
             .iter()
             .flat_map(|_| configs)
             .map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let (configs, deadline) = (configs.collect(), self.remote.deadline());
+        let configs = configs.collect();
         for topic in self.input.topics.iter().chain(&self.drill.topic) {
             let created = create(
                 &mut self.remote,
@@ -196,12 +196,8 @@ impl<'a> Run<'a> {
             created.map_err(|reason| Failure::Usage(reason.to_string()))?;
             self.against
                 .map_or(Ok(()), |it| it.sandbox.require(Kind::Topic, topic))?;
-            while !self.remote.cluster.topics.contains_key(topic)
-                && self.remote.client.monotonic() < deadline
-            {
-                self.remote.client.sleep(POLL_INTERVAL).await;
-                self.remote.refresh().await?;
-            }
+            let retry = self.remote.retry().starting_at(POLL_INTERVAL);
+            self.remote.await_partitions(topic, 1, retry).await?;
         }
         Ok(())
     }

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use gateway_client::RETRY_BACKOFF;
 use gateway_client::batches::split;
 use gateway_client::cursor::SLOW_STORAGE_HINT;
 use gateway_client::fetch::{FetchedPartition, OFFSET_OUT_OF_RANGE};
@@ -78,20 +77,18 @@ impl Worker<'_> {
             copy.source_bounds = copy.take_result(&mut bounds).unwrap_or_default();
             self.adjust_remaining(copy, 1);
         }
-        let (mut deadline, mut is_stalled) = (self.source.deadline(), false);
+        let (mut retry, mut is_stalled) = (self.source.retry(), false);
         while let Some(fetch) = self.fetch(&mut copies, is_stalled).await {
             if !fetch.imports.is_empty() {
                 self.import(&mut copies, fetch.imports).await;
             }
             is_stalled = !fetch.has_advanced;
             if fetch.has_advanced || fetch.was_attempt {
-                deadline = self.source.deadline();
-            } else if self.source.client.monotonic() > deadline {
+                retry.restart();
+            } else if !retry.again().await {
                 for copy in &mut copies {
                     self.give_up(copy);
                 }
-            } else {
-                self.source.client.sleep(RETRY_BACKOFF).await;
             }
         }
         for copy in &mut copies {

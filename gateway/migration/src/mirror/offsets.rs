@@ -25,7 +25,7 @@ impl Run<'_> {
         let mut skipped = Vec::new();
         for (name, group) in groups {
             let offsets = group.as_ref().map_err(|reason| {
-                Failure::Rejected(format!("{reason}; leave the group out with --groups"))
+                reason.with_text(format!("{reason}; leave the group out with --groups"))
             })?;
             // `false` is OffsetFetch's `require_stable`.
             let on_target = self

@@ -35,7 +35,7 @@ impl Run<'_> {
         let mut reasons = target_only(groups, &on_target);
         for (name, offsets) in groups {
             let offsets = offsets.as_ref().map_err(|reason| {
-                Failure::Rejected(format!("{reason}; leave the group out with --groups"))
+                reason.with_text(format!("{reason}; leave the group out with --groups"))
             })?;
             let current = on_target.remove(name).transpose()?.unwrap_or_default();
             let (changes, skipped) = self.plan_start_offsets(name, offsets, &current);

@@ -1,11 +1,14 @@
 //! Creates the target topics of `fencepost mirror`, and keeps their partition counts and configs in
 //! sync with the source. Each is a read-only *mirror* until it is *promoted* to an ordinary topic.
 
+use std::time::Duration;
+
 use gateway_client::configs::{self, ConfigMap, Source, TOPIC_RESOURCE};
 use gateway_client::remote::{ClusterClient, all};
 use gateway_client::topics::str_bytes;
 use gateway_commands::output::{Failure, check, check_with_message};
 use gateway_formats::import::SOURCE_CONFIG;
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, TopicName};
@@ -15,9 +18,11 @@ use super::{POLL_INTERVAL, Run};
 use crate::cut_over::{CutOver, Ends, identity};
 use crate::portable::{self, Configs, PortableConfigs, portable};
 
-/// `REQUEST_TIMED_OUT (7)`, `TOPIC_ALREADY_EXISTS (36)` and `INVALID_PARTITIONS (37)`: the change
-/// may have been applied, by a retry or another `mirror` process. The next refresh shows if it was.
-const MAYBE_APPLIED_ERRORS: [i16; 3] = [7, 36, 37];
+/// `REQUEST_TIMED_OUT (7)` and `TOPIC_ALREADY_EXISTS (36)`: the change may have been applied, by a
+/// retry or another `mirror` process. The next refresh shows if it was.
+const MAYBE_APPLIED_ERRORS: [i16; 2] = [7, 36];
+/// How long a broker's metadata may lack a change that the controller has made.
+const METADATA_LAG: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Topic {
@@ -27,7 +32,7 @@ pub(super) struct Topic {
 impl Run<'_> {
     /// Updates the target's topics to match the source, and lists their partitions in `copies`.
     pub(super) async fn sync_topics(&mut self) -> Result<(), Failure> {
-        let mut deadline = None;
+        let mut retry = None;
         loop {
             let failure = match self.try_sync_topics().await {
                 Ok(true) => return Ok(()),
@@ -38,10 +43,10 @@ impl Run<'_> {
                 Err(reason) if reason.is_transient() && !reason.is_connection_error() => reason,
                 Err(reason) => return Err(reason),
             };
-            if self.target.client.monotonic() > *deadline.get_or_insert(self.target.deadline()) {
+            let first = || self.target.retry().starting_at(POLL_INTERVAL / 4);
+            if !retry.get_or_insert_with(first).again().await {
                 return Err(failure);
             }
-            self.target.client.sleep(POLL_INTERVAL / 4).await;
         }
     }
 
@@ -215,9 +220,7 @@ fn check_change(
     message: Option<&kafka_protocol::protocol::StrBytes>,
     topic: &str,
 ) -> Result<(), Failure> {
-    // INVALID_PARTITIONS (37) is also returned when a partition limit is exceeded.
-    let is_limit = code == 37 && !message.is_some_and(|message| message.contains("already"));
-    let code = if MAYBE_APPLIED_ERRORS.contains(&code) && !is_limit {
+    let code = if MAYBE_APPLIED_ERRORS.contains(&code) {
         0
     } else {
         code
@@ -264,6 +267,17 @@ pub(super) async fn add_partitions(
     let response = target
         .with_retries(async |it| it.call(None, |_| request.clone()).await)
         .await?;
+    // This error means either that the topic has the partitions already, or that a limit is reached.
+    let invalid = ResponseError::InvalidPartitions.code();
+    if response.results.iter().any(|it| it.error_code == invalid) {
+        let count = usize::try_from(partitions).unwrap_or(0);
+        if target
+            .await_partitions(name, count, target.client.retry_for(METADATA_LAG))
+            .await?
+        {
+            return Ok(());
+        }
+    }
     let mut results = response.results.iter();
     results.try_for_each(|it| check_change(it.error_code, it.error_message.as_ref(), name))
 }

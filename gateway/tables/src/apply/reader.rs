@@ -32,7 +32,8 @@ impl Reader<'_> {
     pub(super) async fn run(mut self, ends: Option<&Offsets>) -> Result<(), Failure> {
         let (topic, topic_id) = (self.topic, self.remote.cluster.topic_id(self.topic));
         let changed = |what| Err(Failure::Inconclusive(format!("topic {topic} {what}")));
-        let (mut next_refresh, mut deadline) = (Duration::ZERO, self.remote.deadline());
+        let mut next_refresh = Duration::ZERO;
+        let mut retry = self.remote.retry();
         // The partitions for whose records the last response had no room. They go next.
         let mut passed_over = BTreeSet::new();
         while !has_reached(&self.offsets, ends) {
@@ -71,8 +72,8 @@ impl Reader<'_> {
             }
             self.hand_over(&mut chunk).await;
             if passed_over.len() < wanted.len() {
-                deadline = self.remote.deadline();
-            } else if self.remote.client.monotonic() > deadline {
+                retry.restart();
+            } else if retry.is_expired() {
                 return Err(Failure::TimedOut(format!(
                     "the broker returns no records below the end of {topic}; {SLOW_STORAGE_HINT}"
                 )));

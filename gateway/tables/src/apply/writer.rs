@@ -5,7 +5,6 @@ use std::pin::pin;
 
 use futures_util::SinkExt as _;
 use gateway_commands::output::{Failure, print_diagnostic};
-use gateway_commands::postgres::has_state;
 use tokio_postgres::Error;
 use tokio_postgres::types::Type;
 
@@ -13,6 +12,7 @@ use super::chunk::{Chunk, Offsets, Record};
 use super::positions::Positions;
 use super::upsert::{self, Column};
 use super::{Applier, log};
+use crate::database::has_state;
 
 /// SQLSTATE prefixes that blame a value: invalid data, constraints, size limits, an exception of a
 /// trigger, and the codes with which `tsvector` and the types of extensions reject input.

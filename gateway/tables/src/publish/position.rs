@@ -1,10 +1,8 @@
 //! The relay's position: the last batch that the broker has committed. It is the last record of the
 //! position topic, and the database must agree with it.
 
-use gateway_client::RETRY_BACKOFF;
 use gateway_client::cursor::Cursor;
 use gateway_client::remote::ClusterClient;
-use gateway_client::topics::omitted_error;
 use gateway_commands::output::Failure;
 
 /// Reads the broker's position. The caller has fenced earlier relays, so it cannot change.
@@ -12,20 +10,9 @@ pub(super) async fn read(
     remote: &mut ClusterClient,
     topic: &str,
 ) -> Result<Option<String>, Failure> {
-    let (tp, deadline) = ((topic.to_owned(), 0), remote.deadline());
-    let bounds = loop {
-        let bounds = remote.bounds([&tp]).await.remove(&tp);
-        let bounds = bounds.ok_or_else(|| omitted_error(&tp))??;
-        // The marker of the previous relay's last transaction may still be on its way.
-        if bounds.stable == bounds.end {
-            break bounds;
-        } else if remote.client.monotonic() > deadline {
-            return Err(Failure::TimedOut(format!(
-                "topic {topic} has an open transaction"
-            )));
-        }
-        remote.client.sleep(RETRY_BACKOFF).await;
-    };
+    let tp = (topic.to_owned(), 0);
+    // The marker of the previous relay's last transaction may still be on its way.
+    let bounds = remote.stable_bounds(&tp).await?;
     let (mut end, mut last) = (bounds.end, None);
     while last.is_none() && end > bounds.start {
         let start = bounds.start.max(end - 1000);

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use gateway_client::RETRY_BACKOFF;
 use gateway_client::configs::{self, ConfigMap, Source};
 use gateway_client::remote::{ClusterClient, all};
 use gateway_client::topics::PartitionId;
@@ -187,19 +186,16 @@ async fn ensure_topic(
     count: usize,
     configs: &Configs,
 ) -> Result<ConfigMap, Failure> {
-    let (total, deadline) = (i32::try_from(count).unwrap_or(i32::MAX), target.deadline());
+    let total = i32::try_from(count).unwrap_or(i32::MAX);
+    let retry = target.retry();
     match target.cluster.partitions_of(name).count() {
         0 => create(target, name, total, configs).await?,
         found if found < count => add_partitions(target, name, total).await?,
         _ => {}
     }
-    while target.cluster.partitions_of(name).count() < count {
-        if target.client.monotonic() > deadline {
-            let reason = format!("the original does not list {count} partitions of topic {name}");
-            return Err(Failure::TimedOut(reason));
-        }
-        target.client.sleep(RETRY_BACKOFF).await;
-        target.refresh().await?;
+    if !target.await_partitions(name, count, retry).await? {
+        let reason = format!("the original does not list {count} partitions of topic {name}");
+        return Err(Failure::TimedOut(reason));
     }
     let mut configs = read_configs(target, &[name.to_owned()]).await?;
     Ok(configs.remove(name).unwrap_or_default())

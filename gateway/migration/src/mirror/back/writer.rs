@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use gateway_client::Client;
 use gateway_client::batch_builder::BatchBuilder;
 use gateway_client::cursor::Cursor;
 use gateway_client::leaders::Scope;
 use gateway_client::producer::BATCH_LEN;
 use gateway_client::producer::sender::Sender;
 use gateway_client::producer::session::Session;
-use gateway_client::remote::{ClusterClient, all};
+use gateway_client::remote::ClusterClient;
 use gateway_client::topics::{Cluster, PartitionId};
-use gateway_client::{Client, RETRY_BACKOFF};
 use gateway_commands::output::Failure;
 use kafka_protocol::error::ResponseError as Code;
 
@@ -106,21 +106,12 @@ impl Writer {
 pub(super) async fn read_checkpoints(
     target: &mut ClusterClient,
 ) -> Result<BTreeMap<String, Checkpoint>, Failure> {
-    let (id, deadline) = ((CHECKPOINT_TOPIC.to_owned(), 0), target.deadline());
+    let id = (CHECKPOINT_TOPIC.to_owned(), 0);
     let mut checkpoints = BTreeMap::new();
     if !target.cluster.topics.contains_key(CHECKPOINT_TOPIC) {
         return Ok(checkpoints);
     }
-    let bounds = loop {
-        let bounds = all(target.bounds([&id]).await)?[&id];
-        if bounds.stable == bounds.end {
-            break bounds;
-        } else if target.client.monotonic() > deadline {
-            let reason = format!("topic {CHECKPOINT_TOPIC} has an open transaction");
-            return Err(Failure::TimedOut(reason));
-        }
-        target.client.sleep(RETRY_BACKOFF).await;
-    };
+    let bounds = target.stable_bounds(&id).await?;
     let mut cursor = Cursor::new(target, &id, bounds.start..bounds.end, true);
     while let Some(entry) = cursor.next_committed().await? {
         let key = String::from_utf8_lossy(&entry.key.unwrap_or_default()).into_owned();

@@ -7,7 +7,7 @@ use clap::Args;
 use gateway_client::topics::{Cluster, PartitionId, str_bytes};
 use gateway_client::transactions::{SlotProbe, TXN_TOPIC, describe_request, slot_count};
 use gateway_client::visibility::Visibility;
-use gateway_client::{Client, CoordinatorKey, RETRY_BACKOFF};
+use gateway_client::{Client, CoordinatorKey};
 use gateway_commands::output::{Failure, Row, check};
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::{
@@ -90,17 +90,16 @@ pub(super) async fn list_by_producers(
     if let Some(reason) = Visibility::test_ids(client).await? {
         return Ok((rows, Some(reason)));
     }
-    let deadline = client.monotonic() + client.timeout();
+    let mut retry = client.retry();
     loop {
         let (rows, is_complete) = list_with_probe(client, producers).await?;
         if is_complete || has_all(&rows) {
             return Ok((rows, None));
         }
-        if client.monotonic() >= deadline {
+        if !retry.again().await {
             let reason = "a transaction coordinator is moving or unavailable; retry later";
             return Ok((rows, Some(reason.to_owned())));
         }
-        client.sleep(RETRY_BACKOFF).await;
     }
 }
 

@@ -2,9 +2,9 @@
 
 use admin_api::HANGING_ABORT_WARNING;
 use clap::Args;
+use gateway_client::Client;
 use gateway_client::topics::{Cluster, PartitionId};
 use gateway_client::transactions::{self, write_abort_marker};
-use gateway_client::{Client, RETRY_BACKOFF};
 use gateway_commands::output::{Failure, Row, check, print_diagnostic};
 use kafka_protocol::messages::describe_producers_response::ProducerState;
 use serde::Serialize;
@@ -178,17 +178,16 @@ impl Row for AbortedTxn {
 impl Abort {
     /// Retries on transient errors. Each attempt looks up the leader and the transaction again.
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<AbortedTxn>, Failure> {
-        let deadline = client.monotonic() + client.timeout();
+        let mut retry = client.retry();
         loop {
             let (txn, code) = self.try_abort(client).await?;
-            if !RETRIABLE_ERRORS.contains(&code) || client.monotonic() >= deadline {
+            if !RETRIABLE_ERRORS.contains(&code) || !retry.again().await {
                 check(code, || {
                     let (topic, partition) = (&txn.topic, txn.partition);
                     format!("failed to abort the transaction on {topic}-{partition}")
                 })?;
                 return Ok(vec![txn]);
             }
-            client.sleep(RETRY_BACKOFF).await;
         }
     }
 
