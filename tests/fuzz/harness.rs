@@ -11,6 +11,7 @@ use gateway::partition::validate::{self, TimestampType, TopicRules};
 use gateway::sasl::{Exchange, Step};
 use gateway::scram::Scram;
 use gateway::wire::{codec, header};
+use gateway_formats::samples::RESPONSES;
 use store_adapter::batch::{Batch, BatchHeader, HEADER_LEN};
 use store_adapter::blob::Batches;
 use store_adapter::control::EndTxnMarker;
@@ -24,8 +25,11 @@ use store_adapter::volume::{MemoryVolume, Volume, VolumePath, block_on};
 pub(crate) type Target = fn(&[u8]);
 
 /// Every target by name; the name is the directory of its corpus.
-pub(crate) const TARGETS: [(&str, Target); 7] = [
+pub(crate) const TARGETS: [(&str, Target); 8] = [
     ("request", request),
+    ("response", |input| {
+        response_decodes(input);
+    }),
     ("blob", blob),
     ("records", records),
     ("journal", journal),
@@ -33,6 +37,18 @@ pub(crate) const TARGETS: [(&str, Target); 7] = [
     ("keystore", keystore),
     ("settings", settings),
 ];
+
+/// Decodes a response as the client does. The input starts with the API key and the version.
+pub(crate) fn response_decodes(input: &[u8]) -> bool {
+    let [_, key, _, version, rest @ ..] = input else {
+        return false;
+    };
+    let (key, version) = (i16::from(*key), i16::from(*version));
+    let api = RESPONSES
+        .iter()
+        .find(|it| it.key == key && it.versions.contains(&version));
+    api.is_some_and(|it| (it.decode)(version, &Bytes::copy_from_slice(rest)).is_ok())
+}
 
 /// Parses, validates and decodes a frame without its length prefix. A frame that passes schema
 /// validation must decode. Returns whether it decoded.
@@ -47,7 +63,7 @@ pub(crate) fn decodes(frame: &[u8]) -> bool {
             true
         }
         Err(CloseReason::Malformed(why)) => {
-            assert!(!why.starts_with("decoder"), "{why}");
+            assert!(!why.starts_with("failed to decode"), "{why}");
             false
         }
         Err(_) => false,

@@ -1,14 +1,17 @@
 //! One connection to a broker: set-up, framing and version negotiation.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::mem::MaybeUninit;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader, ResponseHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
+use bytes::{Buf as _, BufMut, Bytes, BytesMut};
+use gateway_formats::guard;
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader};
+use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 use socket2::SockRef;
 use store_adapter::runtime::Clock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -129,18 +132,20 @@ impl Connection {
 
     /// The newest version of an API that both sides support, up to `limit`.
     pub(super) fn version<R: Request>(&self, limit: i16) -> Result<i16, ClientError> {
+        self.negotiate(R::KEY, R::VERSIONS.min..=R::VERSIONS.max.min(limit))
+    }
+
+    fn negotiate(&self, key: i16, ours: RangeInclusive<i16>) -> Result<i16, ClientError> {
         let address = &self.address;
-        let ours = <R as Message>::VERSIONS;
         let unsupported = || {
-            let key = R::KEY;
             let name = ApiKey::try_from(key).map_or("API".to_owned(), |api| format!("{api:?}"));
             ClientError::Rejected(format!(
                 "{address} supports no compatible version of {name} (key {key})"
             ))
         };
-        let (min, max) = self.versions.get(&R::KEY).ok_or_else(unsupported)?;
-        let version = ours.max.min(*max).min(limit);
-        if version < ours.min.max(*min) {
+        let (min, max) = self.versions.get(&key).ok_or_else(unsupported)?;
+        let version = *ours.end().min(max);
+        if version < *ours.start().max(min) {
             return Err(unsupported());
         }
         Ok(version)
@@ -151,12 +156,47 @@ impl Connection {
         request: &R,
         version: i16,
     ) -> Result<R::Response, ClientError> {
+        let frame = self.encode(request, version)?;
+        let response = self.round_trip(frame).await?;
+        self.decode::<R>(&response, version)
+    }
+
+    pub(super) fn encode<R: Request>(
+        &self,
+        request: &R,
+        version: i16,
+    ) -> Result<Bytes, ClientError> {
+        let header = RequestHeader::default()
+            .with_request_api_key(R::KEY)
+            .with_request_api_version(version)
+            .with_correlation_id(self.next_correlation_id);
+        frame(header, R::header_version(version), &|out| {
+            request.encode(out, version)
+        })
+    }
+
+    pub(super) fn decode<R: Request>(
+        &self,
+        response: &Bytes,
+        version: i16,
+    ) -> Result<R::Response, ClientError> {
+        match guard::decode_response(R::KEY, version, response) {
+            Ok((response, _)) => Ok(response),
+            Err(reason) => Err(self.invalid_response(&reason)),
+        }
+    }
+
+    fn invalid_response(&self, reason: &dyn Display) -> ClientError {
+        ClientError::Unreachable(format!("invalid response from {}: {reason}", self.address))
+    }
+
+    /// Sends a frame, and returns what follows the correlation ID of its response.
+    pub(super) async fn round_trip(&mut self, frame: Bytes) -> Result<Bytes, ClientError> {
         self.used_at = self.clock.monotonic();
         let id = self.next_correlation_id;
         self.next_correlation_id = id.wrapping_add(1);
         let address = self.address.as_str();
         let broken = |error: io::Error| connection_lost(address, id, &error);
-        let frame = encode(request, version, id)?;
         self.stream.write_all(&frame).await.map_err(broken)?;
         self.stream.flush().await.map_err(broken)?;
         let length = self.stream.read_u32().await.map_err(broken)?;
@@ -174,9 +214,16 @@ impl Connection {
             let message = format!("{address} closed the connection in the middle of a response");
             return Err(ClientError::Unreachable(message));
         }
-        decode::<R>(Bytes::from(body), version, id).map_err(|reason| {
-            ClientError::Unreachable(format!("invalid response from {address}: {reason}"))
-        })
+        let mut body = Bytes::from(body);
+        let found = body
+            .try_get_i32()
+            .map_err(|it| self.invalid_response(&it))?;
+        if found != id {
+            return Err(
+                self.invalid_response(&format!("expected correlation ID {id}, got {found}"))
+            );
+        }
+        Ok(body)
     }
 }
 
@@ -196,30 +243,20 @@ fn connection_lost(address: &str, id: i32, error: &io::Error) -> ClientError {
     })
 }
 
-fn encode<R: Request>(request: &R, version: i16, id: i32) -> Result<Bytes, ClientError> {
-    let header = RequestHeader::default()
-        .with_request_api_key(R::KEY)
-        .with_request_api_version(version)
-        .with_correlation_id(id)
-        .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
+fn frame(
+    header: RequestHeader,
+    header_version: i16,
+    body: &dyn Fn(&mut BytesMut) -> anyhow::Result<()>,
+) -> Result<Bytes, ClientError> {
+    let header = header.with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
     let mut frame = BytesMut::new();
     frame.put_u32(0);
     header
-        .encode(&mut frame, R::header_version(version))
-        .and_then(|()| request.encode(&mut frame, version))
+        .encode(&mut frame, header_version)
+        .and_then(|()| body(&mut frame))
         .map_err(|error| ClientError::Usage(format!("failed to encode the request: {error}")))?;
     let length = u32::try_from(frame.len() - 4)
         .map_err(|_| ClientError::Usage("the request is too large".to_owned()))?;
     frame[..4].copy_from_slice(&length.to_be_bytes());
     Ok(frame.freeze())
-}
-
-fn decode<R: Request>(mut body: Bytes, version: i16, id: i32) -> Result<R::Response, String> {
-    let header = ResponseHeader::decode(&mut body, R::Response::header_version(version));
-    let header = header.map_err(|error| error.to_string())?;
-    if header.correlation_id != id {
-        let found = header.correlation_id;
-        return Err(format!("expected correlation ID {id}, got {found}"));
-    }
-    R::Response::decode(&mut body, version).map_err(|error| error.to_string())
 }

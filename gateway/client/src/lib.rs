@@ -16,6 +16,7 @@ pub mod configs;
 pub mod connection;
 pub mod cursor;
 pub mod error;
+mod exchange;
 pub mod fetch;
 pub mod groups;
 pub mod http;
@@ -35,11 +36,9 @@ pub mod visibility;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::select_ok;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::{Request, StrBytes};
@@ -47,6 +46,7 @@ use store_adapter::runtime::{Clock, Env};
 
 use self::connection::Connection;
 use self::error::{ClientError, check};
+pub use self::exchange::with_timeout;
 use self::retry::Retry;
 use self::security::Security;
 
@@ -202,19 +202,13 @@ impl Client {
         version_max: i16,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        let address = match address {
-            Some(address) => address.to_owned(),
-            None => self.bootstrap().await?,
-        };
-        let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
-        let response = async {
-            let mut connection = self.take_connection(&address).await?;
-            let version = connection.version::<R>(version_max)?;
-            let response = connection.call(&build(version), version).await?;
-            self.connections.insert(address.clone(), connection);
-            Ok(response)
-        };
-        with_timeout(&clock, timeout, &address, response).await
+        let mut exchange = self.begin_exchange(address).await?;
+        let version = exchange.connection.version::<R>(version_max)?;
+        let frame = exchange.connection.encode(&build(version), version)?;
+        let response = exchange.round_trip(frame).await?;
+        let response = exchange.connection.decode::<R>(&response, version)?;
+        self.end_exchange(exchange);
+        Ok(response)
     }
 
     /// Sends a Metadata request.
@@ -269,11 +263,9 @@ impl Client {
         &mut self,
         address: &str,
     ) -> Result<BTreeMap<i16, (i16, i16)>, ClientError> {
-        let (clock, timeout) = (Arc::clone(&self.clock), self.timeout);
-        let connection = self.take_connection(address);
-        let connection = with_timeout(&clock, timeout, address, connection).await?;
-        let versions = connection.versions.clone();
-        self.connections.insert(address.to_owned(), connection);
+        let exchange = self.begin_exchange(Some(address)).await?;
+        let versions = exchange.connection.versions.clone();
+        self.end_exchange(exchange);
         Ok(versions)
     }
 
@@ -284,12 +276,10 @@ impl Client {
         address: Option<&str>,
         version: i16,
     ) -> Result<bool, ClientError> {
-        let address = match address {
-            Some(address) => address.to_owned(),
-            None => self.bootstrap().await?,
-        };
-        let versions = self.versions(&address).await?;
-        Ok(versions.get(&R::KEY).is_some_and(|it| it.1 >= version))
+        let exchange = self.begin_exchange(address).await?;
+        let range = exchange.connection.versions.get(&R::KEY).copied();
+        self.end_exchange(exchange);
+        Ok(range.is_some_and(|it| it.1 >= version))
     }
 
     /// The address of every broker, by node ID.
@@ -407,48 +397,6 @@ impl Client {
             }
         }
     }
-
-    /// A bootstrap broker: one that is connected, else the first to respond. They are tried
-    /// concurrently, because one that is down may not reject the connection.
-    async fn bootstrap(&mut self) -> Result<String, ClientError> {
-        self.connections.retain(|_, it| it.is_usable());
-        let addresses = &self.bootstrap;
-        if let Some(address) = addresses
-            .iter()
-            .find(|one| self.connections.contains_key(*one))
-        {
-            return Ok(address.clone());
-        }
-        if addresses.is_empty() {
-            return Err(ClientError::Usage(
-                "--bootstrap-server must list at least one HOST:PORT".to_owned(),
-            ));
-        }
-        let attempts = select_ok(
-            addresses
-                .iter()
-                .map(|it| Box::pin(Connection::open(it, self))),
-        );
-        let first = async { Ok(attempts.await?.0) };
-        let connection =
-            with_timeout(&self.clock, self.timeout, &addresses.join(","), first).await?;
-        let address = connection.address.clone();
-        self.connections.insert(address.clone(), connection);
-        Ok(address)
-    }
-
-    /// The caller puts the connection back only after a complete exchange. Otherwise a late
-    /// response would be mistaken for the response to the next request.
-    async fn take_connection(&mut self, address: &str) -> Result<Connection, ClientError> {
-        match self
-            .connections
-            .remove(address)
-            .filter(Connection::is_usable)
-        {
-            Some(connection) => Ok(connection),
-            None => Connection::open(address, self).await,
-        }
-    }
 }
 
 /// Splits a broker list. Like Kafka's clients, accepts the `advertised.listeners` format too.
@@ -456,21 +404,4 @@ fn split_addresses(list: &str) -> Vec<String> {
     let addresses = list.split([',', ' ', '\t']).filter(|it| !it.is_empty());
     let bare = addresses.map(|address| address.split_once("://").map_or(address, |it| it.1));
     bare.map(str::to_owned).collect()
-}
-
-pub async fn with_timeout<T>(
-    clock: &Arc<dyn Clock>,
-    timeout: Duration,
-    target: &str,
-    response: impl Future<Output = Result<T, ClientError>>,
-) -> Result<T, ClientError> {
-    let timer = clock.sleep(timeout);
-    tokio::select! {
-        biased;
-        // Boxed, because some responses are large.
-        response = Box::pin(response) => response,
-        () = timer => {
-            Err(ClientError::TimedOut(format!("{target}: no response within {timeout:?}")))
-        }
-    }
 }

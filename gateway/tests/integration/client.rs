@@ -50,3 +50,23 @@ async fn connection_is_replaced_after_cancellation_or_close() {
     drop(call_on_new_connection(&mut client, &listener).await);
     call_on_new_connection(&mut client, &listener).await;
 }
+
+#[tokio::test]
+async fn an_impossible_array_length_is_an_error() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let mut client = Client::new(&ConnectOptions::to(&address, None, 30_000));
+    let broker = async {
+        let mut stream = listener.accept().await.unwrap().0;
+        let request = read_request(&mut stream).await;
+        let frame = [
+            &[0, 0, 0, 10],
+            &request[4..8],
+            &[0, 0, 0x7f, 0xff, 0xff, 0xff],
+        ];
+        stream.write_all(&frame.concat()).await.unwrap();
+    };
+    let error = tokio::join!(call(&mut client), broker).0.err().unwrap();
+    let expected = format!("invalid response from {address}: a field extends past its end");
+    assert_eq!(error, ClientError::Unreachable(expected));
+}

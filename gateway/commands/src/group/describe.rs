@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use coordinator::machine::group;
 use gateway_client::list_offsets::{LATEST, offsets_at};
 use gateway_client::remote::all;
 use gateway_client::topics::{Cluster, PartitionId};
 use gateway_client::{Client, CoordinatorKey, groups, share_groups};
-use kafka_protocol::messages::ConsumerProtocolAssignment;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
-use kafka_protocol::protocol::Decodable;
 use serde::Serialize;
 
 use super::{GroupArgs, partial_result, scope};
@@ -252,23 +251,11 @@ async fn offset_rows(
 
 /// Decodes a member's assigned partitions, if it uses the consumer protocol.
 fn assigned_partitions(member: &DescribedGroupMember) -> Vec<PartitionId> {
-    let mut bytes = member.member_assignment.clone();
-    let Some((version, _)) = bytes.split_first_chunk::<2>() else {
-        return Vec::new();
-    };
-    // Newer versions only append fields, so they decode as the last known one.
-    let version = i16::from_be_bytes(*version).clamp(0, 3);
-    bytes = bytes.slice(2..);
-    let Ok(assignment) = ConsumerProtocolAssignment::decode(&mut bytes, version) else {
-        return Vec::new();
-    };
-    let topics = assignment.assigned_partitions.iter();
-    topics
-        .flat_map(|topic| {
-            let name = topic.topic.to_string();
-            topic.partitions.iter().map(move |p| (name.clone(), *p))
-        })
-        .collect()
+    let topics = group::assigned_partitions(&member.member_assignment).unwrap_or_default();
+    let ids = topics
+        .iter()
+        .flat_map(|(name, all)| all.iter().map(|it| (name.clone(), *it)));
+    ids.collect()
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -384,4 +371,16 @@ async fn state_row(
         state: description.group_state.to_string(),
         members: description.members.len(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_assignment_with_an_impossible_length_has_no_partitions() {
+        let assignment = vec![0, 0, 0x7f, 0xff, 0xff, 0xff];
+        let member = DescribedGroupMember::default().with_member_assignment(assignment.into());
+        assert_eq!(assigned_partitions(&member), []);
+    }
 }

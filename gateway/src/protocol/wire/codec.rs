@@ -124,16 +124,10 @@ pub(crate) fn decode_response<T: Decodable + HeaderVersion>(
     version: i16,
     frame: &Bytes,
 ) -> anyhow::Result<(T, usize)> {
-    let schema = schema::responses::message(key).ok_or(CloseReason::UnsupportedKey(key))?;
     // The length and the correlation ID.
-    let mut start = 8;
-    let rest = frame.get(start..).ok_or(guard::GuardError::Truncated)?;
-    if T::header_version(version) >= 1 {
-        start += guard::check_unknown_tags(rest)?;
-    }
-    let body = frame.slice(start..);
-    let mut body = guard::check_body(&schema, version, &body)?.normalize(body);
-    Ok((T::decode(&mut body, version)?, start))
+    let fixed_len = frame.len().min(8);
+    let (body, tags_len) = guard::decode_response(key, version, &frame.slice(fixed_len..))?;
+    Ok((body, fixed_len + tags_len))
 }
 
 macro_rules! define_codec {
@@ -155,7 +149,7 @@ macro_rules! define_codec {
             if !is_supported {
                 return Err(CloseReason::UnsupportedVersion { key, version });
             }
-            let schema = schema::message(key).ok_or(CloseReason::UnsupportedKey(key))?;
+            let schema = schema::request(key).ok_or(CloseReason::UnsupportedKey(key))?;
             let accepted = guard::check_body(schema, version, &body).map_err(malformed)?;
             // Rewrites every length below -1 as -1, which means null.
             let mut body = accepted.normalize(body);

@@ -5,22 +5,32 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
+use gateway_formats::samples::{RESPONSES, dense, random};
 use store_adapter::batch::{Batch, BatchHeader, LOG_OVERHEAD};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 
 use super::samples::{self, Rng};
-use super::{dense_arrays, schema};
-use crate::protocol::api::api_table;
+use super::schema;
+use crate::protocol::api::{api_name, api_table};
 
 fn seeds() -> BTreeMap<String, Vec<u8>> {
     let mut seeds = requests();
     seeds.extend(hostile_requests());
-    let dense = dense_arrays::dense_requests().into_iter();
-    seeds.extend(dense.map(|(name, key, version, body)| {
-        let frame = frame(key, version, &body);
-        (format!("request/{name}"), frame)
-    }));
+    for row in api_table() {
+        for version in [*row.versions.start(), *row.versions.end()] {
+            for (n, body) in dense(schema::request(row.key).unwrap(), version).enumerate() {
+                let name = format!("request/dense-{}-v{version}-{n}", row.name);
+                seeds.insert(name, frame(row.key, version, &body));
+            }
+        }
+    }
+    for api in RESPONSES {
+        let version = *api.versions.end();
+        let body = random(schema::response(api.key).unwrap(), version, &mut Rng(1));
+        let name = format!("response/{}-v{version}", api_name(api.key));
+        seeds.insert(name, api.fuzz_input(version, &body));
+    }
     for (name, bytes) in batches() {
         seeds.insert(format!("records/{name}"), bytes.clone());
         seeds.insert(format!("blob/{name}"), bytes);
@@ -31,7 +41,7 @@ fn seeds() -> BTreeMap<String, Vec<u8>> {
 fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut frame = [key.to_be_bytes(), version.to_be_bytes()].concat();
     frame.extend([0, 0, 0, 1, 0, 2, b'i', b'd']);
-    if version >= schema::message(key).unwrap().flexible_from {
+    if version >= schema::request(key).unwrap().flexible_from {
         frame.push(0);
     }
     frame.extend(body);

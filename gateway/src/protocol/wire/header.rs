@@ -68,7 +68,7 @@ pub struct Header {
 /// truncated or invalid header.
 pub fn decode(frame: &Bytes) -> Result<(Header, Bytes), CloseReason> {
     let fixed = peek(frame).ok_or_else(|| malformed(GuardError::Truncated))?;
-    let schema = schema::message(fixed.key).ok_or(CloseReason::UnsupportedKey(fixed.key))?;
+    let schema = schema::request(fixed.key).ok_or(CloseReason::UnsupportedKey(fixed.key))?;
     let mut rest = frame.slice(PEEK_LEN..);
     let client_id = client_id(&mut rest).map_err(malformed)?;
     if fixed.version >= schema.flexible_from {

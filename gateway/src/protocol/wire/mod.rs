@@ -8,14 +8,15 @@
 pub mod codec;
 #[cfg(test)]
 mod corpus_tests;
-#[cfg(test)]
-mod dense_arrays;
 pub mod fetch;
-pub mod guard;
+#[cfg(test)]
+mod guard_tests;
 pub mod header;
 #[cfg(test)]
 mod samples;
-mod schema;
 pub mod segment;
 pub mod share;
 pub mod wide;
+
+pub use gateway_formats::guard;
+use gateway_formats::schema;

@@ -84,7 +84,7 @@ proptest! {
     fn encoded_headers_round_trip(seed: u64, correlation_id: i32) {
         let mut rng = Rng(seed);
         for (key, version) in supported_versions() {
-            let flexible = version >= schema::message(key).unwrap().flexible_from;
+            let flexible = version >= schema::request(key).unwrap().flexible_from;
             let client_id = rng.maybe_text();
             let mut header = RequestHeader::default()
                 .with_request_api_key(key)
