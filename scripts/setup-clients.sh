@@ -274,7 +274,7 @@ step_kafka-tests() {
         || die "failed to compile $source"
 }
 
-# The Kafka Connect plugin that table-bench compares with.
+# The Kafka Connect plugin that `bench tables` compares with.
 step_debezium() {
     local dir=$cache/debezium artifact=io.debezium:debezium-connector-postgres:$debezium
     stamped "$dir/installed" "$debezium" && return

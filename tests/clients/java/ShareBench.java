@@ -18,7 +18,7 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * The clients of share-bench; see ../README.md. Takes BOOTSTRAP SECONDS IS_KAFKA_WITH_FSYNC, and
+ * The clients of `bench share`; see ../README.md. Takes BOOTSTRAP SECONDS IS_KAFKA_WITH_FSYNC, and
  * prints a line of table cells for one group and another for ten.
  */
 public final class ShareBench {

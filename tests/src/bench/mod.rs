@@ -117,6 +117,9 @@ pub enum Tool {
         #[arg(long)]
         no_broker: bool,
     },
+    /// The other benchmarks.
+    #[command(flatten)]
+    Blackbox(blackbox::bench::Benchmark),
     /// The load generator.
     Loadgen(Box<loadgen::Args>),
 }
@@ -135,6 +138,13 @@ pub fn main(args: Args) -> Result<String> {
         }) => stores::measure(&args, only.as_deref(), no_broker),
         Some(Tool::Loadgen(load)) => Ok(serde_json::to_string(&loadgen::run(&load)?)?),
         Some(Tool::Growth) => growth::measure(&args),
+        Some(Tool::Blackbox(benchmark)) => {
+            ensure!(
+                args.dir.is_none() && args.only.is_empty(),
+                "this command takes neither --only nor --dir; TMPDIR chooses the disk"
+            );
+            benchmark.run().map(|()| String::new())
+        }
         None => summary::measure(&args),
     }
 }

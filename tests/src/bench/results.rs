@@ -1,5 +1,7 @@
 //! The samples of the summary, and the tables that they become.
 
+use blackbox::bench::report::{Spread, spread};
+
 use super::loads::{Load, Sample};
 use super::progress;
 use super::subject::Subject;
@@ -58,7 +60,9 @@ impl Results {
         let costs = loads.iter().map(|&load| {
             let medians = |subjects: &[Subject], metric| {
                 let all = subjects.iter().map(|&one| self.values(load, one, metric));
-                let all = all.filter_map(|values| Some(digits(min_median_max(&values)?.1)));
+                let all = all
+                    .filter(|it| !it.is_empty())
+                    .map(|it| digits(spread(it).median));
                 all.collect::<Vec<_>>().join(" / ")
             };
             vec![
@@ -95,22 +99,14 @@ pub(super) fn table(head: &[String], rows: impl Iterator<Item = Vec<String>>) ->
 
 /// The median, with the range in brackets.
 pub(super) fn cell(values: &[f64]) -> String {
-    match min_median_max(values) {
-        None => String::new(),
-        Some((_, median, _)) if values.len() == 1 => digits(median),
-        Some((least, median, most)) => {
-            format!("{} ({}–{})", digits(median), digits(least), digits(most))
+    match values {
+        [] => String::new(),
+        [only] => digits(*only),
+        _ => {
+            let Spread { min, median, max } = spread(values.iter().copied());
+            format!("{} ({}–{})", digits(median), digits(min), digits(max))
         }
     }
-}
-
-fn min_median_max(values: &[f64]) -> Option<(f64, f64, f64)> {
-    let mut sorted = values.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    let (least, most) = (*sorted.first()?, *sorted.last()?);
-    let upper = sorted[sorted.len() / 2];
-    let lower = sorted[(sorted.len() - 1) / 2];
-    Some((least, f64::midpoint(lower, upper), most))
 }
 
 /// About three significant digits.
@@ -140,11 +136,5 @@ mod tests {
         let rates = "| fetch from the page cache | 200 (100–300) MB/s | 0.50 (0.50–3.00) |";
         assert_eq!(tables.lines().nth(2), Some(rates));
         assert!(tables.contains("| 20.0 / 20.0 |"), "{tables}");
-    }
-
-    #[test]
-    fn median_of_even_count_is_the_midpoint() {
-        assert_eq!(min_median_max(&[4.0, 1.0, 2.0, 3.0]), Some((1.0, 2.5, 4.0)));
-        assert_eq!(min_median_max(&[]), None);
     }
 }

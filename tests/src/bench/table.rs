@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::Result;
+use blackbox::bench::report::spread;
 
 use super::{machine, progress};
 
@@ -12,11 +13,8 @@ pub(super) struct Table(String);
 
 impl Table {
     /// Adds the median and the range of some runs.
-    pub(super) fn add(&mut self, label: &str, mut values: Vec<f64>) -> Result<()> {
-        values.sort_by(f64::total_cmp);
-        let [low, median, high] = [0, values.len() / 2, values.len() - 1].map(|n| values[n]);
-        let n = if high < 10.0 { 2 } else { 1 };
-        let row = format!("| {label} | {median:.n$} [{low:.n$} to {high:.n$}] |");
+    pub(super) fn add(&mut self, label: &str, values: Vec<f64>) -> Result<()> {
+        let row = format!("| {label} | {} |", spread(values));
         progress(&row);
         Ok(writeln!(self.0, "{row}")?)
     }
