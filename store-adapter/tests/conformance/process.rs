@@ -287,14 +287,4 @@ fn describe_error(error: &StoreError) -> String {
     }
 }
 
-/// Polls a condition, and panics after two minutes.
-pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let clock = store_adapter::runtime::Env::real().clock;
-    let until = clock.monotonic() + Duration::from_mins(2);
-    while !condition() {
-        assert!(clock.monotonic() < until, "{what} does not come");
-        clock.sleep(Duration::from_millis(20)).await;
-    }
-}
-
 pub(crate) type Store = Arc<dyn LogStore>;

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use blackbox::wallclock::wait_until;
 use store_adapter::conformance::{batch_of, full_or};
 use store_adapter::journal::JournalCounters;
 use store_adapter::store::LogStore;
 use store_adapter::volume::PosixVolume;
 
-use crate::process::eventually;
 use crate::stores::{self, Layout, SEGMENT_BYTES};
 
 const BATCH: usize = 256 << 10;
@@ -59,7 +59,7 @@ pub(crate) async fn space(layout: Layout) {
             write().await;
         }
     }
-    eventually("the space of what was trimmed", || {
+    wait_until("the space of what was trimmed", async || {
         stores::disk_bytes(dir.path()) <= allowed
     })
     .await;
@@ -87,7 +87,7 @@ async fn delete(layout: Layout, dir: &Path, store: Arc<dyn LogStore>) {
     if layout == Layout::Journal {
         // sled is exempt: it reuses free space, and can shrink its file only at the end.
         let max_bytes = 4 * SEGMENT_BYTES;
-        eventually("the space of what was deleted", || {
+        wait_until("the space of what was deleted", async || {
             stores::disk_bytes(&dir.join("__store")) <= max_bytes
         })
         .await;

@@ -43,3 +43,34 @@ pub fn poll_until(timeout: Duration, interval: Duration, mut ready: impl FnMut()
 pub fn pause(time: Duration) {
     std::thread::sleep(time);
 }
+
+/// The pauses between the checks of a condition. They grow, because some checks start a process.
+fn pauses() -> impl Iterator<Item = Duration> {
+    let end = now() + Duration::from_mins(3);
+    (2_u64..)
+        .take_while(move |_| now() < end)
+        .map(|n| Duration::from_millis((5 * n).min(200)))
+}
+
+/// Fails the test unless `condition` holds within three minutes.
+#[track_caller]
+pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+    let mut pauses = pauses();
+    while !condition() {
+        let Some(time) = pauses.next() else {
+            panic!("timed out: {what}")
+        };
+        pause(time);
+    }
+}
+
+/// Like [`eventually`], without blocking.
+pub async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let mut pauses = pauses();
+    while !condition().await {
+        let Some(time) = pauses.next() else {
+            panic!("timed out: {what}")
+        };
+        tokio::time::sleep(time).await;
+    }
+}

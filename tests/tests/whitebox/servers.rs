@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use blackbox::servers::proxy::{Fault, Proxy};
 use blackbox::servers::{Product, Server};
+use blackbox::wallclock::wait_until;
 use parking_lot::Mutex;
 use store_adapter::conformance::{Fixture, Harness, batch, batch_of, points};
 use store_adapter::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
@@ -134,17 +135,6 @@ async fn fences_a_stalled_request(product: Product) {
     last.assert_fills(LOG, 0, 0..end.try_into().unwrap()).await;
 }
 
-async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let wait = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_mins(1), wait)
-        .await
-        .expect(what);
-}
-
 async fn frees_space(product: Product) {
     let server = Server::start(product).unwrap();
     let harness = OnServer::new(server.url("space")).await;
@@ -164,12 +154,12 @@ async fn frees_space(product: Product) {
     }
     assert!(server.bytes("space").unwrap() >= 8_000_000);
     world.trim(LOG, 36).await.unwrap();
-    eventually("a trim frees space", async || {
+    wait_until("a trim frees space", async || {
         server.bytes("space").unwrap() < 1_700_000
     })
     .await;
     world.store.delete(LOG.topic).await.unwrap();
-    eventually("a deletion frees space", async || {
+    wait_until("a deletion frees space", async || {
         server.bytes("space").unwrap() < 50_000
     })
     .await;

@@ -11,11 +11,21 @@ pub const CLIENT_ID: &str = "fencepost-tests";
 /// The frame of a request, its four-byte length included. Fails where the version can't express
 /// a field that is set.
 pub fn encode_request<R: Request>(request: &R, version: i16, correlation_id: i32) -> Result<Bytes> {
+    encode_request_as(CLIENT_ID, request, version, correlation_id)
+}
+
+/// Like [`encode_request`], with another client ID.
+pub fn encode_request_as<R: Request>(
+    client_id: &'static str,
+    request: &R,
+    version: i16,
+    correlation_id: i32,
+) -> Result<Bytes> {
     let header = RequestHeader::default()
         .with_request_api_key(R::KEY)
         .with_request_api_version(version)
         .with_correlation_id(correlation_id)
-        .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
+        .with_client_id(Some(StrBytes::from_static_str(client_id)));
     let mut frame = BytesMut::new();
     frame.put_i32(0);
     header.encode(&mut frame, R::header_version(version))?;

@@ -17,13 +17,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use bytes::{Bytes, BytesMut};
+pub use codec::{CLIENT_ID, decode_response, encode_request, encode_request_as};
 use kafka_protocol::protocol::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::time::timeout;
-
-pub use codec::{CLIENT_ID, decode_response, encode_request};
 
 /// Longest response body that a client accepts, in bytes.
 pub const RESPONSE_LEN_MAX: usize = 256 * 1024 * 1024;

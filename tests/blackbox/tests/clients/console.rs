@@ -13,7 +13,7 @@ use blackbox::process::{Process, cache_dir, free_port, repository};
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, group, ops, txn};
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::{eventually, poll_until};
 use serde_json::Value;
 
 #[track_caller]
@@ -25,16 +25,6 @@ fn succeed(command: &mut Command) {
         "{}",
         String::from_utf8_lossy(&printed)
     );
-}
-
-#[track_caller]
-pub(crate) fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    let held = poll_until(
-        Duration::from_mins(2),
-        Duration::from_millis(200),
-        condition,
-    );
-    assert!(held, "{what}");
 }
 
 #[track_caller]

@@ -18,7 +18,7 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{command, expect, expect_text};
 use blackbox::process::{cache_dir, repository};
 use blackbox::secured::{PASSWORD, Secured, certificates};
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::{eventually, poll_until};
 use tempfile::TempDir;
 
 use crate::migration::{kcat, run};
@@ -49,12 +49,6 @@ fn options(secured: &Secured) -> GatewayOptions {
         overrides: secured.overrides(),
         ..GatewayOptions::default()
     }
-}
-
-#[track_caller]
-fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    let (limit, interval) = (Duration::from_secs(30), Duration::from_millis(200));
-    assert!(poll_until(limit, interval, condition), "{what}");
 }
 
 fn java(class: &str, arguments: &str) -> String {

@@ -10,10 +10,11 @@ use blackbox::oracle::{KafkaNode, start_cluster};
 use blackbox::process::{Port, Process, free_port, output};
 use blackbox::raw::txn::Dialect;
 use blackbox::secured::{PASSWORD, Secured, certificates};
+use blackbox::wallclock::eventually;
 use tempfile::TempDir;
 
 use super::producer::VERIFICATION;
-use super::{eventually, metadata, start_console};
+use super::{metadata, start_console};
 
 const USERS: [&str; 4] = ["console", "no-ids", "denied", "no-read"];
 const TOPICS: &str = "orders payments refunds events busy";

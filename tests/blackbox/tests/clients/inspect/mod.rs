@@ -13,13 +13,11 @@ use blackbox::http::Response;
 use blackbox::oracle::{KAFKA_VERSION, start_cluster};
 use blackbox::raw::txn::Dialect;
 use blackbox::raw::{RawClient, ops};
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::{eventually, poll_until};
 use kafka_protocol::messages::{ListGroupsRequest, MetadataRequest, MetadataResponse};
+use producer::{Producer, VERIFICATION};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
-
-use crate::console::eventually;
-use producer::{Producer, VERIFICATION};
 
 const STUCK: &str = "stuck?min_age_ms=0";
 const ALL_CLEAR: &str = "No stuck consumers.";

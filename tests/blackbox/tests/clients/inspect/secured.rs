@@ -20,15 +20,14 @@ use blackbox::raw::route::{self, Role};
 use blackbox::raw::txn::Dialect;
 use blackbox::raw::{RawClient, group, ops};
 use blackbox::txn_tools::{TRANSACTIONS, parse_kafka_table};
-use blackbox::wallclock::{now_ms, pause};
+use blackbox::wallclock::{eventually, now_ms, pause};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::producer::Producer;
 use super::{
     ALL_CLEAR, STUCK, abort_by_fencing, abort_by_marker, assert_matches, await_all_clear,
-    await_finding, await_match, await_route, block_on, eventually, expect_status, includes,
-    metadata,
+    await_finding, await_match, await_route, block_on, expect_status, includes, metadata,
 };
 use crate::console::browse;
 

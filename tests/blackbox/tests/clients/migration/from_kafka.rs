@@ -12,10 +12,11 @@ use blackbox::process::{cache_dir, repository};
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, group, ops, txn};
+use blackbox::wallclock::eventually;
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
-use super::{eventually, kafka, kcat, run};
+use super::{kafka, kcat, run};
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 

@@ -54,14 +54,3 @@ pub(crate) fn kcat(broker: &str, arguments: &str, input: &str) -> String {
         input,
     )
 }
-
-pub(crate) fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    assert!(
-        poll_until(
-            Duration::from_mins(3),
-            Duration::from_millis(200),
-            condition
-        ),
-        "{what}"
-    );
-}

@@ -7,8 +7,9 @@ use blackbox::migration::{command, expect, expect_text};
 use blackbox::oracle::KafkaNode;
 use blackbox::process::free_ports;
 use blackbox::secured;
+use blackbox::wallclock::eventually;
 
-use super::{eventually, kafka, run};
+use super::{kafka, run};
 
 /// Kafka, and the addresses of its `SASL_SSL` and `SSL` listeners.
 fn secured_kafka(dir: &Path) -> (KafkaNode, String, String) {

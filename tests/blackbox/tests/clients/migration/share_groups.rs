@@ -4,8 +4,9 @@ use blackbox::flights::child::java;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{expect, expect_text, set_group_config};
 use blackbox::raw::{RawClient, group};
+use blackbox::wallclock::eventually;
 
-use super::{eventually, kafka, kcat, run};
+use super::{kafka, kcat, run};
 
 fn consume(broker: &str, count: usize) -> Vec<String> {
     let consumer = java("org.apache.kafka.tools.consumer.ConsoleShareConsumer").unwrap();

@@ -9,11 +9,12 @@ use blackbox::oracle::{KAFKA_VERSION, KafkaNode, start_cluster};
 use blackbox::process::{Process, cache_dir, repository};
 use blackbox::proxy::{findings, report};
 use blackbox::secured::{PASSWORD, Secured};
+use blackbox::wallclock::eventually;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::migration::{eventually, run};
+use crate::migration::run;
 
 pub(super) fn start_kafka(settings: &[(String, String)]) -> KafkaNode {
     start_cluster(KAFKA_VERSION, &[settings.to_vec()])

@@ -10,8 +10,9 @@ use blackbox::oracle::{KAFKA_VERSION, KafkaNode, start_cluster};
 use blackbox::pipes::Client;
 use blackbox::proxy::{Proxy, assert_verdict, assess, client_with};
 use blackbox::secured::{Secured, certificates};
+use blackbox::wallclock::eventually;
 
-use crate::migration::{eventually, kcat, run};
+use crate::migration::{kcat, run};
 
 /// Each client, with the software name that it reports.
 const CLIENTS: [(Client, &str); 3] = [

@@ -10,8 +10,9 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{command, expect, expect_text, spawn};
 use blackbox::process::cache_dir;
 use blackbox::secured::{PASSWORD, Secured};
+use blackbox::wallclock::eventually;
 
-use crate::migration::{eventually, kafka, kcat, run};
+use crate::migration::{kafka, kcat, run};
 
 const WORDS: usize = 40;
 

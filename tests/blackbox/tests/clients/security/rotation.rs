@@ -6,8 +6,9 @@ use blackbox::migration::command;
 use blackbox::process::output;
 use blackbox::proxy::Proxy;
 use blackbox::secured::{PASSWORD, certificates};
+use blackbox::wallclock::eventually;
 
-use super::{Broker, eventually};
+use super::Broker;
 
 #[test]
 #[ignore = "stage security: needs Java and openssl"]

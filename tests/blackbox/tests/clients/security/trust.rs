@@ -11,9 +11,10 @@ use blackbox::oracle::{KafkaNode, OracleOptions};
 use blackbox::process::{Process, repository};
 use blackbox::secured::Secured;
 use blackbox::servers::{self, Product, Server};
+use blackbox::wallclock::eventually;
 
 use super::certificates::Certificates;
-use super::{eventually, options};
+use super::options;
 
 const ADMITTED: [&str; 16] = [
     "client",

@@ -12,15 +12,9 @@ use blackbox::migration::{Log, spec};
 use blackbox::raw::batch::seal;
 use blackbox::raw::{RawClient, ops};
 use blackbox::servers::{PASSWORD, Product, Server, USER, credentials};
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::{eventually, poll_until};
 
 use super::Setup;
-
-#[track_caller]
-pub(super) fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    let (timeout, interval) = (Duration::from_mins(1), Duration::from_millis(50));
-    assert!(poll_until(timeout, interval, condition), "{what}");
-}
 
 #[track_caller]
 fn await_sql(server: &Server, condition: &str) {

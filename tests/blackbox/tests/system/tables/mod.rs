@@ -16,7 +16,7 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::command;
 use blackbox::process::{Process, output};
 use blackbox::servers::{PASSWORD, Product, Server};
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::{eventually, poll_until};
 use serde::Deserialize;
 use serde_json::Value;
 use tempfile::NamedTempFile;
@@ -103,16 +103,6 @@ impl Drop for Running {
     fn drop(&mut self) {
         println!("process {}:\n{}", self.process.pid(), self.log());
     }
-}
-
-#[track_caller]
-fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    let holds = poll_until(
-        Duration::from_secs(90),
-        Duration::from_millis(100),
-        condition,
-    );
-    assert!(holds, "timed out: {what}");
 }
 
 fn start() -> (Shop, Gateway) {

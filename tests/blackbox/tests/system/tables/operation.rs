@@ -6,9 +6,10 @@ use blackbox::migration::command;
 use blackbox::process::{output, repository};
 use blackbox::servers::pgbouncer::PgBouncer;
 use blackbox::servers::{PASSWORD, USER};
+use blackbox::wallclock::eventually;
 use rustix::process::Signal;
 
-use super::{PUBLISH, Running, UPSERT, eventually, start};
+use super::{PUBLISH, Running, UPSERT, start};
 
 #[test]
 #[ignore = "stage tables: needs PostgreSQL"]

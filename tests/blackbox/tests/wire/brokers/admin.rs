@@ -1,9 +1,10 @@
 //! Any broker's admin API responds for the whole cluster.
 
 use blackbox::raw::group;
+use blackbox::wallclock::eventually;
 use serde_json::{Value, json};
 
-use super::{ThreeBrokers, eventually};
+use super::ThreeBrokers;
 
 fn column(rows: &Value, field: &str) -> Vec<Value> {
     rows.as_array()

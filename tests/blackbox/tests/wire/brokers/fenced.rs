@@ -1,7 +1,8 @@
 //! DescribeCluster lists the brokers that are down, if the client requests them.
 
+use blackbox::wallclock::wait_until;
+
 use super::ThreeBrokers;
-use crate::quotas::eventually;
 
 async fn listed(three: &ThreeBrokers, include_fenced: bool) -> Vec<(i32, bool)> {
     let request = request!(DescribeClusterRequest: include_fenced_brokers = include_fenced);
@@ -18,13 +19,13 @@ async fn listed(three: &ThreeBrokers, include_fenced: bool) -> Vec<(i32, bool)> 
 async fn a_stopped_broker_is_listed_as_fenced_until_it_returns() {
     let mut three = ThreeBrokers::start().await;
     three.cluster.stop(1).unwrap();
-    eventually("broker 1 is fenced", async || {
+    wait_until("broker 1 is fenced", async || {
         listed(&three, true).await == [(0, false), (1, true), (2, false)]
     })
     .await;
     assert_eq!(listed(&three, false).await, [(0, false), (2, false)]);
     three.cluster.heal().unwrap();
-    eventually("broker 1 returns", async || {
+    wait_until("broker 1 returns", async || {
         listed(&three, true).await == [(0, false), (1, false), (2, false)]
     })
     .await;

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::raw::ops;
+use blackbox::wallclock::eventually;
 use serde_json::{Value, json};
 
-use super::{ThreeBrokers, eventually, options};
+use super::{ThreeBrokers, options};
 use crate::kit::get;
 
 fn read(data: &Path, name: &str) -> Value {

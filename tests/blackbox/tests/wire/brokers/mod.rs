@@ -42,11 +42,6 @@ pub(crate) fn options(_: usize) -> GatewayOptions {
     }
 }
 
-fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    let held = poll_until(Duration::from_mins(1), Duration::from_millis(20), condition);
-    assert!(held, "{what}");
-}
-
 impl ThreeBrokers {
     /// Starts the cluster with a topic `t` that has one partition on each broker.
     async fn start() -> Self {

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use blackbox::raw::route::Role;
 use blackbox::raw::{fetch, group, ops};
+use blackbox::wallclock::eventually;
 
-use super::{ThreeBrokers, eventually};
+use super::ThreeBrokers;
 use crate::kit::P;
 use crate::txn_apis::{self, markers};
 

@@ -1,5 +1,6 @@
 //! Group configs, disabling the protocol, and the CLI's and admin API's view of a group.
 
+use blackbox::wallclock::wait_until;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -7,7 +8,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use serde_json::{Value, json};
 
-use super::{Group, member, shared, wait_until};
+use super::{Group, member, shared};
 use crate::kit::{Target, skipped_on_kafka, text};
 
 const SESSION: &str = "consumer.session.timeout.ms";

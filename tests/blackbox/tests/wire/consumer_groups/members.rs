@@ -1,9 +1,10 @@
 //! Joining, reconciling, leaving, and what is rejected.
 
 use blackbox::raw::ops;
+use blackbox::wallclock::wait_until;
 use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest};
 
-use super::{Group, Member, create, member, shared, wait_until};
+use super::{Group, Member, create, member, shared};
 use crate::groups::group_id;
 use crate::kit::{differs, skipped_on_kafka, text};
 

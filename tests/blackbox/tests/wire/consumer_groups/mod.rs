@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::wait_until;
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::{
@@ -36,18 +37,6 @@ fn shared() -> Arc<Target> {
         *shared = Arc::downgrade(&started);
         started
     })
-}
-
-/// Repeats a check for up to a minute.
-pub(crate) async fn wait_until(what: &str, mut check: impl AsyncFnMut() -> bool) {
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    for _ in 0..1200 {
-        ticker.tick().await;
-        if check().await {
-            return;
-        }
-    }
-    panic!("timed out waiting for {what}");
 }
 
 /// A group, and a topic of the same name with four partitions.

@@ -1,6 +1,7 @@
 //! Offset requests and member epochs.
 
 use blackbox::raw::{group as classic, ops, txn};
+use blackbox::wallclock::wait_until;
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -12,7 +13,7 @@ use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, OffsetDeleteRequest, OffsetFetchRequest, TxnOffsetCommitRequest,
 };
 
-use super::{Group, member, shared, wait_until};
+use super::{Group, member, shared};
 use crate::groups::group_id;
 use crate::kit::{differs, text};
 

@@ -1,5 +1,6 @@
 use blackbox::migration::{expect, expect_text};
 use blackbox::raw::{RawClient, fetch, group, ops, txn};
+use blackbox::wallclock::eventually;
 
 use super::Node;
 use crate::kit::{self, P};
@@ -130,7 +131,7 @@ async fn coordinator_move_and_delay_faults_take_effect() {
         .send(&ops::produce_request("other", 0, kit::plain(1)), 12)
         .await
         .unwrap();
-    super::eventually("it is applied", || {
+    eventually("it is applied", || {
         node.read("other", "committed") == "0:v0,"
     });
     assert!(

@@ -3,12 +3,13 @@ use std::process::Command;
 use blackbox::migration::{Log, MIRROR, expect, expect_text, spawn, spec};
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::{fetch, group, ops, txn};
+use blackbox::wallclock::eventually;
 use kafka_protocol::messages::OffsetForLeaderEpochRequest;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
-use super::{Node, eventually, source_and_target};
+use super::{Node, source_and_target};
 use crate::kit::{self, P};
 use crate::txn_apis;
 

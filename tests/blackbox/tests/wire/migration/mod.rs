@@ -102,13 +102,6 @@ fn source_and_target() -> (Node, Node, String, String) {
     (source, target, mirror, verify)
 }
 
-fn eventually(what: &str, condition: impl FnMut() -> bool) {
-    assert!(
-        poll_until(Duration::from_mins(1), Duration::from_millis(50), condition),
-        "{what}"
-    );
-}
-
 #[tokio::test]
 async fn assess_gives_a_reason_for_each_finding_and_writes_nothing() {
     let source = Node::start();

@@ -4,10 +4,11 @@ mod fixture;
 
 use blackbox::migration::{Log, expect, expect_text, spawn};
 use blackbox::raw::group;
+use blackbox::wallclock::eventually;
 use kafka_protocol::messages::{FetchRequest, GroupId, OffsetFetchRequest};
 
 use super::proxy::Proxy;
-use super::{Node, eventually, source_and_target};
+use super::{Node, source_and_target};
 
 struct Move {
     old: Node,

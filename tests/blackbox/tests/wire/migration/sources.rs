@@ -9,14 +9,15 @@ use blackbox::migration::{Log, command, expect, expect_text};
 use blackbox::process::Process;
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::ops;
+use blackbox::wallclock::eventually;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use kafka_protocol::messages::{
     DescribeConfigsRequest, DescribeLogDirsRequest, FetchRequest, FetchResponse, ListGroupsRequest,
     OffsetFetchRequest,
 };
 
+use super::Node;
 use super::proxy::Proxy;
-use super::{Node, eventually};
 use crate::kit;
 
 const COMPACT: &str = "-c cleanup.policy=compact";

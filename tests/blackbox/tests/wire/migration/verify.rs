@@ -1,6 +1,7 @@
 use blackbox::migration::{Log, expect, expect_text, spawn, spec};
 use blackbox::raw::batch::{BatchSpec, Codec};
 use blackbox::raw::group;
+use blackbox::wallclock::eventually;
 use serde_json::Value;
 
 use super::{Node, source_and_target};
@@ -328,7 +329,7 @@ async fn busy_compacted_topic_is_not_equal_if_no_key_was_compared() {
         );
         let command = format!("{verify} --match {pairing}");
         let check = std::thread::spawn(move || expect_text(code, &command, &[found]));
-        super::eventually("the comparison has begun", || fired(id));
+        eventually("the comparison has begun", || fired(id));
         log = log.rest().records("a=new");
         log.import(&left.address, "t", 0).await.unwrap();
         check.join().unwrap();

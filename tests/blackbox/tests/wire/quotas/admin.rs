@@ -1,8 +1,9 @@
 //! AlterClientQuotas, DescribeClientQuotas and `kafka-configs`.
 
 use blackbox::secured::{PASSWORD, Secured};
+use blackbox::wallclock::wait_until;
 
-use super::{all, alter, alteration, describe, eventually, set};
+use super::{all, alter, alteration, describe, set};
 use crate::kit::{Target, text};
 
 #[tokio::test]
@@ -48,7 +49,7 @@ async fn invalid_entries_are_rejected_one_by_one() {
         alter(client, &["user=b producer_byte_rate request_percentage"]).await,
         [0]
     );
-    eventually("removal", async || all(client).await.is_empty()).await;
+    wait_until("removal", async || all(client).await.is_empty()).await;
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::wait_until;
 use kafka_protocol::messages::alter_client_quotas_request::EntryData;
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest, ProduceRequest,
@@ -78,22 +79,10 @@ async fn all(client: &mut RawClient) -> Vec<String> {
         .unwrap()
 }
 
-/// Kafka applies a change after its response.
-pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    for _ in 0..600 {
-        ticker.tick().await;
-        if condition().await {
-            return;
-        }
-    }
-    panic!("timed out: {what}");
-}
-
 /// Sets one value, and waits until it is described.
 async fn set(client: &mut RawClient, line: &str) {
     assert_eq!(alter(client, &[line]).await, [0], "{line}");
-    eventually(line, async || all(client).await.iter().any(|it| it == line)).await;
+    wait_until(line, async || all(client).await.iter().any(|it| it == line)).await;
 }
 
 /// One record of this size for the topic `t`.

@@ -6,8 +6,9 @@ use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::process::{cache_dir, repository};
 use blackbox::raw::RawClient;
+use blackbox::wallclock::wait_until;
 
-use super::{all, alter, eventually, record, set, write};
+use super::{all, alter, record, set, write};
 use crate::kit::{Target, skipped_on_kafka};
 
 const QUOTA: &str = "client-id producer_byte_rate=1";
@@ -102,7 +103,7 @@ async fn quotas_wait_for_the_upgrade_and_survive_a_rollback() {
     let client = &mut connect(&new).await;
     assert_eq!(alter(client, &[QUOTA]).await, [35]);
     old.stop().unwrap();
-    eventually("the upgrade", async || alter(client, &[QUOTA]).await == [0]).await;
+    wait_until("the upgrade", async || alter(client, &[QUOTA]).await == [0]).await;
     new.stop().unwrap();
     old.restart().unwrap();
     old.command("topic create t -p 1", "").unwrap();

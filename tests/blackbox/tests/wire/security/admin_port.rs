@@ -11,7 +11,7 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http::{self, Response};
 use blackbox::migration::command;
 use blackbox::process::Process;
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::{eventually, poll_until};
 use tempfile::TempDir;
 
 const AUTHORIZER: [&str; 2] = [
@@ -91,12 +91,6 @@ impl AdminPort {
     }
 }
 
-#[track_caller]
-fn eventually(condition: impl FnMut() -> bool) {
-    let (timeout, interval) = (Duration::from_secs(30), Duration::from_millis(50));
-    assert!(poll_until(timeout, interval, condition));
-}
-
 #[test]
 fn with_an_authorizer_record_contents_and_actions_need_a_token() {
     for (settings, is_open, warning) in [
@@ -164,7 +158,7 @@ fn a_removed_token_loses_its_access_its_sessions_and_its_streams() {
     // An invalid line in the same edit does not keep the removed token valid.
     let edited = format!("short\n# {removed}\n#{removed}\n{kept} # was {removed}\n");
     fs::write(port.file("readers"), edited).unwrap();
-    eventually(|| {
+    eventually("the admin port follows the change", || {
         port.get("/readyz?verbose", ADMIN)
             .body
             .contains("has an invalid token")
@@ -178,12 +172,14 @@ fn a_removed_token_loses_its_access_its_sessions_and_its_streams() {
     let next = "next-01234567890";
     fs::write(port.file("readers"), READERS.join("\n")).unwrap();
     fs::write(port.file("admin"), next).unwrap();
-    eventually(|| port.accepts(next) && port.accepts(removed));
+    eventually("the admin port follows the change", || {
+        port.accepts(next) && port.accepts(removed)
+    });
     assert!(!port.accepts(ADMIN));
     assert_eq!(signed_in(), [false, false, true]);
 
     fs::remove_file(port.file("admin")).unwrap();
-    eventually(|| {
+    eventually("the admin port follows the change", || {
         port.get("/readyz?verbose", next)
             .body
             .contains("its tokens stay valid")
@@ -237,6 +233,8 @@ fn txn_watch_reconnects_with_the_rotated_token() {
     fs::write(file, "next-01234567890").unwrap();
     assert!(errors.any(|line| line.unwrap().contains("reconnecting")));
     port.gateway.command("produce t --txn x", "a").unwrap();
-    eventually(|| !watcher.is_running().unwrap());
+    eventually("the admin port follows the change", || {
+        !watcher.is_running().unwrap()
+    });
     assert_eq!(watcher.child().wait().unwrap().code(), Some(0));
 }

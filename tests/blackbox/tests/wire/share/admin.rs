@@ -1,8 +1,9 @@
 //! Offsets, deletion, the other group APIs, and the feature.
 
 use blackbox::raw::group::{commit_request, heartbeat_request, join_request};
+use blackbox::wallclock::wait_until;
 
-use super::{ACCEPT, Group, RESET, n, shared, start, wait_until};
+use super::{ACCEPT, Group, RESET, n, shared, start};
 use crate::groups::delete;
 use crate::kit::differs;
 

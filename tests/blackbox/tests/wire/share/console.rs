@@ -5,9 +5,10 @@ use blackbox::console::Console;
 use blackbox::gatewayproc::binary;
 use blackbox::http::{self, Response};
 use blackbox::raw::ops;
+use blackbox::wallclock::wait_until;
 use serde_json::{Value, json};
 
-use super::{ACCEPT, Group, start, wait_until};
+use super::{ACCEPT, Group, start};
 use crate::console::pluck;
 use crate::kit::{Target, now_ms, skipped_on_kafka};
 

@@ -1,10 +1,11 @@
 //! The client side of a share session.
 
 use blackbox::raw::{RawClient, fetch};
+use blackbox::wallclock::wait_until;
 use kafka_protocol::messages::share_fetch_response::PartitionData;
 use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse};
 
-use super::{ACCEPT, Flags, Group, call, codes, n, wait_until};
+use super::{ACCEPT, Flags, Group, call, codes, n};
 
 /// The first offset, the last offset and the delivery count.
 pub(super) type Acquired = (i64, i64, i16);

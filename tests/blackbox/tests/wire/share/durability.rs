@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use blackbox::cluster::Cluster;
 use blackbox::raw::route::{self, Role};
+use blackbox::wallclock::wait_until;
 use tempfile::TempDir;
 
 use super::consumer::{Consumer, acquired, errors, partitions};
-use super::{
-    ACCEPT, Group, LIMIT, LOCK, REJECT, RELEASE, RESET, create, shared, start, wait_until,
-};
+use super::{ACCEPT, Group, LIMIT, LOCK, REJECT, RELEASE, RESET, create, shared, start};
 use crate::groups::connect;
 use crate::kit::skipped_on_kafka;
 

@@ -1,8 +1,9 @@
 //! The initial offset, transactions, compaction and retention.
 
 use blackbox::raw::ops;
+use blackbox::wallclock::wait_until;
 
-use super::{ACCEPT, Group, RELEASE, RESET, assigned, create, n, shared, wait_until};
+use super::{ACCEPT, Group, RELEASE, RESET, assigned, create, n, shared};
 use crate::compaction::{EAGER_COMPACTION, NO_PRODUCER, await_compacted, keyed, set_config};
 use crate::kit::{P, Target, differs, end_offset, now_ms, produce};
 use crate::transactions::send;

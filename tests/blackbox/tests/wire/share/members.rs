@@ -1,8 +1,9 @@
 //! Heartbeats, assignments and group configs.
 
 use blackbox::raw::CLIENT_ID;
+use blackbox::wallclock::wait_until;
 
-use super::{Group, LIMIT, LOCK, RESET, WINDOW, assigned, n, shared, wait_until};
+use super::{Group, LIMIT, LOCK, RESET, WINDOW, assigned, n, shared};
 
 #[tokio::test]
 async fn invalid_heartbeats_are_rejected() {

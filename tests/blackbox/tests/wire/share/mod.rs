@@ -15,6 +15,7 @@ use std::sync::{Arc, Weak};
 
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::wait_until;
 use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use kafka_protocol::protocol::Request;
@@ -23,7 +24,7 @@ use uuid::Uuid;
 
 use self::codec::Flags;
 use crate::compaction::FAST_CLEANER;
-use crate::consumer_groups::{create, wait_until};
+use crate::consumer_groups::create;
 use crate::groups::connect;
 use crate::kit::{Target, on_kafka, plain};
 use crate::security::{codes, n};

@@ -5,9 +5,10 @@ use std::process::Command;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::process::{cache_dir, output, repository};
 use blackbox::raw::route::{self, Role};
+use blackbox::wallclock::wait_until;
 use uuid::Uuid;
 
-use super::{ACCEPT, Group, REJECT, RELEASE, RESET, create, wait_until};
+use super::{ACCEPT, Group, REJECT, RELEASE, RESET, create};
 
 async fn group_on(gateway: &Gateway) -> Group {
     let (name, bootstrap) = ("jobs", gateway.address());

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use blackbox::raw::ops;
+use blackbox::wallclock::wait_until;
 use kafka_protocol::messages::ShareFetchRequest;
 use uuid::Uuid;
 
 use super::consumer::{Ack, acquired, errors, partitions};
-use super::{ACCEPT, Group, RELEASE, RENEW, RESET, n, shared, start, wait_until};
+use super::{ACCEPT, Group, RELEASE, RENEW, RESET, n, shared, start};
 use crate::kit::differs;
 
 #[tokio::test]

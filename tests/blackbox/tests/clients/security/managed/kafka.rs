@@ -10,13 +10,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use blackbox::oracle::{class_path, tool};
 use blackbox::process::{Process, free_ports, output};
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::{eventually, poll_until};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::{BEARER, JAAS, Mock, OIDC, URL, User, fails};
 use crate::migration::run;
-use crate::security::eventually;
 
 /// Creates the issuer's key, and returns its JWKS.
 pub(super) fn create_key(user: &User) -> String {

@@ -11,6 +11,7 @@ use blackbox::gatewayproc::Gateway;
 use blackbox::process::cache_dir;
 use blackbox::raw::RawClient;
 use blackbox::secured::Secured;
+use blackbox::wallclock::eventually;
 use kafka_protocol::messages::{MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 use super::kafka::{claims, create_key, jwt, sign};
 use super::{BEARER, JAAS, Mock, URL, User, fails};
 use crate::migration::run;
-use crate::security::{eventually, options};
+use crate::security::options;
 
 const PREFIX: &str = "listener.name.sasl_plaintext.oauthbearer.";
 

@@ -6,9 +6,9 @@ use std::process::Stdio;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use blackbox::process::{Process, free_port, output};
+use blackbox::wallclock::eventually;
 
 use super::{BEARER, JAAS, Mock, OIDC, URL, User, fails, read_http, write_http};
-use crate::security::eventually;
 
 const COMMAND: &str = "sasl.oauthbearer.token.command";
 const RESPONSE: &str = r#"{"access_token":"s3cret.t","expires_in":"3600"}"#;

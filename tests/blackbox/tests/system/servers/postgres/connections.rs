@@ -7,8 +7,9 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::process::output;
 use blackbox::servers::pgbouncer::PgBouncer;
 use blackbox::servers::{PASSWORD, Product, USER};
+use blackbox::wallclock::eventually;
 
-use super::{Setup, await_sql, eventually, produce_once, with_topic};
+use super::{Setup, await_sql, produce_once, with_topic};
 
 /// Two sessions are fewer than the broker may open. PgBouncer makes further clients wait.
 #[test]

@@ -1,8 +1,9 @@
 //! A primary with a streaming standby.
 
 use blackbox::servers::{Product, Server};
+use blackbox::wallclock::eventually;
 
-use super::{Setup, await_sql, eventually, produce_once, with_topic};
+use super::{Setup, await_sql, produce_once, with_topic};
 
 fn both_hosts(it: &Setup, standby: &Server) -> String {
     let hosts = format!(",127.0.0.1:{}/postgres?", standby.port());

@@ -3,8 +3,9 @@
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http;
 use blackbox::servers::{Product, credentials};
+use blackbox::wallclock::eventually;
 
-use super::{Setup, await_sql, eventually, produce_once, with_topic};
+use super::{Setup, await_sql, produce_once, with_topic};
 
 const FAILED: &str = "failed to commit to the store";
 

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use blackbox::process::{Process, free_port, output};
 use blackbox::servers::{Product, credentials};
+use blackbox::wallclock::eventually;
 
 use super::super::Setup;
-use super::super::postgres::eventually;
 
 const CERTIFY: &str = "
     new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'

@@ -5,9 +5,10 @@ use std::process::Command;
 use blackbox::gatewayproc::binary;
 use blackbox::process::{cache_dir, output, repository};
 use blackbox::servers::credentials;
+use blackbox::wallclock::eventually;
 
 use super::secrets::start_secured;
-use super::{Stateless, eventually, offset, read};
+use super::{Stateless, offset, read};
 
 #[tokio::test]
 #[ignore = "stage servers: needs PostgreSQL"]

@@ -18,13 +18,13 @@ use blackbox::raw::batch::Record;
 use blackbox::raw::route::Role;
 use blackbox::raw::{RawClient, ops};
 use blackbox::servers::{Product, Server, credentials};
+use blackbox::wallclock::eventually;
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest};
 use serde_json::Value;
 
 use super::Setup;
-use super::postgres::eventually;
 
 /// A database, and the URLs that brokers and commands get.
 struct Stateless {

@@ -7,11 +7,11 @@ use blackbox::http;
 use blackbox::migration::spec;
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{group, ops, txn};
-use blackbox::wallclock::pause;
+use blackbox::wallclock::{eventually, pause};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::{Stateless, await_values, commit, eventually, fill, offset};
+use super::{Stateless, await_values, commit, fill, offset};
 
 /// Twice `broker.session.timeout.ms`: long enough for a takeover, if the brokers attempted one.
 const TWO_SESSIONS: Duration = Duration::from_secs(7);

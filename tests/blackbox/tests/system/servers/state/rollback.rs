@@ -13,12 +13,11 @@ use blackbox::raw::route::Role;
 use blackbox::raw::txn::{self, Session};
 use blackbox::raw::{RawClient, ops};
 use blackbox::servers::{Product, Server};
+use blackbox::wallclock::eventually;
 use tokio::task::JoinHandle;
 
 use super::super::postgres::failover::await_replay;
-use super::{
-    Stateless, await_values, begin, commit, eventually, fill, offset, partitions, producer, read,
-};
+use super::{Stateless, await_values, begin, commit, fill, offset, partitions, producer, read};
 
 const ADVICE: &str = "fencepost volume recover";
 

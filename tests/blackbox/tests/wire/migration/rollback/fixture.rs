@@ -3,8 +3,9 @@
 use blackbox::fixture;
 use blackbox::migration::{expect, expect_text, spawn};
 use blackbox::raw::txn;
+use blackbox::wallclock::eventually;
 
-use super::{Move, Node, eventually};
+use super::{Move, Node};
 
 const ARCHIVES: [&str; 2] = ["rollback-1/original.tar.gz", "rollback-1/promoted.tar.gz"];
 

@@ -5,12 +5,12 @@ use std::io::Write as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD as BASE64};
 use blackbox::process::{free_port, output};
+use blackbox::wallclock::eventually;
 use serde_json::{Value, json};
 
 use super::super::kafka::{claims, jwt, start_kafka};
 use super::super::{Mock, User, read_http, write_http};
 use super::{Site, log_in};
-use crate::security::eventually;
 
 /// Creates the key `name`, and returns its public key in DER.
 fn generate(user: &User, name: &str, algorithm: &str) -> Vec<u8> {
