@@ -12,6 +12,7 @@ mod history;
 mod partitions;
 mod records;
 mod shared;
+mod standing;
 mod stuck;
 mod topics;
 mod transactions;
@@ -24,8 +25,8 @@ use utoipa::ToSchema;
 
 #[allow(clippy::wildcard_imports, reason = "the models share one namespace")]
 pub(crate) use self::{
-    actions::*, cluster::*, groups::*, history::*, partitions::*, records::*, shared::*, stuck::*,
-    topics::*, transactions::*,
+    actions::*, cluster::*, groups::*, history::*, partitions::*, records::*, shared::*,
+    standing::*, stuck::*, topics::*, transactions::*,
 };
 use crate::views::{ExternalViews, TxnViews};
 

@@ -5,7 +5,7 @@ use coordinator::machine::producer::{BatchMetadata, ProducerEntry};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{ClientView, Next, SlotGapView, Source};
+use super::{ClientView, Next, SlotGapView, Source, Standing};
 
 /// A transaction that is open on a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -24,7 +24,8 @@ pub(crate) struct OpenTxn {
     /// coordinator has no record of the transaction on this partition and will never end it.
     /// `mirrored`: it belongs to the source of a mirror topic. `unknown`: the state could not be
     /// confirmed with the coordinator.
-    pub(crate) standing: String,
+    #[schema(value_type = String)]
+    pub(crate) standing: Standing,
     /// The transactional id, if the coordinator knows the producer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) transactional_id: Option<String>,

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{ClientView, Next, Remedy, SlotGapView, Source};
+use super::{ClientView, Next, Remedy, SlotGapView, Source, Standing};
 
 /// A partition on which a transaction is open.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -52,7 +52,8 @@ pub(crate) struct HeldGroup {
 pub(crate) struct Finding {
     /// `ongoing`, `deciding`, `queued`, `hanging`, `mirrored` or `unknown`, like the `standing` of
     /// an open transaction.
-    pub(crate) cause: String,
+    #[schema(value_type = String)]
+    pub(crate) cause: Standing,
     /// Human-readable explanation of the cause and the effect.
     pub(crate) summary: String,
     /// The transactional id, if a coordinator knows the producer.

@@ -16,7 +16,8 @@ use super::remedy::{Target, describe_blocking_txn, remedies};
 use super::remote::Query;
 use crate::app::App;
 use crate::model::{
-    LsoView, Next, OpenTxn, Remedy, SlotGapView, Source, age, client_of, next_step, reported_state,
+    LsoView, Next, OpenTxn, Remedy, SlotGapView, Source, Standing, age, client_of, next_step,
+    reported_state,
 };
 use crate::problem::{NoPartition, Problem};
 use crate::views::{OFFSETS_TOPIC, PartitionView, TxnViews};
@@ -139,7 +140,7 @@ impl CoordinatorState {
     /// Whether a transaction's records on a partition are offset commits of known groups.
     pub(crate) fn is_staging(&self, snapshot: &PartitionSnapshot, open: &OpenTxnState) -> bool {
         snapshot.topic == OFFSETS_TOPIC
-            && self.status(snapshot, open) != "hanging"
+            && self.status(snapshot, open) != Standing::Hanging
             && (self.owners.get(&open.pid)).is_some_and(|it| !it.entry.0.groups.is_empty())
     }
 
@@ -242,18 +243,22 @@ impl CoordinatorState {
             first_record: Some((&snapshot.topic, snapshot.partition, txn.first_offset)),
         };
         let hold_id = self.owners.get(&txn.producer_id).and_then(|it| it.held);
-        remedies(&txn.standing, &target, hold_id, views)
+        remedies(txn.standing, &target, hold_id, views)
     }
 
     /// Classifies an open transaction by comparing it with its coordinator's state. The API calls
     /// this status `standing`.
-    pub(crate) fn status(&self, snapshot: &PartitionSnapshot, open: &OpenTxnState) -> &'static str {
+    pub(crate) fn status(&self, snapshot: &PartitionSnapshot, open: &OpenTxnState) -> Standing {
         if snapshot.is_mirror {
-            return "mirrored";
+            return Standing::Mirrored;
         }
         let Some(Entry(entry)) = self.owners.get(&open.pid).map(|id_state| &id_state.entry) else {
             let is_conclusive = self.missing_slots.is_empty() && !self.is_unsure;
-            return if is_conclusive { "hanging" } else { "unknown" };
+            return if is_conclusive {
+                Standing::Hanging
+            } else {
+                Standing::Unknown
+            };
         };
         let has_partition = |partitions: &coordinator::machine::txn::TopicPartitions| {
             let numbers = partitions.get(snapshot.topic.as_str());
@@ -265,11 +270,13 @@ impl CoordinatorState {
         });
         let is_participant = entry.pid.0 == open.pid && has_partition(&entry.partitions);
         match entry.state {
-            _ if is_queued => "queued",
-            TxnState::Ongoing if is_participant => "ongoing",
-            TxnState::PrepareCommit | TxnState::PrepareAbort if is_participant => "deciding",
-            _ if self.is_unsure => "unknown",
-            _ => "hanging",
+            _ if is_queued => Standing::Queued,
+            TxnState::Ongoing if is_participant => Standing::Ongoing,
+            TxnState::PrepareCommit | TxnState::PrepareAbort if is_participant => {
+                Standing::Deciding
+            }
+            _ if self.is_unsure => Standing::Unknown,
+            _ => Standing::Hanging,
         }
     }
 
@@ -280,7 +287,7 @@ impl CoordinatorState {
         for snapshot in snapshots {
             let open = snapshot.open_txns.iter();
             let hanging: Vec<_> = open
-                .filter(|txn| self.status(snapshot, txn) == "hanging")
+                .filter(|txn| self.status(snapshot, txn) == Standing::Hanging)
                 .copied()
                 .collect();
             if hanging.is_empty() {
@@ -307,13 +314,16 @@ impl CoordinatorState {
     ) -> OpenTxn {
         let status = self.status(snapshot, open);
         let id_state = self.owners.get(&open.pid).filter(|_| !snapshot.is_mirror);
-        let is_in_progress = matches!(status, "ongoing" | "deciding" | "queued");
+        let is_in_progress = matches!(
+            status,
+            Standing::Ongoing | Standing::Deciding | Standing::Queued
+        );
         let next = match (id_state, status) {
             (Some(id_state), _) if is_in_progress => id_state.next.clone(),
-            (_, "mirrored") => {
+            (_, Standing::Mirrored) => {
                 Next::nothing("It ends when its marker is copied from the source cluster.")
             }
-            (_, "unknown") => Next::nothing("The coordinator could not confirm its state."),
+            (_, Standing::Unknown) => Next::nothing("The coordinator could not confirm its state."),
             _ => Next::nothing(
                 "It will not end on its own: the coordinator has no record of it on this \
                  partition.",
@@ -328,7 +338,7 @@ impl CoordinatorState {
             producer_epoch: open.epoch,
             first_offset: open.first_offset,
             last_timestamp_ms: open.last_timestamp_ms,
-            standing: status.into(),
+            standing: status,
             transactional_id: id_state.map(|id_state| id_state.id.clone()),
             txn_seq: entry.map(|entry| entry.txn_seq),
             state: id_state.map(|id_state| reported_state(&id_state.entry.0).name().into()),

@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use crate::model::{Age, OpenTxn, Remedy};
+use crate::model::{Age, OpenTxn, Remedy, Standing};
 use crate::params::encode_segment;
 use crate::views::TxnViews;
 
@@ -35,13 +35,13 @@ pub(crate) fn pluralize(count: i64, one: &str, many: &str) -> String {
 }
 
 /// The noun phrase for a transaction with this status.
-pub(crate) fn describe_status(status: &str) -> &'static str {
+pub(crate) fn describe_status(status: Standing) -> &'static str {
     match status {
-        "ongoing" => "an open transaction",
-        "deciding" | "queued" => "a decided but incomplete transaction",
-        "hanging" => "a hanging transaction",
-        "mirrored" => "a mirrored transaction",
-        _ => "a transaction",
+        Standing::Ongoing => "an open transaction",
+        Standing::Deciding | Standing::Queued => "a decided but incomplete transaction",
+        Standing::Hanging => "a hanging transaction",
+        Standing::Mirrored => "a mirrored transaction",
+        Standing::Unknown => "a transaction",
     }
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn describe_blocking_txn(txn: &OpenTxn, held_back: i64) -> String {
     let since = txn
         .age_ms
         .map_or_else(String::new, |age_ms| format!(" {} ago", Age(age_ms)));
-    let description = describe_status(&txn.standing);
+    let description = describe_status(txn.standing);
     let offsets = pluralize(held_back, "offset is", "offsets are");
     format!(
         "{offsets} held back by {description} of {producer}. It started{since} at offset {}. {}",
@@ -97,7 +97,7 @@ pub(crate) struct Target<'a> {
 
 /// The remedies for a transaction. `hold_id` is the injected fault that delays its markers, if any.
 pub(crate) fn remedies(
-    status: &str,
+    status: Standing,
     txn: &Target<'_>,
     hold_id: Option<u64>,
     views: &dyn TxnViews,
@@ -109,7 +109,7 @@ pub(crate) fn remedies(
         Some(format!("fencepost txn -b {address} abort {flags}"))
     });
     match status {
-        "ongoing" => {
+        Standing::Ongoing => {
             let id = encode_segment(txn.id.unwrap_or_default());
             let body =
                 json!({"producerId": txn.producer_id, "txnSeq": txn.txn_seq, "reason": "WHY"});
@@ -126,18 +126,18 @@ pub(crate) fn remedies(
                 },
             ]
         }
-        "mirrored" => vec![Remedy::text_only(
+        Standing::Mirrored => vec![Remedy::text_only(
             "End the transaction on the source cluster, and keep fencepost mirror running.",
         )],
-        "deciding" if is_external => vec![Remedy::text_only(
+        Standing::Deciding if is_external => vec![Remedy::text_only(
             "Check that its partitions have a leader and enough in-sync replicas.",
         )],
-        "unknown" if is_external => vec![Remedy::text_only(
+        Standing::Unknown if is_external => vec![Remedy::text_only(
             "Check that all coordinators are up, and that this client may describe every \
              transactional id.",
         )],
         // The outcome is decided, and the marker is being written or is queued for a broker.
-        "deciding" | "queued" => {
+        Standing::Deciding | Standing::Queued => {
             let release = hold_id.map(|number| {
                 let request = format!("DELETE /api/v1/faults/{number}");
                 let text = format!("Release fault {number}, which is holding the markers.");
@@ -153,7 +153,7 @@ pub(crate) fn remedies(
             release.into_iter().chain([reconcile]).collect()
         }
         // The coordinator does not know the transaction on this partition, so it will never end it.
-        "hanging" => {
+        Standing::Hanging => {
             let text = "If it did not commit, write an abort marker to this partition, so that \
                         read_committed consumers skip the transaction's records.";
             let place = if is_external {
@@ -166,7 +166,7 @@ pub(crate) fn remedies(
                 ..Remedy::text_only(&format!("{HANGING_ABORT_WARNING} {text}{place}"))
             }]
         }
-        _ => vec![Remedy::request(
+        Standing::Unknown => vec![Remedy::request(
             "Check for brokers that are down, state that is still loading, and corrupt files.",
             "GET /readyz?verbose",
         )],

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
-use crate::model::Finding;
+use crate::model::{Finding, Standing};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Search {
@@ -55,9 +55,9 @@ impl Search {
 
     pub(super) fn matches(&self, finding: &Finding, is_external: bool) -> bool {
         // On Kafka, the age of a hanging transaction is based on a time that its producer chose.
-        let ignores_age = is_external && finding.cause == "hanging" && !self.only_hanging;
+        let ignores_age = is_external && finding.cause == Standing::Hanging && !self.only_hanging;
         (ignores_age || finding.age_ms >= self.min_age_ms)
-            && (!self.only_hanging || finding.cause == "hanging")
+            && (!self.only_hanging || finding.cause == Standing::Hanging)
             && self.matches_id(finding.transactional_id.as_deref())
     }
 }

@@ -16,8 +16,8 @@ use super::remote::Query;
 use super::search::Search;
 use crate::app::App;
 use crate::model::{
-    Age, Finding, Findings, HeldGroup, HeldPartition, SlotGapView, Source, Transaction, age,
-    is_active, reported_state,
+    Age, Finding, Findings, HeldGroup, HeldPartition, SlotGapView, Source, Standing, Transaction,
+    age, is_active, reported_state,
 };
 use crate::problem::Problem;
 use crate::views::OFFSETS_TOPIC;
@@ -107,7 +107,7 @@ fn partition_findings(
             }
             // A hanging transaction is aborted per partition, so each gets its own finding.
             let hanging_partition =
-                (coordinators.status(snapshot, open) == "hanging").then_some(index);
+                (coordinators.status(snapshot, open) == Standing::Hanging).then_some(index);
             let entry = findings.entry((open.pid, hanging_partition));
             let finding = entry.or_insert_with(|| new_finding(app, coordinators, snapshot, open));
             let partition = HeldPartition {
@@ -130,9 +130,9 @@ fn partition_findings(
 /// A transaction that commits offsets blocks its groups even if it has written no record.
 fn group_finding(app: &App, txn: Transaction) -> Finding {
     let cause = match &*txn.next.action {
-        "abort-by-timeout" => "ongoing",
-        "await-brokers" => "queued",
-        _ => "deciding",
+        "abort-by-timeout" => Standing::Ongoing,
+        "await-brokers" => Standing::Queued,
+        _ => Standing::Deciding,
     };
     let id = Some(&*txn.transactional_id);
     // A hold is an injected fault that delays markers.
@@ -151,7 +151,7 @@ fn group_finding(app: &App, txn: Transaction) -> Finding {
     let groups = txn.groups.into_iter().take(LISTED_MAX);
     Finding {
         remedies,
-        cause: cause.to_owned(),
+        cause,
         summary: String::new(),
         transactional_id: Some(txn.transactional_id),
         producer_id: txn.producer_id,
@@ -203,7 +203,7 @@ fn merge(findings: &mut Vec<Finding>) -> bool {
         let hanging_partition = finding
             .partitions
             .first()
-            .filter(|_| finding.cause == "hanging");
+            .filter(|_| finding.cause == Standing::Hanging);
         let hanging_partition = hanging_partition.map(|it| (it.topic.clone(), it.partition));
         match merged.entry((finding.producer_id, finding.txn_seq, hanging_partition)) {
             Entry::Vacant(entry) => drop(entry.insert(finding)),
@@ -253,7 +253,10 @@ pub(crate) async fn local(app: &App, search: Search) -> Result<BrokerFindings, P
     let coordinators = CoordinatorState::fetch_consistent(app, &mut snapshots).await?;
     app.run_blocking(move |app| {
         let mut findings = partition_findings(app, &coordinators, &snapshots);
-        let hanging = findings.iter().filter(|it| it.cause == "hanging").count();
+        let hanging = findings
+            .iter()
+            .filter(|it| it.cause == Standing::Hanging)
+            .count();
         let (source, mut offset_txns) = (Source::owner(&*app.gateway), BTreeMap::new());
         let gaps = app.gateway.visit_active(&mut |id, entry| {
             // `owed` lists the markers and offset commits that other brokers have yet to confirm.
@@ -357,7 +360,7 @@ fn add_blocked_groups(finding: &mut Finding, consumers: &[ConsumingGroup], first
 }
 
 fn summary(finding: &Finding) -> String {
-    let description = describe_status(&finding.cause);
+    let description = describe_status(finding.cause);
     let producer = describe_producer(finding.transactional_id.as_deref(), finding.producer_id);
     let effect = match i64::try_from(finding.partition_count).unwrap_or(i64::MAX) {
         0 => "Consumer offsets are pending in".to_owned(),

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use crate::app::App;
 use crate::audit::AuditedRequest;
 use crate::body::{Body, validate_reason};
-use crate::model::{Findings, HangingAbort};
+use crate::model::{Findings, HangingAbort, Standing};
 use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::explain::explain;
@@ -178,8 +178,8 @@ async fn abort_hanging(
         let detail = format!("producer {pid} has no open transaction at offset {offset}");
         return Err(Problem::precondition_failed(detail));
     };
-    if transaction.standing != "hanging" {
-        let status = &transaction.standing;
+    if transaction.standing != Standing::Hanging {
+        let status = transaction.standing.name();
         return Err(Problem::conflict(format!(
             "the transaction is not hanging; its standing is {status}"
         )));

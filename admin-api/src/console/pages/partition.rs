@@ -14,7 +14,7 @@ use crate::console::components::{
 use crate::console::layout::{Page, TOPICS, render};
 use crate::console::page_request::{PageError, PageRequest, url};
 use crate::console::text::{number, or_dash, pluralize};
-use crate::model::{AbortedList, LsoView, Producers, TopicDetail};
+use crate::model::{AbortedList, LsoView, Producers, Standing, TopicDetail};
 use crate::params::encode_segment;
 
 const OPEN_TXNS_MAX: usize = 20;
@@ -98,8 +98,10 @@ fn open_transactions(view: &LsoView) -> Markup {
                 @else { span.muted { "unknown" } }
             }
             td {
-                (badge(&txn.standing))
-                @if txn.standing == "hanging" { " " a href="/ui/stuck?min_age_ms=0" { "Fix" } }
+                (badge(txn.standing.name()))
+                @if txn.standing == Standing::Hanging {
+                    " " a href="/ui/stuck?min_age_ms=0" { "Fix" }
+                }
             }
             td { @if let Some((age, max)) = txn.age_ms.zip(txn.timeout_ms) { (age_bar(age, max)) } }
             td { (producer(txn.producer_id, txn.producer_epoch)) }

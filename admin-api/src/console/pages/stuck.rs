@@ -13,7 +13,7 @@ use crate::console::components::{
 use crate::console::layout::{Page, STUCK, render};
 use crate::console::page_request::PageRequest;
 use crate::console::text::{duration, number, or_dash, pluralize, truncate};
-use crate::model::{Finding, Findings, PassOutcome};
+use crate::model::{Finding, Findings, PassOutcome, Standing};
 
 /// Maximum partitions, and maximum groups, shown per finding.
 const ROWS_MAX: usize = 8;
@@ -98,18 +98,22 @@ pub(super) fn headline(finding: &Finding) -> Markup {
 }
 
 fn cause(finding: &Finding) -> &'static str {
-    match &*finding.cause {
-        "ongoing" => {
+    match finding.cause {
+        Standing::Ongoing => {
             "The producer began a transaction and has neither committed nor aborted it. It may be \
              slow, or it may have crashed."
         }
-        "deciding" => "The outcome is decided, but some markers are not written yet.",
-        "queued" => "The outcome is decided, and its markers are queued for another broker.",
-        "hanging" => "Neither its producer nor a timeout can end this transaction.",
-        "mirrored" => {
+        Standing::Deciding => "The outcome is decided, but some markers are not written yet.",
+        Standing::Queued => {
+            "The outcome is decided, and its markers are queued for another broker."
+        }
+        Standing::Hanging => "Neither its producer nor a timeout can end this transaction.",
+        Standing::Mirrored => {
             "The transaction is open on the source cluster, or its marker is not copied yet."
         }
-        _ => "Its coordinator may be down, loading or corrupt, or may hide its transactional id.",
+        Standing::Unknown => {
+            "Its coordinator may be down, loading or corrupt, or may hide its transactional id."
+        }
     }
 }
 
@@ -122,7 +126,7 @@ fn finding_card(request: &PageRequest, finding: &Finding) -> Markup {
     // `txn_seq`, the transaction's number, is set only if the coordinator knows the transaction.
     html! {
         article.card.problem {
-            h2 { (headline(finding)) " " (badge(&finding.cause)) }
+            h2 { (headline(finding)) " " (badge(finding.cause.name())) }
             p.padded { (cause(finding)) " " (finding.next.text) }
             (labeled_values("facts", &[
                 ("Records held up", &held_back),
@@ -210,13 +214,15 @@ fn remedies(request: &PageRequest, finding: &Finding) -> Markup {
                 }
             }
             @let txn = finding.transactional_id.as_deref().zip(finding.txn_seq);
-            @match (&*finding.cause, txn, &*finding.partitions) {
+            @match (finding.cause, txn, &*finding.partitions) {
                 _ if !request.allows_actions() => {
                     p.muted { "Read-only. Actions need " code.nowrap { "--allow-actions" } "." }
                 }
-                ("ongoing", Some((id, seq)), _) => { (abort::button(id, pid_epoch, seq)) }
-                ("hanging", _, [held]) => { (abort::hanging_button(held, finding.producer_id)) }
-                ("deciding" | "queued", ..) if !request.is_polled() => {
+                (Standing::Ongoing, Some((id, seq)), _) => { (abort::button(id, pid_epoch, seq)) }
+                (Standing::Hanging, _, [held]) => {
+                    (abort::hanging_button(held, finding.producer_id))
+                }
+                (Standing::Deciding | Standing::Queued, ..) if !request.is_polled() => {
                     form method="post" action="/ui/reconcile" { button { "Retry the markers" } }
                 }
                 _ => {}

@@ -14,9 +14,23 @@ use crate::service::metadata::topic_name::NameError;
 use crate::service::metadata::view::{Topic, TopicIndex};
 use crate::volume::format::TxnEntryFile;
 
-/// The logs in which each producer has an open transaction, with the epoch of its records, and the
-/// transaction number of its last marker there or 0.
-pub(super) type OpenTxns = BTreeMap<ProducerId, BTreeMap<LogId, (ProducerEpoch, u64)>>;
+/// The logs in which each producer has an open transaction.
+pub(super) type OpenTxns = BTreeMap<ProducerId, BTreeMap<LogId, OpenTxn>>;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct OpenTxn {
+    pub(super) record_epoch: ProducerEpoch,
+    /// The transaction number of the producer's last marker in the log, or 0.
+    pub(super) last_marker_seq: u64,
+}
+
+impl OpenTxn {
+    /// Whether a marker in another log belongs to this transaction. From transaction version 2, a
+    /// marker has the epoch after that of its records.
+    pub(super) fn is_ended_by(self, marker_seq: u64, marker_epoch: ProducerEpoch) -> bool {
+        self.record_epoch.0 == marker_epoch.0 - 1 && self.last_marker_seq < marker_seq
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct StoredLog {
@@ -87,10 +101,13 @@ impl StoreContents {
         log: LogId,
         last_marker: u64,
     ) {
-        self.open_txns
-            .entry(id)
-            .or_default()
-            .insert(log, (epoch, last_marker));
+        self.open_txns.entry(id).or_default().insert(
+            log,
+            OpenTxn {
+                record_epoch: epoch,
+                last_marker_seq: last_marker,
+            },
+        );
     }
 
     /// Adds a commit marker.

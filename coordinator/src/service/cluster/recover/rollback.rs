@@ -60,10 +60,10 @@ impl Recovery<'_> {
             for pid in txn::producers(&entry) {
                 let pending = txn::awaiting_marker(&entry, pid);
                 let logs = unmarked.entry(pid).or_default();
-                logs.retain(|log, (_, last_marker)| {
+                logs.retain(|log, txn| {
                     let topic = self.topics.by_id(log.topic);
                     let partitions = topic.and_then(|topic| pending.get(&topic.name));
-                    entry.txn_seq <= *last_marker
+                    entry.txn_seq <= txn.last_marker_seq
                         || !partitions.is_some_and(|it| it.contains(&log.partition.cast_signed()))
                 });
             }
@@ -85,14 +85,9 @@ impl Recovery<'_> {
         }
         for (pid, logs) in open {
             let mut entry = TxnEntry::new(pid, TIMEOUT_DEFAULT_MS, now_ms);
-            // From transaction version 2, a marker has the epoch after that of its records.
-            let is_committed = self
-                .store
-                .commits
-                .get(&pid)
-                .is_some_and(|(txn_seq, epoch)| {
-                    (logs.values()).all(|it| it.0.0 == epoch.0 - 1 && it.1 < *txn_seq)
-                });
+            let commit = self.store.commits.get(&pid);
+            let is_committed = commit
+                .is_some_and(|&(seq, epoch)| logs.values().all(|txn| txn.is_ended_by(seq, epoch)));
             let (state, outcome) = if is_committed {
                 (TxnState::PrepareCommit, COMMITTED)
             } else {
@@ -102,11 +97,11 @@ impl Recovery<'_> {
                 )
             };
             (entry.state, entry.epoch) = (state, ProducerEpoch(EPOCH_LAST));
-            for (log, (_, last_marker)) in logs {
+            for (log, txn) in logs {
                 let Some(topic) = topics.by_id(log.topic) else {
                     continue;
                 };
-                entry.txn_seq = entry.txn_seq.max(last_marker + 1);
+                entry.txn_seq = entry.txn_seq.max(txn.last_marker_seq + 1);
                 entry.topic_ids.insert(topic.name.clone(), topic.id);
                 let partitions = entry.partitions.entry(topic.name.clone()).or_default();
                 partitions.insert(log.partition.cast_signed());
