@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::alphabet::URL_SAFE;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, URL_SAFE_NO_PAD};
-use jsonwebtoken::DecodingKey;
+use ring::signature::{self as schemes, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 use store_adapter::tls::verify_es512;
 
@@ -18,7 +18,12 @@ pub(super) struct Key {
     pub(super) intended: Option<String>,
     /// The algorithms that its type and curve allow.
     pub(super) algorithms: &'static [&'static str],
-    public: DecodingKey,
+    public: PublicKey,
+}
+
+enum PublicKey {
+    Rsa(RsaPublicKeyComponents<Vec<u8>>),
+    Point(Vec<u8>),
 }
 
 #[derive(Default)]
@@ -58,18 +63,18 @@ fn integer(entry: &Value, name: &str) -> Result<Vec<u8>> {
     Ok(bytes.skip_while(|it| *it == 0).collect())
 }
 
-fn rsa(entry: &Value) -> Result<DecodingKey> {
+fn rsa(entry: &Value) -> Result<PublicKey> {
     let (n, e) = (integer(entry, "n")?, integer(entry, "e")?);
     let bits = 8 * n.len() - n.first().map_or(0, |it| it.leading_zeros() as usize);
     ensure!(
         (2048..=8192).contains(&bits),
         "an RSA key must have 2048 to 8192 bits, but it has {bits}"
     );
-    Ok(DecodingKey::from_rsa_raw_components(&n, &e))
+    Ok(PublicKey::Rsa(RsaPublicKeyComponents { n, e }))
 }
 
 /// An uncompressed point (SEC 1), whose coordinates have `len` bytes each.
-fn point(entry: &Value, len: usize) -> Result<DecodingKey> {
+fn point(entry: &Value, len: usize) -> Result<PublicKey> {
     let mut point = vec![4];
     for name in ["x", "y"] {
         let coordinate = integer(entry, name)?;
@@ -77,7 +82,7 @@ fn point(entry: &Value, len: usize) -> Result<DecodingKey> {
         point.resize(point.len() + len - coordinate.len(), 0);
         point.extend(coordinate);
     }
-    Ok(DecodingKey::from_ec_der(&point))
+    Ok(PublicKey::Point(point))
 }
 
 impl Key {
@@ -100,7 +105,7 @@ impl Key {
             (Some("OKP"), Some("Ed25519")) => {
                 let x = bytes(entry, "x")?;
                 ensure!(x.len() == 32, "x must have 32 bytes");
-                (&["EdDSA"][..], DecodingKey::from_ed_der(&x))
+                (&["EdDSA"][..], PublicKey::Point(x))
             }
             (Some("oct"), _) => bail!("anyone who can read a symmetric key could sign with it"),
             _ => bail!("only RSA, P-256, P-384, P-521 and Ed25519 keys are supported"),
@@ -115,15 +120,35 @@ impl Key {
 
     /// Checks a signature in base64, by one of this key's algorithms.
     pub(super) fn verifies(&self, algorithm: &str, message: &[u8], signature: &str) -> bool {
-        let verify = || -> Result<bool> {
-            // The library lacks this algorithm.
-            Ok(if algorithm == "ES512" {
-                let signature = URL_SAFE_NO_PAD.decode(signature)?;
-                verify_es512(self.public.try_get_as_bytes()?, message, &signature)
-            } else {
-                jsonwebtoken::crypto::verify(signature, message, &self.public, algorithm.parse()?)?
-            })
+        let Ok(signature) = &URL_SAFE_NO_PAD.decode(signature) else {
+            return false;
         };
-        verify().unwrap_or(false)
+        match &self.public {
+            PublicKey::Rsa(key) => {
+                let scheme = match algorithm {
+                    "RS256" => &schemes::RSA_PKCS1_2048_8192_SHA256,
+                    "RS384" => &schemes::RSA_PKCS1_2048_8192_SHA384,
+                    "RS512" => &schemes::RSA_PKCS1_2048_8192_SHA512,
+                    "PS256" => &schemes::RSA_PSS_2048_8192_SHA256,
+                    "PS384" => &schemes::RSA_PSS_2048_8192_SHA384,
+                    "PS512" => &schemes::RSA_PSS_2048_8192_SHA512,
+                    _ => return false,
+                };
+                key.verify(scheme, message, signature).is_ok()
+            }
+            PublicKey::Point(point) => {
+                let scheme: &dyn schemes::VerificationAlgorithm = match algorithm {
+                    "ES256" => &schemes::ECDSA_P256_SHA256_FIXED,
+                    "ES384" => &schemes::ECDSA_P384_SHA384_FIXED,
+                    "EdDSA" => &schemes::ED25519,
+                    // ring lacks this algorithm.
+                    "ES512" => return verify_es512(point, message, signature),
+                    _ => return false,
+                };
+                UnparsedPublicKey::new(scheme, point)
+                    .verify(message, signature)
+                    .is_ok()
+            }
+        }
     }
 }

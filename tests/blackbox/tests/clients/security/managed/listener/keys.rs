@@ -104,7 +104,11 @@ async fn check_tokens(site: &Site) {
     let now = valid["iat"].as_u64().unwrap();
     let by_key = [
         ("rsa", json!({}), true),
+        ("rsa", json!({"alg": "RS384"}), true),
+        ("rsa", json!({"alg": "RS512"}), true),
+        ("rsa", json!({"alg": "PS256"}), true),
         ("rsa", json!({"alg": "PS384"}), true),
+        ("rsa", json!({"alg": "PS512"}), true),
         ("rsa", json!({"kid": "padded"}), true),
         ("rsa", json!({"kid": "zero"}), true),
         ("rsa", json!({"kid": "alg"}), true),
