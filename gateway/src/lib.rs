@@ -26,7 +26,7 @@
 //! | `inventory` | what each client has requested |
 //! | `partition` | one partition: append, read, retention, compaction |
 //! | `metrics` | what the process counts |
-//! | `client` | a Kafka client; internal, with no stability promise |
+//! | `client` | the crate `gateway-client`; internal, with no stability promise |
 //! | `config` | broker and topic configuration |
 //! | `protocol` | requests, responses and their encoding |
 

@@ -1,5 +1,13 @@
 //! The `fencepost` command: it parses its arguments, then runs the broker (`serve`) or one of the
-//! `commands`.
+//! `commands`. Each module imports only from those below it; a test enforces that.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `docs` | the test that writes `docs/command-line.md` |
+//! | `arguments` | the list of commands |
+//! | `commands` | those that need the broker's code |
+//! | `serve` | the broker's process: its log, banner and signals |
+//! | `sources` | flags, environment and file, merged into settings |
 
 mod arguments;
 mod commands;

@@ -68,6 +68,7 @@ fn product() -> Vec<Source> {
             && !path.contains("/conformance/")
             && !path.ends_with("tests.rs")
             && !path.ends_with("samples.rs")
+            && !path.ends_with("generated.rs")
     });
     for source in &mut sources {
         source.text = without_tests_and_comments(&source.text);
@@ -123,34 +124,47 @@ fn allowed(path: &str, places: &[&str]) -> bool {
 
 #[test]
 fn crates_depend_only_on_what_the_graph_allows() {
+    // Each crate may depend on the listed ones, and on what those list.
     let allowed = BTreeMap::from([
         ("store-adapter", vec![]),
         ("coordinator", vec!["store-adapter"]),
         ("admin-api", vec!["coordinator"]),
-        ("gateway", vec!["admin-api", "coordinator", "store-adapter"]),
+        ("gateway-formats", vec!["store-adapter"]),
+        ("gateway-client", vec!["gateway-formats", "store-adapter"]),
+        ("gateway-commands", vec!["gateway-client", "coordinator"]),
+        ("gateway-inspector", vec!["gateway-client", "admin-api"]),
         (
-            "tests",
+            "gateway-migration",
+            vec!["gateway-commands", "gateway-client", "admin-api"],
+        ),
+        ("gateway-tables", vec!["gateway-commands", "gateway-client"]),
+        (
+            "gateway",
             vec![
+                "gateway-inspector",
+                "gateway-migration",
+                "gateway-tables",
+                "gateway-client",
                 "admin-api",
-                "blackbox",
-                "coordinator",
-                "gateway",
-                "store-adapter",
             ],
         ),
+        ("tests", vec!["blackbox", "gateway", "coordinator"]),
         ("blackbox", vec![]),
     ]);
     for (name, edges) in &allowed {
-        let folder = name.replace("blackbox", "tests/blackbox");
+        let folder = name
+            .replace("blackbox", "tests/blackbox")
+            .replace("gateway-", "gateway/");
         let text = fs::read_to_string(repository().join(folder).join("Cargo.toml")).unwrap();
         let manifest: toml::Table = text.parse().unwrap();
         for (kind, other) in dependencies(&manifest) {
             if allowed.contains_key(other.as_str()) {
-                // Tests may use what lies further below, and the servers that blackbox starts.
-                let below = edges.iter().flat_map(|edge| &allowed[edge]);
-                let edge = edges.contains(&other.as_str())
-                    || (kind == "dev-dependencies"
-                        && below.chain(&["blackbox"]).any(|b| *b == other));
+                let is_dev = kind == "dev-dependencies";
+                let is_below = edges.iter().any(|edge| allowed[edge].contains(&&*other));
+                let edge = edges.contains(&&*other)
+// The admin API reaches no store, except in its tests.
+|| (is_below && (is_dev || *name != "admin-api"))
+|| (is_dev && other == "blackbox");
                 assert!(edge, "{name} must not depend on {other}");
             }
         }
@@ -198,6 +212,8 @@ fn things_appear_only_where_they_may() {
                 "gateway/src/config",
                 // What a person names on the command line.
                 "gateway/src/bin/fencepost/",
+                "gateway/commands/",
+                "gateway/migration/",
             ],
         ),
         (
@@ -229,7 +245,7 @@ fn things_appear_only_where_they_may() {
         (
             "sockets",
             &["tokio::net", "std::net::Tcp", "socket2"],
-            &["gateway/src/", "admin-api/"],
+            &["gateway/", "admin-api/"],
         ),
         (
             "hash order",
@@ -268,9 +284,10 @@ fn things_appear_only_where_they_may() {
 }
 
 /// The folders in which each module may import only from later ones. The table in the header of the
-/// folder's `lib.rs` or `mod.rs` gives the order.
-const LAYERED: [&str; 4] = [
+/// folder's `lib.rs`, `main.rs` or `mod.rs` gives the order.
+const LAYERED: [&str; 5] = [
     "gateway/src/lib.rs",
+    "gateway/src/bin/fencepost/main.rs",
     "admin-api/src/lib.rs",
     "coordinator/src/service/mod.rs",
     "coordinator/src/service/cluster/mod.rs",
@@ -322,6 +339,7 @@ fn imports_go_one_way() {
         let order: Vec<_> = rows.filter_map(|row| row.split('`').next()).collect();
         let folder = &index[..=index.rfind('/').unwrap()];
         let inner = folder.split_once("src/").unwrap().1;
+        let inner = inner.trim_start_matches("bin/fencepost/");
         let root = format!("crate::{}", inner.replace('/', "::"));
         for source in sources.iter().filter(|source| source.path != index) {
             if let Some(path) = source.path.strip_prefix(folder)
