@@ -15,7 +15,12 @@
 # TARGET: wire system clients whitebox integration amplification conformance recovery unit
 #
 # Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
+# A stage is skipped if it needs a tool that cannot be installed here. With $CI set, it fails.
 set -euo pipefail
+if ((BASH_VERSINFO[0] < 5)) || ! { realpath -m . && command -v flock; } >/dev/null 2>&1; then
+    echo "this needs Bash 5, GNU coreutils and flock; without them, run cargo test --workspace" >&2
+    exit 1
+fi
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 e2e=(exactly-once security servers stateless console wheel container)
@@ -73,24 +78,31 @@ prepare_lint() {
     trap '[[ -z $(jobs -pr) ]] || kill -- "-$lint_job"' EXIT
 }
 
-passed=0 failed=0 skipped=0 summary=()
+passed=0 failed=0 skipped=0 summary=() advice=
 
 # Runs one stage and adds its tests to the totals. A failed stage does not stop the others.
 run_stage() {
-    local name=$1 began=$SECONDS log status ok bad skips
+    local name=$1 began=$SECONDS log status ok bad skips verdict=ok
     log=$(mktemp)
     printf '\n== %s\n' "$name"
     set +e
     (set -e; "stage_$name") 8>&- 2>&1 | tee "$log"
     status=${PIPESTATUS[0]}
     set -e
+    if ((status == 77)) && [[ -z ${CI:-} ]]; then
+        status=0 verdict=skipped
+        # Stage `setup` has no tests, and comes before the build that lists them.
+        [[ $name == setup ]] || skip_marked "$name" "a tool is missing" 8>&- | tee -a "$log"
+    fi
+    advice+=$(sed -n "s/^setup-clients: missing: /for stage $name, /p" "$log")$'\n'
     read -r ok bad skips < <(awk -f scripts/test/count.awk "$log")
     rm "$log"
     # A lint, a build or a crashed test program fails without a failed test.
     ((status == 0 || bad > 0)) || bad=1
+    ((bad == 0)) || verdict=FAILED
     passed=$((passed + ok)) failed=$((failed + bad)) skipped=$((skipped + skips))
     summary+=("$(printf '%-14s %5d s  %s' "$name" $((SECONDS - began)) \
-        "$( ((bad == 0)) && echo ok || echo FAILED) (passed $ok, failed $bad, skipped $skips)")")
+        "$verdict (passed $ok, failed $bad, skipped $skips)")")
     printf '== %s\n' "${summary[-1]}"
 }
 
@@ -149,6 +161,7 @@ done
 if $count_skipped && [[ $stage == "${stages[-1]}" ]]; then count_left_out; fi
 printf '\n== summary (%d s)\n' "$SECONDS"
 printf '%s\n' "${summary[@]}"
+sed '/^$/d' <<<"$advice" | uniq
 echo "$passed passed, $failed failed, $skipped skipped"
 ((failed == 0)) || exit 1
 ((passed + skipped > 0)) || { echo "no test ran; a test of a stage needs --ignored" >&2; exit 1; }

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # Lints workflows, the C of the test hosts, and shell, Python, Go and JavaScript files except those
-# in lint-exempt.txt. A linter is installed only when there is a file for it.
+# in lint-exempt.txt. A linter is installed only when there is a file for it. Also checks that
+# the generated schemas are current.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-linters=${FENCEPOST_CACHE:-$PWD/.cache}/linters
+cache=${FENCEPOST_CACHE:-$PWD/.cache}
+linters=$cache/linters
 
 shell=() python=() typed=() go=() javascript=()
 while read -r file; do
@@ -20,22 +22,37 @@ while read -r file; do
 done < <(find . \( -name .git -o -name target -o -name .cache -o -name node_modules \
     -o -path ./data \) -prune -o -type f -printf '%P\n' | grep -vxFf scripts/test/lint-exempt.txt)
 
-scripts/setup-clients.sh shellcheck actionlint
-PATH=$linters/bin:$PATH actionlint .github/workflows/*.yml
-shellcheck --external-sources "${shell[@]}"
+# has LINTER STEP...: sets a linter up. Outside CI, one that cannot be installed is skipped.
+has() {
+    local status=0
+    scripts/setup-clients.sh "${@:2}" || status=$?
+    ((status != 0)) || return 0
+    [[ $status == 77 && -z ${CI:-} ]] || exit "$status"
+    echo "NOT RUN $1: a tool is missing"
+    return 1
+}
+
+if has actionlint actionlint; then
+    PATH=$linters/bin:$PATH actionlint .github/workflows/*.yml
+fi
+if has shellcheck shellcheck; then
+    shellcheck --external-sources "${shell[@]}"
+fi
+if has schemas packages java; then
+    version=$(sed -n 's|.*<kafka.version>\(.*\)</kafka.version>.*|\1|p' tests/oracle/pom.xml)
+    scripts/generate-schemas.py "$cache/kafka-$version/kafka-clients-$version.jar" |
+        diff -u gateway/formats/src/schema/generated.rs -
+fi
 cc -fsyntax-only -Wall -Wextra -Werror scripts/test/hosts/*.c
-if ((${#python[@]})); then
-    scripts/setup-clients.sh python-linters
+if ((${#python[@]})) && has python python-linters; then
     "$linters/python/bin/ruff" check --no-cache "${python[@]}"
     ((${#typed[@]} == 0)) || "$linters/python/bin/mypy" --strict --cache-dir /dev/null "${typed[@]}"
 fi
-if ((${#go[@]})); then
-    scripts/setup-clients.sh toolchains
+if ((${#go[@]})) && has go toolchains; then
     printf '%s\n' "${go[@]}" | sort -u | xargs -I{} go -C {} vet .
 fi
-if ((${#javascript[@]})); then
-    scripts/setup-clients.sh toolchains eslint
+if ((${#javascript[@]})) && has javascript toolchains eslint; then
     NODE_PATH=$linters/node/node_modules "$linters/node/node_modules/.bin/eslint" \
         --config scripts/test/eslint.config.cjs "${javascript[@]}"
 fi
-echo "linted ${#shell[@]} shell, ${#python[@]} Python, ${#go[@]} Go, ${#javascript[@]} JavaScript"
+echo "found ${#shell[@]} shell, ${#python[@]} Python, ${#go[@]} Go, ${#javascript[@]} JavaScript"

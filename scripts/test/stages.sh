@@ -38,7 +38,7 @@ run_marked() {
 # skip_marked STAGE REASON
 skip_marked() {
     local name
-    find_marked "$1"
+    find_marked "$1" 2>/dev/null || marked=("$1")
     for name in "${marked[@]}"; do
         echo "NOT RUN $name: $2"
     done
@@ -144,6 +144,7 @@ stage_tests() {
 }
 
 stage_exactly-once() {
+    stage_setup
     # These mostly wait for paced input, sessions and restarts.
     run_marked exactly-once 2
 }
@@ -156,12 +157,13 @@ stage_console() {
 
 # TLS, with Java, librdkafka and Kafka's tools.
 stage_security() {
+    scripts/setup-clients.sh packages python java
     run_marked security 2
 }
 
 # The stores on PostgreSQL and MinIO.
 stage_servers() {
-    scripts/setup-clients.sh packages servers
+    scripts/setup-clients.sh packages python flights servers
     run_marked servers 2
 }
 
@@ -179,6 +181,7 @@ stage_stateless() {
 # The wire tests that depend on the store or on transaction.version, with the other choices.
 stage_wire-stores() {
     local status=0 store
+    scripts/setup-clients.sh packages servers
     FENCEPOST_WIRE_TXN_VERSION=1 wire txn_apis:: transactions:: || status=1
     FENCEPOST_WIRE_STORE='sled:?layout=kv' wire compaction:: retention:: trimming:: \
         idempotence:: kill:: share:: || status=1
@@ -187,7 +190,6 @@ stage_wire-stores() {
         records:: pipeline:: transactions:: --skip kill --skip restart \
         --skip transactions::crashes --skip the_newest_record_of_every_key \
         --skip fetch_lists_the_aborted_transactions || status=1
-    scripts/setup-clients.sh packages servers
     # The two tests that are skipped replace or restore the embedded store's files.
     for store in postgres: s3:; do
         FENCEPOST_WIRE_STORE=$store wire compaction:: retention:: trimming:: idempotence:: kill:: \
@@ -327,7 +329,7 @@ stage_tables() {
 
 # `fencepost console` on secured clusters of two Apache Kafka releases, whose jars the tests fetch.
 stage_inspect() {
-    scripts/setup-clients.sh packages toolchains browser
+    scripts/setup-clients.sh packages toolchains java browser
     run_marked inspect 1
 }
 
