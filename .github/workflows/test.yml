@@ -67,3 +67,20 @@ jobs:
         run: scripts/test.sh
       - if: matrix.stage != 'default'
         run: scripts/test.sh full "$STAGE"
+
+  # The tests that need only Cargo, and the broker without PostgreSQL and S3.
+  other-platforms:
+    name: ${{ matrix.runner }}
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup default 1.95
+      - run: cargo check --locked -p gateway --no-default-features
+      - run: cargo test --locked --workspace --no-fail-fast

@@ -1,6 +1,7 @@
 //! Test kit that links the product crates: the simulation, the benchmark and power cuts. The kit
 //! that needs only the built binary is the `blackbox` package, re-exported here.
 
+#[cfg(target_os = "linux")]
 pub mod bench;
 pub mod cuts;
 pub mod lone;

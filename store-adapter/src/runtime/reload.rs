@@ -225,6 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
     fn value_follows_the_last_valid_files_and_reads_a_pipe_once() {
         let (dir, (reader, mut writer)) = (tempfile::tempdir().unwrap(), io::pipe().unwrap());
         let pipe = PathBuf::from(format!("/proc/self/fd/{}", reader.as_raw_fd()));

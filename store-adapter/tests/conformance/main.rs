@@ -29,14 +29,13 @@ mod speed;
 mod stores;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::future::Future;
 use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use libtest_mimic::{Arguments, Completion, Failed, FormatSetting, Trial};
 use parking_lot::{Mutex, RwLock};
@@ -173,6 +172,10 @@ impl Case {
         let Some(work) = self.work else {
             return Ok(Completion::ignored_with("does not apply to this store"));
         };
+        let measures_memory = ["a_thousand_logs", "memory_after_many_batches"].contains(&self.name);
+        if measures_memory && cfg!(not(target_os = "linux")) {
+            return Ok(Completion::ignored_with("reads /proc"));
+        }
         let is_kv = matches!(work, Work::Layout(Layout::Kv, _));
         if is_kv && SLOW_ON_KV.contains(&self.name) && !shared.runs_slow {
             return Ok(Completion::ignored_with("slow; stage stores runs it"));

@@ -4,7 +4,6 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
 
 use store_adapter::conformance::batch_of;
 use store_adapter::store::{Commit, LogStore, Op, StoreError};

@@ -136,6 +136,12 @@ impl Process {
     }
 
     fn status_bytes(&self, name: &str) -> Result<u64> {
+        if cfg!(not(target_os = "linux")) {
+            // Only the current size is known there.
+            let kib =
+                output(Command::new("ps").args(["-o", "rss=", "-p", &self.pid().to_string()]))?;
+            return Ok(kib.trim().parse::<u64>()? * 1024);
+        }
         let path = format!("/proc/{}/status", self.pid());
         let status = std::fs::read_to_string(&path).context(path)?;
         let line = status.lines().find_map(|line| line.strip_prefix(name));

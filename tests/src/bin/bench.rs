@@ -2,20 +2,19 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
-use tests::bench;
-
 /// The gateway's allocator, because some benchmarks run product code in this process.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-#[allow(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "a command's own output"
-)]
+#[cfg(not(target_os = "linux"))]
 fn main() -> ExitCode {
-    match bench::main(bench::Args::parse()) {
+    eprintln!("bench: the benchmarks need Linux");
+    ExitCode::FAILURE
+}
+
+#[cfg(target_os = "linux")]
+fn main() -> ExitCode {
+    match tests::bench::main(clap::Parser::parse()) {
         Ok(report) => {
             println!("{report}");
             ExitCode::SUCCESS

@@ -306,6 +306,7 @@ fn ignores_sighup() -> bool {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn layout_kv_databases_are_readable() {
     let dir = tempfile::tempdir().unwrap();
     let data_dir = dir.path().join("data");

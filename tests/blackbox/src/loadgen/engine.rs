@@ -3,14 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use rustix::buffer::spare_capacity;
-use rustix::event::Timespec;
-use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
-use rustix::fd::OwnedFd;
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
-};
 
+use super::poller::Poller;
 use super::report::Tally;
 use super::wire::Wire;
 use crate::wallclock;
@@ -52,18 +46,13 @@ pub(super) trait Peer {
     fn is_done(&self, now: Instant, limits: &Limits, tally: &Tally) -> bool;
 }
 
-const EVENTS_MAX: usize = 256;
-/// Event data of the timer; connections have their index.
-const TIMER: u64 = u64::MAX;
-
 /// Runs all peers to their end.
 pub(super) fn drive<P: Peer>(peers: &mut [P], limits: &Limits, tally: &mut Tally) -> Result<()> {
-    let poller = Poller::new()?;
+    let mut poller = Poller::new()?;
     for (index, peer) in (0..).zip(&mut *peers) {
         poller.watch(peer.wire(), index, false)?;
     }
     let mut writable = vec![false; peers.len()];
-    let mut ready: Vec<Event> = Vec::with_capacity(EVENTS_MAX);
     let mut last_response = wallclock::now();
     loop {
         let now = wallclock::now();
@@ -85,9 +74,8 @@ pub(super) fn drive<P: Peer>(peers: &mut [P], limits: &Limits, tally: &mut Tally
         if now.duration_since(last_response) > limits.stall {
             bail!("no response for {:?}", limits.stall);
         }
-        poller.wait(&mut ready, due, now)?;
-        for event in ready.drain(..) {
-            let Ok(index) = usize::try_from(event.data.u64()) else {
+        for index in poller.wait(due, now)? {
+            let Ok(index) = usize::try_from(index) else {
                 continue;
             };
             let Some(peer) = peers.get_mut(index) else {
@@ -111,80 +99,4 @@ fn receive<P: Peer>(peer: &mut P, tally: &mut Tally) -> Result<bool> {
         }
     }
     Ok(has_response)
-}
-
-#[derive(Debug)]
-struct Poller {
-    epoll: OwnedFd,
-    /// epoll's own time-out may be rounded to milliseconds; rates need better.
-    timer: OwnedFd,
-}
-
-impl Poller {
-    fn new() -> Result<Self> {
-        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-        let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
-        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        epoll::add(&epoll, &timer, EventData::new_u64(TIMER), EventFlags::IN)?;
-        Ok(Self { epoll, timer })
-    }
-
-    fn watch(&self, wire: &Wire, index: u64, writable: bool) -> Result<()> {
-        let interest = interest(writable);
-        Ok(epoll::add(
-            &self.epoll,
-            wire.stream(),
-            EventData::new_u64(index),
-            interest,
-        )?)
-    }
-
-    fn rewatch(&self, wire: &Wire, index: u64, writable: bool) -> Result<()> {
-        let interest = interest(writable);
-        Ok(epoll::modify(
-            &self.epoll,
-            wire.stream(),
-            EventData::new_u64(index),
-            interest,
-        )?)
-    }
-
-    /// Waits for a socket, for `due`, or for 100 ms.
-    fn wait(&self, ready: &mut Vec<Event>, due: Option<Instant>, now: Instant) -> Result<()> {
-        // Set the timer even if nothing is due, because that clears an unread expiration.
-        let wait = due.map_or(Duration::ZERO, |due| due.saturating_duration_since(now));
-        let mut timeout = Timespec {
-            tv_sec: 0,
-            tv_nsec: 100_000_000,
-        };
-        if due.is_some() && wait.is_zero() {
-            timeout.tv_nsec = 0;
-        }
-        let value = Timespec {
-            tv_sec: i64::try_from(wait.as_secs())?,
-            tv_nsec: wait.subsec_nanos().into(),
-        };
-        let timer = Itimerspec {
-            it_interval: Timespec {
-                tv_sec: 0,
-                tv_nsec: 0,
-            },
-            it_value: value,
-        };
-        timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &timer)?;
-        ready.clear();
-        match epoll::wait(&self.epoll, spare_capacity(ready), Some(&timeout)) {
-            Ok(_) => Ok(()),
-            Err(e) if e == rustix::io::Errno::INTR => Ok(()),
-            Err(e) => Err(e).context("epoll"),
-        }
-    }
-}
-
-fn interest(writable: bool) -> EventFlags {
-    if writable {
-        EventFlags::IN | EventFlags::OUT
-    } else {
-        EventFlags::IN
-    }
 }

@@ -20,6 +20,8 @@ mod config;
 mod engine;
 mod fetch;
 mod follow;
+#[cfg_attr(target_os = "linux", path = "epoll.rs")]
+mod poller;
 mod produce;
 mod report;
 mod response;

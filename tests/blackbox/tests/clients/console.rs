@@ -4,7 +4,6 @@ use std::fs;
 use std::io::{BufRead, BufReader, Lines};
 use std::path::Path;
 use std::process::{ChildStdout, Command, Stdio};
-use std::time::Duration;
 
 use blackbox::cluster::{Cluster, TOKEN};
 use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
@@ -13,7 +12,7 @@ use blackbox::process::{Process, cache_dir, free_port, repository};
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, group, ops, txn};
-use blackbox::wallclock::{eventually, poll_until};
+use blackbox::wallclock::eventually;
 use serde_json::Value;
 
 #[track_caller]

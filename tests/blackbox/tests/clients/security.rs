@@ -10,7 +10,6 @@ mod trust;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use blackbox::cluster::Cluster;
 use blackbox::flights::child::java_from;
@@ -18,7 +17,7 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{command, expect, expect_text};
 use blackbox::process::{cache_dir, repository};
 use blackbox::secured::{PASSWORD, Secured, certificates};
-use blackbox::wallclock::{eventually, poll_until};
+use blackbox::wallclock::eventually;
 use tempfile::TempDir;
 
 use crate::migration::{kcat, run};

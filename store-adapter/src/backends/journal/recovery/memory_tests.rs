@@ -114,6 +114,7 @@ fn measure_recovery(how: &str, dir: &Path) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn recovery_does_not_keep_every_file_index_in_memory() {
     if let Ok(args) = std::env::var(CHILD_ENV) {
         let (how, dir) = args.split_once(' ').unwrap();

@@ -7,10 +7,8 @@ mod share_groups;
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use blackbox::oracle::{KafkaNode, OracleOptions};
-use blackbox::wallclock::poll_until;
 
 pub(crate) fn kafka(properties: &[(&str, &str)]) -> KafkaNode {
     let properties = properties

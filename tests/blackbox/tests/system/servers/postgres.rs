@@ -5,14 +5,12 @@ pub(super) mod failover;
 mod parameters;
 mod readiness;
 
-use std::time::Duration;
-
 use blackbox::gatewayproc::Gateway;
 use blackbox::migration::{Log, spec};
 use blackbox::raw::batch::seal;
 use blackbox::raw::{RawClient, ops};
 use blackbox::servers::{PASSWORD, Product, Server, USER, credentials};
-use blackbox::wallclock::{eventually, poll_until};
+use blackbox::wallclock::eventually;
 
 use super::Setup;
 

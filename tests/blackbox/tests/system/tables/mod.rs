@@ -10,13 +10,12 @@ mod publish;
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::command;
 use blackbox::process::{Process, output};
 use blackbox::servers::{PASSWORD, Product, Server};
-use blackbox::wallclock::{eventually, poll_until};
+use blackbox::wallclock::eventually;
 use serde::Deserialize;
 use serde_json::Value;
 use tempfile::NamedTempFile;

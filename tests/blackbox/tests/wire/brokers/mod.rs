@@ -7,14 +7,11 @@ mod fenced;
 mod joining;
 mod races;
 
-use std::time::Duration;
-
 use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::GatewayOptions;
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, ops, txn};
-use blackbox::wallclock::poll_until;
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -7,7 +7,6 @@ mod migration;
 mod offsets;
 
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use blackbox::raw::{RawClient, ops};
 use blackbox::wallclock::wait_until;

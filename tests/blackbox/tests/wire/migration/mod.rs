@@ -11,13 +11,11 @@ mod verify;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{Log, expect, expect_text};
 use blackbox::raw::{RawClient, group};
 use blackbox::servers::Server;
-use blackbox::wallclock::poll_until;
 use tempfile::TempDir;
 
 struct Node {

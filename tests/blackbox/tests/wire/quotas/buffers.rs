@@ -76,6 +76,7 @@ impl Producer {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn muted_producer_queues_little_under_a_low_or_exhausted_quota() {
     if skipped_on_kafka() {
         return;
@@ -100,6 +101,7 @@ async fn muted_producer_queues_little_under_a_low_or_exhausted_quota() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn requests_that_were_queued_before_a_quota_are_not_delayed() {
     if skipped_on_kafka() {
         return;
@@ -121,6 +123,7 @@ async fn requests_that_were_queued_before_a_quota_are_not_delayed() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn configured_receive_buffer_applies_with_and_without_a_quota() {
     if skipped_on_kafka() {
         return;

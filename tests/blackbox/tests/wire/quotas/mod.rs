@@ -5,8 +5,6 @@ mod buffers;
 mod state;
 mod throttling;
 
-use std::time::Duration;
-
 use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, ops};
 use blackbox::wallclock::wait_until;

@@ -11,7 +11,7 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http::{self, Response};
 use blackbox::migration::command;
 use blackbox::process::Process;
-use blackbox::wallclock::{eventually, poll_until};
+use blackbox::wallclock::eventually;
 use tempfile::TempDir;
 
 const AUTHORIZER: [&str; 2] = [
