@@ -267,7 +267,7 @@ pub(super) async fn add_partitions(
     let response = target
         .with_retries(async |it| it.call(None, |_| request.clone()).await)
         .await?;
-    // This error means either that the topic has the partitions already, or that a limit is reached.
+    // Either the topic has the partitions already, or a limit is reached.
     let invalid = ResponseError::InvalidPartitions.code();
     if response.results.iter().any(|it| it.error_code == invalid) {
         let count = usize::try_from(partitions).unwrap_or(0);

@@ -82,7 +82,7 @@ read was acknowledged. With `--txn`, either all records are committed or none ar
 const FOOTER: &str = "
 ---
 
-This page is generated from the argument definitions in `gateway/src/bin/fencepost/`. To update it,
+This page is generated from the argument definitions in `gateway/`. To update it,
 run `UPDATE_GOLDEN=1 scripts/test.sh only unit docs::`.
 ";
 

@@ -78,7 +78,12 @@ async fn every_kafka_key_is_read_or_reported_as_ignored() {
         "--exclude=keys.rs",
         "--exclude=*tests.rs",
     ]);
-    grep.args([r#""[a-z.]+""#, "gateway/src", "coordinator/src"]);
+    grep.args([
+        r#""[a-z.]+""#,
+        "gateway/src",
+        "gateway/formats",
+        "coordinator/src",
+    ]);
     let literals = output(grep.current_dir(repository())).unwrap();
     let is_read = |name: &str| {
         // The code composes these names.
