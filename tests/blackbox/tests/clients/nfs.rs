@@ -159,7 +159,7 @@ fn a_deleted_topic_leaves_no_directory_and_no_descriptor() -> Result<()> {
     VERSION_4.enter(|dir| {
         let mut broker = Gateway::start(&dir.join("data"), &options(VERSION_4, 0))?;
         broker.command("produce t", "a\n")?;
-        let topic = nfs::mount(1).join("t");
+        let topic = nfs::mount(1).join("data/t");
         ensure!(topic.exists());
         broker.command("topic delete t", "")?;
         let is_gone = || !topic.exists();
