@@ -116,6 +116,8 @@ pub(super) struct TopicRegistry {
     topics: RwLock<Topics>,
     /// The shards that this broker has opened, or has tried to, with the epochs of its ownership.
     pub(super) shard_epochs: RwLock<BTreeMap<ShardId, OwnerEpoch>>,
+    /// The shards that a takeover is opening.
+    pub(super) opening_shards: parking_lot::Mutex<BTreeSet<ShardId>>,
     /// The controller epoch and version of the last fully applied assignment.
     pub(super) applied_version: parking_lot::Mutex<(u64, u64)>,
     /// For each shard, the queue whose task applies the results of writes in order.

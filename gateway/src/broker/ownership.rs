@@ -12,6 +12,7 @@ use std::time::Duration;
 use coordinator::machine::group::GroupError;
 use coordinator::service::cluster::{ClusterNode, NodeError};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use store_adapter::ids::{OwnerEpoch, ShardId};
 use store_adapter::store::StoreError;
 use store_adapter::volume::owned::Area;
@@ -28,6 +29,25 @@ const WAKE_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The results of one request's ownership checks, by shard.
 pub(crate) type OwnershipChecks = BTreeMap<ShardId, Result<(), ReadError>>;
+
+/// Lists a shard as being opened, until it is dropped.
+struct Opening<'a> {
+    shards: &'a Mutex<BTreeSet<ShardId>>,
+    shard: ShardId,
+}
+
+impl<'a> Opening<'a> {
+    fn begin(shards: &'a Mutex<BTreeSet<ShardId>>, shard: ShardId) -> Self {
+        shards.lock().insert(shard);
+        Self { shards, shard }
+    }
+}
+
+impl Drop for Opening<'_> {
+    fn drop(&mut self) {
+        self.shards.lock().remove(&self.shard);
+    }
+}
 
 impl Broker {
     /// Applies changes in the assignment of transaction slots and group slots. Shards take longer
@@ -129,8 +149,10 @@ impl Broker {
         let topics = self.catalogue.topics();
         let acquire = async |(shard, epoch): (ShardId, OwnerEpoch)| {
             let started_at = self.env.clock.monotonic();
+            let opening = Opening::begin(&self.registry.opening_shards, shard);
             self.registry.shard_epochs.write().insert(shard, epoch);
             self.open_shard(shard, epoch).await;
+            drop(opening);
             let mut to_open = Vec::new();
             for topic in &topics {
                 let hosted = self.topic_by_id(topic.id);
@@ -182,10 +204,12 @@ impl Broker {
         }
     }
 
-    /// Whether this broker is still applying the latest assignment, such as by opening shards.
+    /// Whether shards are being opened, and none has failed.
     pub(crate) fn is_taking_over(&self) -> bool {
-        let version = self.catalogue.assignment_version();
-        self.cluster_link().is_some() && *self.registry.applied_version.lock() != version
+        let owned = self.registry.shards();
+        let opening = self.registry.opening_shards.lock().clone();
+        let is_sound = |shard| opening.contains(shard) || self.store.check_shard(*shard).is_ok();
+        !opening.is_empty() && owned.keys().all(is_sound)
     }
 
     /// Whether this broker owns no shard and no slot.

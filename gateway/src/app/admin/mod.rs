@@ -23,6 +23,7 @@ use store_adapter::journal::JournalCounters;
 use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::volume::SpaceWatch;
 use tokio_util::sync::CancellationToken;
+pub(crate) use transactions::Transactions;
 
 use super::gateway::StartError;
 use crate::broker::link::PeerLink;
@@ -33,8 +34,6 @@ use crate::config::security::SecurityConfig;
 use crate::metrics::Metrics;
 use crate::protocol::request_budget::ByteBudget;
 use crate::security::Security;
-
-pub(crate) use transactions::Transactions;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The workers count as stuck after this long without a heartbeat.
@@ -219,9 +218,12 @@ impl Views for Health {
         let count = corrupt.len();
         let corrupt = corrupt.first();
         let corrupt = corrupt.map(|first| format!("{count} corrupt, including {first}"));
+        // A takeover may begin or end while the health is read.
+        let was_opening = self.deps.broker.is_taking_over();
         let health = self.deps.broker.storage_health();
         let store = self.deps.broker.store_report();
-        let is_opening = self.deps.broker.is_taking_over() && store.error.is_none();
+        let is_opening =
+            (was_opening || self.deps.broker.is_taking_over()) && store.error.is_none();
         let [shards, partitions] = storage_checks(&health, is_opening);
         let (txns, groups) = (self.deps.broker.txns(), self.deps.broker.offsets());
         let coordinators = loading_message(txns.slots_loading(), groups.slots_loading())

@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use blackbox::cluster::Cluster;
-use blackbox::gatewayproc::GatewayOptions;
+use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http;
 use blackbox::servers::proxy::http::{Action, HttpProxy};
 use blackbox::servers::{Product, credentials};
+use blackbox::wallclock::{eventually, pause};
 use parking_lot::Mutex;
 
 use crate::servers::Setup;
@@ -91,4 +93,39 @@ fn a_new_owner_downloads_each_small_commit_once() {
         gets.len().max(1),
         "{gets:?}"
     );
+}
+
+#[test]
+#[ignore = "stage stores: needs MinIO"]
+fn a_broker_stays_ready_while_it_opens_its_first_shards() {
+    let setup = Setup::new(Product::Minio);
+    let slow = HttpProxy::start(setup.server.port(), |_| {
+        pause(Duration::from_millis(50));
+        Action::Forward
+    })
+    .unwrap();
+    let start = |id: &str, url: &str| {
+        let options = GatewayOptions {
+            args: ["--broker-id", id, "--store", url]
+                .map(str::to_owned)
+                .into(),
+            env: credentials(),
+            ..GatewayOptions::default()
+        };
+        Gateway::start(&setup.dir.path().join("data"), &options).unwrap()
+    };
+    let mut first = start("0", &setup.url);
+    first.command("produce t", "a\n").unwrap();
+    // A broker that joins gets new shards at once, but one that returns has none at first.
+    start("1", &setup.url).stop().unwrap();
+    let second = start("1", &setup.server.url_at(slow.port, &setup.name));
+    first.process().kill().unwrap();
+    let mut was_opening = false;
+    eventually("the second broker has opened shards", || {
+        let ready = http::get(&second.admin_address(), "/readyz?verbose").unwrap();
+        assert_eq!(ready.status, 200, "{}", ready.body);
+        let is_opening = ready.body.contains("[~]shards");
+        was_opening |= is_opening;
+        was_opening && !is_opening
+    });
 }
