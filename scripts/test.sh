@@ -17,8 +17,9 @@
 # Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
 # A stage is skipped if it needs a tool that cannot be installed here. With $CI set, it fails.
 set -euo pipefail
-if ((BASH_VERSINFO[0] < 5)) || ! { realpath -m . && command -v flock; } >/dev/null 2>&1; then
-    echo "this needs Bash 5, GNU coreutils and flock; without them, run cargo test --workspace" >&2
+if ((BASH_VERSINFO[0] * 100 + BASH_VERSINFO[1] < 404)) ||
+    ! { realpath -m . && command -v flock; } >/dev/null 2>&1; then
+    echo "this needs Bash 4.4, GNU coreutils and flock; without them, run cargo test --workspace" >&2
     exit 1
 fi
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
