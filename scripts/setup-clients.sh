@@ -220,6 +220,7 @@ step_toolchains() {
 step_python() {
     local venv=$cache/clients/venv want=$repo/tests/clients/python/requirements.txt
     stamped "$venv/installed" "$(<"$want")" && return
+    install_python
     say "creating a Python environment with $(tr '\n' ' ' <"$want")"
     rm -rf "$venv"
     python3 -m venv "$venv" || die "python3 -m venv failed"
@@ -457,8 +458,17 @@ if [[ ${1:-} == debian ]]; then
 fi
 mkdir -p "$cache"
 (($#)) || set -- "${steps[@]}"
+# After a missing tool, the other steps still run, to report theirs. They may fail without it.
+is_lacking=false
+set +e
 for step; do
     [[ " ${steps[*]} " == *" $step "* ]] || die "unknown step '$step'; choose from: ${steps[*]}"
-    "step_$step"
+    (set -e; "step_$step")
+    case $? in
+        0) ;;
+        77) is_lacking=true ;;
+        *) $is_lacking || exit 1 ;;
+    esac
 done
+if $is_lacking; then exit 77; fi
 say "ready: $*"

@@ -162,7 +162,7 @@ done
 if $count_skipped && [[ $stage == "${stages[-1]}" ]]; then count_left_out; fi
 printf '\n== summary (%d s)\n' "$SECONDS"
 printf '%s\n' "${summary[@]}"
-sed '/^$/d' <<<"$advice" | uniq
+awk 'NF && !seen[$0]++' <<<"$advice"
 echo "$passed passed, $failed failed, $skipped skipped"
 ((failed == 0)) || exit 1
 ((passed + skipped > 0)) || { echo "no test ran; a test of a stage needs --ignored" >&2; exit 1; }
