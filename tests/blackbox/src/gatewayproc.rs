@@ -180,8 +180,8 @@ impl Gateway {
         &mut self.options
     }
 
-    /// Starts the gateway again on the same data and the same Kafka port, after it was killed or
-    /// stopped.
+    /// Starts the gateway again on the same data and the same Kafka port. One that still runs is
+    /// killed first.
     pub fn restart(&mut self) -> Result<()> {
         self.begin_restart()?;
         self.await_start()?;
@@ -192,6 +192,7 @@ impl Gateway {
     /// Like [`Gateway::restart`], but does not wait for startup or for the coordinators. See
     /// [`Gateway::await_start`].
     pub fn begin_restart(&mut self) -> Result<()> {
+        self.process.kill()?;
         let address = self.address();
         (self.process, self.stdout) = launch(&self.data_dir, &self.options, &address)?;
         Ok(())

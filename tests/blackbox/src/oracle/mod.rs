@@ -18,13 +18,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+pub use cluster::start_cluster;
+pub use install::{KAFKA_VERSION, class_path, connect_class_path};
 use tempfile::TempDir;
 
 use crate::process::{Port, Process, free_port};
 use crate::wallclock::poll_until;
-
-pub use cluster::start_cluster;
-pub use install::{KAFKA_VERSION, class_path, connect_class_path};
 
 /// How long a node may take to open its port.
 const STARTUP_TIMEOUT: Duration = Duration::from_mins(3);
@@ -112,6 +111,7 @@ impl KafkaNode {
 
     /// Starts the node again on the same data and port, after it was killed or stopped.
     pub fn restart(&mut self) -> Result<()> {
+        self.process.kill()?;
         let port = self.ports[0].number();
         self.process = launch(&self.class_path, self.dir.path(), &self.jvm, port)?;
         Ok(())

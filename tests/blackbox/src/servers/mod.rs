@@ -203,6 +203,7 @@ impl Server {
 
     /// Starts it on its files and its port, and waits until it serves.
     pub fn restart(&self) -> Result<()> {
+        ensure!(self.process.lock().is_none(), "it still runs");
         let mut command = match self.product {
             Product::Postgres => self.postgres()?,
             Product::Minio => self.minio(),
