@@ -70,16 +70,19 @@ use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 
+use app::App;
+#[doc(hidden)]
+pub use audit::AuditLog;
+use audit::Caller;
 use axum::Router;
 use axum::middleware::from_fn_with_state;
 use axum::routing::get;
-use tokio::sync::Semaphore;
-
-#[doc(hidden)]
-pub use audit::AuditLog;
 pub use fault::{Fault, FaultError, FaultRule, Faults};
+use futures_util::future::BoxFuture;
+use listener::BoundedListener;
 #[doc(hidden)]
 pub use listener::Sleep;
+use params::PathParams;
 #[doc(hidden)]
 pub use problem::Problem;
 #[doc(hidden)]
@@ -90,13 +93,9 @@ pub use routes::document;
 pub use tls::CurrentTls;
 #[doc(hidden)]
 pub use tokens::{TOKEN_LEN_MAX, TOKEN_LEN_MIN, Token, Tokens};
+use tokio::sync::Semaphore;
 #[doc(hidden)]
 pub use views::{Check, TxnViews, Views};
-
-use app::App;
-use audit::Caller;
-use listener::BoundedListener;
-use params::PathParams;
 
 // Former names, kept for compatibility.
 #[doc(hidden)]
@@ -241,11 +240,7 @@ impl Options {
     ) -> io::Result<()> {
         let txns = Arc::clone(&deps.txns);
         let listener = self.bounded_listener(listener, Arc::new(move |time| txns.sleep(time)))?;
-        let router = routes_with(deps, &self);
-        let service = router.into_make_service_with_connect_info::<Caller>();
-        axum::serve(listener, service)
-            .with_graceful_shutdown(stop)
-            .await
+        serve_router(listener, routes_with(deps, &self), Box::pin(stop)).await
     }
 
     /// [`serve_starting`] with these options.
@@ -260,10 +255,8 @@ impl Options {
         sleep: Sleep,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
-        let service = startup_router(views, token).into_make_service();
-        axum::serve(self.bounded_listener(listener, sleep)?, service)
-            .with_graceful_shutdown(stop)
-            .await
+        let listener = self.bounded_listener(listener, sleep)?;
+        serve_router(listener, startup_router(views, token), Box::pin(stop)).await
     }
 
     fn bounded_listener(&self, listener: TcpListener, sleep: Sleep) -> io::Result<BoundedListener> {
@@ -273,6 +266,20 @@ impl Options {
         listener.tls.clone_from(&self.tls);
         Ok(listener)
     }
+}
+
+/// Boxed, so that the HTTP server is compiled once, and not in each caller.
+fn serve_router(
+    listener: BoundedListener,
+    router: Router,
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, io::Result<()>> {
+    let service = router.into_make_service_with_connect_info::<Caller>();
+    Box::pin(
+        axum::serve(listener, service)
+            .with_graceful_shutdown(stop)
+            .into_future(),
+    )
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
 use serde::Serialize;
 
 use crate::connect::ConnectArgs;
-use crate::output::{Failure, Format, Row, check_with_message, help, render};
+use crate::output::{Failure, Format, Row, Running, check_with_message, help, render};
 
 /// Arguments of `fencepost acl`.
 #[derive(Debug, Clone, Args)]
@@ -179,7 +179,11 @@ fn to_row(acl: &AclCreation) -> AclRow {
 
 impl Acl {
     /// Runs the command.
-    pub async fn run(self) -> Result<String, Failure> {
+    pub fn run(self) -> Running<'static> {
+        Box::pin(self.execute())
+    }
+
+    async fn execute(self) -> Result<String, Failure> {
         // `--format help` only lists the output fields.
         if self.format == Format::Help {
             return help::<AclRow>();

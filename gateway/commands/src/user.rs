@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use crate::connect::ConnectArgs;
-use crate::output::{Failure, Format, Row, check_with_message, help, render};
+use crate::output::{Failure, Format, Row, Running, check_with_message, help, render};
 
 /// Arguments of `fencepost user`.
 #[derive(Debug, Clone, Args)]
@@ -79,7 +79,11 @@ impl Row for Credential {
 
 impl User {
     /// Runs the command.
-    pub async fn run(self) -> Result<String, Failure> {
+    pub fn run(self) -> Running<'static> {
+        Box::pin(self.execute())
+    }
+
+    async fn execute(self) -> Result<String, Failure> {
         if self.format == Format::Help {
             return help::<Credential>();
         }

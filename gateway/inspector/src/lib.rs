@@ -23,6 +23,7 @@ use admin_api::views::{ExternalViews as _, IdPattern, Job, KafkaCode};
 use admin_api::{Dependencies, Token};
 use arc_swap::ArcSwap;
 use coordinator::machine::txn::TxnError;
+use futures_util::future::LocalBoxFuture;
 use gateway_client::ConnectOptions;
 use gateway_client::admin::Admin;
 use gateway_client::error::ClientError;
@@ -192,7 +193,16 @@ pub fn serve(
 
 /// Reads a cluster, and returns a client of a read-only admin API for it. The API runs in this
 /// process, on a loopback port with a random token.
-pub async fn open(
+pub fn open(
+    connect: &ConnectOptions,
+    history: Option<HistoryScope>,
+    rules: Box<dyn BrokerRules>,
+) -> LocalBoxFuture<'_, Result<Admin, ClientError>> {
+    // Boxed, or the inspector would be compiled again in the caller's crate.
+    Box::pin(read_and_serve(connect, history, rules))
+}
+
+async fn read_and_serve(
     connect: &ConnectOptions,
     history: Option<HistoryScope>,
     rules: Box<dyn BrokerRules>,

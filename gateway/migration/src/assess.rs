@@ -14,7 +14,7 @@ use gateway_client::remote::{Bounds, ClusterClient, all};
 use gateway_client::security::Security;
 use gateway_client::topics::{Cluster, PartitionId, PartitionMetadata};
 use gateway_client::{Client, ConnectOptions};
-use gateway_commands::output::{Failure, check};
+use gateway_commands::output::{Failure, Running, check};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsRequest};
 
 use super::mirror::BATCH_LEN_MAX;
@@ -90,7 +90,11 @@ pub(super) fn add(report: &mut Report, subject: &str, check: &'static str, findi
 
 impl Assess {
     /// Runs the command.
-    pub async fn run(self, fencepost: &dyn Broker) -> Result<String, Failure> {
+    pub fn run(self, fencepost: &dyn Broker) -> Running<'_> {
+        Box::pin(self.execute(fencepost))
+    }
+
+    async fn execute(self, fencepost: &dyn Broker) -> Result<String, Failure> {
         self.reporting.clear_output()?;
         let subject = self.source.as_ref().or(self.clients.as_ref());
         let title = format!("fencepost assess {}", subject.map_or("", String::as_str));

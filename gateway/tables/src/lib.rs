@@ -9,7 +9,7 @@ mod publish;
 use clap::{Args, Subcommand};
 use coordinator::service::cluster::{NameError, validate_topic_name};
 use gateway_commands::connect::ConnectArgs;
-use gateway_commands::output::Failure;
+use gateway_commands::output::Running;
 
 use self::apply::Apply;
 pub use self::database::ParseUrl;
@@ -40,11 +40,15 @@ fn topic_name(text: &str) -> Result<String, NameError> {
 
 impl TableCommand {
     /// Runs the command.
-    pub async fn run(self, parse_url: ParseUrl) -> Result<String, Failure> {
-        match self.verb {
-            Verb::Publish(publish) => Box::pin(publish.run(&self.connect, parse_url)).await,
-            Verb::Unpublish(unpublish) => Box::pin(unpublish.run(&self.connect, parse_url)).await,
-            Verb::Apply(apply) => Box::pin(apply.run(&self.connect, parse_url)).await,
-        }
+    pub fn run(self, parse_url: ParseUrl) -> Running<'static> {
+        Box::pin(async move {
+            match self.verb {
+                Verb::Publish(publish) => Box::pin(publish.run(&self.connect, parse_url)).await,
+                Verb::Unpublish(unpublish) => {
+                    Box::pin(unpublish.run(&self.connect, parse_url)).await
+                }
+                Verb::Apply(apply) => Box::pin(apply.run(&self.connect, parse_url)).await,
+            }
+        })
     }
 }

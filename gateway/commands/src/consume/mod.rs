@@ -18,8 +18,8 @@ use gateway_client::topics::{Cluster, PartitionId};
 use ranges::{Bound, Span};
 
 use crate::connect::ConnectArgs;
-use crate::output::Failure;
 use crate::output::bytes::Delimiter;
+use crate::output::{Failure, Running};
 use crate::signals::Signals;
 
 /// How a record of a transaction is printed with `--txn`.
@@ -101,7 +101,11 @@ pub struct Consume {
 
 impl Consume {
     /// Runs the command.
-    pub async fn run(self) -> Result<String, Failure> {
+    pub fn run(self) -> Running<'static> {
+        Box::pin(self.execute())
+    }
+
+    async fn execute(self) -> Result<String, Failure> {
         let mut signals = Signals::new()
             .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         let span = Span::new(&self.offsets, self.exit)?;

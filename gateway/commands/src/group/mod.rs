@@ -18,7 +18,7 @@ use gateway_client::topics::str_bytes;
 use reset::Reset;
 
 use crate::connect::ConnectArgs;
-use crate::output::{Failure, Format, Row, help, render};
+use crate::output::{Failure, Format, Row, Running, help, render};
 
 /// States of groups, as Kafka names them.
 const STATES: &[&str] = &[
@@ -74,7 +74,11 @@ struct List {
 
 impl Group {
     /// Runs the command.
-    pub async fn run(self) -> Result<String, Failure> {
+    pub fn run(self) -> Running<'static> {
+        Box::pin(self.execute())
+    }
+
+    async fn execute(self) -> Result<String, Failure> {
         if self.format == Format::Help {
             return self.verb.help();
         }

@@ -8,6 +8,7 @@ mod failure;
 pub mod terminal;
 
 use std::io::{self, Write};
+use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::ValueEnum;
@@ -16,6 +17,10 @@ use serde_json::Value;
 use serde_saphyr::DoubleQuoted;
 
 pub use self::failure::{Failure, check, check_with_message};
+
+/// A command that runs. An `async fn` is compiled in the crate that awaits it, so the box keeps the
+/// command in its own crate, which `release` optimizes less than the binary.
+pub type Running<'a> = Pin<Box<dyn Future<Output = Result<String, Failure>> + 'a>>;
 
 /// How a command prints what it found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]

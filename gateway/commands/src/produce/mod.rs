@@ -25,7 +25,7 @@ use store_adapter::runtime::Env;
 
 use crate::connect::ConnectArgs;
 use crate::output::bytes::Delimiter;
-use crate::output::{Failure, Format, Row, help, or_dash, render};
+use crate::output::{Failure, Format, Row, Running, help, or_dash, render};
 use crate::signals::Signals;
 
 /// Maximum number of queued input chunks to add to one send.
@@ -125,7 +125,11 @@ impl Row for SummaryRow {
 
 impl Produce {
     /// Runs the command.
-    pub async fn run(self) -> Result<String, Failure> {
+    pub fn run(self) -> Running<'static> {
+        Box::pin(self.execute())
+    }
+
+    async fn execute(self) -> Result<String, Failure> {
         // `--format help` only lists the output fields.
         if self.format == Format::Help {
             return help::<SummaryRow>();

@@ -17,7 +17,7 @@ use records::DeleteRecords;
 use show::{Describe, List, Partitions};
 
 use crate::connect::ConnectArgs;
-use crate::output::{Failure, Format, Row, help, render};
+use crate::output::{Failure, Format, Row, Running, help, render};
 
 /// Arguments of `fencepost topic`.
 #[derive(Debug, Clone, Args)]
@@ -53,7 +53,11 @@ enum Verb {
 
 impl Topic {
     /// Runs the command.
-    pub async fn run(self) -> Result<String, Failure> {
+    pub fn run(self) -> Running<'static> {
+        Box::pin(self.execute())
+    }
+
+    async fn execute(self) -> Result<String, Failure> {
         let client = &mut self.connect.client();
         let format = self.format;
         if format == Format::Help {

@@ -21,7 +21,7 @@ use std::time::Duration;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use gateway_client::security::Security;
-use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_commands::output::{Failure, Running, print_diagnostic};
 use gateway_commands::signals::SignalsWithHangUp;
 
 use self::against::Against;
@@ -97,7 +97,11 @@ pub struct Drill {
 
 impl Drill {
     /// Runs the command.
-    pub async fn run(self, fencepost: &dyn Broker) -> Result<String, Failure> {
+    pub fn run(self, fencepost: &dyn Broker) -> Running<'_> {
+        Box::pin(self.execute(fencepost))
+    }
+
+    async fn execute(self, fencepost: &dyn Broker) -> Result<String, Failure> {
         self.reporting.clear_output()?;
         let input = Input::read(&self)?;
         let mut signals =

@@ -22,7 +22,7 @@ use gateway_client::security::Security;
 use gateway_client::topics::PartitionId;
 use gateway_client::{ConnectOptions, acls, configs};
 use gateway_commands::output::{
-    Failure, Format, MESSAGE_SEPARATOR, Row, help, print_diagnostic, render,
+    Failure, Format, MESSAGE_SEPARATOR, Row, Running, help, print_diagnostic, render,
 };
 use gateway_commands::signals::Signals;
 use gateway_formats::import::HOSTS_CONFIG;
@@ -133,7 +133,11 @@ struct Run<'a> {
 
 impl Mirror {
     /// Runs the command.
-    pub async fn run(self, fencepost: &dyn Broker) -> Result<String, Failure> {
+    pub fn run(self, fencepost: &dyn Broker) -> Running<'_> {
+        Box::pin(self.execute(fencepost))
+    }
+
+    async fn execute(self, fencepost: &dyn Broker) -> Result<String, Failure> {
         if self.format == Format::Help {
             return help::<MirrorRow>();
         }

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use gateway_client::ConnectOptions;
 use gateway_client::remote::ClusterClient;
 use gateway_client::security::Security;
-use gateway_commands::output::Failure;
+use gateway_commands::output::{Failure, Running};
 
 use self::groups::GroupComparison;
 use self::partition::{Outcome, PartitionPair};
@@ -84,7 +84,11 @@ struct Clusters {
 
 impl Verify {
     /// Runs the command.
-    pub async fn run(self) -> Result<String, Failure> {
+    pub fn run(self) -> Running<'static> {
+        Box::pin(self.execute())
+    }
+
+    async fn execute(self) -> Result<String, Failure> {
         self.reporting.clear_output()?;
         if let Some(path) = &self.offsets_out {
             // If this run fails, no offsets of an earlier run are left to be applied.

@@ -16,12 +16,10 @@ mod docs;
 mod serve;
 mod sources;
 
-use std::future::Future;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
-use futures_util::FutureExt as _;
-use gateway_commands::output::{self, Failure, Format};
+use gateway_commands::output::{self, Failure, Format, Running};
 
 use self::arguments::{Arguments, Command};
 use self::commands::migration::ThisBroker;
@@ -48,35 +46,34 @@ fn main() -> ExitCode {
         Command::Console(console) => output::finish(console.run()),
         Command::Consume(consume) => run_async(consume.run()),
         Command::Demo(demo) => output::finish(demo.run()),
-        Command::Doctor(doctor) => run_async(doctor.run()),
+        Command::Doctor(doctor) => run_async(Box::pin(doctor.run())),
         Command::Group(group) => run_async(group.run()),
-        Command::Health(health) => run_async(health.run()),
+        Command::Health(health) => run_async(Box::pin(health.run())),
         Command::Produce(produce) => run_async(produce.run()),
         Command::Proxy(proxy) => output::finish(proxy.run()),
-        Command::Store(store) => run_async(store.run()),
+        Command::Store(store) => run_async(Box::pin(store.run())),
         #[cfg(feature = "postgres")]
         Command::Table(table) => run_async(table.run(commands::store::location::parse_server)),
         Command::Topic(topic) => run_async(topic.run()),
-        Command::Txn(txn) => run_async(txn.run()),
+        Command::Txn(txn) => run_async(Box::pin(txn.run())),
         Command::Acl(acl) => run_async(acl.run()),
         Command::User(user) => run_async(user.run()),
         Command::Assess(assess) => run_async(assess.run(&ThisBroker)),
         Command::Drill(drill) => run_async(drill.run(&ThisBroker)),
-        Command::Fault(fault) => run_async(fault.run()),
+        Command::Fault(fault) => run_async(Box::pin(fault.run())),
         Command::Mirror(mirror) => run_async(mirror.run(&ThisBroker)),
         Command::Verify(verify) => run_async(verify.run()),
-        Command::Volume(volume) => run_async(volume.run()),
+        Command::Volume(volume) => run_async(Box::pin(volume.run())),
     }
 }
 
 /// Runs an async command on a single-threaded runtime, and prints its outcome.
-fn run_async(command: impl Future<Output = Result<String, Failure>>) -> ExitCode {
+fn run_async(command: Running<'_>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let outcome = match runtime {
-        // Boxed, or each command would be compiled for both of tokio's schedulers.
-        Ok(runtime) => runtime.block_on(command.boxed_local()),
+        Ok(runtime) => runtime.block_on(command),
         Err(error) => Err(Failure::Rejected(format!(
             "failed to start the async runtime: {error}"
         ))),
