@@ -13,7 +13,7 @@ use kafka_protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
 use serde::Serialize;
 
 use crate::connect::ConnectArgs;
-use crate::output::{Failure, Format, Row, Running, check_with_message, help, render};
+use crate::output::{Columns, Failure, Format, Row, Running, check_with_message, help, render};
 
 /// Arguments of `fencepost acl`.
 #[derive(Debug, Clone, Args)]
@@ -140,26 +140,15 @@ struct AclRow {
 }
 
 impl Row for AclRow {
-    const HEADINGS: &'static [&'static str] = &[
-        "RESOURCE",
-        "NAME",
-        "PATTERN",
-        "PRINCIPAL",
-        "HOST",
-        "OPERATION",
-        "PERMISSION",
+    const COLUMNS: Columns<Self> = &[
+        ("RESOURCE", |it| it.resource_type.clone()),
+        ("NAME", |it| it.name.clone()),
+        ("PATTERN", |it| it.pattern_type.clone()),
+        ("PRINCIPAL", |it| it.principal.clone()),
+        ("HOST", |it| it.host.clone()),
+        ("OPERATION", |it| it.operation.clone()),
+        ("PERMISSION", |it| it.permission.clone()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        let resource = [&self.resource_type, &self.name, &self.pattern_type];
-        let entry = [
-            &self.principal,
-            &self.host,
-            &self.operation,
-            &self.permission,
-        ];
-        resource.into_iter().chain(entry).cloned().collect()
-    }
 }
 
 fn to_row(acl: &AclCreation) -> AclRow {

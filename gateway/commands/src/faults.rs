@@ -5,7 +5,7 @@ use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::output::{Failure, Row};
+use crate::output::{Columns, Failure, Row, joined};
 
 /// An active fault.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -20,21 +20,15 @@ pub struct ActiveFault {
 }
 
 impl Row for ActiveFault {
-    const HEADINGS: &'static [&'static str] = &["ID", "KIND", "FIRED", "RULE"];
-
-    fn cells(&self) -> Vec<String> {
-        let rule: Vec<_> = self
-            .rule
-            .iter()
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
-        vec![
-            self.id.to_string(),
-            self.kind.clone(),
-            self.fired.to_string(),
-            rule.join(" "),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("ID", |it| it.id.to_string()),
+        ("KIND", |it| it.kind.clone()),
+        ("FIRED", |it| it.fired.to_string()),
+        ("RULE", |it| {
+            let pairs = it.rule.iter().map(|(key, value)| format!("{key}={value}"));
+            joined(pairs, " ")
+        }),
+    ];
 }
 
 /// Adds a fault to one broker.

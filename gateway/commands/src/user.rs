@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use crate::connect::ConnectArgs;
-use crate::output::{Failure, Format, Row, Running, check_with_message, help, render};
+use crate::output::{Columns, Failure, Format, Row, Running, check_with_message, help, render};
 
 /// Arguments of `fencepost user`.
 #[derive(Debug, Clone, Args)]
@@ -66,15 +66,11 @@ struct Credential {
 }
 
 impl Row for Credential {
-    const HEADINGS: &'static [&'static str] = &["USER", "MECHANISM", "ITERATIONS"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.user.clone(),
-            self.mechanism.to_owned(),
-            self.iterations.to_string(),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("USER", |it| it.user.clone()),
+        ("MECHANISM", |it| it.mechanism.to_owned()),
+        ("ITERATIONS", |it| it.iterations.to_string()),
+    ];
 }
 
 impl User {

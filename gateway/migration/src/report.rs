@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use gateway_commands::output::{Failure, Format, Row, printable, render};
+use gateway_commands::output::{Columns, Failure, Format, Row, headings, printable, render};
 use serde::Serialize;
 use serde_json::json;
 use store_adapter::runtime::Env;
@@ -65,38 +65,29 @@ struct Sides {
 struct Comparison(Finding);
 
 impl Row for Comparison {
-    const HEADINGS: &'static [&'static str] = &[
-        "VERDICT",
-        "SUBJECT",
-        "FENCEPOST",
-        "AGAINST",
-        "OUTPUT",
-        "DETAIL",
+    const COLUMNS: Columns<Self> = &[
+        ("VERDICT", |it| it.0.verdict.to_owned()),
+        ("SUBJECT", |it| it.0.subject.clone()),
+        ("FENCEPOST", |it| {
+            it.0.sides.unwrap_or_default().fencepost.to_owned()
+        }),
+        ("AGAINST", |it| {
+            it.0.sides.unwrap_or_default().against.to_owned()
+        }),
+        ("OUTPUT", |it| {
+            it.0.sides.unwrap_or_default().output.to_owned()
+        }),
+        ("DETAIL", |it| it.0.detail.clone()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        let (it, sides) = (&self.0, self.0.sides.unwrap_or_default());
-        [
-            it.verdict,
-            &it.subject,
-            sides.fencepost,
-            sides.against,
-            sides.output,
-            &it.detail,
-        ]
-        .map(str::to_owned)
-        .into()
-    }
 }
 
 impl Row for Finding {
-    const HEADINGS: &'static [&'static str] = &["VERDICT", "SUBJECT", "CHECK", "DETAIL"];
-
-    fn cells(&self) -> Vec<String> {
-        [self.verdict, &self.subject, self.check, &self.detail]
-            .map(str::to_owned)
-            .into()
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("VERDICT", |it| it.verdict.to_owned()),
+        ("SUBJECT", |it| it.subject.clone()),
+        ("CHECK", |it| it.check.to_owned()),
+        ("DETAIL", |it| it.detail.clone()),
+    ];
 }
 
 #[derive(Debug)]
@@ -252,7 +243,10 @@ impl Report {
     /// `rows` are in the order of [`Self::all`].
     fn html<R: Row>(&self, rows: &[R]) -> String {
         let row = |((level, _), finding): ((Level, _), &R)| {
-            let cells: Vec<_> = finding.cells().iter().map(|cell| escape(cell)).collect();
+            let cells: Vec<_> = R::COLUMNS
+                .iter()
+                .map(|(_, cell)| escape(&cell(finding)))
+                .collect();
             format!(
                 "<tr class=\"{level:?}\"><td>{}</td></tr>",
                 cells.join("</td><td>")
@@ -264,7 +258,7 @@ impl Report {
             summary = self.summary(),
             properties =
                 self.property_lines(|name, it| format!("<dt>{name}</dt><dd>{}</dd>", escape(it))),
-            headings = R::HEADINGS.join("</th><th>").to_lowercase(),
+            headings = headings(R::COLUMNS, "</th><th>").to_lowercase(),
             rows = self.all().zip(rows).map(row).collect::<Vec<_>>().join("\n"),
         )
     }

@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::scope::{self, Topics};
 use super::{GroupArgs, partial_result, str_bytes};
-use crate::output::{Failure, Format, Row, check, render};
+use crate::output::{Columns, Failure, Format, Row, check, or_dash, render};
 
 /// Arguments of `fencepost group delete`.
 #[derive(Debug, Clone, Args)]
@@ -35,15 +35,11 @@ pub(super) struct DeletedGroup {
 }
 
 impl Row for DeletedGroup {
-    const HEADINGS: &'static [&'static str] = &["GROUP", "DELETED", "ERROR"];
-    fn cells(&self) -> Vec<String> {
-        let error = self.error.clone();
-        vec![
-            self.group.clone(),
-            self.deleted.to_string(),
-            error.unwrap_or_else(|| "-".to_owned()),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("GROUP", |it| it.group.clone()),
+        ("DELETED", |it| it.deleted.to_string()),
+        ("ERROR", |it| or_dash(it.error.as_ref())),
+    ];
 }
 
 impl Delete {
@@ -111,17 +107,13 @@ pub(super) struct DeletedOffset {
 }
 
 impl Row for DeletedOffset {
-    const HEADINGS: &'static [&'static str] = &["GROUP", "TOPIC", "PARTITION", "DELETED", "ERROR"];
-    fn cells(&self) -> Vec<String> {
-        let error = self.error.clone();
-        vec![
-            self.group.clone(),
-            self.topic.clone(),
-            self.partition.to_string(),
-            self.deleted.to_string(),
-            error.unwrap_or_else(|| "-".to_owned()),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("GROUP", |it| it.group.clone()),
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITION", |it| it.partition.to_string()),
+        ("DELETED", |it| it.deleted.to_string()),
+        ("ERROR", |it| or_dash(it.error.as_ref())),
+    ];
 }
 
 impl DeleteOffsets {

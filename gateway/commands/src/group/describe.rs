@@ -13,7 +13,7 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use serde::Serialize;
 
 use super::{GroupArgs, partial_result, scope};
-use crate::output::{Failure, Format, Row, help, render};
+use crate::output::{Columns, Failure, Format, Row, help, joined, or_dash, render};
 
 /// Arguments of `fencepost group describe`.
 #[derive(Debug, Clone, Args)]
@@ -128,33 +128,17 @@ struct OffsetRow {
 }
 
 impl Row for OffsetRow {
-    const HEADINGS: &'static [&'static str] = &[
-        "GROUP",
-        "TOPIC",
-        "PARTITION",
-        "CURRENT-OFFSET",
-        "LOG-END-OFFSET",
-        "LAG",
-        "CONSUMER-ID",
-        "HOST",
-        "CLIENT-ID",
+    const COLUMNS: Columns<Self> = &[
+        ("GROUP", |it| it.group.clone()),
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITION", |it| it.partition.to_string()),
+        ("CURRENT-OFFSET", |it| or_dash(it.current_offset)),
+        ("LOG-END-OFFSET", |it| or_dash(it.log_end_offset)),
+        ("LAG", |it| or_dash(it.lag)),
+        ("CONSUMER-ID", |it| or_dash(it.consumer_id.as_ref())),
+        ("HOST", |it| or_dash(it.host.as_ref())),
+        ("CLIENT-ID", |it| or_dash(it.client_id.as_ref())),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        let number = |value: Option<i64>| value.map_or("-".to_owned(), |value| value.to_string());
-        let word = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
-        vec![
-            self.group.clone(),
-            self.topic.clone(),
-            self.partition.to_string(),
-            number(self.current_offset),
-            number(self.log_end_offset),
-            number(self.lag),
-            word(&self.consumer_id),
-            word(&self.host),
-            word(&self.client_id),
-        ]
-    }
 }
 
 /// An [`OffsetRow`] that also shows the leader epoch.
@@ -163,26 +147,18 @@ impl Row for OffsetRow {
 struct VerboseRow(OffsetRow);
 
 impl Row for VerboseRow {
-    const HEADINGS: &'static [&'static str] = &[
-        "GROUP",
-        "TOPIC",
-        "PARTITION",
-        "LEADER-EPOCH",
-        "CURRENT-OFFSET",
-        "LOG-END-OFFSET",
-        "LAG",
-        "CONSUMER-ID",
-        "HOST",
-        "CLIENT-ID",
+    const COLUMNS: Columns<Self> = &[
+        ("GROUP", |it| it.0.group.clone()),
+        ("TOPIC", |it| it.0.topic.clone()),
+        ("PARTITION", |it| it.0.partition.to_string()),
+        ("LEADER-EPOCH", |it| or_dash(it.0.leader_epoch)),
+        ("CURRENT-OFFSET", |it| or_dash(it.0.current_offset)),
+        ("LOG-END-OFFSET", |it| or_dash(it.0.log_end_offset)),
+        ("LAG", |it| or_dash(it.0.lag)),
+        ("CONSUMER-ID", |it| or_dash(it.0.consumer_id.as_ref())),
+        ("HOST", |it| or_dash(it.0.host.as_ref())),
+        ("CLIENT-ID", |it| or_dash(it.0.client_id.as_ref())),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        let epoch = self.0.leader_epoch;
-        let epoch = epoch.map_or("-".to_owned(), |epoch| epoch.to_string());
-        let mut cells = self.0.cells();
-        cells.insert(3, epoch);
-        cells
-    }
 }
 
 /// One row for each partition that has an offset or is assigned to a member.
@@ -271,41 +247,21 @@ struct MemberRow {
 }
 
 impl Row for MemberRow {
-    const HEADINGS: &'static [&'static str] = &[
-        "GROUP",
-        "CONSUMER-ID",
-        "GROUP-INSTANCE-ID",
-        "HOST",
-        "CLIENT-ID",
-        "#PARTITIONS",
-        "ASSIGNMENT",
+    const COLUMNS: Columns<Self> = &[
+        ("GROUP", |it| it.group.clone()),
+        ("CONSUMER-ID", |it| it.consumer_id.clone()),
+        ("GROUP-INSTANCE-ID", |it| {
+            or_dash(it.group_instance_id.as_ref())
+        }),
+        ("HOST", |it| it.host.clone()),
+        ("CLIENT-ID", |it| it.client_id.clone()),
+        ("#PARTITIONS", |it| it.partitions.to_string()),
+        ("ASSIGNMENT", |it| {
+            let topics = (it.assignment.iter())
+                .map(|(topic, partitions)| format!("{topic}({})", joined(partitions, ",")));
+            or_dash((!it.assignment.is_empty()).then(|| joined(topics, " ")))
+        }),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        let assignment: Vec<String> = self
-            .assignment
-            .iter()
-            .map(|(topic, partitions)| {
-                let numbers: Vec<String> = partitions.iter().map(i32::to_string).collect();
-                format!("{topic}({})", numbers.join(","))
-            })
-            .collect();
-        vec![
-            self.group.clone(),
-            self.consumer_id.clone(),
-            self.group_instance_id
-                .clone()
-                .unwrap_or_else(|| "-".to_owned()),
-            self.host.clone(),
-            self.client_id.clone(),
-            self.partitions.to_string(),
-            if assignment.is_empty() {
-                "-".to_owned()
-            } else {
-                assignment.join(" ")
-            },
-        ]
-    }
 }
 
 fn member_row(group: &str, member: &DescribedGroupMember) -> MemberRow {
@@ -340,23 +296,13 @@ struct StateRow {
 }
 
 impl Row for StateRow {
-    const HEADINGS: &'static [&'static str] = &[
-        "GROUP",
-        "COORDINATOR",
-        "ASSIGNMENT-STRATEGY",
-        "STATE",
-        "#MEMBERS",
+    const COLUMNS: Columns<Self> = &[
+        ("GROUP", |it| it.group.clone()),
+        ("COORDINATOR", |it| it.coordinator.clone()),
+        ("ASSIGNMENT-STRATEGY", |it| it.assignment_strategy.clone()),
+        ("STATE", |it| it.state.clone()),
+        ("#MEMBERS", |it| it.members.to_string()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.group.clone(),
-            self.coordinator.clone(),
-            self.assignment_strategy.clone(),
-            self.state.clone(),
-            self.members.to_string(),
-        ]
-    }
 }
 
 async fn state_row(

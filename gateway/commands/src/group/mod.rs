@@ -18,7 +18,7 @@ use gateway_client::topics::str_bytes;
 use reset::Reset;
 
 use crate::connect::ConnectArgs;
-use crate::output::{Failure, Format, Row, Running, help, render};
+use crate::output::{Columns, Failure, Format, Row, Running, help, render};
 
 /// States of groups, as Kafka names them.
 const STATES: &[&str] = &[
@@ -107,12 +107,12 @@ impl Verb {
 }
 
 impl Row for GroupListing {
-    const HEADINGS: &'static [&'static str] = &["GROUP", "STATE", "TYPE", "PROTOCOL-TYPE"];
-    fn cells(&self) -> Vec<String> {
-        [&self.group, &self.state, &self.kind, &self.protocol_type]
-            .map(Clone::clone)
-            .to_vec()
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("GROUP", |it| it.group.clone()),
+        ("STATE", |it| it.state.clone()),
+        ("TYPE", |it| it.kind.clone()),
+        ("PROTOCOL-TYPE", |it| it.protocol_type.clone()),
+    ];
 }
 
 impl List {

@@ -17,7 +17,7 @@ use serde::Serialize;
 use super::plan::{self, Plan};
 use super::scope::{self, Topics};
 use super::{GroupArgs, partial_result};
-use crate::output::{Failure, Format, Row, check, print_diagnostic, render};
+use crate::output::{Columns, Failure, Format, Row, check, or_dash, print_diagnostic, render};
 
 /// Maximum size of a `--from-file` file, in MiB.
 const FILE_MIB_MAX: u64 = 256;
@@ -116,26 +116,14 @@ pub(super) struct ResetRow {
 }
 
 impl Row for ResetRow {
-    const HEADINGS: &'static [&'static str] = &[
-        "GROUP",
-        "TOPIC",
-        "PARTITION",
-        "CURRENT-OFFSET",
-        "NEW-OFFSET",
-        "COMMITTED",
+    const COLUMNS: Columns<Self> = &[
+        ("GROUP", |it| it.group.clone()),
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITION", |it| it.partition.to_string()),
+        ("CURRENT-OFFSET", |it| or_dash(it.current_offset)),
+        ("NEW-OFFSET", |it| it.new_offset.to_string()),
+        ("COMMITTED", |it| it.committed.to_string()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        let current = self.current_offset;
-        vec![
-            self.group.clone(),
-            self.topic.clone(),
-            self.partition.to_string(),
-            current.map_or("-".to_owned(), |offset| offset.to_string()),
-            self.new_offset.to_string(),
-            self.committed.to_string(),
-        ]
-    }
 }
 
 impl Reset {

@@ -43,18 +43,23 @@ pub enum Format {
 /// Spaces between two columns.
 const GAP: usize = 2;
 
+/// The heading of each column, and how a row fills it.
+pub type Columns<R> = &'static [(&'static str, fn(&R) -> String)];
+
 /// Rows of one kind, printable in every format.
-pub trait Row: Serialize + Default {
-    /// Headings of the table.
-    const HEADINGS: &'static [&'static str];
-    /// Cells in the order of the headings.
-    fn cells(&self) -> Vec<String>;
-    /// Extra headings that the wide table appends.
-    const WIDE: &'static [&'static str] = &[];
-    /// Cells for the extra headings.
-    fn wide_cells(&self) -> Vec<String> {
-        Vec::new()
-    }
+pub trait Row: Serialize + Default + 'static {
+    const COLUMNS: Columns<Self>;
+    /// Those that the wide table appends.
+    const WIDE: Columns<Self> = &[];
+}
+
+pub fn headings<R>(columns: Columns<R>, separator: &str) -> String {
+    joined(columns.iter().map(|(heading, _)| heading), separator)
+}
+
+pub fn joined<T: ToString>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
+    let items: Vec<_> = items.into_iter().map(|it| it.to_string()).collect();
+    items.join(separator)
 }
 
 /// `rows` as text that ends with a line break.
@@ -80,7 +85,7 @@ pub fn help<R: Row>() -> Result<String, Failure> {
     let row = serde_json::to_value(R::default());
     let row = row.map_err(|error| Failure::Rejected(error.to_string()))?;
     let mut text = schema("json, yaml: a list of rows; jsonl: one row per line", &row);
-    let (columns, extra) = (R::HEADINGS.join(" "), R::WIDE.join(" "));
+    let (columns, extra) = (headings(R::COLUMNS, " "), headings(R::WIDE, " "));
     text.extend(["table: ", &columns, "\n"]);
     if !extra.is_empty() {
         text.extend(["wide: ", &columns, " ", &extra, "\n"]);
@@ -118,23 +123,23 @@ pub fn document(value: &Value, format: Format) -> Result<String, Failure> {
 
 fn table<R: Row>(rows: &[R], wide: bool) -> String {
     let extra = if wide { R::WIDE } else { &[] };
-    let headings = R::HEADINGS.iter().chain(extra);
-    let mut lines: Vec<Vec<String>> = vec![headings.map(|cell| (*cell).to_owned()).collect()];
-    lines.extend(rows.iter().map(|row| {
-        let mut cells = row.cells();
-        if wide {
-            cells.extend(row.wide_cells());
-        }
-        cells.iter().map(|cell| printable(cell)).collect()
-    }));
-    let widths: Vec<usize> = (0..R::HEADINGS.len() + extra.len())
+    let columns = || R::COLUMNS.iter().chain(extra);
+    let mut lines = vec![columns().map(|&(heading, _)| heading.to_owned()).collect()];
+    for row in rows {
+        lines.push(columns().map(|(_, cell)| printable(&cell(row))).collect());
+    }
+    align(&lines)
+}
+
+fn align(lines: &[Vec<String>]) -> String {
+    let widths: Vec<usize> = (0..lines.first().map_or(0, Vec::len))
         .map(|column| {
             let cells = lines.iter().filter_map(|line| line.get(column));
             cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
         })
         .collect();
     let mut text = String::new();
-    for line in &lines {
+    for line in lines {
         let mut padded = String::new();
         for (cell, width) in line.iter().zip(&widths) {
             let gap = width - cell.chars().count() + GAP;
@@ -258,10 +263,8 @@ mod tests {
     struct Pair(&'static str, u8);
 
     impl Row for Pair {
-        const HEADINGS: &'static [&'static str] = &["NAME", "N"];
-        fn cells(&self) -> Vec<String> {
-            vec![self.0.to_owned(), self.1.to_string()]
-        }
+        const COLUMNS: Columns<Self> =
+            &[("NAME", |it| it.0.to_owned()), ("N", |it| it.1.to_string())];
     }
 
     #[test]
@@ -282,14 +285,8 @@ mod tests {
     }
 
     impl Row for Nested {
-        const HEADINGS: &'static [&'static str] = &["NAME"];
-        const WIDE: &'static [&'static str] = &["NONE"];
-        fn cells(&self) -> Vec<String> {
-            vec![self.name.to_owned()]
-        }
-        fn wide_cells(&self) -> Vec<String> {
-            vec![or_dash(self.none)]
-        }
+        const COLUMNS: Columns<Self> = &[("NAME", |it| it.name.to_owned())];
+        const WIDE: Columns<Self> = &[("NONE", |it| or_dash(it.none))];
     }
 
     #[test]

@@ -25,7 +25,7 @@ use store_adapter::runtime::Env;
 
 use crate::connect::ConnectArgs;
 use crate::output::bytes::Delimiter;
-use crate::output::{Failure, Format, Row, Running, help, or_dash, render};
+use crate::output::{Columns, Failure, Format, Row, Running, help, or_dash, render};
 use crate::signals::Signals;
 
 /// Maximum number of queued input chunks to add to one send.
@@ -104,23 +104,13 @@ struct SummaryRow {
 }
 
 impl Row for SummaryRow {
-    const HEADINGS: &'static [&'static str] = &[
-        "TOPIC",
-        "PARTITION",
-        "RECORDS",
-        "FIRST-OFFSET",
-        "LAST-OFFSET",
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITION", |it| it.partition.to_string()),
+        ("RECORDS", |it| it.records.to_string()),
+        ("FIRST-OFFSET", |it| or_dash(it.first_offset)),
+        ("LAST-OFFSET", |it| or_dash(it.last_offset)),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.topic.clone(),
-            self.partition.to_string(),
-            self.records.to_string(),
-            or_dash(self.first_offset),
-            or_dash(self.last_offset),
-        ]
-    }
 }
 
 impl Produce {

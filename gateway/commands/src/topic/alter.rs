@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::{Outcome, missing_result, pair};
-use crate::output::{Failure, Row, check_with_message};
+use crate::output::{Columns, Failure, Row, check_with_message};
 
 /// Arguments of `fencepost topic alter`.
 #[derive(Debug, Clone, Args)]
@@ -53,15 +53,11 @@ pub(super) struct Alteration {
 }
 
 impl Row for Alteration {
-    const HEADINGS: &'static [&'static str] = &["TOPIC", "CHANGE", "ALTERED"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.topic.clone(),
-            self.change.clone(),
-            self.altered.to_string(),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("CHANGE", |it| it.change.clone()),
+        ("ALTERED", |it| it.altered.to_string()),
+    ];
 }
 
 /// A config change. `code` is its IncrementalAlterConfigs operation.

@@ -4,7 +4,7 @@ use clap::Args;
 use gateway_client::Client;
 use gateway_client::configs::{Config, Source, list_for_topics};
 
-use crate::output::{Failure, Row, or_dash};
+use crate::output::{Columns, Failure, Row, or_dash};
 
 /// Arguments of `fencepost topic configs`.
 #[derive(Debug, Clone, Args)]
@@ -19,24 +19,16 @@ pub(super) struct Configs {
 
 /// One line of the output table. The wide format appends the `WIDE` columns.
 impl Row for Config {
-    const HEADINGS: &'static [&'static str] = &["TOPIC", "KEY", "VALUE", "SOURCE"];
-    const WIDE: &'static [&'static str] = &["READ-ONLY", "DOCUMENTATION"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.topic.clone(),
-            self.key.clone(),
-            or_dash(self.value.as_ref()),
-            self.source.name().to_owned(),
-        ]
-    }
-
-    fn wide_cells(&self) -> Vec<String> {
-        vec![
-            self.read_only.to_string(),
-            or_dash(self.documentation.as_ref()),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("KEY", |it| it.key.clone()),
+        ("VALUE", |it| or_dash(it.value.as_ref())),
+        ("SOURCE", |it| it.source.name().to_owned()),
+    ];
+    const WIDE: Columns<Self> = &[
+        ("READ-ONLY", |it| it.read_only.to_string()),
+        ("DOCUMENTATION", |it| or_dash(it.documentation.as_ref())),
+    ];
 }
 
 impl Configs {

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use serde::Serialize;
 
 use super::{Outcome, pair};
-use crate::output::{Failure, Row, check_with_message, or_dash};
+use crate::output::{Columns, Failure, Row, check_with_message, or_dash};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
@@ -47,22 +47,13 @@ pub(super) struct Creation {
 }
 
 impl Row for Creation {
-    const HEADINGS: &'static [&'static str] =
-        &["TOPIC", "PARTITIONS", "REPLICATION-FACTOR", "CREATED"];
-    const WIDE: &'static [&'static str] = &["TOPIC-ID"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.topic.clone(),
-            or_dash(self.partitions),
-            or_dash(self.replication_factor),
-            self.created.to_string(),
-        ]
-    }
-
-    fn wide_cells(&self) -> Vec<String> {
-        vec![or_dash(self.topic_id.as_ref())]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITIONS", |it| or_dash(it.partitions)),
+        ("REPLICATION-FACTOR", |it| or_dash(it.replication_factor)),
+        ("CREATED", |it| it.created.to_string()),
+    ];
+    const WIDE: Columns<Self> = &[("TOPIC-ID", |it| or_dash(it.topic_id.as_ref()))];
 }
 
 impl Create {

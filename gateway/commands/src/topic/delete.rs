@@ -8,7 +8,7 @@ use kafka_protocol::messages::{DeleteTopicsRequest, TopicName};
 use serde::Serialize;
 
 use super::Outcome;
-use crate::output::{Failure, Row, check_with_message};
+use crate::output::{Columns, Failure, Row, check_with_message};
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 
@@ -32,11 +32,10 @@ pub(super) struct DeletedTopic {
 }
 
 impl Row for DeletedTopic {
-    const HEADINGS: &'static [&'static str] = &["TOPIC", "DELETED"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.topic.clone(), self.deleted.to_string()]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("DELETED", |it| it.deleted.to_string()),
+    ];
 }
 
 impl Delete {

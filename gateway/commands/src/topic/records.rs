@@ -15,7 +15,7 @@ use kafka_protocol::messages::{DeleteRecordsRequest, TopicName};
 use serde::{Deserialize, Serialize};
 
 use super::{Outcome, missing_result};
-use crate::output::{Failure, Row, check};
+use crate::output::{Columns, Failure, Row, check};
 
 /// The DeleteRecords offset that means the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -77,23 +77,13 @@ pub(super) struct DeletionRow {
 }
 
 impl Row for DeletionRow {
-    const HEADINGS: &'static [&'static str] = &[
-        "TOPIC",
-        "PARTITION",
-        "LOG-START-OFFSET",
-        "LOW-WATERMARK",
-        "DELETED",
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITION", |it| it.partition.to_string()),
+        ("LOG-START-OFFSET", |it| it.log_start_offset.to_string()),
+        ("LOW-WATERMARK", |it| it.low_watermark.to_string()),
+        ("DELETED", |it| it.deleted.to_string()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.topic.clone(),
-            self.partition.to_string(),
-            self.log_start_offset.to_string(),
-            self.low_watermark.to_string(),
-            self.deleted.to_string(),
-        ]
-    }
 }
 
 impl DeleteRecords {

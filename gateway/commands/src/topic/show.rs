@@ -9,7 +9,7 @@ use gateway_client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
 use gateway_client::topics::{Cluster, PartitionId, PartitionMetadata};
 use serde::Serialize;
 
-use crate::output::{Failure, Row, or_dash};
+use crate::output::{Columns, Failure, Row, joined, or_dash};
 
 /// Arguments of `fencepost topic list`.
 #[derive(Debug, Clone, Args)]
@@ -33,24 +33,16 @@ pub(super) struct TopicListing {
 }
 
 impl Row for TopicListing {
-    const HEADINGS: &'static [&'static str] = &["TOPIC", "PARTITIONS", "REPLICATION-FACTOR"];
-    const WIDE: &'static [&'static str] = &["TOPIC-ID", "INTERNAL", "ERROR-CODE"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.topic.clone(),
-            self.partitions.to_string(),
-            self.replication_factor.to_string(),
-        ]
-    }
-
-    fn wide_cells(&self) -> Vec<String> {
-        vec![
-            or_dash(self.topic_id.as_ref()),
-            self.is_internal.to_string(),
-            self.error_code.to_string(),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITIONS", |it| it.partitions.to_string()),
+        ("REPLICATION-FACTOR", |it| it.replication_factor.to_string()),
+    ];
+    const WIDE: Columns<Self> = &[
+        ("TOPIC-ID", |it| or_dash(it.topic_id.as_ref())),
+        ("INTERNAL", |it| it.is_internal.to_string()),
+        ("ERROR-CODE", |it| it.error_code.to_string()),
+    ];
 }
 
 impl List {
@@ -98,27 +90,23 @@ pub(super) struct TopicDescription {
 }
 
 impl Row for TopicDescription {
-    const HEADINGS: &'static [&'static str] =
-        &["TOPIC", "PARTITIONS", "REPLICATION-FACTOR", "CONFIGS"];
-    const WIDE: &'static [&'static str] = TopicListing::WIDE;
-
-    fn cells(&self) -> Vec<String> {
-        let configs = self.configs.iter();
-        let configs: Vec<String> = configs
-            .map(|(key, value)| format!("{key}={}", or_dash(value.as_ref())))
-            .collect();
-        let mut cells = self.listed.cells();
-        cells.push(if configs.is_empty() {
-            "-".to_owned()
-        } else {
-            configs.join(",")
-        });
-        cells
-    }
-
-    fn wide_cells(&self) -> Vec<String> {
-        self.listed.wide_cells()
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.listed.topic.clone()),
+        ("PARTITIONS", |it| it.listed.partitions.to_string()),
+        ("REPLICATION-FACTOR", |it| {
+            it.listed.replication_factor.to_string()
+        }),
+        ("CONFIGS", |it| {
+            let configs = (it.configs.iter())
+                .map(|(key, value)| format!("{key}={}", or_dash(value.as_ref())));
+            or_dash((!it.configs.is_empty()).then(|| joined(configs, ",")))
+        }),
+    ];
+    const WIDE: Columns<Self> = &[
+        ("TOPIC-ID", |it| or_dash(it.listed.topic_id.as_ref())),
+        ("INTERNAL", |it| it.listed.is_internal.to_string()),
+        ("ERROR-CODE", |it| it.listed.error_code.to_string()),
+    ];
 }
 
 impl Describe {
@@ -169,38 +157,17 @@ pub(super) struct PartitionState {
 }
 
 impl Row for PartitionState {
-    const HEADINGS: &'static [&'static str] = &[
-        "TOPIC",
-        "PARTITION",
-        "LEADER",
-        "REPLICAS",
-        "ISR",
-        "LOG-START-OFFSET",
-        "LAST-STABLE-OFFSET",
-        "HIGH-WATERMARK",
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITION", |it| it.partition.to_string()),
+        ("LEADER", |it| or_dash(it.leader)),
+        ("REPLICAS", |it| joined(&it.replicas, ",")),
+        ("ISR", |it| joined(&it.isr, ",")),
+        ("LOG-START-OFFSET", |it| or_dash(it.log_start_offset)),
+        ("LAST-STABLE-OFFSET", |it| or_dash(it.last_stable_offset)),
+        ("HIGH-WATERMARK", |it| or_dash(it.high_watermark)),
     ];
-    const WIDE: &'static [&'static str] = &["LEADER-EPOCH"];
-
-    fn cells(&self) -> Vec<String> {
-        let list = |ids: &[i32]| {
-            let ids: Vec<String> = ids.iter().map(i32::to_string).collect();
-            ids.join(",")
-        };
-        vec![
-            self.topic.clone(),
-            self.partition.to_string(),
-            or_dash(self.leader),
-            list(&self.replicas),
-            list(&self.isr),
-            or_dash(self.log_start_offset),
-            or_dash(self.last_stable_offset),
-            or_dash(self.high_watermark),
-        ]
-    }
-
-    fn wide_cells(&self) -> Vec<String> {
-        vec![or_dash(self.leader_epoch)]
-    }
+    const WIDE: Columns<Self> = &[("LEADER-EPOCH", |it| or_dash(it.leader_epoch))];
 }
 
 impl Partitions {

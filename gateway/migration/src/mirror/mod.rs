@@ -22,7 +22,7 @@ use gateway_client::security::Security;
 use gateway_client::topics::PartitionId;
 use gateway_client::{ConnectOptions, acls, configs};
 use gateway_commands::output::{
-    Failure, Format, MESSAGE_SEPARATOR, Row, Running, help, print_diagnostic, render,
+    Columns, Failure, Format, MESSAGE_SEPARATOR, Row, Running, help, print_diagnostic, render,
 };
 use gateway_commands::signals::Signals;
 use gateway_formats::import::HOSTS_CONFIG;
@@ -102,12 +102,12 @@ struct MirrorRow {
 }
 
 impl Row for MirrorRow {
-    const HEADINGS: &'static [&'static str] = &["TOPIC", "PARTITIONS", "COPIED-BYTES", "STATE"];
-
-    fn cells(&self) -> Vec<String> {
-        let (partitions, bytes) = (self.partitions.to_string(), self.copied_bytes.to_string());
-        vec![self.topic.clone(), partitions, bytes, self.state.to_owned()]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITIONS", |it| it.partitions.to_string()),
+        ("COPIED-BYTES", |it| it.copied_bytes.to_string()),
+        ("STATE", |it| it.state.to_owned()),
+    ];
 }
 
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use gateway::config::keys::{self, Effect, Key};
 use gateway::config::{Config, ConfigError, Settings, UnusedReason};
 use gateway::topic_config;
 use gateway_commands::output::{
-    Failure, Format, MESSAGE_SEPARATOR, Row, help, or_dash, print_diagnostic, render,
+    Columns, Failure, Format, MESSAGE_SEPARATOR, Row, help, or_dash, print_diagnostic, render,
 };
 use serde::Serialize;
 
@@ -89,16 +89,12 @@ struct ExplicitKeyRow {
 }
 
 impl Row for ExplicitKeyRow {
-    const HEADINGS: &'static [&'static str] = &["KEY", "VALUE", "ORIGIN", "EFFECT"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.key.clone(),
-            or_dash(self.value.as_ref()),
-            self.origin.clone(),
-            self.effect.clone(),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("KEY", |it| it.key.clone()),
+        ("VALUE", |it| or_dash(it.value.as_ref())),
+        ("ORIGIN", |it| it.origin.clone()),
+        ("EFFECT", |it| it.effect.clone()),
+    ];
 }
 
 const NO_KEYS_SET: &str = "no keys are set; all have their default values\n";
@@ -189,20 +185,15 @@ struct SettingRow {
 }
 
 impl Row for SettingRow {
-    const HEADINGS: &'static [&'static str] = &["KEY", "VALUE", "ORIGIN"];
-    const WIDE: &'static [&'static str] = &["DEFAULT", "ALLOWED"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.key.clone(),
-            or_dash(non_empty(&self.value)),
-            self.origin.clone(),
-        ]
-    }
-
-    fn wide_cells(&self) -> Vec<String> {
-        vec![or_dash(non_empty(self.default)), self.allowed.clone()]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("KEY", |it| it.key.clone()),
+        ("VALUE", |it| or_dash(non_empty(&it.value))),
+        ("ORIGIN", |it| it.origin.clone()),
+    ];
+    const WIDE: Columns<Self> = &[
+        ("DEFAULT", |it| or_dash(non_empty(it.default))),
+        ("ALLOWED", |it| it.allowed.clone()),
+    ];
 }
 
 fn non_empty(text: &str) -> Option<&str> {
@@ -259,11 +250,10 @@ struct Explanation {
 }
 
 impl Row for Explanation {
-    const HEADINGS: &'static [&'static str] = &["KEY", "EFFECT"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.key.clone(), self.effect.clone()]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("KEY", |it| it.key.clone()),
+        ("EFFECT", |it| it.effect.clone()),
+    ];
 }
 
 impl Explain {

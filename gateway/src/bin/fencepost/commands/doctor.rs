@@ -10,7 +10,7 @@ use gateway_client::admin::Admin;
 use gateway_client::security::Security;
 use gateway_client::topics::Cluster;
 use gateway_client::{Client, ConnectOptions, http};
-use gateway_commands::output::{Failure, Format, Row, help, or_dash, render};
+use gateway_commands::output::{Columns, Failure, Format, Row, help, or_dash, render};
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use serde::Serialize;
 use store_adapter::runtime::Env;
@@ -63,16 +63,12 @@ struct Finding {
 }
 
 impl Row for Finding {
-    const HEADINGS: &'static [&'static str] = &["CHECK", "STATE", "FOUND", "ADVICE"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.check.clone(),
-            self.state.as_str().to_owned(),
-            self.found.clone(),
-            or_dash(self.advice.as_ref()),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("CHECK", |it| it.check.clone()),
+        ("STATE", |it| it.state.as_str().to_owned()),
+        ("FOUND", |it| it.found.clone()),
+        ("ADVICE", |it| or_dash(it.advice.as_ref())),
+    ];
 }
 
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use gateway_client::http::{self, HttpResponse};
-use gateway_commands::output::{Failure, Format, Row, help, or_dash, render};
+use gateway_commands::output::{Columns, Failure, Format, Row, help, or_dash, render};
 use serde::Serialize;
 
 use crate::commands::connect::default_address;
@@ -58,15 +58,11 @@ pub(crate) struct CheckResult {
 }
 
 impl Row for CheckResult {
-    const HEADINGS: &'static [&'static str] = &["CHECK", "STATE", "REASON"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.check.clone(),
-            self.state.as_str().to_owned(),
-            or_dash(self.reason.as_ref()),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("CHECK", |it| it.check.clone()),
+        ("STATE", |it| it.state.as_str().to_owned()),
+        ("REASON", |it| or_dash(it.reason.as_ref())),
+    ];
 }
 
 impl Health {

@@ -9,7 +9,7 @@ use clap::Args;
 use coordinator::service::cluster::{StoreContents, recover};
 use coordinator::volume::format::{AssignmentFile, Format as _, decode};
 use coordinator::volume::layout::StateFile;
-use gateway_commands::output::{Failure, Format, Row, help, render};
+use gateway_commands::output::{Columns, Failure, Format, Row, help, render};
 use serde::Serialize;
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::control::EndTxnMarker;
@@ -46,11 +46,11 @@ struct Change {
 }
 
 impl Row for Change {
-    const HEADINGS: &'static [&'static str] = &["KIND", "NAME", "WHAT"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.kind.to_owned(), self.name.clone(), self.what.clone()]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("KIND", |it| it.kind.to_owned()),
+        ("NAME", |it| it.name.clone()),
+        ("WHAT", |it| it.what.clone()),
+    ];
 }
 
 impl Recover {

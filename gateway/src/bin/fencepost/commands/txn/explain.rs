@@ -4,7 +4,7 @@
 use clap::Args;
 use gateway_client::admin::{Admin, url_encode};
 use gateway_commands::connect::ConnectArgs;
-use gateway_commands::output::{Failure, Format, Row, printable, render};
+use gateway_commands::output::{Columns, Failure, Format, Row, printable, render};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -47,11 +47,10 @@ pub(super) struct Finding {
 }
 
 impl Row for Finding {
-    const HEADINGS: &'static [&'static str] = &["CAUSE", "SUMMARY"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![self.cause.clone(), self.summary.clone()]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("CAUSE", |it| it.cause.clone()),
+        ("SUMMARY", |it| it.summary.clone()),
+    ];
 }
 
 fn text(value: &Value) -> &str {

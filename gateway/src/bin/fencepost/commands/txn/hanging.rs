@@ -8,7 +8,7 @@ use clap::{ArgGroup, Args};
 use gateway_client::topics::{Cluster, PartitionId};
 use gateway_client::{Client, configs};
 use gateway_commands::output::{
-    Failure, Format, MESSAGE_SEPARATOR, Row, check, print_diagnostic, render,
+    Columns, Failure, Format, MESSAGE_SEPARATOR, Row, check, print_diagnostic, render,
 };
 use serde::Serialize;
 
@@ -50,29 +50,16 @@ pub(super) struct OpenTxn {
 }
 
 impl Row for OpenTxn {
-    const HEADINGS: &'static [&'static str] = &[
-        "TOPIC",
-        "PARTITION",
-        "PRODUCER-ID",
-        "PRODUCER-EPOCH",
-        "COORDINATOR-EPOCH",
-        "START-OFFSET",
-        "LAST-TIMESTAMP",
-        "DURATION-MINUTES",
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITION", |it| it.partition.to_string()),
+        ("PRODUCER-ID", |it| it.producer_id.to_string()),
+        ("PRODUCER-EPOCH", |it| it.producer_epoch.to_string()),
+        ("COORDINATOR-EPOCH", |it| it.coordinator_epoch.to_string()),
+        ("START-OFFSET", |it| it.start_offset.to_string()),
+        ("LAST-TIMESTAMP", |it| it.last_timestamp.to_string()),
+        ("DURATION-MINUTES", |it| it.duration_minutes.to_string()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.topic.clone(),
-            self.partition.to_string(),
-            self.producer_id.to_string(),
-            self.producer_epoch.to_string(),
-            self.coordinator_epoch.to_string(),
-            self.start_offset.to_string(),
-            self.last_timestamp.to_string(),
-            self.duration_minutes.to_string(),
-        ]
-    }
 }
 
 /// Prints the hanging transactions and fails if there are any, so cron jobs can use the exit code.

@@ -11,7 +11,7 @@ use gateway_client::admin::{Admin, url_encode};
 use gateway_client::http;
 use gateway_commands::connect::ConnectArgs;
 use gateway_commands::output::{
-    Failure, Format, Row, print_diagnostic, printable, render, terminal,
+    Columns, Failure, Format, Row, print_diagnostic, printable, render, terminal,
 };
 use gateway_commands::signals::Signals;
 use hyper::Method;
@@ -44,31 +44,20 @@ pub(super) struct Transition {
 }
 
 impl Row for Transition {
-    const HEADINGS: &'static [&'static str] = &["TIME", "TXN", "STATE", "CAUSE", "EXPLANATION"];
-    const WIDE: &'static [&'static str] = &["PRODUCER-ID", "EPOCH"];
-
-    fn cells(&self) -> Vec<String> {
-        let gap = if self.gap_before {
-            " Transitions before this one are missing."
-        } else {
-            ""
-        };
-        let (seq, text) = (self.txn_seq.to_string(), format!("{}{gap}", self.text));
-        vec![
-            self.at.clone(),
-            seq,
-            self.to.clone(),
-            self.cause.clone(),
-            text,
-        ]
-    }
-
-    fn wide_cells(&self) -> Vec<String> {
-        vec![
-            self.producer_id.to_string(),
-            self.producer_epoch.to_string(),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("TIME", |it| it.at.clone()),
+        ("TXN", |it| it.txn_seq.to_string()),
+        ("STATE", |it| it.to.clone()),
+        ("CAUSE", |it| it.cause.clone()),
+        ("EXPLANATION", |it| {
+            let gap = (it.gap_before).then_some(" Transitions before this one are missing.");
+            format!("{}{}", it.text, gap.unwrap_or_default())
+        }),
+    ];
+    const WIDE: Columns<Self> = &[
+        ("PRODUCER-ID", |it| it.producer_id.to_string()),
+        ("EPOCH", |it| it.producer_epoch.to_string()),
+    ];
 }
 
 #[derive(Debug, Clone, Args)]

@@ -8,7 +8,7 @@ use gateway_client::topics::{Cluster, PartitionId, str_bytes};
 use gateway_client::transactions::{SlotProbe, TXN_TOPIC, describe_request, slot_count};
 use gateway_client::visibility::Visibility;
 use gateway_client::{Client, CoordinatorKey};
-use gateway_commands::output::{Failure, Row, check};
+use gateway_commands::output::{Columns, Failure, Row, check};
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::{
     DescribeTransactionsResponse, InitProducerIdRequest, InitProducerIdResponse,
@@ -48,21 +48,12 @@ pub(super) struct TxnListing {
 }
 
 impl Row for TxnListing {
-    const HEADINGS: &'static [&'static str] = &[
-        "TRANSACTIONAL-ID",
-        "COORDINATOR",
-        "PRODUCER-ID",
-        "TRANSACTION-STATE",
+    const COLUMNS: Columns<Self> = &[
+        ("TRANSACTIONAL-ID", |it| it.transactional_id.clone()),
+        ("COORDINATOR", |it| it.coordinator.to_string()),
+        ("PRODUCER-ID", |it| it.producer_id.to_string()),
+        ("TRANSACTION-STATE", |it| it.transaction_state.clone()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.transactional_id.clone(),
-            self.coordinator.to_string(),
-            self.producer_id.to_string(),
-            self.transaction_state.clone(),
-        ]
-    }
 }
 
 impl List {
@@ -238,31 +229,19 @@ pub(super) struct TxnDescription {
 }
 
 impl Row for TxnDescription {
-    const HEADINGS: &'static [&'static str] = &[
-        "COORDINATOR-ID",
-        "TRANSACTIONAL-ID",
-        "PRODUCER-ID",
-        "PRODUCER-EPOCH",
-        "TRANSACTION-STATE",
-        "TIMEOUT-MS",
-        "START-TIME-MS",
-        "DURATION-MS",
-        "TOPIC-PARTITIONS",
+    const COLUMNS: Columns<Self> = &[
+        ("COORDINATOR-ID", |it| it.coordinator_id.to_string()),
+        ("TRANSACTIONAL-ID", |it| it.transactional_id.clone()),
+        ("PRODUCER-ID", |it| it.producer_id.to_string()),
+        ("PRODUCER-EPOCH", |it| it.producer_epoch.to_string()),
+        ("TRANSACTION-STATE", |it| it.transaction_state.clone()),
+        ("TIMEOUT-MS", |it| it.transaction_timeout_ms.to_string()),
+        ("START-TIME-MS", |it| {
+            or_none(it.current_transaction_start_time_ms)
+        }),
+        ("DURATION-MS", |it| or_none(it.transaction_duration_ms)),
+        ("TOPIC-PARTITIONS", |it| it.topic_partitions.join(",")),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.coordinator_id.to_string(),
-            self.transactional_id.clone(),
-            self.producer_id.to_string(),
-            self.producer_epoch.to_string(),
-            self.transaction_state.clone(),
-            self.transaction_timeout_ms.to_string(),
-            or_none(self.current_transaction_start_time_ms),
-            or_none(self.transaction_duration_ms),
-            self.topic_partitions.join(","),
-        ]
-    }
 }
 
 impl Describe {
@@ -345,16 +324,11 @@ pub(super) struct FencedProducer {
 }
 
 impl Row for FencedProducer {
-    const HEADINGS: &'static [&'static str] =
-        &["TRANSACTIONAL-ID", "PRODUCER-ID", "PRODUCER-EPOCH"];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.transactional_id.clone(),
-            self.producer_id.to_string(),
-            self.producer_epoch.to_string(),
-        ]
-    }
+    const COLUMNS: Columns<Self> = &[
+        ("TRANSACTIONAL-ID", |it| it.transactional_id.clone()),
+        ("PRODUCER-ID", |it| it.producer_id.to_string()),
+        ("PRODUCER-EPOCH", |it| it.producer_epoch.to_string()),
+    ];
 }
 
 impl ForceTerminate {

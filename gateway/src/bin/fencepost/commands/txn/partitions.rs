@@ -5,7 +5,7 @@ use clap::Args;
 use gateway_client::Client;
 use gateway_client::topics::{Cluster, PartitionId};
 use gateway_client::transactions::{self, write_abort_marker};
-use gateway_commands::output::{Failure, Row, check, print_diagnostic};
+use gateway_commands::output::{Columns, Failure, Row, check, print_diagnostic};
 use kafka_protocol::messages::describe_producers_response::ProducerState;
 use serde::Serialize;
 
@@ -46,25 +46,18 @@ pub(super) struct ActiveProducer {
 }
 
 impl Row for ActiveProducer {
-    const HEADINGS: &'static [&'static str] = &[
-        "PRODUCER-ID",
-        "PRODUCER-EPOCH",
-        "LATEST-COORDINATOR-EPOCH",
-        "LAST-SEQUENCE",
-        "LAST-TIMESTAMP",
-        "CURRENT-TRANSACTION-START-OFFSET",
+    const COLUMNS: Columns<Self> = &[
+        ("PRODUCER-ID", |it| it.producer_id.to_string()),
+        ("PRODUCER-EPOCH", |it| it.producer_epoch.to_string()),
+        ("LATEST-COORDINATOR-EPOCH", |it| {
+            it.latest_coordinator_epoch.to_string()
+        }),
+        ("LAST-SEQUENCE", |it| it.last_sequence.to_string()),
+        ("LAST-TIMESTAMP", |it| it.last_timestamp.to_string()),
+        ("CURRENT-TRANSACTION-START-OFFSET", |it| {
+            or_none(it.current_transaction_start_offset)
+        }),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.producer_id.to_string(),
-            self.producer_epoch.to_string(),
-            self.latest_coordinator_epoch.to_string(),
-            self.last_sequence.to_string(),
-            self.last_timestamp.to_string(),
-            or_none(self.current_transaction_start_offset),
-        ]
-    }
 }
 
 impl ActiveProducer {
@@ -156,23 +149,13 @@ pub(super) struct AbortedTxn {
 }
 
 impl Row for AbortedTxn {
-    const HEADINGS: &'static [&'static str] = &[
-        "TOPIC",
-        "PARTITION",
-        "PRODUCER-ID",
-        "PRODUCER-EPOCH",
-        "COORDINATOR-EPOCH",
+    const COLUMNS: Columns<Self> = &[
+        ("TOPIC", |it| it.topic.clone()),
+        ("PARTITION", |it| it.partition.to_string()),
+        ("PRODUCER-ID", |it| it.producer_id.to_string()),
+        ("PRODUCER-EPOCH", |it| it.producer_epoch.to_string()),
+        ("COORDINATOR-EPOCH", |it| it.coordinator_epoch.to_string()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.topic.clone(),
-            self.partition.to_string(),
-            self.producer_id.to_string(),
-            self.producer_epoch.to_string(),
-            self.coordinator_epoch.to_string(),
-        ]
-    }
 }
 
 impl Abort {
