@@ -21,6 +21,7 @@ use tokio_util::either::Either;
 use super::CLIENT_ID;
 use super::error::ClientError;
 use super::security::Tls;
+use crate::exchange::with_timeout;
 
 /// Longest response that is read, bytes.
 const RESPONSE_LEN_MAX: u64 = 8 << 20;
@@ -61,18 +62,13 @@ pub(super) async fn send(
     body: String,
     timeout: Duration,
 ) -> Result<HttpResponse, ClientError> {
-    let (timer, mut text) = (Env::real().clock.sleep(timeout), Vec::new());
+    let mut text = Vec::new();
     let collect = |chunk: &[u8]| {
         text.extend_from_slice(chunk);
         ControlFlow::Continue(())
     };
-    let (status, headers) = tokio::select! {
-        biased;
-        head = Box::pin(stream(address, (head, body), RESPONSE_LEN_MAX, collect)) => head,
-        () = timer => {
-            Err(ClientError::TimedOut(format!("{address}: no response within {timeout:?}")))
-        }
-    }?;
+    let response = Box::pin(stream(address, (head, body), RESPONSE_LEN_MAX, collect));
+    let (status, headers) = with_timeout(&Env::real().clock, timeout, address, response).await?;
     Ok(HttpResponse {
         status,
         headers,

@@ -43,17 +43,17 @@ impl Rng {
         self.below(3) == 0
     }
 
-    #[allow(clippy::cast_possible_truncation)]
+    #[allow(clippy::cast_possible_truncation, reason = "random bits")]
     pub fn i16(&mut self) -> i16 {
         self.next() as i16
     }
 
-    #[allow(clippy::cast_possible_truncation)]
+    #[allow(clippy::cast_possible_truncation, reason = "random bits")]
     pub fn i32(&mut self) -> i32 {
         self.next() as i32
     }
 
-    #[allow(clippy::cast_possible_wrap)]
+    #[allow(clippy::cast_possible_wrap, reason = "random bits")]
     pub fn i64(&mut self) -> i64 {
         self.next() as i64
     }

@@ -24,7 +24,7 @@ use crate::shared::resets::{check_altered, check_commit};
 
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 const UNSTABLE_OFFSET_COMMIT: i16 = 88;
-const FENCE_RETRY_LIMIT: Duration = Duration::from_secs(2);
+const FENCE_RETRY_LIMIT: Duration = Duration::from_secs(10);
 /// The transaction timeout in a fencing request. The coordinator also uses it as the timeout of its
 /// own write. It is low because `transaction.max.timeout.ms` may have been lowered.
 const FENCE_TIMEOUT_MS: i32 = 30_000;
