@@ -12,7 +12,7 @@ use store_adapter::ids::{
 };
 use store_adapter::memory::MemoryStore;
 use store_adapter::runtime::{BoxFuture, Env, Runtime};
-use store_adapter::store::LogStore;
+use store_adapter::store::{BatchRange, LogStore};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
@@ -184,4 +184,16 @@ impl SeededRng {
             .wrapping_add(1);
         i64::try_from((self.0 >> 33) % u64::try_from(below).unwrap()).unwrap()
     }
+}
+
+pub(super) fn pieces(sizes_and_times: &[(u64, i64)]) -> Vec<BatchRange> {
+    let numbered = (0..).zip(sizes_and_times);
+    numbered
+        .map(|(n, (bytes, max_timestamp))| BatchRange {
+            base: n * 10,
+            last: n * 10 + 9,
+            bytes: *bytes,
+            max_timestamp: *max_timestamp,
+        })
+        .collect()
 }

@@ -33,6 +33,10 @@ async fn base_offset(ticket: AppendTicket) -> Result<i64, AppendError> {
     ticket.outcome().await.map(|appended| appended.base_offset)
 }
 
+async fn mark(partition: &Arc<Partition>, marker: Marker) -> Result<i64, AppendError> {
+    base_offset(partition.append_marker(marker)).await
+}
+
 fn marker(pid: i64, epoch: i16, commit: bool, txn_seq: u64) -> Marker {
     Marker {
         producer_id: ProducerId(pid),
@@ -68,10 +72,7 @@ async fn marker_ends_the_transaction_and_is_readable_as_a_control_batch() {
     );
     assert_eq!(watermarks(&partition), (2, 0));
     let before_ms = partition.deps.env.clock.wall_ms();
-    assert_eq!(
-        base_offset(partition.append_marker(marker(7, 0, false, 1))).await,
-        Ok(2)
-    );
+    assert_eq!(mark(&partition, marker(7, 0, false, 1)).await, Ok(2));
     assert_eq!(watermarks(&partition), (3, 3));
     assert_eq!(aborted(&partition).await, [(7, 0)]);
     let read = partition
@@ -116,14 +117,8 @@ async fn marker_is_written_once_after_the_batch_that_it_ends() {
     // The same holds after the state is rebuilt from the log alone.
     let replayed = lead(&store, 2).await;
     assert_eq!(watermarks(&replayed), (3, 2));
-    assert_eq!(
-        base_offset(replayed.append_marker(marker(7, 0, true, 1))).await,
-        Ok(-1)
-    );
-    assert_eq!(
-        base_offset(replayed.append_marker(marker(7, 0, false, 2))).await,
-        Ok(3)
-    );
+    assert_eq!(mark(&replayed, marker(7, 0, true, 1)).await, Ok(-1));
+    assert_eq!(mark(&replayed, marker(7, 0, false, 2)).await, Ok(3));
     assert_eq!(watermarks(&replayed), (4, 4));
     assert_eq!(aborted(&replayed).await, [(7, 2)]);
 }
@@ -159,22 +154,16 @@ async fn marker_is_checked_by_producer_epoch_then_coordinator_epoch() {
         Ok(1)
     );
     // A coordinator's marker with an old epoch is a no-op while no transaction is open.
-    assert_eq!(
-        base_offset(partition.append_marker(marker(7, 2, true, 1))).await,
-        Ok(-1)
-    );
+    assert_eq!(mark(&partition, marker(7, 2, true, 1)).await, Ok(-1));
     put(&partition, &txn_batch(7, 3, 0))
         .outcome()
         .await
         .unwrap();
-    let stale = base_offset(partition.append_marker(marker(7, 2, true, 1))).await;
+    let stale = mark(&partition, marker(7, 2, true, 1)).await;
     assert_eq!(stale, Err(AppendError::StaleEpoch));
     assert_eq!(watermarks(&partition), (3, 2));
     // A marker raises the producer epoch.
-    assert_eq!(
-        base_offset(partition.append_marker(marker(7, 4, false, 1))).await,
-        Ok(3)
-    );
+    assert_eq!(mark(&partition, marker(7, 4, false, 1)).await, Ok(3));
     let old = base_offset(put(&partition, &txn_batch(7, 3, 1))).await;
     assert_eq!(old, Err(AppendError::StaleEpoch));
     assert_eq!(watermarks(&partition), (4, 4));
@@ -195,10 +184,7 @@ async fn coordinator_epoch_of_an_admin_marker_fences_no_coordinator() {
         Ok(1)
     );
     assert_eq!(watermarks(&partition), (2, 1));
-    assert_eq!(
-        base_offset(partition.append_marker(marker(7, 0, true, 1))).await,
-        Ok(2)
-    );
+    assert_eq!(mark(&partition, marker(7, 0, true, 1)).await, Ok(2));
     assert_eq!(watermarks(&partition), (3, 3));
 }
 
@@ -210,20 +196,14 @@ async fn lower_txn_seq_at_a_higher_epoch_ends_the_open_transaction() {
         base_offset(put(&partition, &txn_batch(7, 0, 0))).await,
         Ok(0)
     );
-    assert_eq!(
-        base_offset(partition.append_marker(marker(7, 0, true, 50))).await,
-        Ok(1)
-    );
+    assert_eq!(mark(&partition, marker(7, 0, true, 50)).await, Ok(1));
     // The slot is restored from a backup taken at `txn_seq` 3. The next session has epoch 1.
     assert_eq!(
         base_offset(put(&partition, &txn_batch(7, 1, 0))).await,
         Ok(2)
     );
     assert_eq!(watermarks(&partition), (3, 2));
-    assert_eq!(
-        base_offset(partition.append_marker(marker(7, 1, false, 4))).await,
-        Ok(3)
-    );
+    assert_eq!(mark(&partition, marker(7, 1, false, 4)).await, Ok(3));
     assert_eq!(watermarks(&partition), (4, 4));
     // Deduplication now uses the new numbering, also after a replay of the log.
     for partition in [partition, lead(&store, 2).await] {
@@ -240,10 +220,7 @@ async fn lower_txn_seq_at_a_higher_epoch_ends_the_open_transaction() {
         assert!(outcome != Ok(5), "{outcome:?}");
     }
     assert_eq!(watermarks(&partition), (5, 4));
-    assert_eq!(
-        base_offset(partition.append_marker(marker(7, 1, true, 5))).await,
-        Ok(5)
-    );
+    assert_eq!(mark(&partition, marker(7, 1, true, 5)).await, Ok(5));
     assert_eq!(watermarks(&partition), (6, 6));
 }
 
@@ -255,11 +232,7 @@ async fn batch_verified_for_an_ended_transaction_is_rejected() {
         base_offset(put(&partition, &txn_batch(7, 0, 0))).await,
         Ok(0)
     );
-    partition
-        .append_marker(marker(7, 0, false, 3))
-        .outcome()
-        .await
-        .unwrap();
+    mark(&partition, marker(7, 0, false, 3)).await.unwrap();
     // After the marker, a replaced coordinator verifies the batch for the ended transaction.
     let next = txn_batch(7, 0, 1);
     let mut guard = partition.guard(next.header(), false).unwrap();
@@ -278,11 +251,7 @@ async fn batch_verified_for_an_ended_transaction_is_rejected() {
     assert_eq!(with(&guard).await, Ok(2));
     drop(guard);
     // A higher epoch may restart the numbering.
-    partition
-        .append_marker(marker(7, 0, true, 4))
-        .outcome()
-        .await
-        .unwrap();
+    mark(&partition, marker(7, 0, true, 4)).await.unwrap();
     let first = txn_batch(7, 1, 0);
     let mut guard = partition.guard(first.header(), false).unwrap();
     guard.approve(1);
@@ -301,27 +270,15 @@ async fn marker_of_the_same_producer_cancels_the_guard() {
     };
     let guard = partition.guard(first.header(), false).unwrap();
     // Another producer's marker does not affect the guard.
-    partition
-        .append_marker(marker(8, 0, true, 1))
-        .outcome()
-        .await
-        .unwrap();
-    partition
-        .append_marker(marker(7, 0, false, 1))
-        .outcome()
-        .await
-        .unwrap();
+    mark(&partition, marker(8, 0, true, 1)).await.unwrap();
+    mark(&partition, marker(7, 0, false, 1)).await.unwrap();
     assert_eq!(
         base_offset(try_with(&guard)).await,
         Err(AppendError::InvalidTxnState)
     );
     drop(guard);
     let guard = partition.guard(first.header(), false).unwrap();
-    partition
-        .append_marker(marker(8, 0, true, 2))
-        .outcome()
-        .await
-        .unwrap();
+    mark(&partition, marker(8, 0, true, 2)).await.unwrap();
     assert_eq!(base_offset(try_with(&guard)).await, Ok(3));
     // Neither a retry nor the transaction's next batch needs verification.
     assert!(partition.guard(first.header(), false).is_none());
@@ -330,11 +287,7 @@ async fn marker_of_the_same_producer_cancels_the_guard() {
             .guard(txn_batch(7, 0, 1).header(), false)
             .is_none()
     );
-    partition
-        .append_marker(marker(7, 0, true, 2))
-        .outcome()
-        .await
-        .unwrap();
+    mark(&partition, marker(7, 0, true, 2)).await.unwrap();
     assert!(partition.guard(first.header(), false).is_none());
     assert!(
         partition
@@ -345,11 +298,7 @@ async fn marker_of_the_same_producer_cancels_the_guard() {
     // The guard is checked after the epoch, but before the sequence number.
     drop(guard);
     let guard = partition.guard(txn_batch(7, 1, 5).header(), false).unwrap();
-    partition
-        .append_marker(marker(7, 1, true, 3))
-        .outcome()
-        .await
-        .unwrap();
+    mark(&partition, marker(7, 1, true, 3)).await.unwrap();
     let late = txn_batch(7, 1, 5);
     let late = partition.append_in_txn(&late, TxnStart::Verified(&guard), RequestMemory::default());
     assert_eq!(base_offset(late).await, Err(AppendError::InvalidTxnState));
@@ -363,11 +312,7 @@ async fn v2_marker_of_the_previous_transaction_keeps_the_guard() {
     let partition = lead(&store, 1).await;
     let first = txn_batch(7, 2, 0);
     let guard = partition.guard(first.header(), true).unwrap();
-    partition
-        .append_marker(marker(7, 2, true, 1))
-        .outcome()
-        .await
-        .unwrap();
+    mark(&partition, marker(7, 2, true, 1)).await.unwrap();
     let ticket =
         partition.append_in_txn(&first, TxnStart::Verified(&guard), RequestMemory::default());
     assert_eq!(base_offset(ticket).await, Ok(1));
@@ -436,10 +381,7 @@ async fn fence_rejects_data_batches_but_not_markers() {
         ProducerEpoch(1)
     );
     // The open transaction's marker is accepted, although its epoch is fenced.
-    assert_eq!(
-        base_offset(partition.append_marker(marker(7, 1, false, 1))).await,
-        Ok(2)
-    );
+    assert_eq!(mark(&partition, marker(7, 1, false, 1)).await, Ok(2));
     assert_eq!(
         base_offset(put(&partition, &txn_batch(7, 3, 0))).await,
         Ok(3)
@@ -535,32 +477,16 @@ async fn read_lists_the_aborted_transactions_that_overlap_it() {
             .await
             .unwrap();
     }
-    partition
-        .append_marker(marker(3, 0, false, 1))
-        .outcome()
-        .await
-        .unwrap();
-    partition
-        .append_marker(marker(2, 0, true, 1))
-        .outcome()
-        .await
-        .unwrap();
+    mark(&partition, marker(3, 0, false, 1)).await.unwrap();
+    mark(&partition, marker(2, 0, true, 1)).await.unwrap();
     put(&partition, &txn_batch(3, 0, 1))
         .outcome()
         .await
         .unwrap();
     assert_eq!(watermarks(&partition), (6, 0));
-    partition
-        .append_marker(marker(1, 0, false, 1))
-        .outcome()
-        .await
-        .unwrap();
+    mark(&partition, marker(1, 0, false, 1)).await.unwrap();
     assert_eq!(watermarks(&partition), (7, 5));
-    partition
-        .append_marker(marker(3, 0, false, 2))
-        .outcome()
-        .await
-        .unwrap();
+    mark(&partition, marker(3, 0, false, 2)).await.unwrap();
     assert_eq!(watermarks(&partition), (8, 8));
     for partition in [partition, lead(&store, 2).await] {
         let from = async |from: i64| {
@@ -593,10 +519,7 @@ async fn no_batch_is_acknowledged_while_a_reused_sequence_number_awaits_its_retr
     let partition = lead(&store, 1).await;
     let (reusing, next) = (txn_batch(7, 0, 0), txn_batch(7, 0, 1));
     assert_eq!(base_offset(put(&partition, &reusing)).await, Ok(0));
-    assert_eq!(
-        base_offset(partition.append_marker(marker(7, 0, false, 1))).await,
-        Ok(1)
-    );
+    assert_eq!(mark(&partition, marker(7, 0, false, 1)).await, Ok(1));
     let verified = |batch: &Batch| {
         let mut guard = partition.guard(batch.header(), false).unwrap();
         guard.approve(2);

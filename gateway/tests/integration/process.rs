@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Child, ChildStderr, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
+use blackbox::wallclock::retry;
 use gateway::Gateway;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -419,14 +420,8 @@ async fn fenced_process_logs_one_error_and_exits_with_1() {
 
 /// Waits until the broker has loaded all of its coordinator slots.
 async fn await_coordinators(admin: &str) {
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
-    while !get(admin, "/readyz?verbose")
-        .await
-        .1
-        .contains("\n[+]coordinators ")
-    {
-        pace.tick().await;
-    }
+    let read = async || get(admin, "/readyz?verbose").await.1;
+    retry(read, |body| body.contains("\n[+]coordinators ")).await;
 }
 
 /// Starts a broker on `data`, expects startup to fail, and returns the logged error.

@@ -7,13 +7,13 @@ use std::time::Duration;
 use store_adapter::ids::LeaderEpoch;
 use store_adapter::journal::{JournalStore, MemoryIndex};
 use store_adapter::runtime::BoxFuture;
-use store_adapter::store::{LogStore, Op, Rewrite, RewriteReport, StoreError, StoredBatch};
+use store_adapter::store::{LogStore, Rewrite, RewriteReport, StoreError, StoredBatch};
 use store_adapter::volume::VolumePath;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOp, StepOutcome};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::compaction::{BATCHES, both, fill, is_empty, keep_every};
-use crate::support::{EPOCH, files, log, open, read_all, store_on, submit_sized};
+use crate::support::{EPOCH, files, log, open, read_all, store_on, submit_sized, trim_op};
 
 /// Once armed, blocks reads of selected journal files.
 #[derive(Debug)]
@@ -126,11 +126,7 @@ async fn deleting_an_obsolete_file_does_not_stop_compaction() {
     hook.blocked.notified().await;
     let start = 30;
     for partition in 0..2 {
-        let trim = Op::Trim {
-            log: log(partition),
-            epoch: EPOCH,
-            start,
-        };
+        let trim = trim_op(partition, start);
         store.submit(vec![trim]).await.unwrap();
     }
     let gone = |files: Vec<(VolumePath, Vec<u8>)>| {
@@ -171,11 +167,7 @@ async fn space_is_reclaimed_during_a_long_compaction() {
     assert!(bytes(files(&volume).await) > 250_000);
     // The first offset in the last file.
     let start = 39;
-    let trim = Op::Trim {
-        log: log(0),
-        epoch: EPOCH,
-        start,
-    };
+    let trim = trim_op(0, start);
     store.submit(vec![trim]).await.unwrap();
     hook.release(0);
     let reclaimed = async {

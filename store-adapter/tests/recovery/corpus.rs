@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering;
 
 use store_adapter::journal::{JournalConfig, JournalCounters, JournalStore, MemoryIndex};
 use store_adapter::runtime::Env;
-use store_adapter::store::{LogStore, Op};
+use store_adapter::store::LogStore;
 use store_adapter::volume::memory::MemoryVolume;
 
-use crate::support::{EPOCH, add_log, config, files, log, open, submit, submit_sized};
+use crate::support::{add_log, config, files, log, open, submit, submit_sized, trim_op};
 
 /// Contents of the first two files of a shard's first owner.
 type Pair = [Vec<u8>; 2];
@@ -46,11 +46,7 @@ async fn open_file(batches: i64, trim: bool, delete: bool) -> Pair {
         submit_sized(&store, 1, end, 2, 80).await.unwrap();
     }
     if trim {
-        let trim = Op::Trim {
-            log: log(0),
-            epoch: EPOCH,
-            start: batches / 2,
-        };
+        let trim = trim_op(0, batches / 2);
         store.submit(vec![trim]).await.unwrap();
     }
     if delete {
@@ -82,11 +78,7 @@ async fn closed_file(rewritten: bool) -> Pair {
         tokio::task::yield_now().await;
     }
     if rewritten {
-        let trim = Op::Trim {
-            log: log(0),
-            epoch: EPOCH,
-            start: end,
-        };
+        let trim = trim_op(0, end);
         store.submit(vec![trim]).await.unwrap();
         while counters.rewrites.load(Ordering::SeqCst) < 1 {
             tokio::task::yield_now().await;

@@ -8,10 +8,12 @@ use parking_lot::Mutex;
 use store_adapter::ids::{LeaderEpoch, LogId};
 use store_adapter::journal::{JournalConfig, JournalCounters, JournalStore, MemoryIndex};
 use store_adapter::runtime::{BoxFuture, Env};
-use store_adapter::store::{LogStore, Op, StoreError};
+use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOutcome};
 
-use crate::support::{EPOCH, SHARD, config, log, open, read_all, report, store_on, submit_sized};
+use crate::support::{
+    EPOCH, SHARD, config, log, open, read_all, report, store_on, submit_sized, trim_op,
+};
 
 const FAULTS: [StepFault; 4] = [
     StepFault::Io,
@@ -157,11 +159,7 @@ async fn reclaim_with_fault(steps: u64, outcome: StepOutcome) -> bool {
     hook.left.store(steps, Ordering::SeqCst);
     broker
         .retry(async |store| {
-            let trim = Op::Trim {
-                log: log(0),
-                epoch: EPOCH,
-                start: FAST - 1,
-            };
+            let trim = trim_op(0, FAST - 1);
             store.submit(vec![trim]).await
         })
         .await;
@@ -255,11 +253,7 @@ async fn run(steps: u64, outcome: StepOutcome) -> bool {
     }
     broker
         .retry(async |store| {
-            let trim = Op::Trim {
-                log: log(0),
-                epoch: EPOCH,
-                start: BATCHES - 2,
-            };
+            let trim = trim_op(0, BATCHES - 2);
             store.submit(vec![trim]).await
         })
         .await;

@@ -13,7 +13,7 @@ use store_adapter::volume::{Reserve, SpaceWatch, Volume};
 use tokio::sync::Notify;
 
 use crate::support::{
-    EPOCH, SHARD, add_log, files, log, open, read_all, store_on, submit, submit_sized,
+    EPOCH, SHARD, add_log, files, log, open, read_all, store_on, submit, submit_sized, trim_op,
 };
 
 /// Injects faults and delays into operations on journal files.
@@ -185,11 +185,7 @@ async fn reopened_shard_keeps_the_header_that_excludes_a_failed_commit() {
         submit_sized(&store, 1, end, 1, 200_000).await.unwrap();
     }
     submit(&store, 0, 1, 2).await.unwrap();
-    let trim = Op::Trim {
-        log: log(1),
-        epoch: EPOCH,
-        start: 3,
-    };
+    let trim = trim_op(1, 3);
     store.submit(vec![trim]).await.unwrap();
     let expected = read_all(&store, 0).await.unwrap();
     assert_eq!(expected.len(), 2);
@@ -288,11 +284,7 @@ async fn failed_unlink_is_retried_with_a_later_file() {
     while logs().await.contains(&oldest[0]) {
         submit_sized(&store, 0, end, 1, 20_000).await.unwrap();
         end += 1;
-        let trim = Op::Trim {
-            log: log(0),
-            epoch: EPOCH,
-            start: end,
-        };
+        let trim = trim_op(0, end);
         store.submit(vec![trim]).await.unwrap();
         assert!(end < 5_000, "{oldest:?} stays");
     }
@@ -455,11 +447,7 @@ async fn disk_reserve_allows_trims_on_a_full_volume() {
     let all = read_all(&store, 0).await.unwrap();
     assert_eq!(i64::try_from(all.len()).unwrap(), end);
     // A trim still succeeds, and the space it frees lets appends resume.
-    let trim = Op::Trim {
-        log: log(0),
-        epoch: EPOCH,
-        start: end,
-    };
+    let trim = trim_op(0, end);
     store.submit(vec![trim]).await.unwrap();
     add_log(&store, 1).await;
     while let Err(error) = submit_sized(&store, 0, end, 1, 50_000).await {

@@ -9,12 +9,14 @@ use store_adapter::journal::{
     JournalConfig, JournalCounters, JournalStore, MemoryIndex, OfflineShard,
 };
 use store_adapter::runtime::Env;
-use store_adapter::store::{LogStore, Op, StoreError};
+use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::memory::MemoryVolume;
 use store_adapter::volume::{Volume, VolumePath};
 
-use crate::support::{EPOCH, SHARD, add_log, config, files, io, log, open, read_all, store_on};
-use crate::support::{report, submit_sized, volume_from};
+use crate::support::{
+    EPOCH, SHARD, add_log, config, files, io, log, open, read_all, report, store_on, submit_sized,
+    trim_op, volume_from,
+};
 
 /// Batches of each log.
 const ENDS: [i64; 2] = [40, 5];
@@ -41,11 +43,7 @@ async fn written() -> Vec<(VolumePath, Vec<u8>)> {
             submit_sized(&store, 1, end / 8, 2, 70).await.unwrap();
         }
     }
-    let trim = Op::Trim {
-        log: log(0),
-        epoch: EPOCH,
-        start: STARTS[0],
-    };
+    let trim = trim_op(0, STARTS[0]);
     store.submit(vec![trim]).await.unwrap();
     while counters.rewrites.load(Ordering::SeqCst) < 3 {
         tokio::task::yield_now().await;

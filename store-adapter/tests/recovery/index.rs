@@ -8,14 +8,14 @@ use store_adapter::journal::{
     OfflineShard, SledIndex,
 };
 use store_adapter::runtime::{BoxFuture, Env};
-use store_adapter::store::{LogStore, Op, StoreError, StoredBatch};
+use store_adapter::store::{LogStore, StoreError, StoredBatch};
 use store_adapter::volume::VolumePath;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOp, StepOutcome};
 
 use crate::checkpoint::{checkpoints, newest};
 use crate::compaction::{BATCHES, keep_every};
 use crate::support::{
-    EPOCH, SHARD, add_log, config, files, io, log, open, read_all, store_on, submit_sized,
+    EPOCH, SHARD, add_log, config, files, io, log, open, read_all, store_on, submit_sized, trim_op,
     volume_from,
 };
 
@@ -137,11 +137,7 @@ async fn log_created_after_a_corrupt_header_is_recovered() {
         submit_sized(&store, 0, end, 1, 20_000).await.unwrap();
     }
     // Trim all closed files, but too little of the active file to make it roll.
-    let trim = Op::Trim {
-        log: log(0),
-        epoch: EPOCH,
-        start: 26,
-    };
+    let trim = trim_op(0, 26);
     store.submit(vec![trim]).await.unwrap();
     while logs(&files(&volume).await).len() > 1 {
         tokio::task::yield_now().await;

@@ -9,7 +9,7 @@ use store_adapter::journal::{
 };
 use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::store::{
-    CompactionFilter, LogStore, Op, Retained, Rewrite, StoreError, StoredBatch,
+    CompactionFilter, LogStore, Retained, Rewrite, StoreError, StoredBatch,
 };
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 
@@ -17,7 +17,7 @@ use crate::compaction::{both, is_empty};
 use crate::rewrite::{HoldFirstRename, StopAt};
 use crate::support::{
     EPOCH, add_log, config, crash_at_every_step, files, log, open, read_all, report, store_on,
-    submit_sized, until,
+    submit_sized, trim_op, until,
 };
 
 /// Closed files before merging.
@@ -239,11 +239,7 @@ async fn obsolete_merge_target_is_kept_until_the_merge_ends() {
     open(&store, 2).await.unwrap();
     hook.blocked.notified().await;
     // The blocked file holds only the second batch of this log.
-    let trim = Op::Trim {
-        log: log(0),
-        epoch: EPOCH,
-        start: 2,
-    };
+    let trim = trim_op(0, 2);
     store.submit(vec![trim]).await.unwrap();
     expected[0].drain(..2);
     for _ in 0..2_000 {

@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use store_adapter::journal::{JournalConfig, JournalStore, MemoryIndex};
 use store_adapter::runtime::{BoxFuture, Env};
-use store_adapter::store::{CompactionFilter, LogStore, Op, Retained, Rewrite, StoredBatch};
+use store_adapter::store::{CompactionFilter, LogStore, Retained, Rewrite, StoredBatch};
 use store_adapter::volume::Volume;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 
 use crate::compaction::{BATCHES, fill, is_empty, keep_every};
 use crate::support::{
-    EPOCH, add_log, files, io, log, open, read_all, store_on, submit_sized, until, volume_from,
+    EPOCH, add_log, files, io, log, open, read_all, store_on, submit_sized, trim_op, until,
+    volume_from,
 };
 
 async fn offsets(store: &JournalStore, partition: u32) -> Vec<i64> {
@@ -153,11 +154,7 @@ async fn failed_unlink_is_retried_on_an_idle_shard() {
     let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
     let store = store_on(&mount, &Arc::new(MemoryIndex::new()));
     fill(&store).await;
-    let trim = |partition| Op::Trim {
-        log: log(partition),
-        epoch: EPOCH,
-        start: 13,
-    };
+    let trim = |partition| trim_op(partition, 13);
     store.submit(vec![trim(0), trim(1)]).await.unwrap();
     until("the first file is gone", async || {
         let files = files(&volume).await;

@@ -9,14 +9,15 @@ use store_adapter::journal::{
     FlushPolicy, JournalConfig, JournalCounters, JournalStore, MemoryIndex,
 };
 use store_adapter::runtime::{BoxFuture, Env};
-use store_adapter::store::{LogStore, Op, StoredBatch};
+use store_adapter::store::LogStore;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 use store_adapter::volume::{Reserve, Volume, VolumePath};
 use tokio::sync::{Notify, Semaphore};
 
+use crate::compaction::both;
 use crate::support::{
-    EPOCH, add_log, config, crash_at_every_step, files, io, journal_bytes, log, open, read_all,
-    report, store_on, submit_sized,
+    add_log, config, crash_at_every_step, files, io, journal_bytes, log, open, read_all, report,
+    store_on, submit_sized, trim_op,
 };
 
 /// Batches of the log that is trimmed; a file holds about a dozen.
@@ -54,19 +55,8 @@ async fn fill(store: &JournalStore) {
 
 /// Trims the large log to its last batch.
 async fn trim(store: &JournalStore) {
-    let trim = Op::Trim {
-        log: log(0),
-        epoch: EPOCH,
-        start: FAST - 1,
-    };
+    let trim = trim_op(0, FAST - 1);
     store.submit(vec![trim]).await.unwrap();
-}
-
-async fn both(store: &JournalStore) -> [Vec<StoredBatch>; 2] {
-    [
-        read_all(store, 0).await.unwrap(),
-        read_all(store, 1).await.unwrap(),
-    ]
 }
 
 async fn await_rewrites(counters: &JournalCounters, count: u64) {
@@ -410,11 +400,7 @@ async fn file_obsoleted_during_its_rewrite_stays_deleted() {
     hook.blocked.notified().await;
     let held = hook.held.get().unwrap();
     // This trim makes every closed file obsolete.
-    let trim = Op::Trim {
-        log: log(1),
-        epoch: EPOCH,
-        start: FAST / EACH,
-    };
+    let trim = trim_op(1, FAST / EACH);
     store.submit(vec![trim]).await.unwrap();
     for _ in 0..2_000 {
         // Give a premature removal time to happen.

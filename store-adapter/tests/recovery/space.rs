@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use store_adapter::journal::MemoryIndex;
-use store_adapter::store::{LogStore, Op};
+use store_adapter::store::LogStore;
 use store_adapter::volume::memory::MemoryVolume;
 
 use crate::support::{
-    EPOCH, SHARD, add_log, journal_bytes, log, open, read_all, store_on, submit_sized,
+    EPOCH, SHARD, add_log, journal_bytes, log, open, read_all, store_on, submit_sized, trim_op,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -19,11 +19,7 @@ async fn files_of_trimmed_and_deleted_logs_are_reclaimed() {
     let (live, bytes) = (20, 20_000);
     for end in 0..8 * live {
         submit_sized(&store, 0, end, 1, bytes).await.unwrap();
-        let trim = Op::Trim {
-            log: log(0),
-            epoch: EPOCH,
-            start: (end - live).max(0),
-        };
+        let trim = trim_op(0, (end - live).max(0));
         store.submit(vec![trim]).await.unwrap();
     }
     // Twice the live data plus two 256 KiB files. Files are removed in the background.
@@ -67,11 +63,7 @@ async fn space_in_the_active_file_is_reclaimed() {
         if delete {
             store.delete(log(0).topic).await.unwrap();
         } else {
-            let trim = Op::Trim {
-                log: log(0),
-                epoch: EPOCH,
-                start: 6,
-            };
+            let trim = trim_op(0, 6);
             store.submit(vec![trim]).await.unwrap();
         }
         while journal_bytes(&volume).await > bytes {

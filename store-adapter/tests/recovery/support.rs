@@ -4,6 +4,7 @@ use std::future::Future;
 use std::io::Write as _;
 use std::sync::Arc;
 
+pub(crate) use blackbox::wallclock::wait_until as until;
 use bytes::Bytes;
 use store_adapter::conformance::batch_of;
 use store_adapter::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
@@ -173,18 +174,6 @@ pub(crate) fn largest_journal_file(files: &[(VolumePath, Vec<u8>)]) -> usize {
     logs.max_by_key(|(_, (_, bytes))| bytes.len()).unwrap().0
 }
 
-/// Polls a condition, and panics after two minutes.
-pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let mut pace = tokio::time::interval(std::time::Duration::from_millis(20));
-    for _ in 0..6_000 {
-        pace.tick().await;
-        if condition().await {
-            return;
-        }
-    }
-    panic!("never: {what}");
-}
-
 /// Runs `crash_at(steps, after_step, seed)` with more steps until no run crashes. Returns the
 /// number of crashes.
 pub(crate) async fn crash_at_every_step<F>(crash_at: impl Fn(u64, bool, u64) -> F) -> u32
@@ -206,4 +195,12 @@ where
         }
     }
     crashes
+}
+
+pub(crate) fn trim_op(partition: u32, start: i64) -> Op {
+    Op::Trim {
+        log: log(partition),
+        epoch: EPOCH,
+        start,
+    }
 }

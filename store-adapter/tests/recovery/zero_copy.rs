@@ -13,10 +13,10 @@ use futures_util::FutureExt as _;
 use store_adapter::conformance::batch_of;
 use store_adapter::journal::{JournalStore, MemoryIndex};
 use store_adapter::runtime::{BoxFuture, Clock, Env};
-use store_adapter::store::{FetchedBatch, LogStore, Op, ReadParams, StoreError};
+use store_adapter::store::{FetchedBatch, LogStore, ReadParams, StoreError};
 use store_adapter::volume::PosixVolume;
 
-use crate::support::{EPOCH, add_log, config, log, open, submit_sized};
+use crate::support::{EPOCH, add_log, config, log, open, submit_sized, trim_op};
 
 /// A clock whose monotonic time the test advances.
 #[derive(Debug)]
@@ -310,11 +310,7 @@ async fn fetched_range_stays_readable_after_its_file_is_deleted() {
     assert_eq!(zero_copy_flags(&fetched), [true; 12]);
     let before = journals(dir.path());
     assert!(before.len() > 2, "{before:?}");
-    let trim = Op::Trim {
-        log: log(0),
-        epoch: EPOCH,
-        start: 11,
-    };
+    let trim = trim_op(0, 11);
     store.submit(vec![trim]).await.unwrap();
     let mut pace = tokio::time::interval(Duration::from_millis(20));
     let mut rounds = 0;

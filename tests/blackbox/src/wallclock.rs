@@ -1,5 +1,6 @@
 //! Real time, for code that measures it or watches other processes. Tests do not assert on it.
 
+use std::fmt::Debug;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Now, by the monotonic clock.
@@ -66,11 +67,32 @@ pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 
 /// Like [`eventually`], without blocking.
 pub async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    retry(async || (what, condition().await), |(_, holds)| *holds).await;
+}
+
+/// Like [`wait_until`], for a condition that would also hold later for another reason, such as a
+/// default timeout. It waits 30 seconds.
+pub async fn wait_briefly(what: &str, condition: impl AsyncFnMut() -> bool) {
+    let wait = tokio::time::timeout(Duration::from_secs(30), wait_until(what, condition));
+    assert!(wait.await.is_ok(), "timed out: {what}");
+}
+
+/// Repeats `attempt` until its result `is_final`. Fails the test after three minutes.
+pub async fn retry<T: Debug>(
+    mut attempt: impl AsyncFnMut() -> T,
+    is_final: impl Fn(&T) -> bool,
+) -> T {
     let mut pauses = pauses();
-    while !condition().await {
-        let Some(time) = pauses.next() else {
-            panic!("timed out: {what}")
-        };
-        tokio::time::sleep(time).await;
+    loop {
+        match (attempt().await, pauses.next()) {
+            (result, _) if is_final(&result) => return result,
+            (_, Some(time)) => tokio::time::sleep(time).await,
+            (result, None) => panic!("timed out with {result:?}"),
+        }
     }
+}
+
+/// Waits until `read` returns `expected`.
+pub async fn await_eq<T: Debug + PartialEq<U>, U>(read: impl AsyncFnMut() -> T, expected: U) {
+    retry(read, |found| *found == expected).await;
 }

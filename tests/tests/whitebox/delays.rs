@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use blackbox::wallclock::{await_eq, retry};
 use gateway::Gateway;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
@@ -24,9 +25,9 @@ use store_adapter::volume::{MemoryVolume, Volume};
 use tests::raw::batch::{BatchSpec, Record};
 use tests::raw::txn::{self, Dialect, Session};
 use tests::raw::{RawClient, group, ops};
+use tokio::sync::watch;
 
 use crate::admin_http::kit::http_request;
-use tokio::sync::watch;
 
 /// Blocks syncs while it is closed, and counts the syncs of journal files.
 #[derive(Debug)]
@@ -95,10 +96,7 @@ async fn wait_until_ordered(gateway: &Gateway, clients: &mut [RawClient]) {
 /// Waits until `count` requests of `api` are in flight.
 async fn wait_for_in_flight(gateway: &Gateway, api: &str, count: u64) {
     let name = format!("fencepost_requests_inflight{{api=\"{api}\"}}");
-    let mut ticker = tokio::time::interval(Duration::from_millis(20));
-    while metric(gateway, &name).await < count {
-        ticker.tick().await;
-    }
+    retry(async || metric(gateway, &name).await, |it| *it >= count).await;
 }
 
 /// Sends DeleteRecords. Returns the error codes and log start offsets of partitions 0 and 1.
@@ -143,16 +141,12 @@ async fn delete_records_times_out_but_still_takes_effect() {
         assert_eq!(delete(&mut client, timeout_ms).await, [(7, -1); 2]);
     }
     gate.open.send_replace(true);
-    let mut ticker = tokio::time::interval(Duration::from_millis(20));
-    let starts = loop {
-        ticker.tick().await;
-        let starts = ops::list_offsets(&mut client, "slow", 2, ops::EARLIEST).await;
-        let starts = starts.unwrap();
-        if starts != [0, 0] && starts.iter().all(|start| *start > 0) {
-            break starts;
-        }
+    let starts = async || {
+        ops::list_offsets(&mut client, "slow", 2, ops::EARLIEST)
+            .await
+            .unwrap()
     };
-    assert_eq!(starts, [2, 2]);
+    await_eq(starts, [2, 2]).await;
     assert_eq!(delete(&mut client, 30_000).await, [(0, 2); 2]);
     assert!(gateway.shutdown().await);
 }

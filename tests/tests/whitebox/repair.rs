@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
+use blackbox::wallclock::{await_eq, retry};
 use bytes::Bytes;
 use gateway::api::ApiRequest;
 use gateway::boot::{BootConfig, BootDeps, RunningBroker};
@@ -94,16 +94,10 @@ async fn produce(broker: &Arc<Broker>, topic: &str, sequence: i32) -> (i16, i64)
 
 /// Retries until the batch is accepted. Every error must be retriable.
 async fn produce_with_retry(broker: &Arc<Broker>, topic: &str, sequence: i32) -> i64 {
-    let mut ticker = tokio::time::interval(Duration::from_millis(20));
-    for _ in 0..2000 {
-        ticker.tick().await;
-        let (code, base) = produce(broker, topic, sequence).await;
-        if code == 0 {
-            return base;
-        }
-        assert!([7, 56].contains(&code), "{code}");
-    }
-    panic!("never taken: {:?}", broker.storage_health());
+    let send = async || produce(broker, topic, sequence).await;
+    let (code, base) = retry(send, |(code, _)| ![7, 56].contains(code)).await;
+    assert_eq!(code, 0, "{:?}", broker.storage_health());
+    base
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -120,10 +114,7 @@ async fn partition_created_on_a_full_disk_opens_once_space_is_free() {
     assert_eq!((condition.partitions, condition.offline), (2, 1));
     assert!(condition.example.unwrap().starts_with("made-0: "));
     faults.full.store(false, Ordering::SeqCst);
-    let mut ticker = tokio::time::interval(Duration::from_millis(20));
-    while broker.storage_health().offline > 0 {
-        ticker.tick().await;
-    }
+    await_eq(async || broker.storage_health().offline, 0).await;
     // A batch that was in flight after the rejected one must not take its offset.
     assert_eq!(produce(broker, "made", 1).await.0, 6);
     assert_eq!(produce_with_retry(broker, "made", 0).await, 0);
@@ -143,10 +134,7 @@ async fn offline_shard_reopens_with_its_acknowledged_records() {
     }
     faults.broken.store(true, Ordering::SeqCst);
     assert_eq!(produce(broker, "one", 1).await.0, 7);
-    let mut ticker = tokio::time::interval(Duration::from_millis(20));
-    while broker.storage_health().closed.is_empty() {
-        ticker.tick().await;
-    }
+    await_eq(async || broker.storage_health().closed.is_empty(), false).await;
     let (code, _) = produce(broker, "two", 1).await;
     assert!([7, 56].contains(&code), "{code}");
     faults.broken.store(false, Ordering::SeqCst);

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use blackbox::wallclock::retry;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -562,16 +563,10 @@ async fn check_detects_a_corrupt_or_inconsistent_manifest() {
 
 /// Commits an offset for a group, and initializes a transactional ID twice.
 async fn create_coordinator_state(client: &mut RawClient) {
-    // Coordinators load after the broker is ready. This loop also starts the first session.
-    let mut ticker = tokio::time::interval(Duration::from_millis(20));
-    for _ in 0..3000 {
-        if offset_fetch(client).await != 14
-            && init_producer_id(client, Some("payments")).await != 14
-        {
-            break;
-        }
-        ticker.tick().await;
-    }
+    // Coordinators load after the broker is ready. This also starts the first session.
+    retry(async || offset_fetch(client).await, |code| *code != 14).await;
+    let init = async || init_producer_id(client, Some("payments")).await;
+    retry(init, |code| *code != 14).await;
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(1);
     let topic = OffsetCommitRequestTopic::default()
         .with_name(ops::topic_name("orders"))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 use std::time::Duration;
 
+use blackbox::wallclock::{retry, wait_until};
 use bytes::Bytes;
 use coordinator::machine::txn::{
     AddKind, AddResult, EndTxn, InitProducerId, RequestedPartition, Session, TxnError, TxnState,
@@ -228,14 +229,7 @@ impl Process {
 
     /// Polls until the condition holds.
     async fn wait_until(&self, condition: impl Fn(&Self) -> bool) {
-        let mut ticker = tokio::time::interval(Duration::from_millis(5));
-        for _ in 0..12_000 {
-            if condition(self) {
-                return;
-            }
-            ticker.tick().await;
-        }
-        panic!("it never comes");
+        wait_until("the broker's condition", async || condition(self)).await;
     }
 
     async fn create(&self, name: &str) -> Arc<Partition> {
@@ -338,15 +332,8 @@ impl Process {
         topic: &str,
         batch: (Session, i32),
     ) -> (i16, i64) {
-        let mut ticker = tokio::time::interval(Duration::from_millis(50));
-        for _ in 0..600 {
-            ticker.tick().await;
-            let sent = self.produce_once(version, id, topic, batch).await;
-            if ![19, 51].contains(&sent.0) {
-                return sent;
-            }
-        }
-        panic!("Produce still asks for a retry");
+        let send = async || self.produce_once(version, id, topic, batch).await;
+        retry(send, |(code, _)| ![19, 51].contains(code)).await
     }
 
     async fn produce_once(
@@ -1182,10 +1169,7 @@ async fn entry_queued_by_another_broker_is_applied_and_confirmed() {
     // The second time, the entry is only confirmed.
     for _ in 0..2 {
         put(&site.volume, &place, encode(&entry).unwrap()).await;
-        let mut ticker = tokio::time::interval(Duration::from_millis(5));
-        while site.volume.open(&done).await.is_err() {
-            ticker.tick().await;
-        }
+        wait_until("it is done", async || site.volume.open(&done).await.is_ok()).await;
         assert!(site.volume.open(&place).await.is_err());
         site.volume.remove(&done).await.unwrap();
         assert_eq!(markers(&a).await, [(1, false, Some(5))]);

@@ -7,20 +7,8 @@ use store_adapter::store::LogStore;
 
 use super::*;
 use crate::partition::guard::TxnStart;
-use crate::partition::testing::{LOG, SHARD, SeededRng, lead};
+use crate::partition::testing::{LOG, SHARD, SeededRng, lead, pieces};
 use crate::protocol::admitted::RequestMemory;
-
-fn pieces(sizes_and_times: &[(u64, i64)]) -> Vec<BatchRange> {
-    let numbered = (0..).zip(sizes_and_times);
-    numbered
-        .map(|(n, (bytes, max_timestamp))| BatchRange {
-            base: n * 10,
-            last: n * 10 + 9,
-            bytes: *bytes,
-            max_timestamp: *max_timestamp,
-        })
-        .collect()
-}
 
 fn input(pieces: &[BatchRange], now_ms: i64) -> RetentionInput {
     RetentionInput {

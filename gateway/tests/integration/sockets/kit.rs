@@ -313,3 +313,8 @@ pub(crate) async fn read_response(stream: &mut (impl AsyncRead + Unpin)) -> Opti
     };
     tokio::time::timeout(TIMEOUT, read).await.unwrap()
 }
+
+/// The correlation ID of the next response.
+pub(crate) async fn next_id(stream: &mut (impl AsyncRead + Unpin)) -> i32 {
+    read_response(stream).await.unwrap().correlation_id
+}

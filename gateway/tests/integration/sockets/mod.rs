@@ -49,13 +49,7 @@ async fn unsupported_api_versions_gets_v0_error_and_keeps_the_connection() {
     // A v0 response: UNSUPPORTED_VERSION (35), and ApiVersions (key 18) with versions 0 to 4.
     assert_eq!(&response.body[..], b"\0\x23\0\0\0\x01\0\x12\0\0\0\x04");
     client.write_all(&api_versions_v3(2)).await.unwrap();
-    assert_eq!(
-        kit::read_response(&mut client)
-            .await
-            .unwrap()
-            .correlation_id,
-        2
-    );
+    assert_eq!(kit::next_id(&mut client).await, 2);
 }
 
 #[tokio::test]
@@ -73,13 +67,7 @@ async fn responses_are_sent_in_request_order() {
         call.respond();
     }
     for expected in 1..=5 {
-        assert_eq!(
-            kit::read_response(&mut client)
-                .await
-                .unwrap()
-                .correlation_id,
-            expected
-        );
+        assert_eq!(kit::next_id(&mut client).await, expected);
     }
 }
 
@@ -128,13 +116,7 @@ async fn exclusive_request_waits_for_a_request_without_response() {
     assert!(kit.no_call().await);
     succeed.send(()).unwrap();
     kit.next_call().await.respond();
-    assert_eq!(
-        kit::read_response(&mut client)
-            .await
-            .unwrap()
-            .correlation_id,
-        2
-    );
+    assert_eq!(kit::next_id(&mut client).await, 2);
     // If the first request fails, the second never starts.
     client.write_all(&two).await.unwrap();
     let failed = Some(CloseReason::UnacknowledgedError(47));
@@ -185,29 +167,11 @@ async fn split_and_coalesced_frames_are_read() {
     for byte in api_versions_v3(1) {
         client.write_all(&[byte]).await.unwrap();
     }
-    assert_eq!(
-        kit::read_response(&mut client)
-            .await
-            .unwrap()
-            .correlation_id,
-        1
-    );
+    assert_eq!(kit::next_id(&mut client).await, 1);
     let two = [api_versions_v3(2), api_versions_v3(3)].concat();
     client.write_all(&two).await.unwrap();
-    assert_eq!(
-        kit::read_response(&mut client)
-            .await
-            .unwrap()
-            .correlation_id,
-        2
-    );
-    assert_eq!(
-        kit::read_response(&mut client)
-            .await
-            .unwrap()
-            .correlation_id,
-        3
-    );
+    assert_eq!(kit::next_id(&mut client).await, 2);
+    assert_eq!(kit::next_id(&mut client).await, 3);
 }
 
 #[tokio::test]
@@ -224,13 +188,7 @@ async fn the_pipeline_is_bounded() {
     assert!(kit.no_call().await, "the reader reads on");
     for expected in 0..64 {
         calls.pop_front().unwrap().respond();
-        assert_eq!(
-            kit::read_response(&mut client)
-                .await
-                .unwrap()
-                .correlation_id,
-            expected
-        );
+        assert_eq!(kit::next_id(&mut client).await, expected);
         if calls.len() + expected_usize(expected) + 1 < 64 {
             calls.push_back(kit.next_call().await);
         }
@@ -253,20 +211,8 @@ async fn half_closed_client_receives_its_responses() {
     let (one, two) = (kit.next_call().await, kit.next_call().await);
     two.respond();
     one.respond();
-    assert_eq!(
-        kit::read_response(&mut client)
-            .await
-            .unwrap()
-            .correlation_id,
-        1
-    );
-    assert_eq!(
-        kit::read_response(&mut client)
-            .await
-            .unwrap()
-            .correlation_id,
-        2
-    );
+    assert_eq!(kit::next_id(&mut client).await, 1);
+    assert_eq!(kit::next_id(&mut client).await, 2);
     assert!(
         kit::read_response(&mut client).await.is_none(),
         "then it closes"
@@ -563,7 +509,7 @@ async fn large_frames_arrive_whole() {
     kit.next_call().await.respond();
     let mut both = [0; 2];
     for id in &mut both {
-        *id = kit::read_response(&mut read).await.unwrap().correlation_id;
+        *id = kit::next_id(&mut read).await;
     }
     assert_eq!(both, [1, 2]);
 }
@@ -609,13 +555,7 @@ async fn idle_connection_is_closed_unless_a_response_is_pending() {
     let mut idle = kit.connect().await;
     assert!(kit::read_response(&mut idle).await.is_none());
     call.respond();
-    assert_eq!(
-        kit::read_response(&mut waiting)
-            .await
-            .unwrap()
-            .correlation_id,
-        1
-    );
+    assert_eq!(kit::next_id(&mut waiting).await, 1);
     assert!(
         kit::read_response(&mut waiting).await.is_none(),
         "now it is idle too"
@@ -707,14 +647,7 @@ async fn service_may_skip_the_response_close_or_panic() {
         .unwrap();
     kit.next_staged().await.send(Staged::Silent).unwrap();
     kit.next_call().await.respond();
-    assert_eq!(
-        kit::read_response(&mut client)
-            .await
-            .unwrap()
-            .correlation_id,
-        2,
-        "1 has no response"
-    );
+    assert_eq!(kit::next_id(&mut client).await, 2, "1 has no response");
     client.write_all(&heartbeat(3)).await.unwrap();
     let reason = CloseReason::UnacknowledgedError(3);
     kit.next_staged().await.send(Staged::Close(reason)).unwrap();

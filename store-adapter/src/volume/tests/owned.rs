@@ -26,7 +26,7 @@ pub(super) fn owner(assignment: u32, instance: u64) -> CurrentOwner {
     }
 }
 
-async fn names(volume: &Arc<dyn Volume>, dir: &VolumePath) -> Vec<String> {
+pub(super) async fn names(volume: &Arc<dyn Volume>, dir: &VolumePath) -> Vec<String> {
     let entries = volume.list(dir).await.unwrap();
     entries.into_iter().map(|entry| entry.name).collect()
 }

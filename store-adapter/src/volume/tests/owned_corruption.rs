@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::owned_crash::owner;
 use super::{counter, path};
-use crate::ids::{BrokerId, OwnerEpoch};
 use crate::runtime::BoxFuture;
 use crate::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
-use crate::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
+use crate::volume::owned::{Area, Claim, OwnedError, OwnedFiles};
 use crate::volume::{Volume, VolumePath, block_on};
 
 const AREA: Area = Area::GroupSlot(3);
@@ -48,17 +48,8 @@ impl StepHook for FailUnlink {
 }
 
 async fn take_over(volume: MemoryVolume, instance: u64) -> Claim {
-    let epoch = OwnerEpoch {
-        assignment: 1,
-        instance,
-    };
-    let owner = CurrentOwner {
-        epoch,
-        broker: BrokerId(0),
-        instance,
-    };
     let files = OwnedFiles::new(Arc::new(volume), counter(instance << 32));
-    files.take_over(AREA, owner).await.unwrap()
+    files.take_over(AREA, owner(instance)).await.unwrap()
 }
 
 /// A volume with an intent for `target`, whose unlink has an unknown outcome.

@@ -61,7 +61,7 @@ impl Known {
     }
 }
 
-fn owner(instance: u64) -> CurrentOwner {
+pub(super) fn owner(instance: u64) -> CurrentOwner {
     CurrentOwner {
         epoch: OwnerEpoch {
             assignment: 1,

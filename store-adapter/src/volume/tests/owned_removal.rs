@@ -8,33 +8,18 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::owned::names;
+use super::owned_crash::owner;
 use super::{counter, on_each_volume, path};
 use crate::fault::{Fault, plant};
-use crate::ids::{BrokerId, OwnerEpoch};
 use crate::runtime::BoxFuture;
 use crate::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOutcome};
-use crate::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
+use crate::volume::owned::{Area, Claim, OwnedError, OwnedFiles};
 use crate::volume::{Volume, VolumePath, block_on};
 
 const AREA: Area = Area::GroupSlot(3);
 /// The content of a target that is deleted but not yet unlinked.
 const TOMBSTONE: &str = "gone";
-
-fn owner(instance: u64) -> CurrentOwner {
-    CurrentOwner {
-        epoch: OwnerEpoch {
-            assignment: 1,
-            instance,
-        },
-        broker: BrokerId(0),
-        instance,
-    }
-}
-
-async fn names(volume: &Arc<dyn Volume>, dir: &VolumePath) -> Vec<String> {
-    let entries = volume.list(dir).await.unwrap();
-    entries.into_iter().map(|entry| entry.name).collect()
-}
 
 #[test]
 fn removed_target_reads_as_never_written() {

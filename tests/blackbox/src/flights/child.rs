@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -73,14 +73,6 @@ impl ChildProcess {
             .stdin
             .take()
             .context("standard input is not a pipe or was taken before")
-    }
-
-    /// Takes the pipe from the program's standard output.
-    pub fn take_stdout(&mut self) -> anyhow::Result<ChildStdout> {
-        self.child
-            .stdout
-            .take()
-            .context("standard output is not a pipe or was taken before")
     }
 
     /// The exit status, if the program has ended.

@@ -24,6 +24,8 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::time::timeout;
 
+use crate::wallclock::retry;
+
 /// Longest response body that a client accepts, in bytes.
 pub const RESPONSE_LEN_MAX: usize = 256 * 1024 * 1024;
 
@@ -97,6 +99,20 @@ impl RawClient {
             bail!("sent correlation id {sent}, got the response to {received}");
         }
         Ok(response)
+    }
+
+    /// Repeats a request until its response `is_final`. Fails the test if that never comes.
+    pub async fn call_until<R: Request<Response: std::fmt::Debug>>(
+        &mut self,
+        request: &R,
+        version: i16,
+        is_final: impl Fn(&R::Response) -> bool,
+    ) -> R::Response {
+        retry(
+            async || self.call(request, version).await.unwrap(),
+            is_final,
+        )
+        .await
     }
 
     /// Sends one request and returns its correlation id.

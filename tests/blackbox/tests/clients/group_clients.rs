@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use blackbox::flights::child::java;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
@@ -16,10 +15,10 @@ use blackbox::oracle::{KafkaNode, OracleOptions};
 use blackbox::process::Process;
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::{await_eq, retry};
+use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use kafka_protocol::messages::{
-    DescribeGroupsRequest, GroupId, OffsetFetchRequest, describe_groups_response::DescribedGroup,
-};
+use kafka_protocol::messages::{DescribeGroupsRequest, GroupId, OffsetFetchRequest};
 use kafka_protocol::protocol::StrBytes;
 
 const TOPIC: &str = "shared";
@@ -124,29 +123,18 @@ async fn describe(client: &mut RawClient) -> DescribedGroup {
 
 /// Waits until the group is stable with these client IDs, and checks that they cover the topic.
 async fn await_assignment(client: &mut RawClient, clients: &[&str]) -> BTreeMap<String, Vec<i32>> {
-    let mut ticker = tokio::time::interval(Duration::from_millis(100));
-    let mut last = String::new();
-    for _ in 0..3000 {
-        ticker.tick().await;
+    let read = async || {
         let group = describe(client).await;
-        let mut shares = BTreeMap::new();
-        for member in &group.members {
-            let id = member.client_id.to_string();
-            shares.insert(id, partitions(&member.member_assignment));
-        }
-        let has_all_members = shares
-            .keys()
-            .map(String::as_str)
-            .eq(clients.iter().copied());
-        last = format!("{} {shares:?}", group.group_state);
-        if group.group_state.as_str() == "Stable" && has_all_members {
-            let mut all: Vec<i32> = shares.values().flatten().copied().collect();
-            all.sort_unstable();
-            assert_eq!(all, (0..PARTITIONS).collect::<Vec<_>>(), "{shares:?}");
-            return shares;
-        }
-    }
-    panic!("{clients:?} never shared the topic; at last {last}");
+        let shares: BTreeMap<_, _> = (group.members.iter())
+            .map(|it| (it.client_id.to_string(), partitions(&it.member_assignment)))
+            .collect();
+        (group.group_state.as_str() == "Stable", shares)
+    };
+    let (_, shares) = retry(read, |(stable, it)| *stable && it.keys().eq(clients)).await;
+    let mut all: Vec<i32> = shares.values().flatten().copied().collect();
+    all.sort_unstable();
+    assert_eq!(all, (0..PARTITIONS).collect::<Vec<_>>(), "{shares:?}");
+    shares
 }
 
 /// Produces records `from..to` to the partitions in round-robin order.
@@ -164,17 +152,9 @@ async fn write(client: &mut RawClient, from: i32, to: i32) {
 
 async fn await_consumed(consumers: &[&Consumer], to: i32) {
     let wanted: BTreeSet<String> = (0..to).map(|number| format!("r{number}")).collect();
-    let mut ticker = tokio::time::interval(Duration::from_millis(100));
-    let mut read = BTreeSet::new();
-    for _ in 0..3000 {
-        ticker.tick().await;
-        read = consumers.iter().flat_map(|c| c.read()).collect();
-        if read.is_superset(&wanted) {
-            assert_eq!(read, wanted, "nothing that was not written");
-            return;
-        }
-    }
-    panic!("not read: {:?}", wanted.difference(&read));
+    let read = async || consumers.iter().flat_map(|c| c.read()).collect();
+    let read = retry(read, |read| wanted.is_subset(read)).await;
+    assert_eq!(read, wanted, "nothing that was not written");
 }
 
 /// Waits until the group has committed the end offset of every partition.
@@ -187,18 +167,12 @@ async fn await_committed(client: &mut RawClient) {
     let request = OffsetFetchRequest::default()
         .with_group_id(GroupId(StrBytes::from_static_str(GROUP)))
         .with_topics(Some(vec![topic]));
-    let mut ticker = tokio::time::interval(Duration::from_millis(100));
-    let mut committed = Vec::new();
-    for _ in 0..3000 {
-        ticker.tick().await;
+    let committed = async || -> Vec<_> {
         let response = client.call(&request, 5).await.unwrap();
         let partitions = &response.topics[0].partitions;
-        committed = partitions.iter().map(|p| p.committed_offset).collect();
-        if committed == ends {
-            return;
-        }
-    }
-    panic!("committed {committed:?}, ends {ends:?}");
+        partitions.iter().map(|p| p.committed_offset).collect()
+    };
+    await_eq(committed, ends).await;
 }
 
 #[tokio::test]
@@ -233,10 +207,8 @@ async fn librdkafka_and_java_share_a_group() {
     // The last member leaves, and a new one resumes from its committed offsets.
     assert!(kcat.process.terminate().is_ok());
     let before = kcat.read();
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    while describe(&mut client).await.group_state.as_str() != "Empty" {
-        ticker.tick().await;
-    }
+    let state = async || describe(&mut client).await.group_state.to_string();
+    await_eq(state, "Empty").await;
     write(&mut client, 120, 160).await;
     let later = tempfile::tempdir().unwrap();
     let next = Consumer::kcat(&address, later.path());

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
 use blackbox::hosts::{Hosts, nfs};
-use blackbox::wallclock::{now, pause, poll_until};
+use blackbox::wallclock::{eventually, now, pause};
 
 /// With the options of docs/cluster.md.
 pub(crate) const VERSION_4: Hosts = Hosts::Nfs("vers=4.2,hard,lookupcache=none");
@@ -162,12 +162,7 @@ fn a_deleted_topic_leaves_no_directory_and_no_descriptor() -> Result<()> {
         let topic = nfs::mount(1).join("data/t");
         ensure!(topic.exists());
         broker.command("topic delete t", "")?;
-        let is_gone = || !topic.exists();
-        ensure!(poll_until(
-            Duration::from_mins(1),
-            Duration::from_millis(200),
-            is_gone
-        ));
+        eventually("the topic is gone", || !topic.exists());
         for entry in std::fs::read_dir(format!("/proc/{}/fd", broker.process().child().id()))? {
             let path = std::fs::read_link(entry?.path()).unwrap_or_default();
             ensure!(

@@ -2,14 +2,12 @@
 //! `FENCEPOST_FLIGHTS_BROKER=kafka` runs this against Apache Kafka.
 
 use std::process::Command;
-use std::time::Duration;
 
 use blackbox::flights::broker::{Broker, Kind};
 use blackbox::flights::child::require_file;
-use blackbox::flights::deadline::Deadline;
 use blackbox::process::cache_dir;
 use blackbox::raw::{RawClient, ops};
-use blackbox::wallclock::now_ms;
+use blackbox::wallclock::{await_eq, now_ms};
 
 const WEEK: [(&str, &str); 1] = [("retention.ms", "604800000")];
 const EARLIEST: i64 = -2;
@@ -42,7 +40,6 @@ async fn kafka_go_and_sarama_record_timestamps_drive_lookup_and_retention() {
     let mut client = RawClient::connect(&address).await.unwrap();
     let now = now_ms();
     let old = now - 8 * 86_400_000;
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
     for library in ["kafka-go", "sarama"] {
         for codec in ["gzip", "snappy", "lz4", "zstd"] {
             let [kept, expired] = ["kept", "expired"].map(|end| format!("{library}-{codec}-{end}"));
@@ -52,11 +49,7 @@ async fn kafka_go_and_sarama_record_timestamps_drive_lookup_and_retention() {
                     .unwrap();
                 produce(&address, library, topic, codec, &times);
             }
-            let deadline = Deadline::after(Duration::from_mins(2));
-            while offset_at(&mut client, &expired, EARLIEST).await < 3 {
-                deadline.check(&format!("deletion of {expired}")).unwrap();
-                ticker.tick().await;
-            }
+            await_eq(async || offset_at(&mut client, &expired, EARLIEST).await, 3).await;
             for (time, offset) in [(EARLIEST, 0), (now, 0), (now + 1, 1), (now + 6, -1)] {
                 let found = offset_at(&mut client, &kept, time).await;
                 assert_eq!(found, offset, "{kept} at {time}");

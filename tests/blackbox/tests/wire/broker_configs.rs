@@ -2,9 +2,8 @@
 
 mod effects;
 
-use std::time::Duration;
-
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::retry;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{
     AlterConfigsRequest, DescribeConfigsRequest, alter_configs_request,
@@ -61,16 +60,8 @@ async fn await_synonyms(
     expected: &[(&str, &str, i8)],
 ) {
     let expected = values(expected);
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
-    let tries = if on_kafka() { 200 } else { 1 };
-    let mut found = describe_synonyms(client, kind, name, key).await;
-    for _ in 1..tries {
-        if found == expected {
-            break;
-        }
-        pace.tick().await;
-        found = describe_synonyms(client, kind, name, key).await;
-    }
+    let read = async || describe_synonyms(client, kind, name, key).await;
+    let found = retry(read, |found| !on_kafka() || *found == expected).await;
     assert_eq!(found, expected, "{key} of {name:?}");
 }
 

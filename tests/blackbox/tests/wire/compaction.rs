@@ -6,7 +6,7 @@ use std::time::Duration;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::raw::batch::{BatchSpec, Codec, Record};
 use blackbox::raw::{RawClient, ops};
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::{await_eq, eventually};
 use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 
@@ -15,6 +15,7 @@ use crate::kit::{
     P, Target, now_ms, on_kafka, partition_responses, produce, produce_request, skipped_on_kafka,
 };
 use crate::reading::fetch_batch;
+use crate::retention::log_start;
 use crate::zero_copy::wait_until;
 
 /// Frequent cleaner and retention checks. Kafka's first runs after `log.initial.task.delay.ms`.
@@ -233,14 +234,7 @@ async fn tombstone_is_removed_from_an_idle_partition() {
         assert_eq!(produce(&mut client, "idle", batch).await.0, 0);
     }
     set_config(&mut client, "idle", "cleanup.policy", "compact").await;
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
-    for _ in 0..2400 {
-        pace.tick().await;
-        if read_all(&mut client, "idle").await.is_empty() {
-            return;
-        }
-    }
-    panic!("the tombstone stays");
+    await_eq(async || read_all(&mut client, "idle").await, []).await;
 }
 
 #[tokio::test]
@@ -314,17 +308,7 @@ async fn retention_applies_only_if_the_policy_includes_delete() {
         clients.push((client, topic));
     }
     let (client, topic) = &mut clients[1];
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
-    let mut start = 0;
-    for _ in 0..3600 {
-        pace.tick().await;
-        let starts = ops::list_offsets(client, topic, 1, ops::EARLIEST).await;
-        start = starts.unwrap()[0];
-        if start == 2 {
-            break;
-        }
-    }
-    assert_eq!(start, 2);
+    await_eq(async || log_start(client, topic).await, 2).await;
     let (client, topic) = &mut clients[0];
     assert_eq!(read_all(client, topic).await.len(), 2);
 }
@@ -408,9 +392,5 @@ async fn batch_at_the_decompression_limit_stays_readable() {
     }
     set_config(&mut client, "t", "cleanup.policy", "compact").await;
     let is_compacted = || gateway.command("consume t -e -f %o,", "").unwrap() == "1,2,3,";
-    assert!(poll_until(
-        Duration::from_mins(2),
-        Duration::from_millis(200),
-        is_compacted
-    ));
+    eventually("compaction", is_compacted);
 }

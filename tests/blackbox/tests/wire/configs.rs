@@ -1,11 +1,9 @@
 //! AlterConfigs and IncrementalAlterConfigs: a config either takes effect or is rejected.
 
-use std::time::Duration;
-
 use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::retry;
 use bytes::Bytes;
-use kafka_protocol::messages::alter_configs_request as replace;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -13,6 +11,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 use kafka_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 use kafka_protocol::messages::{
     AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
+    alter_configs_request as replace,
 };
 
 use crate::kit::{P, Target, differs, now_ms, on_kafka, plain, text};
@@ -87,16 +86,8 @@ pub(crate) async fn expect_produce(
     batch: Bytes,
     code: i16,
 ) -> i64 {
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
-    let tries = if on_kafka() { 200 } else { 1 };
-    let mut result = ops::produce(client, topic, 0, batch.clone()).await.unwrap();
-    for _ in 1..tries {
-        if result.error_code == code {
-            break;
-        }
-        pace.tick().await;
-        result = ops::produce(client, topic, 0, batch.clone()).await.unwrap();
-    }
+    let send = async || ops::produce(client, topic, 0, batch.clone()).await.unwrap();
+    let result = retry(send, |it| !on_kafka() || it.error_code == code).await;
     assert_eq!(result.error_code, code, "{topic}");
     result.log_append_time_ms
 }
@@ -163,16 +154,8 @@ async fn timestamp_type_changes_at_runtime() {
         set(&mut client, "alter-clock", key, "LogAppendTime").await,
         0
     );
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
-    let tries = if on_kafka() { 200 } else { 1 };
-    let mut at = -1;
-    for _ in 0..tries {
-        pace.tick().await;
-        at = expect_produce(&mut client, "alter-clock", plain(1), 0).await;
-        if at >= 0 {
-            break;
-        }
-    }
+    let send = async || expect_produce(&mut client, "alter-clock", plain(1), 0).await;
+    let at = retry(send, |at| !on_kafka() || *at >= 0).await;
     assert!((now_ms() - at).abs() < 60_000, "{at}");
 }
 
@@ -247,16 +230,8 @@ async fn alter_configs_replaces_all_topic_configs() {
 
 /// Waits until a config has this value and source. Fencepost must return them on the first attempt.
 async fn await_value(client: &mut RawClient, topic: &str, key: &str, wanted: (&str, i8)) {
-    let mut pace = tokio::time::interval(Duration::from_millis(50));
-    let tries = if on_kafka() { 200 } else { 1 };
-    let mut found = describe_config(client, topic, key).await;
-    for _ in 1..tries {
-        if (found.0.as_str(), found.1) == wanted {
-            break;
-        }
-        pace.tick().await;
-        found = describe_config(client, topic, key).await;
-    }
+    let read = async || describe_config(client, topic, key).await;
+    let found = retry(read, |it| !on_kafka() || (it.0.as_str(), it.1) == wanted).await;
     assert_eq!((found.0.as_str(), found.1), wanted, "{key}");
 }
 

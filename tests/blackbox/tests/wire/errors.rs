@@ -1,10 +1,10 @@
 //! A Produce with several faults gets the error code of the first failing check in Kafka's order.
 
-use blackbox::raw::batch::Record;
 use blackbox::raw::ops;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{ProduceRequest, TransactionalId};
 
+use crate::configs::batch_of_size;
 use crate::idempotence::patched;
 use crate::kit::{P, Target, codes, differs, end_offset, on_kafka, plain, produce_request, text};
 
@@ -23,20 +23,13 @@ fn broken_crc(batch: &Bytes) -> Bytes {
     bytes.freeze()
 }
 
-/// Larger than max.message.bytes.
-fn huge() -> Bytes {
-    let mut spec = P(-1, -1, -1, 0).spec();
-    spec.records = vec![Record::value(vec![0; 1_100_000])];
-    spec.build()
-}
-
 fn rows() -> Vec<Row> {
     let good = P(7, 0, 0, 2).batch();
     let transactional = patched(&good, 21, &[0, 0x10]);
     let two = |batch: &Bytes| Bytes::from([&batch[..], &batch[..]].concat());
     let zstd = patched(&good, 21, &[0, 4]);
     let base_1 = patched(&plain(1), 0, &1_i64.to_be_bytes());
-    let huge_base_1 = patched(&huge(), 0, &1_i64.to_be_bytes());
+    let huge_base_1 = patched(&batch_of_size(1_100_000), 0, &1_i64.to_be_bytes());
     let control = patched(&plain(1), 21, &[0, 0x20]);
     let mut bad_length = BytesMut::from(&good[..]);
     bad_length[8..12].copy_from_slice(&13_i32.to_be_bytes());
@@ -131,7 +124,7 @@ fn rows() -> Vec<Row> {
         (
             "too large, bad CRC",
             9,
-            single_batch(TOPIC, 0, broken_crc(&huge())),
+            single_batch(TOPIC, 0, broken_crc(&batch_of_size(1_100_000))),
             10,
         ),
         (

@@ -12,8 +12,10 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{expect, expect_text};
 use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::eventually;
 
 use crate::compaction::{NO_PRODUCER, keyed, set_config};
+use crate::configs::batch_of_size;
 use crate::kit::{P, end_offset, get, skipped_on_kafka};
 use crate::reading::fetch_batch;
 use crate::trimming;
@@ -221,10 +223,7 @@ async fn full_disk_is_reported_and_logged_once() {
                 .contains("fencepost_store_refusals_total{cause=\"full\"} ")
         );
         disk.free();
-        let mut pace = tokio::time::interval(Duration::from_millis(50));
-        while !reports_full(false) {
-            pace.tick().await;
-        }
+        eventually("the disk is not full", || reports_full(false));
         let log = gateway.log().unwrap();
         let logged = |what: &str| log.lines().filter(|line| line.contains(what)).count();
         assert_eq!(logged("the disk is full"), round, "{log}");
@@ -461,10 +460,7 @@ async fn full_log_disk_loses_only_log_lines() {
     let mut gateway = Gateway::start(&disk.0.join("data"), &options).unwrap();
     let lines = |gateway: &Gateway| gateway.log().unwrap().matches("connection closed").count();
     send_invalid_frame(&gateway).await;
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
-    while lines(&gateway) == 0 {
-        pace.tick().await;
-    }
+    eventually("a line is logged", || lines(&gateway) > 0);
     disk.fill();
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
     ops::create_topic(&mut client, "kept", 1, &[])
@@ -568,12 +564,6 @@ async fn commit_blocked_by_a_full_disk_completes_exactly_once() {
         );
         assert!(response.body.contains(&lso), "{response:?}");
     }
-}
-
-fn batch_of_size(len: usize) -> bytes::Bytes {
-    let mut spec = P(-1, -1, -1, 0).spec();
-    spec.records = vec![Record::value(vec![b'x'; len])];
-    spec.build()
 }
 
 #[tokio::test]

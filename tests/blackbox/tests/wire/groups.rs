@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use blackbox::raw::{CLIENT_ID, RawClient, ops};
+use blackbox::wallclock::{await_eq, retry};
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
@@ -24,17 +25,13 @@ pub(crate) fn group_id(group: &str) -> GroupId {
 /// Connects once the group has a coordinator. Kafka creates `__consumer_offsets` on first use.
 pub(crate) async fn connect(target: &Target, group: &str) -> RawClient {
     let mut client = target.connect().await;
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
-    for _ in 0..1800 {
-        pace.tick().await;
-        let request = FindCoordinatorRequest::default().with_key(text(group));
-        let found = client.call(&request, 2).await.unwrap();
-        let described = describe(&mut client, group, 0).await;
-        if found.error_code == 0 && ![14, 15, 16].contains(&described.0) {
-            return client;
-        }
-    }
-    panic!("no coordinator for {group}");
+    let request = FindCoordinatorRequest::default().with_key(text(group));
+    client
+        .call_until(&request, 2, |it| it.error_code == 0)
+        .await;
+    let code = async || describe(&mut client, group, 0).await.0;
+    retry(code, |code| ![14, 15, 16].contains(code)).await;
+    client
 }
 
 /// Metadata of a consumer of topic `t`.
@@ -149,16 +146,7 @@ impl Member {
 
     /// Sends heartbeats until the response has `code`.
     async fn heartbeat_until(&mut self, group: &str, code: i16) {
-        let mut pace = tokio::time::interval(Duration::from_millis(50));
-        let mut last = 0;
-        for _ in 0..1200 {
-            pace.tick().await;
-            last = self.heartbeat(group).await;
-            if last == code {
-                return;
-            }
-        }
-        panic!("never {code}, at last {last}");
+        await_eq(async || self.heartbeat(group).await, code).await;
     }
 }
 
@@ -612,18 +600,10 @@ async fn member_is_removed_after_its_session_timeout() {
     };
     let mut silent = join(&target, &params).await;
     silent.sync("silent", &[]).await;
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
-    for _ in 0..1200 {
-        pace.tick().await;
-        let (_, state, members) = describe(&mut silent.client, "silent", 0).await;
-        if state == "Empty" {
-            assert_eq!(members, 0);
-            assert_eq!(silent.heartbeat("silent").await, 25);
-            return;
-        }
-        assert_eq!(state, "Stable");
-    }
-    panic!("the silent member stays");
+    let read = async || describe(&mut silent.client, "silent", 0).await;
+    let (_, state, members) = retry(read, |(_, state, _)| state != "Stable").await;
+    assert_eq!((state.as_str(), members), ("Empty", 0));
+    assert_eq!(silent.heartbeat("silent").await, 25);
 }
 
 #[tokio::test]
@@ -671,16 +651,10 @@ async fn list(
     request: &ListGroupsRequest,
     version: i16,
 ) -> ListGroupsResponse {
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
-    for _ in 0..600 {
-        pace.tick().await;
-        let response = client.call(request, version).await.unwrap();
-        if ![14, 15].contains(&response.error_code) {
-            assert_eq!(response.error_code, 0);
-            return response;
-        }
-    }
-    panic!("ListGroups still asks for a retry");
+    let loaded = client.call_until(request, version, |it| ![14, 15].contains(&it.error_code));
+    let response = loaded.await;
+    assert_eq!(response.error_code, 0);
+    response
 }
 
 #[tokio::test]
@@ -749,10 +723,7 @@ async fn shutdown_fails_pending_joins_with_not_coordinator() {
     };
     client.send(&params.request(2), 2).await.unwrap();
     let mut other = target.connect().await;
-    let mut pace = tokio::time::interval(Duration::from_millis(20));
-    while describe(&mut other, "stopping", 0).await.2 == 0 {
-        pace.tick().await;
-    }
+    await_eq(async || describe(&mut other, "stopping", 0).await.2, 1).await;
     let status = target.gateway(|gateway, _| gateway.stop().unwrap());
     assert_eq!(status.code(), Some(0));
     let (_, response) = client.receive::<JoinGroupRequest>(2).await.unwrap();
@@ -776,19 +747,11 @@ async fn disable_consumer_protocol(client: &mut RawClient) {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("wire"))
         .with_client_software_version(text("1"));
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
-    for _ in 0..600 {
-        pace.tick().await;
-        let response = client.call(&request, 4).await.unwrap();
+    let lowered = client.call_until(&request, 4, |response| {
         let mut levels = response.finalized_features.iter();
-        let is_higher = levels.any(|feature| {
-            feature.name.as_str() == "group.version" && feature.max_version_level > 0
-        });
-        if !is_higher {
-            return;
-        }
-    }
-    panic!("group.version does not come to 0");
+        !levels.any(|it| it.name.as_str() == "group.version" && it.max_version_level > 0)
+    });
+    lowered.await;
 }
 
 fn consumer_heartbeat(version: i16) -> ConsumerGroupHeartbeatRequest {

@@ -11,6 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
+use crate::configs::batch_of_size;
 use crate::kit::{
     P, Target, end_offset, is_serving, partition_responses, plain, produce, produce_request,
     skipped_on_kafka,
@@ -197,7 +198,7 @@ async fn slow_senders_use_little_memory_and_block_no_client() {
             // The broker may close the connection.
             client.send_bytes(&[0]).await.ok();
         }
-        let sent = produce(&mut bystander, "trickle", large_batch()).await;
+        let sent = produce(&mut bystander, "trickle", batch_of_size(512 << 10)).await;
         assert_eq!(sent, (0, offset));
     }
     let grown = (peak_rss(&target) - before) / MIB;
@@ -205,13 +206,6 @@ async fn slow_senders_use_little_memory_and_block_no_client() {
     drop(slow);
     assert!(is_serving(&target).await);
     target.assert_log_clean(&[]);
-}
-
-/// One record of 512 KiB.
-fn large_batch() -> Bytes {
-    let mut spec = P(-1, -1, -1, 0).spec();
-    spec.records = vec![Record::value(vec![b'x'; 512 << 10])];
-    spec.build()
 }
 
 /// The first half of a 1 MiB Produce.
@@ -252,7 +246,7 @@ async fn stalled_partial_requests_are_evicted_under_memory_pressure() {
     // The first requests may complete before the budget is exhausted.
     for offset in 0..2400 {
         pace.tick().await;
-        let sent = produce(&mut bystander, "halves", large_batch()).await;
+        let sent = produce(&mut bystander, "halves", batch_of_size(512 << 10)).await;
         assert_eq!(sent, (0, offset));
         if offset >= 2 && evicted() {
             break;

@@ -1,8 +1,8 @@
 //! Idempotent produce: the deduplication window, record validation and timestamps.
 
-use blackbox::raw::RawClient;
 use blackbox::raw::batch::{Record, seal, with_timestamps};
-use blackbox::raw::ops;
+use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::retry;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -218,14 +218,8 @@ async fn recreated_topic_has_no_producer_state() {
         (0, 0)
     );
     ops::delete_topic(&mut client, "reborn").await.unwrap();
-    let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
-    for _ in 0..1200 {
-        let metadata = ops::metadata(&mut client, "reborn").await.unwrap();
-        if metadata.topics[0].error_code == 3 {
-            break;
-        }
-        pace.tick().await;
-    }
+    let read = async || ops::metadata(&mut client, "reborn").await.unwrap();
+    retry(read, |it| it.topics[0].error_code == 3).await;
     ops::create_topic(&mut client, "reborn", 1, &[])
         .await
         .unwrap();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::{await_eq, retry};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -85,16 +86,10 @@ async fn fetch(
     let request = OffsetFetchRequest::default()
         .with_group_id(group_id(group))
         .with_topics(Some(vec![topic]));
-    let mut response = client.call(&request, 5).await.unwrap();
     // After a restart, retry COORDINATOR_LOAD_IN_PROGRESS (14) while the group's file loads.
-    let mut pace = tokio::time::interval(Duration::from_millis(100));
-    for _ in 0..600 {
-        if response.error_code != 14 {
-            break;
-        }
-        pace.tick().await;
-        response = client.call(&request, 5).await.unwrap();
-    }
+    let response = client
+        .call_until(&request, 5, |it| it.error_code != 14)
+        .await;
     assert_eq!(response.error_code, 0);
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     partitions
@@ -327,16 +322,8 @@ async fn membership_survives_a_kill_before_the_first_commit() {
     for v in [8, 9] {
         let entries = [("offsets-first", 0, 5)];
         // Retry while the group's file loads.
-        let mut codes = vec![14];
-        let mut pace = tokio::time::interval(Duration::from_millis(100));
-        for _ in 0..600 {
-            pace.tick().await;
-            codes = commit(&mut client, "of", committer, v, &entries).await;
-            if codes != [14] {
-                break;
-            }
-        }
-        assert_eq!(codes, [0], "v{v}");
+        let send = async || commit(&mut client, "of", committer, v, &entries).await;
+        assert_eq!(retry(send, |codes| *codes != [14]).await, [0], "v{v}");
     }
 }
 
@@ -431,12 +418,8 @@ async fn recreated_topic_has_no_committed_offsets() {
     assert_eq!(response.responses[0].error_code, 0);
     let mut pace = tokio::time::interval(Duration::from_millis(100));
     // Kafka deletes the offsets after it responds.
-    for _ in 0..600 {
-        pace.tick().await;
-        if fetch(&mut client, "oi", "offsets-again", &[0]).await == [(-1, 0)] {
-            break;
-        }
-    }
+    let read = async || fetch(&mut client, "oi", "offsets-again", &[0]).await;
+    await_eq(read, [(-1, 0)]).await;
     while ops::create_topic(&mut client, "offsets-again", 1, &[])
         .await
         .is_err()

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::await_eq;
 
 use crate::compaction::{NO_PRODUCER, keyed, set_config};
 use crate::kit::{P, Target, now_ms, produce, skipped_on_kafka};
@@ -26,20 +27,15 @@ fn record(len: usize, timestamp: i64) -> bytes::Bytes {
     spec.build()
 }
 
-async fn log_start(client: &mut RawClient, topic: &str) -> i64 {
+pub(crate) async fn log_start(client: &mut RawClient, topic: &str) -> i64 {
     let starts = ops::list_offsets(client, topic, 1, ops::EARLIEST).await;
     starts.unwrap()[0]
 }
 
 /// Waits until the log start offset is `wanted`, and checks that it stays there.
 pub(crate) async fn await_log_start(client: &mut RawClient, topic: &str, wanted: i64) {
+    await_eq(async || log_start(client, topic).await >= wanted, true).await;
     let mut pace = tokio::time::interval(Duration::from_millis(50));
-    for _ in 0..2400 {
-        pace.tick().await;
-        if log_start(client, topic).await >= wanted {
-            break;
-        }
-    }
     for _ in 0..10 {
         pace.tick().await;
         assert_eq!(log_start(client, topic).await, wanted);

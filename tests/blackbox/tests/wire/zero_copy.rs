@@ -50,8 +50,8 @@ async fn becomes_true(attempts: u32, mut becomes_true: impl FnMut() -> bool) -> 
 }
 
 /// Waits for a condition, and fails after two minutes.
-pub(crate) async fn wait_until(what: &str, condition: impl FnMut() -> bool) {
-    assert!(becomes_true(2400, condition).await, "never {what}");
+pub(crate) async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    blackbox::wallclock::wait_until(what, async || condition()).await;
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use blackbox::http::{self, Response};
+use blackbox::wallclock::{await_eq, retry};
 use coordinator::machine::txn::{AddKind, InitProducerId, RequestedPartition, Session};
 use gateway::Gateway;
 use gateway::admitted::RequestMemory;
@@ -40,11 +41,9 @@ impl TestBroker {
 
     /// Waits until all transaction slots and group slots are loaded.
     pub(crate) async fn loaded(self) -> Self {
-        let mut ticker = tokio::time::interval(Duration::from_millis(20));
         let broker = self.0.broker();
-        while broker.txns().slots_loading() > 0 || broker.offsets().is_loading() {
-            ticker.tick().await;
-        }
+        await_eq(async || broker.txns().slots_loading(), 0).await;
+        await_eq(async || broker.offsets().is_loading(), false).await;
         self
     }
 
@@ -64,16 +63,7 @@ impl TestBroker {
 
     /// Polls `path` until the response satisfies `wanted`.
     pub(crate) async fn poll_until(&self, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        let mut ticker = tokio::time::interval(Duration::from_millis(20));
-        let mut last = Value::Null;
-        for _ in 0..3000 {
-            ticker.tick().await;
-            last = self.json(path).await;
-            if wanted(&last) {
-                return last;
-            }
-        }
-        panic!("{path} stays {last:#}");
+        retry(async || self.json(path).await, wanted).await
     }
 
     pub(crate) async fn create(&self, topic: &str) {
@@ -131,15 +121,8 @@ impl TestBroker {
     /// Produces three records and returns the error code. Retries on `NOT_ENOUGH_REPLICAS (19)`,
     /// which a slow verification causes.
     pub(crate) async fn produce(&self, id: &str, session: Session, topic: &str) -> i16 {
-        let mut ticker = tokio::time::interval(Duration::from_millis(50));
-        for _ in 0..600 {
-            ticker.tick().await;
-            let code = self.produce_once(id, session, topic).await;
-            if code != 19 {
-                return code;
-            }
-        }
-        panic!("Produce still asks for a retry");
+        let send = async || self.produce_once(id, session, topic).await;
+        retry(send, |code| *code != 19).await
     }
 
     async fn produce_once(&self, id: &str, session: Session, topic: &str) -> i16 {

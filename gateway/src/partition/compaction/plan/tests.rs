@@ -1,18 +1,5 @@
 use super::*;
-use crate::partition::testing::SeededRng;
-
-/// Builds pieces of ten offsets each, from their sizes and timestamps.
-fn pieces(bytes_and_times: &[(u64, i64)]) -> Vec<BatchRange> {
-    let numbered = (0..).zip(bytes_and_times);
-    numbered
-        .map(|(n, (bytes, max_timestamp))| BatchRange {
-            base: n * 10,
-            last: n * 10 + 9,
-            bytes: *bytes,
-            max_timestamp: *max_timestamp,
-        })
-        .collect()
-}
+use crate::partition::testing::{SeededRng, pieces};
 
 /// A log of four cleanable pieces of 100 bytes. The last is in the active file.
 const INPUT: PlannerInput = PlannerInput {

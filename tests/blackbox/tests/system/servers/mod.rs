@@ -6,13 +6,12 @@ mod s3;
 mod state;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http;
 use blackbox::migration::command;
 use blackbox::servers::{PASSWORD, Product, Server, credentials};
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::eventually;
 use tempfile::TempDir;
 
 struct Setup {
@@ -87,10 +86,7 @@ impl Setup {
         let admin = broker.admin_address();
         let becomes = |status| {
             let is = || http::get(&admin, "/readyz").unwrap().status == status;
-            assert!(
-                poll_until(Duration::from_mins(1), Duration::from_millis(50), is),
-                "{status}"
-            );
+            eventually(&format!("/readyz returns {status}"), is);
         };
         self.server.kill().unwrap();
         std::thread::scope(|scope| {

@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use blackbox::raw::ops;
+use blackbox::wallclock::retry;
 use serde_json::{Value, json};
 
 use super::{command, fencepost, interrupt, run, start, wait_for_exit};
@@ -225,14 +226,7 @@ async fn a_transaction_is_committed_at_the_end_or_aborted() {
 
 /// Waits until the end offset of partition 0 reaches `end`.
 async fn await_end(client: &mut blackbox::raw::RawClient, topic: &str, end: i64) {
-    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(20));
-    for _ in 0..1_500 {
-        ticker.tick().await;
-        if end_offset(client, topic).await >= end {
-            return;
-        }
-    }
-    panic!("{topic} does not reach {end}");
+    retry(async || end_offset(client, topic).await, |it| *it >= end).await;
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! AlterClientQuotas, DescribeClientQuotas and `kafka-configs`.
 
 use blackbox::secured::{PASSWORD, Secured};
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 
 use super::{all, alter, alteration, describe, set};
 use crate::kit::{Target, text};
@@ -49,7 +49,7 @@ async fn invalid_entries_are_rejected_one_by_one() {
         alter(client, &["user=b producer_byte_rate request_percentage"]).await,
         [0]
     );
-    wait_until("removal", async || all(client).await.is_empty()).await;
+    wait_briefly("removal", async || all(client).await.is_empty()).await;
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use blackbox::process::Process;
 use blackbox::raw::{RawClient, encode_request, fetch, ops};
 use blackbox::secured::{Secured, certificates};
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 use tokio::net::TcpStream;
 
 use super::{record, set, write};
@@ -115,8 +115,8 @@ async fn requests_that_were_queued_before_a_quota_are_not_delayed() {
     assert!(queued > QUEUED_MAX, "without a quota, the buffer grows");
     set(admin, "client-id producer_byte_rate=6000").await;
     assert_eq!(produce(admin, "idle", plain(1)).await.0, 0);
-    wait_until("the backlog", async || producer.queued() < QUEUED_MAX).await;
-    wait_until("throttling of later requests", async || {
+    wait_briefly("the backlog", async || producer.queued() < QUEUED_MAX).await;
+    wait_briefly("throttling of later requests", async || {
         target.gateway(|it, _| it.counter("fencepost_throttled_requests_total").unwrap()) > 0
     })
     .await;
@@ -155,7 +155,7 @@ async fn assert_stored_once(target: &Target, arguments: &[&str], before: usize) 
     input.write_all(line.repeat(before).as_bytes()).unwrap();
     let before = i64::try_from(before).unwrap();
     // kcat may hold back the last line that it has read.
-    wait_until("the first records", async || {
+    wait_briefly("the first records", async || {
         end_offset(admin, "t").await >= before - 1
     })
     .await;

@@ -7,7 +7,7 @@ mod throttling;
 
 use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, ops};
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 use kafka_protocol::messages::alter_client_quotas_request::EntryData;
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest, ProduceRequest,
@@ -80,7 +80,7 @@ async fn all(client: &mut RawClient) -> Vec<String> {
 /// Sets one value, and waits until it is described.
 async fn set(client: &mut RawClient, line: &str) {
     assert_eq!(alter(client, &[line]).await, [0], "{line}");
-    wait_until(line, async || all(client).await.iter().any(|it| it == line)).await;
+    wait_briefly(line, async || all(client).await.iter().any(|it| it == line)).await;
 }
 
 /// One record of this size for the topic `t`.

@@ -6,7 +6,7 @@ use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::process::{cache_dir, repository};
 use blackbox::raw::RawClient;
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 
 use super::{all, alter, record, set, write};
 use crate::kit::{Target, skipped_on_kafka};
@@ -103,7 +103,7 @@ async fn quotas_wait_for_the_upgrade_and_survive_a_rollback() {
     let client = &mut connect(&new).await;
     assert_eq!(alter(client, &[QUOTA]).await, [35]);
     old.stop().unwrap();
-    wait_until("the upgrade", async || alter(client, &[QUOTA]).await == [0]).await;
+    wait_briefly("the upgrade", async || alter(client, &[QUOTA]).await == [0]).await;
     new.stop().unwrap();
     old.restart().unwrap();
     old.command("topic create t -p 1", "").unwrap();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use blackbox::raw::{RawClient, encode_request, encode_request_as, fetch};
 use blackbox::secured::Secured;
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 use kafka_protocol::messages::{ApiVersionsRequest, FetchResponse, ProduceRequest};
 
 use super::{alter, record, set, write};
@@ -66,7 +66,7 @@ async fn most_specific_entity_decides_the_rate_and_who_shares_it() {
         }
         set(admin, &format!("{}=1000", key(entity))).await;
         let client = &mut secured.connect(user).await;
-        wait_until(entity, async || write(client, 500_000).await > 0).await;
+        wait_briefly(entity, async || write(client, 500_000).await > 0).await;
         let throttled = [
             write(&mut secured.connect(user).await, 1).await > 0,
             write_as_other(&mut secured.connect(user).await, 1).await > 0,
@@ -83,7 +83,7 @@ async fn produce_over_the_quota_is_stored_and_mutes_its_connection() {
     let admin = &mut target.with_topic("t", 1).await;
     set(admin, "user=ANONYMOUS producer_byte_rate=100").await;
     let (client, mut delay) = (&mut target.connect().await, 0);
-    wait_until("throttling", async || {
+    wait_briefly("throttling", async || {
         delay = write(client, 100_000).await;
         delay > 0
     })
@@ -94,7 +94,7 @@ async fn produce_over_the_quota_is_stored_and_mutes_its_connection() {
 
     let (client, end) = (&mut target.connect().await, end_offset(admin, "t").await);
     client.send(&record(100_000).with_acks(0), 9).await.unwrap();
-    wait_until("acks=0", async || end_offset(admin, "t").await == end + 1).await;
+    wait_briefly("acks=0", async || end_offset(admin, "t").await == end + 1).await;
     assert!(is_muted(client).await);
     let read = admin
         .call(&fetch::request("t", &[(0, 0)], 0, 1), 12)
@@ -106,7 +106,7 @@ async fn produce_over_the_quota_is_stored_and_mutes_its_connection() {
         alter(admin, &["user=ANONYMOUS producer_byte_rate"]).await,
         [0]
     );
-    wait_until("removal", async || {
+    wait_briefly("removal", async || {
         write(&mut target.connect().await, 1).await == 0
     })
     .await;
@@ -211,7 +211,7 @@ async fn usage_leaves_the_window_although_the_quota_has_not_covered_it() {
         write(&mut target.connect().await, 900_000).await,
         read(0).await.throttle_time_ms,
     ];
-    wait_until("the end of the window", async || {
+    wait_briefly("the end of the window", async || {
         let is_free = write(&mut target.connect().await, 1).await == 0;
         is_free && offsets(&read(1).await) == [1]
     })

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use blackbox::raw::{RawClient, fetch, group, ops, txn};
+use blackbox::wallclock::retry;
 
 use super::{
     CREATE, DESCRIBE, GROUP, READ, TOPIC, TXN, WRITE, acl_count, allow, codes, every_acl, n, start,
@@ -11,17 +12,12 @@ use crate::kit::{plain, produce};
 
 /// Commits offset 1, retrying until the coordinator is available.
 pub(super) async fn commit(admin: &mut RawClient, group: &str, topic: &str) {
-    let mut ticker = tokio::time::interval(Duration::from_millis(100));
-    for _ in 0..600 {
-        let find = request!(FindCoordinatorRequest: key = n(group));
-        admin.call(&find, 0).await.unwrap();
-        let commit = group::commit_request(group, ("", -1), topic, &[(0, 1)]);
-        if codes(&admin.call(&commit, 7).await.unwrap()).is_empty() {
-            return;
-        }
-        ticker.tick().await;
-    }
-    panic!("no coordinator for {group}");
+    let find = request!(FindCoordinatorRequest: key = n(group));
+    admin.call_until(&find, 0, |it| it.error_code == 0).await;
+    let commit = group::commit_request(group, ("", -1), topic, &[(0, 1)]);
+    admin
+        .call_until(&commit, 7, |it| codes(it).is_empty())
+        .await;
 }
 
 #[tokio::test]
@@ -158,20 +154,12 @@ async fn a_consumer_group_reveals_only_topics_that_may_be_described() {
         rebalance_timeout_ms = 60_000, subscribed_topic_regex = Some(n("t-.*")),
         topic_partitions = Some(vec![]));
     let mut next_after = async |before: usize| {
-        let mut ticker = tokio::time::interval(Duration::from_millis(100));
-        for _ in 0..600 {
-            ticker.tick().await;
+        let count = async || {
             let assignment = ann.call(&join, 1).await.unwrap().assignment.unwrap();
-            let count = assignment
-                .topic_partitions
-                .iter()
-                .map(|it| it.partitions.len())
-                .sum();
-            if count != before {
-                return count;
-            }
-        }
-        before
+            let topics = assignment.topic_partitions.iter();
+            topics.map(|it| it.partitions.len()).sum::<usize>()
+        };
+        retry(count, |count| *count != before).await
     };
     assert_eq!(next_after(0).await, 1);
     let describe = request!(ConsumerGroupDescribeRequest: group_ids = vec![n("g")]);

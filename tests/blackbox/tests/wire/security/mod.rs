@@ -8,11 +8,9 @@ mod share;
 mod state;
 mod table;
 
-use std::time::Duration;
-
 use blackbox::raw::RawClient;
 use blackbox::secured::Secured;
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::{await_eq, eventually};
 use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
 
@@ -44,11 +42,7 @@ fn start(users: &[impl AsRef<str>], settings: &[(&str, &str)]) -> (Target, Secur
     let target = Target::start(&secured.pairs());
     // Kafka opens its listeners one after the other.
     let is_open = || std::net::TcpStream::connect(secured.address("SASL_PLAINTEXT")).is_ok();
-    assert!(poll_until(
-        Duration::from_mins(1),
-        Duration::from_millis(50),
-        is_open
-    ));
+    eventually("the listener is open", is_open);
     (target, secured)
 }
 
@@ -73,14 +67,7 @@ async fn allow(admin: &mut RawClient, grants: &[(&str, Permission)]) {
     }
     let results = admin.call(&request, 3).await.unwrap().results;
     assert!(results.iter().all(|it| it.error_code == 0), "{results:?}");
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    for _ in 0..600 {
-        if acl_count(admin).await == before + grants.len() {
-            return;
-        }
-        ticker.tick().await;
-    }
-    panic!("the ACLs did not appear");
+    await_eq(async || acl_count(admin).await, before + grants.len()).await;
 }
 
 /// The distinct error codes anywhere in a response, without 0.

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::GatewayOptions;
@@ -12,7 +11,7 @@ use blackbox::process::repository;
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{fetch, ops};
 use blackbox::secured::{PASSWORD, Secured};
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::eventually;
 
 use super::{READ, TOPIC, allow, codes, n, start};
 use crate::kit::skipped_on_kafka;
@@ -168,11 +167,7 @@ fn the_fixture_opens_and_a_corrupt_or_lost_file_never_counts_as_empty() {
         let text = fs::read_to_string(files.join(name)).unwrap();
         fs::write(files.join(name), text.replace("alice", "alic")).unwrap();
         let is_degraded = || target.admin("/readyz?verbose").body.contains(name);
-        assert!(poll_until(
-            Duration::from_secs(30),
-            Duration::from_millis(50),
-            is_degraded
-        ));
+        eventually("the file is reported", is_degraded);
         expect_text(0, &listing(256), &["alice"]);
         target.gateway(|it, _| {
             it.stop().unwrap();

@@ -1,7 +1,7 @@
 //! Offsets, deletion, the other group APIs, and the feature.
 
 use blackbox::raw::group::{commit_request, heartbeat_request, join_request};
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 
 use super::{ACCEPT, Group, RESET, n, shared, start};
 use crate::groups::delete;
@@ -169,7 +169,7 @@ async fn share_version_0_turns_every_api_off() {
             max_version_level = level, upgrade_type = upgrade_type])
     };
     assert_eq!(group.code(&level(0, 2), 1).await, 0);
-    wait_until("level 0", async || group.describe().await.error_code == 35).await;
+    wait_briefly("level 0", async || group.describe().await.error_code == 35).await;
     let mut a = group.consumer("a").await;
     assert_eq!(group.heartbeat("a", 0).await.error_code, 35);
     assert_eq!((a.fetch(&[]).await.error_code, a.acks(&[]).await), (35, 35));
@@ -178,7 +178,7 @@ async fn share_version_0_turns_every_api_off() {
     assert_eq!(group.reset(0).await, 35);
     assert_eq!(group.delete_offsets("off").await, 35);
     assert_eq!(group.code(&level(1, 1), 1).await, 0);
-    wait_until("level 1", async || group.describe().await.error_code == 0).await;
+    wait_briefly("level 1", async || group.describe().await.error_code == 0).await;
     assert_eq!(a.take(1).await, [(0, 0, 1)]);
 }
 

@@ -5,7 +5,7 @@ use blackbox::console::Console;
 use blackbox::gatewayproc::binary;
 use blackbox::http::{self, Response};
 use blackbox::raw::ops;
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 use serde_json::{Value, json};
 
 use super::{ACCEPT, Group, start};
@@ -25,7 +25,7 @@ impl Site {
     async fn api(&self, route: &str) -> Value {
         let since = Some(now_ms());
         let get = || self.call("GET", &format!("/api/v1/{route}"), None).json();
-        wait_until(route, async || get()["asOfMs"].as_i64() > since).await;
+        wait_briefly(route, async || get()["asOfMs"].as_i64() > since).await;
         // That response may have begun with the previous poll's data.
         get()
     }

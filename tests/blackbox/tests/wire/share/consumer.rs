@@ -1,7 +1,7 @@
 //! The client side of a share session.
 
 use blackbox::raw::{RawClient, fetch};
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 use kafka_protocol::messages::share_fetch_response::PartitionData;
 use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse};
 
@@ -85,7 +85,7 @@ impl Consumer {
     /// The first response with acquired records. Retries NOT_LEADER_OR_FOLLOWER (6).
     pub(super) async fn poll(&mut self) -> ShareFetchResponse {
         let mut response = ShareFetchResponse::default();
-        wait_until("records", async || {
+        wait_briefly("records", async || {
             response = self.fetch(&[]).await;
             assert!(matches!(codes(&response)[..], [] | [6]), "{response:?}");
             !acquired(&response).is_empty()

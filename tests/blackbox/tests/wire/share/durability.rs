@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use blackbox::cluster::Cluster;
 use blackbox::raw::route::{self, Role};
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 use tempfile::TempDir;
 
 use super::consumer::{Consumer, acquired, errors, partitions};
@@ -67,7 +67,7 @@ async fn accept_slowly(a: &mut Consumer) -> BTreeSet<i64> {
 /// Accepts records until there is no lag, and returns the delivered offsets.
 async fn finish(group: &mut Group) -> BTreeSet<i64> {
     let (mut b, mut delivered) = (group.consumer("b").await, BTreeSet::new());
-    wait_until("no lag", async || {
+    wait_briefly("no lag", async || {
         for (first, last, _) in acquired(&b.fetch(&[]).await) {
             delivered.extend(first..=last);
             b.ack(first, last, ACCEPT).await;

@@ -1,7 +1,7 @@
 //! The initial offset, transactions, compaction and retention.
 
 use blackbox::raw::ops;
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 
 use super::{ACCEPT, Group, RELEASE, RESET, assigned, create, n, shared};
 use crate::compaction::{EAGER_COMPACTION, NO_PRODUCER, await_compacted, keyed, set_config};
@@ -58,7 +58,7 @@ async fn the_first_fetch_applies_auto_offset_reset() {
     group.produce(&[3]).await;
     let mut a = group.consumer("a").await;
     // Kafka may resolve the offset after the first fetch has returned.
-    wait_until("a new record", async || {
+    wait_briefly("a new record", async || {
         let taken = a.take(0).await;
         assert!(taken.iter().all(|it| it.0 >= 3), "{taken:?}");
         group.produce(&[1]).await;
@@ -136,7 +136,7 @@ async fn retention_raises_the_start_offset() {
     assert_eq!(a.take(1).await, [(0, 0, 1)]);
     assert_eq!(a.ack(0, 0, RELEASE).await, 0);
     set_config(&mut group.client, group.name, "retention.ms", "3600000").await;
-    wait_until("retention", async || {
+    wait_briefly("retention", async || {
         let start = ops::list_offsets(&mut group.client, group.name, 1, ops::EARLIEST);
         start.await.unwrap() == [3]
     })
@@ -180,7 +180,7 @@ async fn an_added_partition_starts_at_its_first_record_despite_latest() {
         .unwrap();
     group.partition = 1;
     group.produce(&[3]).await;
-    wait_until("the new partition", async || {
+    wait_briefly("the new partition", async || {
         assigned(&group.heartbeat("a", 0).await).len() == 2
     })
     .await;
@@ -195,7 +195,7 @@ async fn a_recreated_topic_inherits_no_progress() {
     ops::delete_topic(&mut group.client, group.name)
         .await
         .unwrap();
-    wait_until("no assignment", async || {
+    wait_briefly("no assignment", async || {
         assigned(&group.heartbeat("a", 0).await).is_empty()
     })
     .await;

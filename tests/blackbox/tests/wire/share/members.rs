@@ -1,7 +1,7 @@
 //! Heartbeats, assignments and group configs.
 
 use blackbox::raw::CLIENT_ID;
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 
 use super::{Group, LIMIT, LOCK, RESET, WINDOW, assigned, n, shared};
 
@@ -79,7 +79,7 @@ async fn members_share_a_partition_and_spread_over_new_ones() {
     let grow = request!(CreatePartitionsRequest: timeout_ms = 30_000,
         topics[name = n("spread"), count = 3, assignments = None]);
     assert_eq!(group.code(&grow, 3).await, 0);
-    wait_until("one partition each", async || {
+    wait_briefly("one partition each", async || {
         let mut all = Vec::new();
         for (member, epoch) in &mut members {
             let full = group.heartbeat_request(member, 0).with_member_epoch(*epoch);
@@ -113,7 +113,7 @@ async fn describe_shows_a_member_until_its_session_times_out() {
     group.set("share.heartbeat.interval.ms", "300").await;
     group.set("share.session.timeout.ms", "1000").await;
     assert_eq!(group.heartbeat("a", epoch).await.heartbeat_interval_ms, 300);
-    wait_until("expiry", async || group.describe().await.members.is_empty()).await;
+    wait_briefly("expiry", async || group.describe().await.members.is_empty()).await;
     assert_eq!(group.describe().await.group_state.as_str(), "Empty");
     assert_eq!(group.heartbeat("a", epoch).await.error_code, 25);
 }

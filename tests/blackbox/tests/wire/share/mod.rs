@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, ops};
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use kafka_protocol::protocol::Request;
@@ -146,7 +146,7 @@ impl Group {
     /// initialized their state.
     async fn join(&mut self, member: &str) -> i32 {
         let mut epoch = 0;
-        wait_until("an assignment", async || {
+        wait_briefly("an assignment", async || {
             let response = self.heartbeat(member, epoch).await;
             assert_eq!(response.error_code, 0);
             epoch = response.member_epoch;
@@ -174,7 +174,7 @@ impl Group {
 
     async fn set(&mut self, key: &str, value: &str) {
         assert_eq!(self.try_set(key, value).await, 0, "{key}={value}");
-        wait_until(key, async || self.config(key).await == value).await;
+        wait_briefly(key, async || self.config(key).await == value).await;
     }
 
     async fn config(&mut self, key: &str) -> String {
@@ -197,7 +197,7 @@ impl Group {
     }
 
     async fn await_lag(&mut self, lag: i64) {
-        wait_until("the lag", async || self.progress().await.1 == lag).await;
+        wait_briefly("the lag", async || self.progress().await.1 == lag).await;
     }
 
     async fn reset(&mut self, offset: i64) -> i16 {

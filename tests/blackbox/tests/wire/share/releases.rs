@@ -5,7 +5,7 @@ use std::process::Command;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::process::{cache_dir, output, repository};
 use blackbox::raw::route::{self, Role};
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 use uuid::Uuid;
 
 use super::{ACCEPT, Group, REJECT, RELEASE, RESET, create};
@@ -40,7 +40,7 @@ async fn consume_partly(gateway: &Gateway) {
 
 async fn consume_the_rest(gateway: &Gateway) {
     let mut group = group_on(gateway).await;
-    wait_until("the group", async || group.describe().await.error_code == 0).await;
+    wait_briefly("the group", async || group.describe().await.error_code == 0).await;
     let member = group.describe().await.members.remove(0);
     group.topic = member.assignment.topic_partitions[0].topic_id;
     assert_eq!(
@@ -94,7 +94,7 @@ async fn groups_wait_for_the_upgrade_and_survive_a_rollback() {
         .unwrap();
     assert_eq!(group.heartbeat("a", 0).await.error_code, 35);
     old.stop().unwrap();
-    wait_until("the upgrade", async || {
+    wait_briefly("the upgrade", async || {
         group.describe().await.error_code == 69
     })
     .await;

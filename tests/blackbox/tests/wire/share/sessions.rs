@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use blackbox::raw::ops;
-use blackbox::wallclock::wait_until;
+use blackbox::wallclock::wait_briefly;
 use kafka_protocol::messages::ShareFetchRequest;
 use uuid::Uuid;
 
@@ -108,7 +108,7 @@ async fn acknowledging_a_deleted_topic_fails() {
     ops::delete_topic(&mut group.client, group.name)
         .await
         .unwrap();
-    wait_until("the deletion", async || {
+    wait_briefly("the deletion", async || {
         let metadata = ops::metadata(&mut group.client, group.name).await;
         metadata.unwrap().topics[0].error_code == 3
     })
@@ -215,7 +215,7 @@ async fn max_bytes_below_the_partition_count_starves_no_partition() {
     a.next.max_bytes = 2;
     fill!(a.next.topics[0]; partitions[partition_index = 1], partitions[partition_index = 2]);
     let mut served = BTreeSet::new();
-    wait_until("records of every partition", async || {
+    wait_briefly("records of every partition", async || {
         for partition in 0..3 {
             group.partition = partition;
             group.produce(&[1]).await;
@@ -282,7 +282,7 @@ async fn the_long_poll_of_a_dead_member_uses_up_no_delivery() {
         .await
         .unwrap();
     (a.client, a.next.share_session_epoch) = (group.leader().await, 99);
-    wait_until("the session's end", async || a.acks(&[]).await == 122).await;
+    wait_briefly("the session's end", async || a.acks(&[]).await == 122).await;
     group.produce(&[1]).await;
     assert_eq!(group.consumer("b").await.take(1).await, [(0, 0, 1)]);
 }

@@ -1,8 +1,7 @@
 //! kill -9 with transactions open, decided and aborted.
 
-use std::time::Duration;
-
 use blackbox::raw::ops;
+use blackbox::wallclock::eventually;
 
 use super::reading::{aborted, base_offsets, fetch, latest_offset, open_txn, read_committed};
 use super::{TV1, batch, finish, send};
@@ -121,12 +120,8 @@ async fn after_kill_9_each_step_is_in_the_history_once() {
     // repeats that transition.
     for round in 0..3 {
         // The history is written asynchronously, after the transition.
-        let mut ticker = tokio::time::interval(Duration::from_millis(20));
-        let mut left = 3_000;
-        while history(&target, "steps").len() < steps.len() && left > 0 {
-            ticker.tick().await;
-            left -= 1;
-        }
+        let is_written = || history(&target, "steps").len() >= steps.len();
+        eventually("the history is written", is_written);
         assert_eq!(history(&target, "steps"), steps, "round {round}");
         target.kill_and_restart();
         client = connect(&target, "steps").await;

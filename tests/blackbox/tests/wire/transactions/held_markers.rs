@@ -2,9 +2,8 @@
 //! `PrepareAbort` states. Kafka has no such fault, so the EndTxn tests in `txn_apis` cover these
 //! states there with pipelined requests.
 
-use std::time::Duration;
-
 use blackbox::raw::RawClient;
+use blackbox::wallclock::{await_eq, retry};
 use kafka_protocol::messages::EndTxnResponse;
 
 use super::reading::{aborted, base_offsets, fetch, latest_offset, read_committed};
@@ -191,19 +190,9 @@ async fn partition_that_blocks_a_commit_after_restart_is_reported() {
     });
     let mut client = connect(&held.0, "one").await;
     let why = "Failed to complete the transaction: partition one-a-0 has no known leader.";
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    let mut observed = (0, String::new());
-    for _ in 0..1200 {
-        ticker.tick().await;
-        observed = (
-            latest_offset(&mut client, "one-b", 1).await,
-            held.0.admin("/api/v1/transactions/one").body,
-        );
-        if observed.0 == 2 && observed.1.contains(why) {
-            break;
-        }
-    }
-    assert!(observed.0 == 2 && observed.1.contains(why), "{observed:?}");
+    await_eq(async || latest_offset(&mut client, "one-b", 1).await, 2).await;
+    let read = async || held.0.admin("/api/v1/transactions/one").body;
+    retry(read, |body| body.contains(why)).await;
     let pass = held.0.admin_call("POST", "/api/v1/reconcile/run", "{}").1;
     assert!(
         pass.contains("\"reason\":\"partition one-a-0 has no known leader"),

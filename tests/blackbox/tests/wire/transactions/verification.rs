@@ -1,6 +1,7 @@
 //! The first batch of a transaction on a partition, markers, and old epochs.
 
 use blackbox::raw::ops;
+use blackbox::wallclock::retry;
 use kafka_protocol::messages::ProduceRequest;
 
 use super::{TV1, TV2, abort, batch, finish, send};
@@ -118,14 +119,8 @@ async fn recreated_topic_is_not_in_the_transaction() {
         [0]
     );
     ops::delete_topic(&mut client, "renewed").await.unwrap();
-    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(50));
-    for _ in 0..1200 {
-        let metadata = ops::metadata(&mut client, "renewed").await.unwrap();
-        if metadata.topics[0].error_code == 3 {
-            break;
-        }
-        ticker.tick().await;
-    }
+    let read = async || ops::metadata(&mut client, "renewed").await.unwrap();
+    retry(read, |it| it.topics[0].error_code == 3).await;
     let created = ops::create_topic(&mut client, "renewed", 1, &[]).await;
     created.unwrap();
     let first = P(pid, epoch, 0, 1);

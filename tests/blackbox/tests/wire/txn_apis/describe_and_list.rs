@@ -1,9 +1,9 @@
 //! DescribeTransactions and ListTransactions.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use blackbox::raw::RawClient;
+use blackbox::wallclock::eventually;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, ProducerId};
 
 use super::{add, connect, describe, new_session, partitions_of};
@@ -156,13 +156,7 @@ async fn no_op_admin_request_is_not_logged_as_a_change() {
         let log = target.gateway(|gateway, _| gateway.log().unwrap());
         log.matches(what).count()
     };
-    let mut ticker = tokio::time::interval(Duration::from_millis(20));
-    for _ in 0..1500 {
-        ticker.tick().await;
-        if logged("a request ") >= 4 {
-            break;
-        }
-    }
+    eventually("all are logged", || logged("admin request ") >= 4);
     let changed = logged("admin request changed state");
     assert_eq!((changed, logged("admin request made no change")), (1, 3));
 }

@@ -1,6 +1,7 @@
 //! Advertising, updating and persisting the `transaction.version` and `group.version` features.
 
 use blackbox::raw::RawClient;
+use blackbox::wallclock::retry;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
 
@@ -29,15 +30,8 @@ async fn finalized(client: &mut RawClient) -> (i16, i64) {
 
 /// Waits for a level and returns the epoch. A Kafka broker learns of it asynchronously.
 async fn await_level(client: &mut RawClient, level: i16) -> i64 {
-    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(50));
-    for _ in 0..1200 {
-        let (now, epoch) = finalized(client).await;
-        if now == level {
-            return epoch;
-        }
-        ticker.tick().await;
-    }
-    panic!("{NAME} does not come to {level}");
+    let (_, epoch) = retry(async || finalized(client).await, |(now, _)| *now == level).await;
+    epoch
 }
 
 /// Sends UpdateFeatures and returns its error code.

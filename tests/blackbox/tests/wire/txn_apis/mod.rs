@@ -11,16 +11,15 @@ mod timeouts;
 mod tools;
 mod txn_offset_commit;
 
-use std::time::Duration;
-
 pub(crate) use blackbox::raw::txn::end_request;
 use blackbox::raw::{RawClient, ops};
+use blackbox::wallclock::retry;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnResponse,
-    FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, ProducerId, TransactionalId,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest,
+    InitProducerIdRequest, ProduceRequest, ProducerId, TransactionalId,
 };
 
 use crate::groups::group_id;
@@ -44,19 +43,12 @@ pub(crate) fn id_of(id: &str) -> TransactionalId {
 /// first FindCoordinator.
 pub(crate) async fn connect(target: &Target, id: &str) -> RawClient {
     let mut client = target.connect().await;
-    let mut ticker = tokio::time::interval(Duration::from_millis(100));
-    for _ in 0..1800 {
-        ticker.tick().await;
-        let request = FindCoordinatorRequest::default()
-            .with_key(text(id))
-            .with_key_type(1);
-        let found = client.call(&request, 2).await.unwrap();
-        if found.error_code == 0 && !RETRIABLE.contains(&describe(&mut client, id).await.error_code)
-        {
-            return client;
-        }
-    }
-    panic!("no coordinator for {id}");
+    blackbox::raw::txn::await_coordinator(&mut client, id)
+        .await
+        .unwrap();
+    let code = async || describe(&mut client, id).await.error_code;
+    retry(code, |code| !RETRIABLE.contains(code)).await;
+    client
 }
 
 /// An InitProducerId request with the maximum transaction timeout, so that the transactions of slow
@@ -79,17 +71,9 @@ pub(crate) async fn init_with(
     request: &InitProducerIdRequest,
     v: i16,
 ) -> (i16, i64, i16) {
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    let mut code = 0;
-    for _ in 0..600 {
-        ticker.tick().await;
-        let response = client.call(request, v).await.unwrap();
-        code = response.error_code;
-        if !RETRIABLE.contains(&code) {
-            return (code, response.producer_id.0, response.producer_epoch);
-        }
-    }
-    panic!("InitProducerId still returns {code}");
+    let call = client.call_until(request, v, |it| !RETRIABLE.contains(&it.error_code));
+    let it = call.await;
+    (it.error_code, it.producer_id.0, it.producer_epoch)
 }
 
 /// Starts a new session: sends InitProducerId without a current producer ID or epoch.
@@ -142,15 +126,8 @@ pub(crate) async fn add(
     to_add: &[(&str, &[i32])],
     v: i16,
 ) -> Vec<i16> {
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    for _ in 0..600 {
-        ticker.tick().await;
-        let codes = add_once(client, id, session, to_add, v).await;
-        if !codes.iter().any(|code| RETRIABLE.contains(code)) {
-            return codes;
-        }
-    }
-    panic!("AddPartitionsToTxn still asks for a retry");
+    let send = async || add_once(client, id, session, to_add, v).await;
+    retry(send, |codes| !codes.iter().any(|it| RETRIABLE.contains(it))).await
 }
 
 /// Sends a transactional Produce with retries, and returns the partition responses. A retry is
@@ -160,16 +137,9 @@ pub(crate) async fn produce(
     request: &ProduceRequest,
     v: i16,
 ) -> Vec<PartitionProduceResponse> {
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    for _ in 0..600 {
-        ticker.tick().await;
-        let responses = partition_responses(&client.call(request, v).await.unwrap());
-        let mut codes = responses.iter().map(|response| response.error_code);
-        if !codes.any(|code| PRODUCE_RETRIABLE.contains(&code)) {
-            return responses;
-        }
-    }
-    panic!("Produce still asks for a retry");
+    let send = async || partition_responses(&client.call(request, v).await.unwrap());
+    let is_final = |it: &PartitionProduceResponse| !PRODUCE_RETRIABLE.contains(&it.error_code);
+    retry(send, |responses| responses.iter().all(is_final)).await
 }
 
 /// Like `add_group_once`, but retries on retriable errors.
@@ -180,15 +150,8 @@ pub(crate) async fn add_group(
     group: &str,
     v: i16,
 ) -> i16 {
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    for _ in 0..600 {
-        ticker.tick().await;
-        let code = add_group_once(client, id, session, group, v).await;
-        if !RETRIABLE.contains(&code) {
-            return code;
-        }
-    }
-    panic!("AddOffsetsToTxn still asks for a retry");
+    let send = async || add_group_once(client, id, session, group, v).await;
+    retry(send, |code| !RETRIABLE.contains(code)).await
 }
 
 /// Sends one AddOffsetsToTxn, and returns the error code.
@@ -216,19 +179,9 @@ pub(crate) async fn end(
     v: i16,
 ) -> (i16, i64, i16) {
     let request = end_request(id, session, commit);
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    for _ in 0..600 {
-        ticker.tick().await;
-        let response: EndTxnResponse = client.call(&request, v).await.unwrap();
-        if !RETRIABLE.contains(&response.error_code) {
-            return (
-                response.error_code,
-                response.producer_id.0,
-                response.producer_epoch,
-            );
-        }
-    }
-    panic!("EndTxn still asks for a retry");
+    let call = client.call_until(&request, v, |it| !RETRIABLE.contains(&it.error_code));
+    let it = call.await;
+    (it.error_code, it.producer_id.0, it.producer_epoch)
 }
 
 /// Sends DescribeTransactions for one ID.
@@ -241,17 +194,8 @@ pub(crate) async fn describe(client: &mut RawClient, id: &str) -> TransactionSta
 
 /// Waits until `id` is in `state`. Kafka completes a transaction after it responds to EndTxn.
 pub(crate) async fn await_state(client: &mut RawClient, id: &str, state: &str) -> TransactionState {
-    let mut ticker = tokio::time::interval(Duration::from_millis(50));
-    let mut last = String::new();
-    for _ in 0..1200 {
-        ticker.tick().await;
-        let described = describe(client, id).await;
-        if described.error_code == 0 && described.transaction_state.as_str() == state {
-            return described;
-        }
-        last = format!("{described:?}");
-    }
-    panic!("{id} does not come to {state}: {last}");
+    let is_there = |it: &TransactionState| it.error_code == 0 && *it.transaction_state == *state;
+    retry(async || describe(client, id).await, is_there).await
 }
 
 /// The topics and partitions of a described transaction, sorted.

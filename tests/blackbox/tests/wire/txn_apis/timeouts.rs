@@ -1,5 +1,7 @@
 //! Transaction timeouts and transactional ID expiration.
 
+use blackbox::wallclock::await_eq;
+
 use super::{
     add, add_group, await_state, connect, describe, end, init, init_request, init_with, new_session,
 };
@@ -65,14 +67,7 @@ async fn idle_transactional_id_expires() {
     target.with_topic("t52", 1).await;
     let mut client = connect(&target, "t52").await;
     let session = new_session(&mut client, "t52").await;
-    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(100));
-    for _ in 0..600 {
-        ticker.tick().await;
-        if describe(&mut client, "t52").await.error_code == 105 {
-            break;
-        }
-    }
-    assert_eq!(describe(&mut client, "t52").await.error_code, 105);
+    await_eq(async || describe(&mut client, "t52").await.error_code, 105).await;
     let to_add = [("t52", &[0][..])];
     assert_eq!(add(&mut client, "t52", session, &to_add, 3).await, [49]);
     assert_eq!(end(&mut client, "t52", session, true, 3).await.0, 49);

@@ -456,18 +456,13 @@ async fn find_hanging_fails_while_a_slot_is_corrupt() {
         gateway.restart().unwrap();
     });
     let mut client = target.connect().await;
-    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(50));
     // Retry on `COORDINATOR_LOAD_IN_PROGRESS (14)` while the other slots load.
     let mut list = async |producers: Vec<ProducerId>| {
-        loop {
-            ticker.tick().await;
-            let request =
-                ListTransactionsRequest::default().with_producer_id_filters(producers.clone());
-            let response = client.call(&request, 0).await.unwrap();
-            if response.error_code != 14 {
-                return (response.error_code, response.transaction_states.len());
-            }
-        }
+        let request = ListTransactionsRequest::default().with_producer_id_filters(producers);
+        let response = client
+            .call_until(&request, 0, |it| it.error_code != 14)
+            .await;
+        (response.error_code, response.transaction_states.len())
     };
     assert_eq!(list(vec![ProducerId(session.0)]).await, (15, 0));
     assert_eq!(list(Vec::new()).await, (0, 0));

@@ -1,6 +1,7 @@
 //! TxnOffsetCommit, and what OffsetFetch shows of it.
 
 use blackbox::raw::{RawClient, group, ops};
+use blackbox::wallclock::retry;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -56,20 +57,15 @@ fn commit_request(
 
 /// Sends TxnOffsetCommit with retries, and returns the error codes in partition order.
 async fn send(client: &mut RawClient, request: &TxnOffsetCommitRequest, v: i16) -> Vec<i16> {
-    let mut ticker = tokio::time::interval(std::time::Duration::from_millis(50));
-    for _ in 0..600 {
-        ticker.tick().await;
+    let send = async || -> Vec<i16> {
         let response = client.call(request, v).await.unwrap();
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let mut partitions: Vec<_> = partitions.collect();
         // Kafka lists failed partitions first.
         partitions.sort_by_key(|partition| partition.partition_index);
-        let codes: Vec<i16> = partitions.iter().map(|p| p.error_code).collect();
-        if !codes.iter().any(|code| RETRIABLE.contains(code)) {
-            return codes;
-        }
-    }
-    panic!("TxnOffsetCommit still asks for a retry");
+        partitions.iter().map(|p| p.error_code).collect()
+    };
+    retry(send, |codes| !codes.iter().any(|it| RETRIABLE.contains(it))).await
 }
 
 /// The committed offset and error code of partition 0, without and then with `require_stable`.
@@ -83,16 +79,10 @@ async fn fetch(client: &mut RawClient, group: &str, topic: &str) -> [(i64, i16);
             .with_group_id(group_id(group))
             .with_topics(Some(vec![topic]))
             .with_require_stable(require_stable);
-        let mut response = client.call(&request, 7).await.unwrap();
         // After a restart, the group may still be loading.
-        let mut ticker = tokio::time::interval(std::time::Duration::from_millis(100));
-        for _ in 0..600 {
-            if response.error_code != 14 {
-                break;
-            }
-            ticker.tick().await;
-            response = client.call(&request, 7).await.unwrap();
-        }
+        let response = client
+            .call_until(&request, 7, |it| it.error_code != 14)
+            .await;
         assert_eq!(response.error_code, 0);
         let partition = &response.topics[0].partitions[0];
         *slot = (partition.committed_offset, partition.error_code);

@@ -4,13 +4,13 @@ use std::net::TcpStream;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use blackbox::oracle::{class_path, tool};
 use blackbox::process::{Process, free_ports, output};
-use blackbox::wallclock::{eventually, poll_until};
+use blackbox::wallclock::eventually;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -85,11 +85,10 @@ pub(super) fn start_kafka(user: &User, [internal, controller]: [&str; 2], jwks: 
         "",
     );
     let mut kafka = Process::new(java("kafka.Kafka").arg("server").spawn().unwrap());
-    let is_open = poll_until(Duration::from_mins(3), Duration::from_millis(100), || {
+    eventually("Kafka listens", || {
         assert!(kafka.is_running().unwrap());
         TcpStream::connect(address).is_ok()
     });
-    assert!(is_open);
     kafka
 }
 
