@@ -13,7 +13,7 @@ use gateway_formats::guard;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 use socket2::SockRef;
-use store_adapter::runtime::Clock;
+use store_adapter::runtime::{BoxFuture, Clock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -41,9 +41,11 @@ pub fn socket_of(stream: &Stream) -> &TcpStream {
 
 impl Client {
     /// Connects with TLS, if it is configured, and sends no request.
-    pub async fn connect(&self, address: &str) -> Result<Stream, ClientError> {
-        self.connect_with(address, &self.security.current().await)
-            .await
+    pub fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Stream, ClientError>> {
+        Box::pin(async move {
+            self.connect_with(address, &self.security.current().await)
+                .await
+        })
     }
 
     async fn connect_with(
@@ -84,33 +86,38 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(address: &str, client: &Client) -> Result<Self, ClientError> {
-        let security = client.security.current().await;
-        let mut connection = Self {
-            address: address.to_owned(),
-            stream: client.connect_with(address, &security).await?,
-            next_correlation_id: 0,
-            versions: BTreeMap::new(),
-            clock: Arc::clone(&client.clock),
-            used_at: Duration::ZERO,
-            replace_at: Duration::MAX,
-        };
-        // Every broker supports version 0, and its response lists every API key.
-        let response = connection.call(&ApiVersionsRequest::default(), 0).await?;
-        check(response.error_code, || format!("ApiVersions to {address}"))?;
-        connection.versions = response
-            .api_keys
-            .iter()
-            .map(|api| (api.api_key, (api.min_version, api.max_version)))
-            .collect();
-        if let Some(sasl) = &security.sasl {
-            let authenticated = Box::pin(sasl.authenticate(&mut connection, client)).await;
-            authenticated.map_err(|reason| {
-                let reason = format!("failed to authenticate to {address}: {reason:#}");
-                client.security.handshake_error(&reason)
-            })?;
-        }
-        Ok(connection)
+    pub(super) fn open<'a>(
+        address: &'a str,
+        client: &'a Client,
+    ) -> BoxFuture<'a, Result<Self, ClientError>> {
+        Box::pin(async move {
+            let security = client.security.current().await;
+            let mut connection = Self {
+                address: address.to_owned(),
+                stream: client.connect_with(address, &security).await?,
+                next_correlation_id: 0,
+                versions: BTreeMap::new(),
+                clock: Arc::clone(&client.clock),
+                used_at: Duration::ZERO,
+                replace_at: Duration::MAX,
+            };
+            // Every broker supports version 0, and its response lists every API key.
+            let response = connection.call(&ApiVersionsRequest::default(), 0).await?;
+            check(response.error_code, || format!("ApiVersions to {address}"))?;
+            connection.versions = response
+                .api_keys
+                .iter()
+                .map(|api| (api.api_key, (api.min_version, api.max_version)))
+                .collect();
+            if let Some(sasl) = &security.sasl {
+                let authenticated = Box::pin(sasl.authenticate(&mut connection, client)).await;
+                authenticated.map_err(|reason| {
+                    let reason = format!("failed to authenticate to {address}: {reason:#}");
+                    client.security.handshake_error(&reason)
+                })?;
+            }
+            Ok(connection)
+        })
     }
 
     /// Applies the session lifetime of a SaslAuthenticate response (KIP-368). Zero is unlimited.

@@ -72,11 +72,7 @@ impl Client {
                 "--bootstrap-server must list at least one HOST:PORT".to_owned(),
             ));
         }
-        let attempts = select_ok(
-            addresses
-                .iter()
-                .map(|it| Box::pin(Connection::open(it, self))),
-        );
+        let attempts = select_ok(addresses.iter().map(|it| Connection::open(it, self)));
         let first = async { Ok(attempts.await?.0) };
         let connection =
             with_timeout(&self.clock, self.timeout, &addresses.join(","), first).await?;

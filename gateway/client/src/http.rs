@@ -13,7 +13,7 @@ use hyper::header::{CONNECTION, CONTENT_LENGTH, HOST, USER_AGENT};
 use hyper::http::request::Builder;
 use hyper::{HeaderMap, Request, Uri};
 use hyper_util::rt::TokioIo;
-use store_adapter::runtime::Env;
+use store_adapter::runtime::{BoxFuture, Env};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
@@ -56,23 +56,26 @@ pub async fn get(
 }
 
 /// Like [`get`], for any request.
-pub(super) async fn send(
+pub(super) fn send(
     address: &str,
     head: Builder,
     body: String,
     timeout: Duration,
-) -> Result<HttpResponse, ClientError> {
-    let mut text = Vec::new();
-    let collect = |chunk: &[u8]| {
-        text.extend_from_slice(chunk);
-        ControlFlow::Continue(())
-    };
-    let response = Box::pin(stream(address, (head, body), RESPONSE_LEN_MAX, collect));
-    let (status, headers) = with_timeout(&Env::real().clock, timeout, address, response).await?;
-    Ok(HttpResponse {
-        status,
-        headers,
-        body: String::from_utf8_lossy(&text).into_owned(),
+) -> BoxFuture<'_, Result<HttpResponse, ClientError>> {
+    Box::pin(async move {
+        let mut text = Vec::new();
+        let collect = |chunk: &[u8]| {
+            text.extend_from_slice(chunk);
+            ControlFlow::Continue(())
+        };
+        let response = Box::pin(stream(address, (head, body), RESPONSE_LEN_MAX, collect));
+        let (status, headers) =
+            with_timeout(&Env::real().clock, timeout, address, response).await?;
+        Ok(HttpResponse {
+            status,
+            headers,
+            body: String::from_utf8_lossy(&text).into_owned(),
+        })
     })
 }
 
@@ -180,45 +183,47 @@ pub async fn download(url: &str, ssl: &BTreeMap<String, String>) -> anyhow::Resu
 
 /// Sends a request to a URL from [`parse_url`], without a timeout, and follows no redirect. Without
 /// `tls`, HTTPS trusts the system's certificates.
-pub(super) async fn send_to_url(
-    url: &Uri,
-    tls: Option<&Tls>,
+pub(super) fn send_to_url<'a>(
+    url: &'a Uri,
+    tls: Option<&'a Tls>,
     (head, body): (Builder, String),
-) -> anyhow::Result<HttpResponse> {
-    let is_https = url.scheme_str() == Some("https");
-    let authority = url.authority().context("the URL has no host")?;
-    let port = url.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-    let address = format!("{}:{port}", authority.host());
-    let query = url.query().map(|it| format!("?{it}")).unwrap_or_default();
-    let request = head
-        .uri(format!("{}{query}", url.path()))
-        .header(HOST, authority.as_str())
-        .header(USER_AGENT, CLIENT_ID)
-        .header(CONNECTION, "close")
-        .header(CONTENT_LENGTH, body.len())
-        .body(body)?;
-    let stream = TcpStream::connect(&address).await;
-    let stream = stream.with_context(|| format!("cannot connect to {address}"))?;
-    let stream = if is_https {
-        let tls = tls.cloned().map_or_else(|| Tls::for_https([]), Ok);
-        let tls = tls.map_err(anyhow::Error::msg)?;
-        Either::Right(Box::new(tls.connect(&address, stream).await?))
-    } else {
-        Either::Left(stream)
-    };
-    let (reader, writer) = tokio::io::split(stream);
-    let limited = tokio::io::join(reader.take(RESPONSE_LEN_MAX), writer);
-    let mut text = Vec::new();
-    let collect = |chunk: &[u8]| {
-        text.extend_from_slice(chunk);
-        ControlFlow::Continue(())
-    };
-    let head = exchange(limited, request, collect).await;
-    let (status, headers) = head.with_context(|| format!("no HTTP response from {address}"))?;
-    Ok(HttpResponse {
-        status,
-        headers,
-        body: String::from_utf8_lossy(&text).into_owned(),
+) -> BoxFuture<'a, anyhow::Result<HttpResponse>> {
+    Box::pin(async move {
+        let is_https = url.scheme_str() == Some("https");
+        let authority = url.authority().context("the URL has no host")?;
+        let port = url.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+        let address = format!("{}:{port}", authority.host());
+        let query = url.query().map(|it| format!("?{it}")).unwrap_or_default();
+        let request = head
+            .uri(format!("{}{query}", url.path()))
+            .header(HOST, authority.as_str())
+            .header(USER_AGENT, CLIENT_ID)
+            .header(CONNECTION, "close")
+            .header(CONTENT_LENGTH, body.len())
+            .body(body)?;
+        let stream = TcpStream::connect(&address).await;
+        let stream = stream.with_context(|| format!("cannot connect to {address}"))?;
+        let stream = if is_https {
+            let tls = tls.cloned().map_or_else(|| Tls::for_https([]), Ok);
+            let tls = tls.map_err(anyhow::Error::msg)?;
+            Either::Right(Box::new(tls.connect(&address, stream).await?))
+        } else {
+            Either::Left(stream)
+        };
+        let (reader, writer) = tokio::io::split(stream);
+        let limited = tokio::io::join(reader.take(RESPONSE_LEN_MAX), writer);
+        let mut text = Vec::new();
+        let collect = |chunk: &[u8]| {
+            text.extend_from_slice(chunk);
+            ControlFlow::Continue(())
+        };
+        let head = exchange(limited, request, collect).await;
+        let (status, headers) = head.with_context(|| format!("no HTTP response from {address}"))?;
+        Ok(HttpResponse {
+            status,
+            headers,
+            body: String::from_utf8_lossy(&text).into_owned(),
+        })
     })
 }
 

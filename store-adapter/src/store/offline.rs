@@ -5,14 +5,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+pub use crate::backends::embedded::offline::{Finding, OfflineFile, OfflineLog};
 use crate::backends::journal::{OfflineShard, shards};
 #[cfg(feature = "sled")]
 use crate::backends::kv::OfflineKv;
 use crate::ids::{LogId, ShardId};
+use crate::runtime::BoxFuture;
 use crate::store::{StoreError, StoredBatch};
 use crate::volume::Volume;
-
-pub use crate::backends::embedded::offline::{Finding, OfflineFile, OfflineLog};
 
 /// The storage format of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,25 +62,27 @@ impl StoredShard {
     ///
     /// # Errors
     /// If a broker would fail to open the shard.
-    pub async fn read(
-        volume: &Arc<dyn Volume>,
+    pub fn read<'a>(
+        volume: &'a Arc<dyn Volume>,
         (shard, layout): (ShardId, Layout),
-        scratch: &Path,
-    ) -> Result<Self, StoreError> {
-        match layout {
-            #[cfg(feature = "sled")]
-            Layout::Kv => OfflineKv::read(volume, shard, scratch).await.map(Self::Kv),
-            #[cfg(not(feature = "sled"))]
-            Layout::Kv => Err(StoreError::Offline(format!(
-                "cannot read a layout=kv shard (scratch directory {}): this build lacks the sled \
+        scratch: &'a Path,
+    ) -> BoxFuture<'a, Result<Self, StoreError>> {
+        Box::pin(async move {
+            match layout {
+                #[cfg(feature = "sled")]
+                Layout::Kv => OfflineKv::read(volume, shard, scratch).await.map(Self::Kv),
+                #[cfg(not(feature = "sled"))]
+                Layout::Kv => Err(StoreError::Offline(format!(
+                    "cannot read a layout=kv shard (scratch directory {}): this build lacks the sled \
                  feature",
-                scratch.display()
-            ))),
-            Layout::Journal => {
-                let shard = OfflineShard::read(Arc::clone(volume), shard).await;
-                shard.map(Self::Journal)
+                    scratch.display()
+                ))),
+                Layout::Journal => {
+                    let shard = OfflineShard::read(Arc::clone(volume), shard).await;
+                    shard.map(Self::Journal)
+                }
             }
-        }
+        })
     }
 
     /// The shard's ID.
@@ -133,31 +135,41 @@ impl StoredShard {
     ///
     /// # Errors
     /// The same as [`crate::store::LogStore::read`].
-    pub async fn batches(&self, id: LogId, from: i64) -> Result<Vec<StoredBatch>, StoreError> {
-        match self {
-            Self::Journal(shard) => shard.batches(id, from).await,
-            #[cfg(feature = "sled")]
-            Self::Kv(shard) => shard.batches(id, from),
-        }
+    pub fn batches(
+        &self,
+        id: LogId,
+        from: i64,
+    ) -> BoxFuture<'_, Result<Vec<StoredBatch>, StoreError>> {
+        Box::pin(async move {
+            match self {
+                Self::Journal(shard) => shard.batches(id, from).await,
+                #[cfg(feature = "sled")]
+                Self::Kv(shard) => shard.batches(id, from),
+            }
+        })
     }
 
     /// The base offset of the next readable batch after an unreadable one at `offset`, if any.
     /// Always `None` for a database, because a corrupt database is rejected as a whole.
-    pub async fn next_intact_offset(&self, id: LogId, offset: i64) -> Option<i64> {
-        match self {
-            Self::Journal(shard) => shard.next_intact_offset(id, offset).await,
-            #[cfg(feature = "sled")]
-            Self::Kv(_) => None,
-        }
+    pub fn next_intact_offset(&self, id: LogId, offset: i64) -> BoxFuture<'_, Option<i64>> {
+        Box::pin(async move {
+            match self {
+                Self::Journal(shard) => shard.next_intact_offset(id, offset).await,
+                #[cfg(feature = "sled")]
+                Self::Kv(_) => None,
+            }
+        })
     }
 
     /// Reports corruption in the shard. With `deep`, also reads every byte of the journal files, or
     /// every batch of a database.
-    pub async fn check(&self, deep: bool) -> Vec<Finding> {
-        match self {
-            Self::Journal(shard) => shard.check(deep).await,
-            #[cfg(feature = "sled")]
-            Self::Kv(shard) => shard.check(deep),
-        }
+    pub fn check(&self, deep: bool) -> BoxFuture<'_, Vec<Finding>> {
+        Box::pin(async move {
+            match self {
+                Self::Journal(shard) => shard.check(deep).await,
+                #[cfg(feature = "sled")]
+                Self::Kv(shard) => shard.check(deep),
+            }
+        })
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use store_adapter::ids::{BrokerId, LogId, ShardId};
 use store_adapter::local::{Host, LocalIdentity};
-use store_adapter::runtime::Env;
+use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
 use store_adapter::volume::{Overlay, Volume, VolumeError};
 
@@ -69,37 +69,43 @@ impl LocalIdentity for AnyCluster {
 ///
 /// Everything that a broker writes at startup, mostly transaction state, is held in memory. Await
 /// this only in an I/O task.
-pub async fn audit(env: &Env, volume: &Arc<dyn Volume>, host: Arc<dyn Host>) -> Audit {
-    let mut errors = Vec::new();
-    let overlay: Arc<dyn Volume> = Arc::new(Overlay::new(Arc::clone(volume)));
-    let broker = match lowest_broker(volume).await {
-        Ok(broker) => broker,
-        Err(error) => {
-            errors.push(AuditError::Unread(error.to_string()));
-            BrokerId(0)
+pub fn audit<'a>(
+    env: &'a Env,
+    volume: &'a Arc<dyn Volume>,
+    host: Arc<dyn Host>,
+) -> BoxFuture<'a, Audit> {
+    Box::pin(async move {
+        let mut errors = Vec::new();
+        let overlay: Arc<dyn Volume> = Arc::new(Overlay::new(Arc::clone(volume)));
+        let broker = match lowest_broker(volume).await {
+            Ok(broker) => broker,
+            Err(error) => {
+                errors.push(AuditError::Unread(error.to_string()));
+                BrokerId(0)
+            }
+        };
+        let started = start(env, (&overlay, host), broker, None).await;
+        let node = match started {
+            Ok(node) => node,
+            Err(error) => {
+                errors.push(error.into());
+                return Audit {
+                    damage: Vec::new(),
+                    errors,
+                };
+            }
+        };
+        let reader = Reader {
+            owned_files: OwnedFiles::new(overlay, Arc::clone(&env.random)),
+            node: &node,
+            errors: &mut errors,
+        };
+        reader.check_all().await;
+        Audit {
+            damage: node.corrupt_files(),
+            errors,
         }
-    };
-    let started = start(env, (&overlay, host), broker, None).await;
-    let node = match started {
-        Ok(node) => node,
-        Err(error) => {
-            errors.push(error.into());
-            return Audit {
-                damage: Vec::new(),
-                errors,
-            };
-        }
-    };
-    let reader = Reader {
-        owned_files: OwnedFiles::new(overlay, Arc::clone(&env.random)),
-        node: &node,
-        errors: &mut errors,
-    };
-    reader.check_all().await;
-    Audit {
-        damage: node.corrupt_files(),
-        errors,
-    }
+    })
 }
 
 /// Starts a single broker without listeners. An empty volume gets `cluster_id`.

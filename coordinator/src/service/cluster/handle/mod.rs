@@ -63,6 +63,15 @@ pub struct ClusterNode {
     volume: Arc<dyn Volume>,
 }
 
+/// Not async, or every crate that starts a node would compile the whole of it.
+fn spawn(context: NodeContext) -> oneshot::Receiver<Result<ClusterNode, StartError>> {
+    let (started, wait) = oneshot::channel();
+    let runtime = context.env.runtime.clone();
+    // Detached: it ends when every handle is dropped, or by `stop`.
+    drop(runtime.spawn_io("cluster", Box::pin(serve(context, started))));
+    wait
+}
+
 impl ClusterNode {
     /// Starts a single broker that does not share its volume. [`StartError`] lists the failures.
     ///
@@ -110,11 +119,7 @@ impl ClusterNode {
             new_cluster_id,
             membership,
         };
-        let (started, wait) = oneshot::channel();
-        let runtime = context.env.runtime.clone();
-        // Detached: it ends when every handle is dropped, or by `stop`.
-        drop(runtime.spawn_io("cluster", Box::pin(serve(context, started))));
-        wait.await.unwrap_or(Err(StartError::Stopped))
+        spawn(context).await.unwrap_or(Err(StartError::Stopped))
     }
 
     /// The broker's id.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use store_adapter::ids::{LeaderEpoch, LogId, ProducerId, ShardId};
 use store_adapter::local::Host;
-use store_adapter::runtime::Env;
+use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::volume::Volume;
 use store_adapter::volume::owned::{Area, OwnedFiles};
 
@@ -60,39 +60,41 @@ pub struct RecoveryNote {
 ///
 /// # Errors
 /// If a broker runs, or a file is corrupt or cannot be written.
-pub async fn recover(
-    env: &Env,
-    (volume, host): (&Arc<dyn Volume>, Arc<dyn Host>),
-    cluster_id: &str,
-    store: &StoreContents,
-) -> Outcome<Vec<RecoveryNote>> {
-    // Start a broker without listeners, through which to claim and change the volume's files.
-    let broker = audit::lowest_broker(volume).await?;
-    let node = match audit::start(env, (volume, host), broker, Some(cluster_id)).await {
-        Err(
-            StartError::RunsAlready { broker, host, .. }
-            | StartError::NotAlone { broker, host, .. },
-        ) => return Err(format!("broker {} is running on {host}; stop it", broker.0).into()),
-        node => node?,
-    };
-    let mut recovery = Recovery {
-        files: node.block_file().files,
-        owned_files: OwnedFiles::new(Arc::clone(volume), Arc::clone(&env.random)),
-        topics: Arc::clone(&node.view().topics),
-        store,
-        report: Vec::new(),
-    };
-    let outcome = recovery.recover_broker_state(&node).await;
-    node.stop().await?;
-    outcome?;
-    if store.is_rollback {
-        recovery.stop_brokers().await?;
-    } else {
-        recovery.advance_producer_ids().await?;
-    }
-    // Last, because brokers start as soon as the volume has every topic.
-    recovery.recover_metadata(node.instance()).await?;
-    Ok(recovery.report)
+pub fn recover<'a>(
+    env: &'a Env,
+    (volume, host): (&'a Arc<dyn Volume>, Arc<dyn Host>),
+    cluster_id: &'a str,
+    store: &'a StoreContents,
+) -> BoxFuture<'a, Outcome<Vec<RecoveryNote>>> {
+    Box::pin(async move {
+        // Start a broker without listeners, through which to claim and change the volume's files.
+        let broker = audit::lowest_broker(volume).await?;
+        let node = match audit::start(env, (volume, host), broker, Some(cluster_id)).await {
+            Err(
+                StartError::RunsAlready { broker, host, .. }
+                | StartError::NotAlone { broker, host, .. },
+            ) => return Err(format!("broker {} is running on {host}; stop it", broker.0).into()),
+            node => node?,
+        };
+        let mut recovery = Recovery {
+            files: node.block_file().files,
+            owned_files: OwnedFiles::new(Arc::clone(volume), Arc::clone(&env.random)),
+            topics: Arc::clone(&node.view().topics),
+            store,
+            report: Vec::new(),
+        };
+        let outcome = recovery.recover_broker_state(&node).await;
+        node.stop().await?;
+        outcome?;
+        if store.is_rollback {
+            recovery.stop_brokers().await?;
+        } else {
+            recovery.advance_producer_ids().await?;
+        }
+        // Last, because brokers start as soon as the volume has every topic.
+        recovery.recover_metadata(node.instance()).await?;
+        Ok(recovery.report)
+    })
 }
 
 struct Recovery<'a> {
