@@ -113,6 +113,7 @@ pub fn check_body(message: &Message, version: i16, body: &[u8]) -> Result<ValidF
         is_response: message.is_response,
         element_limit: message.element_limit,
         elements: 0,
+        names_len: 0,
         unknown_tags: 0,
         negative_lengths: SmallVec::new(),
     };
@@ -134,6 +135,7 @@ pub fn check_unknown_tags(bytes: &[u8]) -> Result<usize, GuardError> {
         is_response: false,
         element_limit: 0,
         elements: 0,
+        names_len: 0,
         unknown_tags: 0,
         negative_lengths: SmallVec::new(),
     };
@@ -186,6 +188,8 @@ struct Validator<'a> {
     /// Maximum number of array elements in the frame, summed over all arrays.
     element_limit: usize,
     elements: usize,
+    /// Bytes of the strings so far in the enclosing structs.
+    names_len: usize,
     unknown_tags: u32,
     negative_lengths: SmallVec<[NegativeLength; 2]>,
 }
@@ -225,6 +229,7 @@ impl<'a> Validator<'a> {
     }
 
     fn fields(&mut self, schema: &Struct) -> Result<(), GuardError> {
+        let outer_names_len = self.names_len;
         for field in schema.fields {
             if field.exists_in(self.version) {
                 self.field(field)?;
@@ -233,6 +238,7 @@ impl<'a> Validator<'a> {
         if self.flexible {
             self.tags(schema.tags)?;
         }
+        self.names_len = outer_names_len;
         Ok(())
     }
 
@@ -281,6 +287,7 @@ impl<'a> Validator<'a> {
             return Err(GuardError::StringLength(length));
         }
         let text = self.take(to_usize(length))?;
+        self.names_len += text.len();
         std::str::from_utf8(text)
             .map(drop)
             .map_err(|_| GuardError::Text)
@@ -325,6 +332,10 @@ impl<'a> Validator<'a> {
         if to_usize(count) > max_count {
             return Err(GuardError::Count(count));
         }
+        if self.is_response {
+            // Callers copy a topic's name for each partition, so an overlong name counts too.
+            self.count_elements(to_usize(count) * (self.names_len / 256))?;
+        }
         // Numbers do not grow when they are decoded, and a large cluster's metadata has millions.
         if !(self.is_response && matches!(element, Kind::Fixed(_))) {
             self.count_elements(to_usize(count))?;
@@ -332,9 +343,11 @@ impl<'a> Validator<'a> {
         if let Kind::Fixed(len) = element {
             return self.take(len * to_usize(count)).map(drop);
         }
+        let outer_names_len = self.names_len;
         for _ in 0..count {
             self.value(element, false)?;
         }
+        self.names_len = outer_names_len;
         Ok(())
     }
 
@@ -385,4 +398,27 @@ fn null(allowed: bool) -> Result<(), GuardError> {
 /// Lossless: every supported target has pointers of at least 32 bits.
 fn to_usize(value: u32) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::MetadataResponse;
+    use kafka_protocol::messages::metadata_response::{
+        MetadataResponsePartition, MetadataResponseTopic,
+    };
+    use kafka_protocol::protocol::{Encodable as _, StrBytes};
+
+    #[test]
+    fn a_long_name_cannot_have_many_partitions() {
+        for (name_len, is_valid) in [(249, true), (1 << 20, false)] {
+            let topic = MetadataResponseTopic::default()
+                .with_name(Some(StrBytes::from_string("t".repeat(name_len)).into()))
+                .with_partitions(vec![MetadataResponsePartition::default(); 2_000]);
+            let mut frame = vec![0];
+            let response = MetadataResponse::default().with_topics(vec![topic]);
+            response.encode(&mut frame, 12).unwrap();
+            let decoded = super::decode_response::<MetadataResponse>(3, 12, &frame.into());
+            assert_eq!(decoded.is_ok(), is_valid);
+        }
+    }
 }

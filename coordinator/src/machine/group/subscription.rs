@@ -94,12 +94,14 @@ pub(super) fn encode_assignment(metadata: &[u8], topics: &BTreeMap<Arc<str>, Vec
 
 fn read_partitions(rest: &mut &[u8]) -> Option<ByTopic> {
     let topics = usize::try_from(read_i32(rest)?).ok()?;
-    let topics = (0..topics.min(TOPICS_MAX)).map(|_| {
-        let topic = read_string(rest)?;
-        let partitions = (0..read_i32(rest)?).map(|_| read_i32(rest));
-        Some((topic, partitions.collect::<Option<_>>()?))
-    });
-    topics.collect()
+    let mut by_topic = ByTopic::new();
+    for _ in 0..topics.min(TOPICS_MAX) {
+        let partitions = by_topic.entry(read_string(rest)?).or_default();
+        for _ in 0..read_i32(rest)? {
+            partitions.push(read_i32(rest)?);
+        }
+    }
+    Some(by_topic)
 }
 
 fn read_user_data<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -145,6 +147,12 @@ mod tests {
         );
         assert!((0..whole.len()).all(|len| partitions(&whole[..len]).is_none()));
         assert_eq!(partitions(b"\0\0\0\0\0\x01\0\x01t\x7f\xff\xff\xff"), None);
+    }
+
+    #[test]
+    fn an_assignment_may_repeat_a_topic() {
+        let twice = b"\0\0\0\0\0\x02\0\x01t\0\0\0\x01\0\0\0\x03\0\x01t\0\0\0\x01\0\0\0\x05";
+        assert_eq!(partitions(twice).unwrap()["t"], [3, 5]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use coordinator::machine::group;
+use coordinator::service::cluster::validate_topic_name;
 use gateway_client::list_offsets::{LATEST, offsets_at};
 use gateway_client::remote::all;
 use gateway_client::topics::{Cluster, PartitionId};
@@ -228,8 +229,10 @@ async fn offset_rows(
 /// Decodes a member's assigned partitions, if it uses the consumer protocol.
 fn assigned_partitions(member: &DescribedGroupMember) -> Vec<PartitionId> {
     let topics = group::assigned_partitions(&member.member_assignment).unwrap_or_default();
+    // Any member can invent an assignment, and a name is copied for each partition.
     let ids = topics
         .iter()
+        .filter(|(name, _)| validate_topic_name(name).is_ok())
         .flat_map(|(name, all)| all.iter().map(|it| (name.clone(), *it)));
     ids.collect()
 }
