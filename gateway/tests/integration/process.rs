@@ -43,6 +43,7 @@ async fn get(address: &str, path: &str) -> (u16, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "binds 127.0.0.77")]
 async fn embedded_broker_serves_and_shuts_down() {
     // A separate loopback address keeps other tests from reusing the ports after shutdown.
     let builder = Gateway::builder()

@@ -211,6 +211,7 @@ fn allocate_does_not_change_the_file_length() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "writes to /dev/full")]
 fn full_file_system_returns_no_space() {
     block_on(async {
         // On Linux, every write to `/dev/full` fails with ENOSPC.
