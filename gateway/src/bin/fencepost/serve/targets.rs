@@ -54,6 +54,9 @@ pub(super) fn with_current_paths(filter: &str) -> String {
     let current = |directive: &str| {
         let (path, rest) =
             directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
+        if path.trim() == "gateway::app" {
+            return format!("gateway_inspector{rest},{directive}");
+        }
         let moved = MOVED.iter().find_map(|(former, current)| {
             let tail = path.trim_start().strip_prefix(former)?;
             Some(format!("{current}{tail}"))
@@ -74,6 +77,8 @@ mod tests {
 
     #[test]
     fn only_former_paths_are_replaced() {
+        let both = "gateway_inspector=off,gateway::app=off";
+        assert_eq!(with_current_paths("gateway::app=off"), both);
         assert_eq!(
             with_current_paths("warn,store_adapter::journal::scan=debug,gateway::broker=off"),
             "warn,store_adapter::backends::journal::recovery::scanner=debug,\
