@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use gateway_formats::guard::UNKNOWN_TAGS_MAX;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::protocol::StrBytes;
@@ -332,7 +333,7 @@ impl ClusterClient {
         self.call_leaders(offsets.keys().collect(), send).await
     }
 
-    /// Sends a Produce request to each leader. It may be applied more than once.
+    /// Sends Produce requests to the leaders. Each may be applied more than once.
     pub async fn produce(
         &mut self,
         acks: i16,
@@ -345,8 +346,13 @@ impl ClusterClient {
         };
         let send =
             async |client: &mut Client, cluster: &Cluster, leader: &str, tps: &[&PartitionId]| {
-                let results = produce.send(client, cluster, leader, tps, |tp| data[tp].clone());
-                let replies = results.await?.into_iter();
+                let mut replies = Vec::new();
+                // Each partition of a mirror has a tagged field, and a broker limits those.
+                for tps in tps.chunks(UNKNOWN_TAGS_MAX as usize) {
+                    let results = produce.send(client, cluster, leader, tps, |tp| data[tp].clone());
+                    replies.extend(results.await?);
+                }
+                let replies = replies.into_iter();
                 let replies =
                     replies.map(|(tp, it)| (tp, it.error_code, it.error_message.clone(), it));
                 Ok(replies.collect())

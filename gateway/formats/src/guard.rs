@@ -20,7 +20,8 @@ use smallvec::SmallVec;
 use super::schema::{self, Field, Kind, Message, Struct};
 
 /// Maximum number of unknown tagged fields in a frame; each becomes a map entry.
-const UNKNOWN_TAGS_MAX: u32 = 64;
+#[doc(hidden)]
+pub const UNKNOWN_TAGS_MAX: u32 = 64;
 /// Maximum number of lengths below -1 in a frame; each is read as null.
 const NEGATIVE_LENGTHS_MAX: usize = 64;
 /// Kafka's maximum string length, for both the classic and the compact encoding.

@@ -482,3 +482,13 @@ fn bad_input_changes_nothing() {
     target.gateway.stop().unwrap();
     expect(3, &mirror);
 }
+
+#[test]
+fn hundreds_of_partitions_are_copied_and_made_writable() {
+    let (source, _target, mirror, verify) = source_and_target();
+    source.run("topic create t -p 260", "");
+    let input: Vec<_> = (0..3_000).map(|key| format!("{key}:v")).collect();
+    source.run("produce t -K :", &input.join("\n"));
+    expect(0, &format!("{mirror} --detach"));
+    expect_text(0, &verify, &["3000 committed records in 260 partitions"]);
+}
