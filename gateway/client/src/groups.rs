@@ -166,11 +166,7 @@ pub async fn committed_offsets(
                 let request = OffsetFetchRequest::default()
                     .with_require_stable(require_stable && version >= 7);
                 if version >= 8 {
-                    let mut entry = OffsetFetchRequestGroup::default();
-                    entry.group_id = GroupId(str_bytes(group));
-                    entry.topics = None;
-                    entry.member_epoch = -1;
-                    request.with_groups(vec![entry])
+                    request.with_groups(vec![all_topics_of(group)])
                 } else {
                     request
                         .with_group_id(GroupId(str_bytes(group)))
@@ -180,7 +176,47 @@ pub async fn committed_offsets(
             offset_fetch_error,
         )
         .await?;
-    check(offset_fetch_error(&response), || {
+    read_offsets(group, &response)
+}
+
+fn all_topics_of(group: &str) -> OffsetFetchRequestGroup {
+    OffsetFetchRequestGroup::default()
+        .with_group_id(GroupId(str_bytes(group)))
+        .with_topics(None)
+        .with_member_epoch(-1)
+}
+
+/// The offsets of those groups that batched requests can read. For the others,
+/// [`committed_offsets`] retries, or gives the reason.
+pub async fn batched_offsets(
+    client: &mut Client,
+    groups: &[GroupListing],
+    require_stable: bool,
+) -> BTreeMap<String, BTreeMap<PartitionId, CommittedOffset>> {
+    let mut found = BTreeMap::new();
+    let by_coordinator = groups.chunk_by(|a, b| a.coordinator == b.coordinator);
+    for batch in by_coordinator.flat_map(|it| it.chunks(100)) {
+        let request = OffsetFetchRequest::default()
+            .with_require_stable(require_stable)
+            .with_groups(batch.iter().map(|it| all_topics_of(&it.group)).collect());
+        // Before version 8, this fails to encode.
+        let Ok(response) = client.call(Some(&batch[0].coordinator), |_| request).await else {
+            break;
+        };
+        for group in response.groups {
+            let name = group.group_id.to_string();
+            let single = OffsetFetchResponse::default().with_groups(vec![group]);
+            found.extend(read_offsets(&name, &single).map(|it| (name, it)));
+        }
+    }
+    found
+}
+
+fn read_offsets(
+    group: &str,
+    response: &OffsetFetchResponse,
+) -> Result<BTreeMap<PartitionId, CommittedOffset>, ClientError> {
+    check(offset_fetch_error(response), || {
         format!("offsets of group {group}")
     })?;
     let mut offsets = BTreeMap::new();
@@ -283,6 +319,9 @@ pub struct GroupListing {
     #[serde(rename = "type")]
     pub kind: String,
     pub protocol_type: String,
+    /// The address of the broker that listed it.
+    #[serde(skip)]
+    coordinator: String,
 }
 
 impl GroupListing {
@@ -334,6 +373,7 @@ pub async fn list(
             state: group.group_state.to_string(),
             kind: group.group_type.to_string(),
             protocol_type: group.protocol_type.to_string(),
+            coordinator: broker.clone(),
         }));
     }
     Ok(rows)

@@ -151,15 +151,19 @@ impl Selection {
         require_stable: bool,
     ) -> Result<BTreeMap<String, GroupOffsets>, Failure> {
         let mut by_group = BTreeMap::new();
-        for listing in list(remote).await? {
-            let name = listing.group.clone();
-            if !self.has_group(&name) || listing.is_share() {
-                continue;
-            }
-            let read = remote.with_retries(async |client| {
-                groups::committed_offsets(client, &name, require_stable).await
-            });
-            let mut offsets = read.await.map_err(Failure::from);
+        let mut listed = list(remote).await?;
+        listed.retain(|it| self.has_group(&it.group) && !it.is_share());
+        let mut batched =
+            groups::batched_offsets(&mut remote.client, &listed, require_stable).await;
+        for GroupListing { group: name, .. } in listed {
+            let mut offsets = if let Some(offsets) = batched.remove(&name) {
+                Ok(offsets)
+            } else {
+                let read = remote.with_retries(async |client| {
+                    groups::committed_offsets(client, &name, require_stable).await
+                });
+                read.await.map_err(Failure::from)
+            };
             match &mut offsets {
                 Ok(offsets) => offsets
                     .retain(|topic_partition, _| topics.binary_search(&topic_partition.0).is_ok()),

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 
 use gateway_client::groups;
+use gateway_client::groups::CommittedOffset;
+use gateway_client::topics::PartitionId;
 use gateway_commands::output::{Failure, check};
 
 use super::Run;
@@ -16,6 +18,15 @@ pub(super) const HIGHER_ON_TARGET: &str = "the target has a higher one, which is
     equal with `fencepost group reset-offsets`";
 pub(super) const PAST_THE_END: &str = "it is past the end of the log; reset it on the source";
 
+/// What is copied of a group's offsets. Leader epochs are not.
+fn positions(
+    offsets: &BTreeMap<PartitionId, CommittedOffset>,
+) -> impl Iterator<Item = (&PartitionId, i64, &str)> {
+    offsets
+        .iter()
+        .map(|(id, it)| (id, it.offset, &*it.metadata))
+}
+
 impl Run<'_> {
     /// Commits offsets on the target. Logs and returns the reasons for any that it skips.
     pub(super) async fn commit_offsets(
@@ -23,10 +34,23 @@ impl Run<'_> {
         groups: &BTreeMap<String, GroupOffsets>,
     ) -> Result<Vec<String>, Failure> {
         let mut skipped = Vec::new();
+        if groups.is_empty() {
+            return Ok(skipped);
+        }
+        let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
+        let copied = selection.groups(&mut self.target, &mirrors, false).await?;
         for (name, group) in groups {
             let offsets = group.as_ref().map_err(|reason| {
                 reason.with_text(format!("{reason}; leave the group out with --groups"))
             })?;
+            if copied
+                .get(name)
+                .into_iter()
+                .flatten()
+                .any(|it| positions(it).eq(positions(offsets)))
+            {
+                continue;
+            }
             // `false` is OffsetFetch's `require_stable`.
             let on_target = self
                 .target

@@ -492,3 +492,22 @@ fn hundreds_of_partitions_are_copied_and_made_writable() {
     expect(0, &format!("{mirror} --detach"));
     expect_text(0, &verify, &["3000 committed records in 260 partitions"]);
 }
+
+#[tokio::test]
+async fn unchanged_groups_take_one_request_on_each_side() {
+    let (source, target, mirror, verify) = source_and_target();
+    Log::default()
+        .records("a=1")
+        .create(&source.address, "t", "")
+        .await;
+    for name in ["a", "b", "c"] {
+        source.commit(name, "t", 1).await;
+    }
+    expect(0, &mirror);
+    expect(0, &verify);
+    for node in [&source, &target] {
+        let fault = "fault add error --code 30 --api OffsetFetch --nth 2 --admin";
+        expect(0, &format!("{fault} {}", node.gateway.admin_address()));
+    }
+    expect(0, &mirror);
+}
