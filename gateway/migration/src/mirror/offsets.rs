@@ -28,29 +28,34 @@ fn positions(
 }
 
 impl Run<'_> {
+    /// Those of `groups` that have the same offsets on the target.
+    async fn already_copied(
+        &mut self,
+        groups: &BTreeMap<String, GroupOffsets>,
+    ) -> Result<BTreeMap<String, GroupOffsets>, Failure> {
+        if groups.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
+        let mut found = selection.groups(&mut self.target, &mirrors, false).await?;
+        found.retain(|name, copy| match (groups.get(name), copy) {
+            (Some(Ok(source)), Ok(copy)) => positions(source).eq(positions(copy)),
+            _ => false,
+        });
+        Ok(found)
+    }
+
     /// Commits offsets on the target. Logs and returns the reasons for any that it skips.
     pub(super) async fn commit_offsets(
         &mut self,
         groups: &BTreeMap<String, GroupOffsets>,
     ) -> Result<Vec<String>, Failure> {
         let mut skipped = Vec::new();
-        if groups.is_empty() {
-            return Ok(skipped);
-        }
-        let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
-        let copied = selection.groups(&mut self.target, &mirrors, false).await?;
-        for (name, group) in groups {
+        let copied = self.already_copied(groups).await?;
+        for (name, group) in groups.iter().filter(|it| !copied.contains_key(it.0)) {
             let offsets = group.as_ref().map_err(|reason| {
                 reason.with_text(format!("{reason}; leave the group out with --groups"))
             })?;
-            if copied
-                .get(name)
-                .into_iter()
-                .flatten()
-                .any(|it| positions(it).eq(positions(offsets)))
-            {
-                continue;
-            }
             // `false` is OffsetFetch's `require_stable`.
             let on_target = self
                 .target
