@@ -36,7 +36,7 @@ impl Rng {
     }
 
     pub fn below(&mut self, n: usize) -> usize {
-        usize::try_from(self.next() % n as u64).unwrap()
+        usize::try_from(self.next() % n.max(1) as u64).unwrap()
     }
 
     pub fn chance(&mut self) -> bool {

@@ -15,6 +15,8 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 
+use gateway_formats::samples::Rng;
+
 use crate::harness;
 
 /// Executions of a short run.
@@ -38,23 +40,6 @@ const EDGES: [i64; 14] = [
     -2_147_483_648,
     i64::MAX,
 ];
-
-/// SplitMix64: a run is a function of its seed.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, n: usize) -> usize {
-        usize::try_from(self.next() % (n.max(1) as u64)).unwrap()
-    }
-}
 
 fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
@@ -81,7 +66,7 @@ fn put(frame: &mut Vec<u8>, at: usize, bytes: &[u8], replace: bool) {
     frame.splice(at..end, bytes.iter().copied());
 }
 
-fn mutate(frame: &mut Vec<u8>, corpus: &[Vec<u8>], random: &mut Random) {
+fn mutate(frame: &mut Vec<u8>, corpus: &[Vec<u8>], random: &mut Rng) {
     let at = random.below(frame.len() + 1);
     let replace = random.below(3) > 0;
     match random.below(8) {
@@ -119,7 +104,7 @@ fn randomly_mutated_frames_do_not_panic() {
     let count = env_number("MUTATIONS", SHORT);
     println!("MUTATIONS={count} MUTATIONS_SEED={seed}");
     let corpus = corpus();
-    let mut random = Random(seed);
+    let mut random = Rng(seed);
     let mut decoded = 0_u64;
     for execution in 0..count {
         let mut frame = corpus[random.below(corpus.len())].clone();

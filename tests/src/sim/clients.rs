@@ -5,12 +5,9 @@ use std::time::Duration;
 
 use gateway::api::{ApiRequest, ApiResponse};
 use gateway::wire::segment::Segment;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use kafka_protocol::messages::{
-    BrokerId, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, ProducerId,
-};
+use kafka_protocol::messages::{InitProducerIdRequest, MetadataRequest, ProducerId};
 use store_adapter::batch::{BatchHeader, HEADER_LEN};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::records::Records;
@@ -130,16 +127,7 @@ impl Client {
         tp: TopicPartition,
     ) -> Option<i64> {
         let name = self.history.topics().get(&tp.0)?.name.clone();
-        let partition = ListOffsetsPartition::default()
-            .with_partition_index(tp.1)
-            .with_current_leader_epoch(-1)
-            .with_timestamp(EARLIEST);
-        let topic = ListOffsetsTopic::default()
-            .with_name(topic_name(&name))
-            .with_partitions(vec![partition]);
-        let request = ListOffsetsRequest::default()
-            .with_replica_id(BrokerId(-1))
-            .with_topics(vec![topic]);
+        let request = blackbox::raw::ops::list_request(&name, &[(tp.1, EARLIEST)]);
         let request = ApiRequest::ListOffsets(Box::new(request));
         let ApiResponse::ListOffsets(response) = self.call(connection, request, 7).await? else {
             self.history.violation("unexpected response to ListOffsets");

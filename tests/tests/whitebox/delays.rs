@@ -7,16 +7,13 @@ use std::time::Duration;
 
 use blackbox::wallclock::{await_eq, retry};
 use gateway::Gateway;
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    DeleteRecordsRequest, GroupId, HeartbeatRequest, OffsetCommitRequest, OffsetFetchRequest,
-    ProduceRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,
+    GroupId, HeartbeatRequest, OffsetCommitRequest, OffsetFetchRequest, ProduceRequest, ProducerId,
+    TransactionalId, TxnOffsetCommitRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use store_adapter::runtime::BoxFuture;
@@ -101,17 +98,7 @@ async fn wait_for_in_flight(gateway: &Gateway, api: &str, count: u64) {
 
 /// Sends DeleteRecords. Returns the error codes and log start offsets of partitions 0 and 1.
 async fn delete(client: &mut RawClient, timeout_ms: i32) -> Vec<(i16, i64)> {
-    let partitions = [0, 1].map(|index| {
-        DeleteRecordsPartition::default()
-            .with_partition_index(index)
-            .with_offset(2)
-    });
-    let topic = DeleteRecordsTopic::default()
-        .with_name(ops::topic_name("slow"))
-        .with_partitions(partitions.to_vec());
-    let request = DeleteRecordsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(timeout_ms);
+    let request = ops::trim_request("slow", &[(0, 2), (1, 2)]).with_timeout_ms(timeout_ms);
     let response = client.call(&request, 2).await.unwrap();
     let partitions = &response.topics[0].partitions;
     let results = partitions.iter().map(|p| (p.error_code, p.low_watermark));

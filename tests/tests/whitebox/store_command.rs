@@ -5,14 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use blackbox::raw::group::commit_request;
 use blackbox::wallclock::retry;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
-    EndTxnRequest, GroupId, InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest,
-    TransactionalId,
+    EndTxnRequest, GroupId, InitProducerIdRequest, OffsetFetchRequest, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 use serde_json::Value;
@@ -567,14 +564,7 @@ async fn create_coordinator_state(client: &mut RawClient) {
     retry(async || offset_fetch(client).await, |code| *code != 14).await;
     let init = async || init_producer_id(client, Some("payments")).await;
     retry(init, |code| *code != 14).await;
-    let partition = OffsetCommitRequestPartition::default().with_committed_offset(1);
-    let topic = OffsetCommitRequestTopic::default()
-        .with_name(ops::topic_name("orders"))
-        .with_partitions(vec![partition]);
-    let request = OffsetCommitRequest::default()
-        .with_group_id(GroupId(StrBytes::from_static_str("readers")))
-        .with_generation_id_or_member_epoch(-1)
-        .with_topics(vec![topic]);
+    let request = commit_request("readers", ("", -1), "orders", &[(0, 1)]);
     let committed = client.call(&request, 8).await.unwrap();
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
     assert_eq!(init_producer_id(client, Some("payments")).await, 0);

@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::{BufMut as _, Bytes, BytesMut};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
-    ApiKey, ListOffsetsRequest, ListOffsetsResponse, RequestHeader, ResponseHeader, TopicName,
+    ApiKey, ListOffsetsResponse, RequestHeader, ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable as _, Encodable as _, StrBytes};
 
@@ -65,19 +64,8 @@ impl WatermarkClient {
             .with_request_api_key(ApiKey::ListOffsets as i16)
             .with_request_api_version(LIST_OFFSETS_VERSION)
             .with_client_id(Some(StrBytes::from_static_str("watermarks")));
-        let partitions = (0..PARTITIONS)
-            .map(|partition| {
-                Ok(ListOffsetsPartition::default()
-                    .with_partition_index(i32::try_from(partition)?)
-                    .with_timestamp(LATEST))
-            })
-            .collect::<anyhow::Result<_>>()?;
-        let topic = ListOffsetsTopic::default()
-            .with_name(self.topic.clone())
-            .with_partitions(partitions);
-        let body = ListOffsetsRequest::default()
-            .with_replica_id((-1).into())
-            .with_topics(vec![topic]);
+        let partitions = (0..i32::try_from(PARTITIONS)?).map(|it| (it, LATEST));
+        let body = crate::raw::ops::list_request(&self.topic, &partitions.collect::<Vec<_>>());
         let mut message = BytesMut::new();
         header.encode(&mut message, ApiKey::ListOffsets.request_header_version(7))?;
         body.encode(&mut message, LIST_OFFSETS_VERSION)?;

@@ -4,13 +4,10 @@
 use std::ops::Range;
 
 use anyhow::{Result, ensure};
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{
-    ApiVersionsRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DeleteRecordsRequest,
-    GroupId, ShareFetchRequest, ShareGroupHeartbeatRequest,
+    ApiVersionsRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, GroupId,
+    ShareFetchRequest, ShareGroupHeartbeatRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -132,12 +129,7 @@ async fn produce(client: &mut RawClient, topic: &str) -> Result<()> {
 }
 
 async fn delete_records(client: &mut RawClient, topic: &str) -> Result<()> {
-    let topic = DeleteRecordsTopic::default()
-        .with_name(ops::topic_name(topic))
-        .with_partitions(vec![DeleteRecordsPartition::default().with_offset(-1)]);
-    let request = DeleteRecordsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(30_000);
+    let request = ops::trim_request(topic, &[(0, -1)]);
     let response = client.call(&request, 2).await?;
     ops::check(response.topics[0].partitions[0].error_code, "DeleteRecords")
 }

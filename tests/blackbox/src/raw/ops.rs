@@ -7,6 +7,9 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -16,7 +19,7 @@ use kafka_protocol::messages::metadata_response::{MetadataResponse, MetadataResp
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest,
+    ApiVersionsRequest, BrokerId, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
     IncrementalAlterConfigsRequest, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest,
     ProduceRequest, TopicName,
 };
@@ -208,19 +211,8 @@ async fn offsets_as(
     timestamp: i64,
     isolation_level: i8,
 ) -> Result<Vec<i64>> {
-    let wanted = (0..partitions).map(|index| {
-        ListOffsetsPartition::default()
-            .with_partition_index(index)
-            .with_current_leader_epoch(-1)
-            .with_timestamp(timestamp)
-    });
-    let topic = ListOffsetsTopic::default()
-        .with_name(topic_name(name))
-        .with_partitions(wanted.collect());
-    let request = ListOffsetsRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_isolation_level(isolation_level)
-        .with_topics(vec![topic]);
+    let wanted: Vec<_> = (0..partitions).map(|index| (index, timestamp)).collect();
+    let request = list_request(name, &wanted).with_isolation_level(isolation_level);
     let response = client.call(&request, 7).await?;
     let topic = response
         .topics
@@ -316,4 +308,35 @@ pub async fn produce(
         .into_iter()
         .next()
         .context("Produce returned no partition")
+}
+
+/// ListOffsets for pairs of a partition and a timestamp.
+pub fn list_request(topic: &str, wanted: &[(i32, i64)]) -> ListOffsetsRequest {
+    let wanted = wanted.iter().map(|(partition, timestamp)| {
+        ListOffsetsPartition::default()
+            .with_partition_index(*partition)
+            .with_current_leader_epoch(-1)
+            .with_timestamp(*timestamp)
+    });
+    let topic = ListOffsetsTopic::default()
+        .with_name(topic_name(topic))
+        .with_partitions(wanted.collect());
+    ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_topics(vec![topic])
+}
+
+/// DeleteRecords for pairs of a partition and an offset.
+pub fn trim_request(topic: &str, offsets: &[(i32, i64)]) -> DeleteRecordsRequest {
+    let partitions = offsets.iter().map(|(index, offset)| {
+        DeleteRecordsPartition::default()
+            .with_partition_index(*index)
+            .with_offset(*offset)
+    });
+    let topic = DeleteRecordsTopic::default()
+        .with_name(topic_name(topic))
+        .with_partitions(partitions.collect());
+    DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(30_000)
 }

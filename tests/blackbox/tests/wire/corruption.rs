@@ -7,13 +7,9 @@ use std::path::{Path, PathBuf};
 
 use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, group, ops};
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    DescribeTopicPartitionsRequest, GroupId, InitProducerIdRequest, OffsetCommitRequest,
-    OffsetFetchRequest,
+    DescribeTopicPartitionsRequest, GroupId, InitProducerIdRequest, OffsetFetchRequest,
 };
 
 use crate::compaction::{
@@ -546,14 +542,7 @@ async fn corrupt_group_file_fails_each_offset_fetch_partition() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("read", 2).await;
     group::await_coordinator(&mut client, "hurt").await.unwrap();
-    let partition = OffsetCommitRequestPartition::default().with_committed_offset(7);
-    let topic = OffsetCommitRequestTopic::default()
-        .with_name(ops::topic_name("read"))
-        .with_partitions(vec![partition]);
-    let commit = OffsetCommitRequest::default()
-        .with_group_id(GroupId(text("hurt")))
-        .with_generation_id_or_member_epoch(-1)
-        .with_topics(vec![topic]);
+    let commit = group::commit_request("hurt", ("", -1), "read", &[(0, 7)]);
     let committed = client.call(&commit, 7).await.unwrap();
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
     restart_after(&target, |data_dir| {

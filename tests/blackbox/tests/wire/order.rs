@@ -2,31 +2,24 @@
 
 use std::time::Duration;
 
+use blackbox::raw::group::commit_request;
 use blackbox::raw::{RawClient, decode_response, encode_request, ops};
 use bytes::Bytes;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteGroupsRequest,
-    DeleteRecordsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
-    IncrementalAlterConfigsRequest, ListGroupsRequest, ListOffsetsRequest, MetadataRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, ProduceRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteGroupsRequest, DeleteTopicsRequest,
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListGroupsRequest, MetadataRequest,
+    OffsetDeleteRequest, OffsetFetchRequest, ProduceRequest,
 };
 use kafka_protocol::protocol::Request;
 use proptest::prelude::*;
@@ -255,18 +248,7 @@ fn produce(topic: &str, batch: Bytes) -> Call {
 }
 
 fn list_offsets(topic: &str) -> Call {
-    let partition = |timestamp| {
-        ListOffsetsPartition::default()
-            .with_partition_index(i32::from(timestamp != ops::LATEST))
-            .with_current_leader_epoch(-1)
-            .with_timestamp(timestamp)
-    };
-    let topic = ListOffsetsTopic::default()
-        .with_name(ops::topic_name(topic))
-        .with_partitions(vec![partition(ops::LATEST), partition(ops::EARLIEST)]);
-    let request = ListOffsetsRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_topics(vec![topic]);
+    let request = ops::list_request(topic, &[(0, ops::LATEST), (1, ops::EARLIEST)]);
     call(&request, 5, |r| {
         let partitions = r.topics.into_iter().flat_map(|topic| topic.partitions);
         let ends = partitions.map(|p| (p.error_code, p.offset));
@@ -276,17 +258,8 @@ fn list_offsets(topic: &str) -> Call {
 
 /// Deletes the records below the high watermarks.
 fn delete_records(topic: &str, indices: &[i32]) -> Call {
-    let partitions = indices.iter().map(|index| {
-        DeleteRecordsPartition::default()
-            .with_partition_index(*index)
-            .with_offset(-1)
-    });
-    let topic = DeleteRecordsTopic::default()
-        .with_name(ops::topic_name(topic))
-        .with_partitions(partitions.collect());
-    let request = DeleteRecordsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(60_000);
+    let offsets: Vec<_> = indices.iter().map(|index| (*index, -1)).collect();
+    let request = ops::trim_request(topic, &offsets).with_timeout_ms(60_000);
     call(&request, 2, |r| {
         let partitions = r.topics.into_iter().flat_map(|topic| topic.partitions);
         let mut lows: Vec<_> = partitions
@@ -298,14 +271,7 @@ fn delete_records(topic: &str, indices: &[i32]) -> Call {
 }
 
 fn commit(group: &str, topic: &str, offset: i64) -> Call {
-    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
-    let topic = OffsetCommitRequestTopic::default()
-        .with_name(ops::topic_name(topic))
-        .with_partitions(vec![partition]);
-    let request = OffsetCommitRequest::default()
-        .with_group_id(group_id(group))
-        .with_generation_id_or_member_epoch(-1)
-        .with_topics(vec![topic]);
+    let request = commit_request(group, ("", -1), topic, &[(0, offset)]);
     call(&request, 7, |r| r.topics[0].partitions[0].error_code)
 }
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use blackbox::raw::batch::Record;
+pub(crate) use blackbox::raw::ops::list_request;
 use blackbox::raw::{RawClient, decode_response, encode_request, ops};
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest};
+use kafka_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest};
 use uuid::Uuid;
 
 use crate::idempotence::topic_id;
@@ -319,21 +319,6 @@ async fn stale_leader_epoch_gets_the_current_leader() {
             assert_eq!(nodes, [known], "v{version}");
         }
     }
-}
-
-pub(crate) fn list_request(topic: &str, wanted: &[(i32, i64)]) -> ListOffsetsRequest {
-    let wanted = wanted.iter().map(|(partition, timestamp)| {
-        ListOffsetsPartition::default()
-            .with_partition_index(*partition)
-            .with_current_leader_epoch(-1)
-            .with_timestamp(*timestamp)
-    });
-    let topic = ListOffsetsTopic::default()
-        .with_name(ops::topic_name(topic))
-        .with_partitions(wanted.collect());
-    ListOffsetsRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_topics(vec![topic])
 }
 
 #[tokio::test]

@@ -1,10 +1,6 @@
 //! DeleteRecords, which advances the log start offset.
 
 use blackbox::raw::{RawClient, ops};
-use kafka_protocol::messages::DeleteRecordsRequest;
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 
 use crate::kit::{P, Target, differs, on_kafka, plain, produce};
 
@@ -15,17 +11,7 @@ pub(crate) async fn delete_records(
     topic: &str,
     offsets: &[(i32, i64)],
 ) -> Vec<(i32, i16, i64)> {
-    let partitions = offsets.iter().map(|(index, offset)| {
-        DeleteRecordsPartition::default()
-            .with_partition_index(*index)
-            .with_offset(*offset)
-    });
-    let topic = DeleteRecordsTopic::default()
-        .with_name(ops::topic_name(topic))
-        .with_partitions(partitions.collect());
-    let request = DeleteRecordsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(30_000);
+    let request = ops::trim_request(topic, offsets);
     let response = client.call(&request, version).await.unwrap();
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let mut results: Vec<_> = partitions

@@ -1,7 +1,5 @@
 //! Compares the HTTP API with the Kafka API for partitions, groups, producer IDs and fences.
 
-use kafka_protocol::messages::ListOffsetsRequest;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use serde_json::{Value, json};
 use tests::raw::batch::{BatchSpec, Record};
 use tests::raw::{RawClient, group, ops};
@@ -12,17 +10,7 @@ const TOPIC: &str = "orders";
 
 /// The partition's end offset at the given isolation level.
 async fn end_offset(client: &mut RawClient, isolation: i8) -> i64 {
-    let partition = ListOffsetsPartition::default()
-        .with_partition_index(0)
-        .with_current_leader_epoch(-1)
-        .with_timestamp(ops::LATEST);
-    let topic = ListOffsetsTopic::default()
-        .with_name(ops::topic_name(TOPIC))
-        .with_partitions(vec![partition]);
-    let request = ListOffsetsRequest::default()
-        .with_replica_id((-1).into())
-        .with_isolation_level(isolation)
-        .with_topics(vec![topic]);
+    let request = ops::list_request(TOPIC, &[(0, ops::LATEST)]).with_isolation_level(isolation);
     let response = client.call(&request, 7).await.unwrap();
     let partition = &response.topics[0].partitions[0];
     assert_eq!(partition.error_code, 0);

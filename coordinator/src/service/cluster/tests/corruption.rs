@@ -10,7 +10,7 @@ use store_adapter::volume::{MemoryVolume, Volume, VolumePath};
 use uuid::Uuid;
 
 use super::super::{Audit, AuditError, ClusterNode, CorruptFile, PartitionFile, StartError, audit};
-use super::world::{Interrupt, Site, World, host};
+use super::world::{Interrupt, Site, World, all_files, host};
 use super::{create, delete};
 use crate::service::fences::FenceFiles as _;
 use crate::service::groups::GroupFiles as _;
@@ -202,29 +202,6 @@ fn read_contents(
         let queued = queued.map(|all| format!("{all:?}"));
         contents.insert("queue", queued.map_err(|e| e.to_string()));
         contents
-    };
-    site.world.run(work).unwrap()
-}
-
-/// Every file on the volume, including those of claims.
-fn all_files(site: &Site) -> Vec<(VolumePath, Bytes)> {
-    let volume = site.volume.clone();
-    let work = async move {
-        let mut files = Vec::new();
-        let mut dirs = vec![VolumePath::root()];
-        while let Some(dir) = dirs.pop() {
-            for entry in volume.list(&dir).await.unwrap() {
-                let path = dir.join(&entry.name);
-                if entry.is_dir {
-                    dirs.push(path);
-                } else {
-                    let bytes = volume.read(&path, u64::MAX).await.unwrap();
-                    files.push((path, bytes));
-                }
-            }
-        }
-        files.sort();
-        files
     };
     site.world.run(work).unwrap()
 }

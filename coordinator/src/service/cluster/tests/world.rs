@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use store_adapter::ids::BrokerId;
 use store_adapter::local::{FixedHost, MemoryIdentity};
@@ -350,30 +351,14 @@ impl Site {
 
     /// Every file with its content, except the `t-`, `~` and `own-` files of claims and probes.
     pub(super) fn files(&self) -> BTreeMap<String, Vec<u8>> {
-        let volume = self.volume.clone();
-        self.world
-            .run(async move {
-                let mut files = BTreeMap::new();
-                let mut dirs = vec![VolumePath::root()];
-                while let Some(dir) = dirs.pop() {
-                    for entry in volume.list(&dir).await.unwrap() {
-                        let path = dir.join(&entry.name);
-                        if entry.is_dir {
-                            dirs.push(path);
-                        } else if !is_scratch(&path) {
-                            let bytes = volume.read(&path, u64::MAX).await.unwrap();
-                            files.insert(path.to_string(), bytes.to_vec());
-                        }
-                    }
-                }
-                files
-            })
-            .unwrap()
+        let files = all_files(self).into_iter().filter(|it| !is_scratch(&it.0));
+        let files = files.map(|(path, bytes)| (path.to_string(), bytes.to_vec()));
+        files.collect()
     }
 
     pub(super) fn put(&self, path: &VolumePath, bytes: &[u8]) {
         let (volume, path) = (self.volume.clone(), path.clone());
-        let bytes = bytes::Bytes::copy_from_slice(bytes);
+        let bytes = Bytes::copy_from_slice(bytes);
         self.world
             .run(async move {
                 volume.create_dir_all(&path.parent()).await.unwrap();
@@ -417,4 +402,27 @@ pub(super) fn config(broker: i32) -> NodeConfig {
         shards: 1,
         features: Levels::new(),
     }
+}
+
+/// Every file on the volume, including those of claims.
+pub(super) fn all_files(site: &Site) -> Vec<(VolumePath, Bytes)> {
+    let volume = site.volume.clone();
+    let work = async move {
+        let mut files = Vec::new();
+        let mut dirs = vec![VolumePath::root()];
+        while let Some(dir) = dirs.pop() {
+            for entry in volume.list(&dir).await.unwrap() {
+                let path = dir.join(&entry.name);
+                if entry.is_dir {
+                    dirs.push(path);
+                } else {
+                    let bytes = volume.read(&path, u64::MAX).await.unwrap();
+                    files.push((path, bytes));
+                }
+            }
+        }
+        files.sort();
+        files
+    };
+    site.world.run(work).unwrap()
 }

@@ -8,9 +8,6 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 };
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsTopic,
-};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
@@ -63,15 +60,7 @@ pub(super) fn create_request(topics: Vec<CreatableTopic>) -> CreateTopicsRequest
 
 /// A DeleteRecords request for partition 0.
 pub(super) fn delete_records(topic: &str, offset: i64) -> DeleteRecordsRequest {
-    let partition = DeleteRecordsPartition::default()
-        .with_partition_index(0)
-        .with_offset(offset);
-    let topic = DeleteRecordsTopic::default()
-        .with_name(ops::topic_name(topic))
-        .with_partitions(vec![partition]);
-    DeleteRecordsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(30_000)
+    ops::trim_request(topic, &[(0, offset)])
 }
 
 pub(super) async fn topics(play: &mut Play) -> Result<()> {

@@ -2,7 +2,6 @@
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -23,18 +22,11 @@ pub(super) fn fetch(topic: &str, partitions: &[(i32, i64)]) -> FetchRequest {
 }
 
 fn list(topic: &str, partitions: &[(i32, i64)], epoch: i32) -> ListOffsetsRequest {
-    let wanted = partitions.iter().map(|(partition, timestamp)| {
-        ListOffsetsPartition::default()
-            .with_partition_index(*partition)
-            .with_current_leader_epoch(epoch)
-            .with_timestamp(*timestamp)
-    });
-    let topic = ListOffsetsTopic::default()
-        .with_name(ops::topic_name(topic))
-        .with_partitions(wanted.collect());
-    ListOffsetsRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_topics(vec![topic])
+    let mut request = ops::list_request(topic, partitions);
+    for partition in &mut request.topics[0].partitions {
+        partition.current_leader_epoch = epoch;
+    }
+    request
 }
 
 /// A topic with records 0 to 9 in partition 0.

@@ -13,8 +13,6 @@ use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, group, ops, txn};
 use blackbox::wallclock::eventually;
-use kafka_protocol::messages::ListOffsetsRequest;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
 use super::{kafka, kcat, run};
 
@@ -253,14 +251,7 @@ async fn mirror_loses_no_compacted_records_with_slow_tiered_storage() {
 
 /// The first offset of each partition of `events` that is on the broker's disk.
 async fn local_starts(client: &mut RawClient) -> Vec<i64> {
-    let partitions = (0..4).map(|index| {
-        let partition = ListOffsetsPartition::default().with_partition_index(index);
-        partition.with_timestamp(-4)
-    });
-    let topic = ListOffsetsTopic::default().with_name(ops::topic_name("events"));
-    let request = ListOffsetsRequest::default()
-        .with_replica_id((-1).into())
-        .with_topics(vec![topic.with_partitions(partitions.collect())]);
+    let request = ops::list_request("events", &[0, 1, 2, 3].map(|index| (index, -4)));
     let response = client.call(&request, 8).await.unwrap();
     response.topics[0]
         .partitions

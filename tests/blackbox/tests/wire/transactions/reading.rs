@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use blackbox::raw::{RawClient, ops};
+use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest};
 
 use super::{TV1, finish, send};
 use crate::kit::{P, Target, plain, produce};
@@ -64,16 +63,7 @@ pub(super) fn aborted(partition: &PartitionData) -> Option<Vec<(i64, i64)>> {
 }
 
 pub(crate) async fn latest_offset(client: &mut RawClient, topic: &str, isolation: i8) -> i64 {
-    let partition = ListOffsetsPartition::default()
-        .with_current_leader_epoch(-1)
-        .with_timestamp(ops::LATEST);
-    let topic = ListOffsetsTopic::default()
-        .with_name(ops::topic_name(topic))
-        .with_partitions(vec![partition]);
-    let request = ListOffsetsRequest::default()
-        .with_replica_id(BrokerId(-1))
-        .with_isolation_level(isolation)
-        .with_topics(vec![topic]);
+    let request = ops::list_request(topic, &[(0, ops::LATEST)]).with_isolation_level(isolation);
     let response = client.call(&request, 7).await.unwrap();
     let partition = &response.topics[0].partitions[0];
     assert_eq!(partition.error_code, 0);
