@@ -64,19 +64,7 @@ claim_build_directory() {
     for profile in dev soak release dist; do
         cargo clean --quiet --locked --workspace --profile "$profile"
     done
-    cargo clean --quiet --locked --workspace --target-dir "$CARGO_TARGET_DIR/lint"
     echo "$PWD" >"$stamp"
-}
-
-# Tests leave the cores idle for minutes. This fills cargo's cache for stage `lint` in that time;
-# the stage repeats the checks, and reports their result.
-prepare_lint() {
-    # With job control, the job gets a process group that includes its compilers.
-    set -m
-    (chrt --idle --pid 0 "$BASHPID" && check_rust) </dev/null &>/dev/null 8>&- &
-    lint_job=$!
-    set +m
-    trap '[[ -z $(jobs -pr) ]] || kill -- "-$lint_job"' EXIT
 }
 
 passed=0 failed=0 skipped=0 summary=() advice=
@@ -121,11 +109,11 @@ count_left_out() {
 
 # Incremental compilation slows a first build, and pays only in the edit loop. Whoever picks tests
 # or stages knows what is left out, and gets no count of it.
-edit_loop=false background_lint=false count_skipped=false
+edit_loop=false count_skipped=false
 case "${1:-default}:$#" in
-    default:0) stages=("${default[@]}") background_lint=true count_skipped=true ;;
-    all:1) stages=("${default[@]}" "${full[@]}") background_lint=true ;;
-    lint:1) stages=(setup scripts lint) background_lint=true ;;
+    default:0) stages=("${default[@]}") count_skipped=true ;;
+    all:1) stages=("${default[@]}" "${full[@]}") ;;
+    lint:1) stages=(setup scripts lint) ;;
     tests:1) stages=(setup build tests) ;;
     e2e:1) stages=(setup build "${e2e[@]}") ;;
     quick:1) stages=(lint build tests) edit_loop=true count_skipped=true ;;
@@ -151,7 +139,6 @@ esac
 command -v cargo >/dev/null || { echo "cargo is missing: install Rust with rustup" >&2; exit 1; }
 $edit_loop || export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 claim_build_directory
-if $background_lint; then prepare_lint; fi
 for stage in "${stages[@]}"; do
     before=$failed
     run_stage "$stage"

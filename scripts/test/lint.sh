@@ -49,7 +49,9 @@ if ((${#python[@]})) && has python python-linters; then
     ((${#typed[@]} == 0)) || "$linters/python/bin/mypy" --strict --cache-dir /dev/null "${typed[@]}"
 fi
 if ((${#go[@]})) && has go toolchains; then
-    printf '%s\n' "${go[@]}" | sort -u | xargs -I{} go -C {} vet .
+    # It compiles the dependencies only for their types.
+    printf '%s\n' "${go[@]}" | sort -u |
+        GOGC=400 CGO_ENABLED=0 xargs -I{} go -C {} vet -gcflags='all=-N -l -dwarf=false' .
 fi
 if ((${#javascript[@]})) && has javascript toolchains eslint; then
     NODE_PATH=$linters/node/node_modules "$linters/node/node_modules/.bin/eslint" \

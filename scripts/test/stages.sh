@@ -114,20 +114,12 @@ check_licenses() {
     fi
 }
 
-# Cargo locks its directory, so these checks need their own to run beside the tests. They run no
-# dependency, so they optimise none.
-check_rust() {
-    local options=(--target-dir "$CARGO_TARGET_DIR/lint"
-        --config 'profile.dev.package."*".opt-level=0')
-    cargo clippy "${workspace[@]}" "${options[@]}" --all-targets -- -D warnings
-    # The gateway as users build it, without the features of tests.
-    cargo check --locked "${options[@]}" -p gateway
-}
-
 stage_lint() {
     check_licenses
     cargo fmt --all --check
-    check_rust
+    cargo clippy "${workspace[@]}" --all-targets -- -D warnings
+    # The gateway as users build it, without the features of tests.
+    cargo check --locked -p gateway
     echo "PASSED lint"
 }
 

@@ -73,8 +73,8 @@ impl StoredShard {
                 Layout::Kv => OfflineKv::read(volume, shard, scratch).await.map(Self::Kv),
                 #[cfg(not(feature = "sled"))]
                 Layout::Kv => Err(StoreError::Offline(format!(
-                    "cannot read a layout=kv shard (scratch directory {}): this build lacks the sled \
-                 feature",
+                    "cannot read a layout=kv shard (scratch directory {}): this build lacks the \
+                     sled feature",
                     scratch.display()
                 ))),
                 Layout::Journal => {
