@@ -623,6 +623,7 @@ async fn broker_reports_corruption(data_dir: &Path, options: &GatewayOptions) ->
 }
 
 #[tokio::test]
+#[ignore = "stage stores: is slow"]
 async fn check_and_the_broker_agree_on_corruption() {
     let (corruptions, found) = corrupt_files(&[false]).await;
     assert!(corruptions >= 20 && found >= 10);

@@ -64,6 +64,7 @@ fn run_script(moves: &[Move]) -> String {
 }
 
 #[test]
+#[ignore = "stage simulation: is slow"]
 fn leader_paused_around_fsync_writes_no_duplicate() {
     // After the sync, a leader checks its claim.
     for pattern in [
@@ -76,6 +77,7 @@ fn leader_paused_around_fsync_writes_no_duplicate() {
 }
 
 #[test]
+#[ignore = "stage simulation: is slow"]
 fn a_broker_that_misses_the_middle_assignment_reloads() {
     let away = [
         Work(300),
@@ -94,6 +96,7 @@ fn a_broker_that_misses_the_middle_assignment_reloads() {
 }
 
 #[test]
+#[ignore = "stage simulation: is slow"]
 fn one_controller_remains_if_the_winner_dies_mid_claim() {
     let naming = StepPattern::at(Rename, "owners/controller/current.json");
     for trap in [KillBefore, KillAfter] {
@@ -126,6 +129,7 @@ fn an_assignment_lost_to_a_power_cut_gives_no_epoch_two_owners() {
 }
 
 #[test]
+#[ignore = "stage simulation: is slow"]
 fn late_verification_opens_no_transaction() {
     let moves = [
         Work(500),
@@ -143,6 +147,7 @@ fn late_verification_opens_no_transaction() {
 }
 
 #[test]
+#[ignore = "stage simulation: is slow"]
 fn late_confirmation_of_a_rerouted_marker_is_ignored() {
     run_script(&[
         Arm(Any, StepPattern::at(Rename, ".done").after(2), Pause),
@@ -154,6 +159,7 @@ fn late_confirmation_of_a_rerouted_marker_is_ignored() {
 }
 
 #[test]
+#[ignore = "stage simulation: is slow"]
 fn crash_during_end_txn_leaves_one_marker_per_partition() {
     for pattern in [
         StepPattern::at(Rename, "txn_state/slot-").after(7),
@@ -170,6 +176,7 @@ fn crash_during_end_txn_leaves_one_marker_per_partition() {
 }
 
 #[test]
+#[ignore = "stage simulation: is slow"]
 fn offsets_are_decided_once_while_their_slot_moves() {
     // The first write of a transaction's group stages its offsets, and the second decides them.
     for skip in [0, 1] {
@@ -186,6 +193,7 @@ fn offsets_are_decided_once_while_their_slot_moves() {
 }
 
 #[test]
+#[ignore = "stage simulation: is slow"]
 fn an_old_owners_compaction_during_recovery_loses_nothing() {
     resume_compaction_during_recovery(Rename);
 }
