@@ -117,12 +117,14 @@ impl<'a> Cursor<'a> {
 
     /// The next record that a `read_committed` consumer sees.
     pub async fn next_committed(&mut self) -> Result<Option<Entry>, ClientError> {
-        loop {
+        // Most records need no second future, which would copy them twice more.
+        while self.entries.front().is_none_or(|it| it.is_aborted) {
             match self.next().await? {
                 Some(entry) if entry.is_aborted => {}
                 entry => return Ok(entry),
             }
         }
+        Ok(self.entries.pop_front())
     }
 
     /// How many records a `read_committed` consumer sees in the rest of the range.
