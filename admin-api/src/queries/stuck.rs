@@ -427,7 +427,7 @@ pub(crate) async fn add_outcomes(app: &App, findings: &mut [Finding]) -> Result<
                 None => Some(TxnOutcome::unread(TOO_SLOW)),
             }
         });
-        finding.outcome = outcomes.max_by_key(TxnOutcome::is_committed);
+        finding.outcome = outcomes.max_by_key(|it| (it.is_committed(), !it.complete));
         let target = Target {
             id: finding.transactional_id.as_deref(),
             producer_id: finding.producer_id,
@@ -455,8 +455,15 @@ pub(crate) async fn inherits_commit(app: &App, id: &str) -> Result<bool, Problem
         .findings;
     findings.retain(|it| it.cause == Standing::Ongoing);
     add_outcomes(app, &mut findings).await?;
-    Ok(findings
-        .iter()
-        .filter_map(|it| it.outcome.as_ref())
-        .any(TxnOutcome::is_committed))
+    let mut outcomes = findings.iter().filter_map(|it| it.outcome.as_ref());
+    if outcomes.clone().any(TxnOutcome::is_committed) {
+        return Ok(true);
+    }
+    if outcomes.any(|it| !it.complete) {
+        return Err(Problem::retry_later(
+            "the abort would also discard an earlier transaction, whose outcome could not be \
+             read; retry, or pass force=true",
+        ));
+    }
+    Ok(false)
 }
