@@ -81,8 +81,11 @@ impl JobArgs {
         };
         let watch = async {
             loop {
-                if let Ok(db) = database.connect().await {
-                    keep_alive(&db, poll(&db)).await.ok();
+                // The job itself reports a failure to connect.
+                if let Ok(db) = database.connect().await
+                    && let Err(failure) = keep_alive(&db, poll(&db)).await
+                {
+                    print_diagnostic(&format!("warning: failed to read the status: {failure}"));
                 }
                 monitor.set_statuses(None);
                 clock.sleep(PING_INTERVAL).await;

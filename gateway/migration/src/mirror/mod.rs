@@ -202,7 +202,7 @@ impl Mirror {
                 .collect(),
         );
         let rows = if self.back {
-            Box::pin(back::run(self, fencepost, source, target)).await?
+            Box::pin(back::run(self, fencepost, source, target, progress)).await?
         } else {
             Box::pin(self.copy(fencepost, source, target, progress)).await?
         };

@@ -26,11 +26,12 @@ fn records_sql(from: &str) -> String {
 }
 
 pub(super) const LIFT_HOLDS: &str = "UPDATE fencepost_tables.holds SET is_lifted = true";
-const PAGE: &str = "unnest($1::bigint[], $2::bigint[], $3::bigint[]) r (number, low, high),
+const PAGE: &str = "unnest($1::bigint[], $2::bigint[], $3::bigint[])
+    WITH ORDINALITY r (number, low, high, rank),
     LATERAL (
         SELECT * FROM ONLY fencepost_tables.outbox
         WHERE xact = number::text::xid8 AND id BETWEEN low AND high ORDER BY id
-    ) o";
+    ) o ORDER BY rank, id";
 const CHUNK: &str = "fencepost_tables.chunk(),
     (VALUES (0::bigint, NULL::jsonb, now())) t (id, headers, created_at)";
 

@@ -116,7 +116,17 @@ impl Publish {
             .await?;
         let topic =
             topic.ok_or_else(|| Failure::Rejected(format!("{} is not published", table.name)))?;
-        self.publish(db, remote, &table, &topic).await?;
+        if let Err(failure) = self.publish(db, remote, &table, &topic).await {
+            if self.job.once {
+                return Err(failure);
+            }
+            // The other tables must still be relayed.
+            print_diagnostic(&format!(
+                "warning: {} is not resynchronized: {failure}",
+                table.name
+            ));
+            return Ok(None);
+        }
         transact(db, async || {
             db.execute("SELECT fencepost_tables.request_resync($1)", &[&topic])
                 .await

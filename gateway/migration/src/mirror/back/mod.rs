@@ -44,6 +44,7 @@ pub(super) async fn run(
     fencepost: &dyn Broker,
     mut source: ClusterClient,
     target: ClusterClient,
+    progress: &Progress,
 ) -> Result<Vec<MirrorRow>, Failure> {
     let broker = source.with_retries(configs::for_any_broker).await?;
     if !broker.contains_key(HOSTS_CONFIG) {
@@ -53,7 +54,7 @@ pub(super) async fn run(
     let names = arguments.selection.required_topics(&mut source).await?;
     let topics = topics::read_configs(&mut source, &names).await?;
     topics::check_origins(&topics, &target.cluster.id)?;
-    let progress = &Progress::new();
+    progress.monitor.set_statuses(Some(Vec::new()));
     let mut rollback = Rollback {
         writer: Writer::begin(&target).await?,
         arguments,
