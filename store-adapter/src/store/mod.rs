@@ -15,6 +15,8 @@
 //! 8. Dropping a [`Commit`] does not cancel its write.
 
 mod commit;
+#[doc(hidden)]
+pub mod distance;
 mod error;
 #[doc(hidden)]
 pub mod offline;
@@ -26,19 +28,14 @@ mod rules;
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, watch};
-use uuid::Uuid;
-
-use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
-use crate::record::batch::StampedBatch;
-use crate::runtime::BoxFuture;
-use crate::volume::FileRange;
-
 pub use commit::Commit;
 pub use error::StoreError;
 pub use requests::{RequestTotals, Requests};
 pub use rewrite::{CompactionFilter, Retained, Rewrite, RewriteReport};
+use tokio::sync::{mpsc, watch};
+use uuid::Uuid;
 
+use self::distance::{Ceiling, EpochBoundary, Prefetch, Residence};
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
@@ -46,6 +43,10 @@ pub use self::{
     RequestTotals as Tally, Retained as Left, RewriteReport as Rewritten,
     fetch_by_reading as read_and_pass,
 };
+use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
+use crate::record::batch::StampedBatch;
+use crate::runtime::BoxFuture;
+use crate::volume::FileRange;
 
 /// The outcome of a store call.
 pub type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
@@ -433,6 +434,40 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     fn probe(&self, probe: Probe) -> StoreFuture<'_, ()> {
         let _ = probe;
         Box::pin(std::future::ready(Err(StoreError::Unsupported("probes"))))
+    }
+
+    /// Starts concurrent downloads for these reads, in order, and waits for those that fill a
+    /// response. They continue if the future is dropped.
+    #[doc(hidden)]
+    fn prefetch(&self, _reads: &[(LogId, ReadParams)], _limits: Prefetch) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Where the batch at `from` is.
+    #[doc(hidden)]
+    fn residence(&self, _id: LogId, _from: i64) -> Residence {
+        Residence::Local
+    }
+
+    /// Finds the end of a leader epoch within `bounds`. With `None`, the caller searches the log.
+    #[doc(hidden)]
+    fn find_epoch(
+        &self,
+        _id: LogId,
+        _bounds: Bounds,
+        _epoch: i32,
+    ) -> StoreFuture<'_, Option<EpochBoundary>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// Says whether every live broker reads the store's newest format.
+    #[doc(hidden)]
+    fn allow_upgrade(&self, _is_allowed: bool) {}
+
+    /// The use of each limit at the last check.
+    #[doc(hidden)]
+    fn ceilings(&self) -> Vec<Ceiling> {
+        Vec::new()
     }
 
     /// Request metrics, if the store is on a server.

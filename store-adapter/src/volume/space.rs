@@ -227,6 +227,13 @@ impl SpaceWatch {
         Arc::new(WatchedVolume(self.clone()))
     }
 
+    /// Whether a write of `bytes` would leave the reserve free.
+    #[doc(hidden)]
+    pub fn can_spare(&self, bytes: u64, mut space: Space) -> bool {
+        space.free = space.free.saturating_sub(bytes);
+        !self.0.reserve.is_breached(space)
+    }
+
     /// Whether the volume is full.
     pub fn is_full(&self) -> bool {
         *self.0.full.borrow()

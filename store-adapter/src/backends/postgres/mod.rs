@@ -4,12 +4,15 @@
 //! records. `state` keeps the volume in PostgreSQL too.
 
 mod attach;
+mod ceilings;
 mod commits;
 mod config;
 mod connection;
 mod connector;
 mod pool;
+mod reads;
 mod state;
+mod sweep;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,7 +24,9 @@ pub use self::config::PostgresConfig;
 use self::connection::store_error;
 // For the `fencepost` binary only.
 use self::pool::{Pool, Purpose};
+use self::reads::{Query, Reads};
 pub(crate) use self::state::PostgresVolume;
+use self::sweep::Sweeper;
 #[doc(hidden)]
 pub use self::{
     connection::{Session, error_text},
@@ -29,11 +34,8 @@ pub use self::{
 };
 use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, GroupCommit, Logs, Row, RowSpan};
+use crate::store::distance::{Ceiling, EpochBoundary};
 use crate::store::{BatchRange, Probe, StoreError, StoreFuture};
-
-/// Rows that one statement of [`sweep`] deletes, and logs that one call visits.
-const SWEEP_ROWS: u64 = 500;
-const SWEEP_LOGS: i64 = 20;
 
 /// Keeps logs in a schema of a PostgreSQL database.
 #[derive(Debug)]
@@ -41,49 +43,24 @@ const SWEEP_LOGS: i64 = 20;
 pub struct Postgres {
     must_exist: bool,
     pool: Arc<Pool>,
+    reads: Reads,
+    sweeper: Sweeper,
 }
 
 impl Postgres {
     /// Does not connect yet. With `must_exist`, `attach` fails instead of creating a missing store.
     pub fn new(config: PostgresConfig, must_exist: bool) -> Result<Self, StoreError> {
         let pool = Arc::new(Pool::new(config));
-        Ok(Self { must_exist, pool })
+        Ok(Self {
+            must_exist,
+            reads: Reads::new(&pool),
+            sweeper: Sweeper::default(),
+            pool,
+        })
     }
 
     fn config(&self) -> &PostgresConfig {
         &self.pool.connector.config
-    }
-
-    /// Selects a range of one log's batches. `extra_columns` follow the four columns that
-    /// [`batch_range`] reads.
-    async fn select(
-        &self,
-        extra_columns: &str,
-        span: RowSpan,
-    ) -> Result<Vec<tokio_postgres::Row>, StoreError> {
-        // `octet_length` does not read the value itself. `total = size` matches the first row,
-        // which may exceed the byte limit unless that is a hard limit (`$6`).
-        let sql = format!(
-            "SELECT first_offset, last_offset, size, max_timestamp{extra_columns} FROM ( \
-                 SELECT *, octet_length(bytes)::bigint AS size, \
-                     sum(octet_length(bytes)) OVER (ORDER BY last_offset) AS total \
-                 FROM batches WHERE shard = $1 AND log = $2 AND last_offset BETWEEN $3 AND $4 \
-             ) span WHERE total <= $5 OR (total = size AND NOT $6) ORDER BY last_offset"
-        );
-        let (shard, (from, to)) = (i64::from(span.shard.0), span.keys.into_inner());
-        let (log, is_hard_limit) = (span.log, span.within);
-        let bytes = i64::try_from(span.max_bytes).unwrap_or(i64::MAX);
-        let query = async move |client: &mut Session| {
-            let statement = client.prepare_cached(&sql).await.map_err(store_error)?;
-            let rows = client
-                .query(
-                    &statement,
-                    &[&shard, &log, &from, &to, &bytes, &is_hard_limit],
-                )
-                .await;
-            rows.map_err(store_error)
-        };
-        self.pool.with_session(Purpose::Read, query).await
     }
 }
 
@@ -95,40 +72,6 @@ fn batch_range(row: &tokio_postgres::Row) -> BatchRange {
         bytes: row.get::<_, i64>(2).unsigned_abs(),
         max_timestamp: row.get(3),
     }
-}
-
-/// Garbage collection: deletes some batches of trimmed or deleted logs, then their summaries in
-/// `parts`. Returns whether there may be more.
-async fn sweep(client: &Session, shard: i64) -> Result<bool, tokio_postgres::Error> {
-    let sql = "SELECT log, CASE WHEN deleted THEN end_offset ELSE start_offset END, deleted \
-               FROM logs WHERE shard = $1 AND (deleted OR swept_offset < start_offset) LIMIT $2";
-    let logs = client
-        .query(&client.prepare_cached(sql).await?, &[&shard, &SWEEP_LOGS])
-        .await?;
-    for row in &logs {
-        let (log, below): (i64, i64) = (row.get(0), row.get(1));
-        let garbage = "shard = $1 AND log = $2 AND last_offset < $3";
-        let delete_rows = format!(
-            "DELETE FROM batches WHERE shard = $1 AND log = $2 AND last_offset = ANY (ARRAY( \
-             SELECT last_offset FROM batches WHERE {garbage} ORDER BY 1 LIMIT {SWEEP_ROWS}))"
-        );
-        let finish_log = if row.get(2) {
-            "DELETE FROM logs WHERE shard = $1 AND log = $2 AND end_offset = $3"
-        } else {
-            "UPDATE logs SET swept_offset = $3 WHERE shard = $1 AND log = $2"
-        };
-        let delete_parts = format!("DELETE FROM parts WHERE {garbage}");
-        // Each statement is its own transaction, so it cannot deadlock with a group commit.
-        for sql in [&*delete_rows, &delete_parts, finish_log] {
-            let statement = client.prepare_cached(sql).await?;
-            let count = client.execute(&statement, &[&shard, &log, &below]).await?;
-            // More batches may remain, so the next call finishes this log.
-            if sql == delete_rows && count == SWEEP_ROWS {
-                break;
-            }
-        }
-    }
-    Ok(!logs.is_empty())
 }
 
 impl Engine for Postgres {
@@ -185,19 +128,43 @@ impl Engine for Postgres {
     }
 
     fn locate(&self, span: RowSpan) -> StoreFuture<'_, Vec<BatchRange>> {
-        let rows = self.select("", span);
+        let rows = self.reads.run(Query::ranges(&span));
         Box::pin(async move { Ok(rows.await?.iter().map(batch_range).collect()) })
     }
 
     fn fetch(&self, span: RowSpan) -> StoreFuture<'_, Vec<Row>> {
-        let rows = self.select(", append_ms, bytes", span);
+        let rows = self.reads.run(Query::batches(&span));
         let row = |it| Row::new(batch_range(&it), it.get(4), it.get::<_, Vec<u8>>(5).into());
         Box::pin(async move { Ok(rows.await?.into_iter().map(row).collect()) })
     }
 
+    fn find_epoch(&self, span: RowSpan, epoch: i32) -> StoreFuture<'_, Option<EpochBoundary>> {
+        let rows = self.reads.run(Query::epoch(&span, epoch));
+        Box::pin(async move {
+            Ok(rows.await?.first().map(|it| EpochBoundary {
+                last_epoch: it.get(0),
+                next_offset: it.get(1),
+            }))
+        })
+    }
+
+    fn combines_reads(&self) -> bool {
+        true
+    }
+
+    fn ceilings(&self) -> StoreFuture<'_, Vec<Ceiling>> {
+        let work = async move |session: &mut Session| {
+            ceilings::measure(session).await.map_err(store_error)
+        };
+        Box::pin(self.pool.with_session(Purpose::Sweep, work))
+    }
+
     fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {
         let work = async move |session: &mut Session| {
-            sweep(session, shard.0.into()).await.map_err(store_error)
+            self.sweeper
+                .sweep(session, shard.0.into())
+                .await
+                .map_err(store_error)
         };
         Box::pin(self.pool.with_session(Purpose::Sweep, work))
     }

@@ -84,6 +84,10 @@ impl Pool {
         }
     }
 
+    pub(super) fn available(&self, purpose: Purpose) -> usize {
+        self.quotas[purpose as usize].available_permits()
+    }
+
     fn now(&self) -> Duration {
         self.connector.env.clock.monotonic()
     }

@@ -5,13 +5,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
+use super::ceilings::Ceilings;
 use super::counts::CommitCounts;
 use super::log::{Cache, Log};
+use super::prefetch::Downloads;
 use super::{Claim, Engine, GroupCommit, Logs, Row, RowSpan};
 use crate::ids::{LogId, ShardId};
 use crate::runtime::Env;
+use crate::store::distance::EpochBoundary;
 use crate::store::registry::Registry;
 use crate::store::{BatchRange, Probe, Requests, StoreError};
 
@@ -21,8 +24,11 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);
-/// Maximum number of concurrent reads from the engine.
-const READS_MAX: usize = 16;
+/// Maximum number of concurrent reads from an engine, and from one that combines them.
+const READS_MAX: u32 = 16;
+const COMBINED_READS_MAX: u32 = 1024;
+/// Maximum bytes of the reads in flight.
+const READING_BYTES_MAX: u32 = 64 << 20;
 
 pub(super) fn no_response() -> StoreError {
     StoreError::Unavailable("the store's server does not respond".to_owned())
@@ -42,6 +48,8 @@ pub(super) struct Core {
     pub(super) cache: Cache,
     pub(super) call_metrics: Requests,
     pub(super) counts: OnceLock<CommitCounts>,
+    pub(super) downloads: Mutex<Downloads>,
+    pub(super) ceilings: Mutex<Ceilings>,
     read_permits: Semaphore,
     /// After this time a claim is tried only once, because a running broker retries it itself.
     startup_deadline: Mutex<Duration>,
@@ -56,7 +64,9 @@ impl Core {
             cache: Cache::default(),
             call_metrics: Requests::default(),
             counts: OnceLock::new(),
-            read_permits: Semaphore::new(READS_MAX),
+            read_permits: Semaphore::new(READING_BYTES_MAX as usize),
+            downloads: Mutex::default(),
+            ceilings: Mutex::default(),
             startup_deadline: Mutex::default(),
         }
     }
@@ -101,7 +111,7 @@ impl Core {
     }
 
     /// Like `attempt`, for a call that is safe to retry: a timeout returns `Unavailable`.
-    async fn call_idempotent<T: Send + 'static, F>(
+    pub(super) async fn call_idempotent<T: Send + 'static, F>(
         &self,
         metric: (&'static str, impl FnOnce(&T) -> u64),
         call: impl FnOnce(Arc<dyn Engine>) -> F,
@@ -233,17 +243,50 @@ impl Core {
         .await
     }
 
+    async fn admit(&self, span: &RowSpan) -> Option<SemaphorePermit<'_>> {
+        let reads_max = if self.engine.combines_reads() {
+            COMBINED_READS_MAX
+        } else {
+            READS_MAX
+        };
+        let bytes = self
+            .engine
+            .extent(span)
+            .map_or(span.max_bytes, |it| it.bytes);
+        let bytes = u32::try_from(bytes)
+            .unwrap_or(u32::MAX)
+            .clamp(READING_BYTES_MAX / reads_max, READING_BYTES_MAX / 4);
+        self.read_permits.acquire_many(bytes).await.ok()
+    }
+
+    pub(super) async fn find_epoch(
+        &self,
+        span: RowSpan,
+        epoch: i32,
+    ) -> Result<Option<EpochBoundary>, StoreError> {
+        let _permit = self.admit(&span).await;
+        self.call_idempotent(("locate", |_: &_| 0), |engine| async move {
+            engine.find_epoch(span, epoch).await
+        })
+        .await
+    }
+
     /// Like `fetch`, but without the bytes of the batches.
     pub(super) async fn locate(&self, span: RowSpan) -> Result<Vec<BatchRange>, StoreError> {
-        let _permit = self.read_permits.acquire().await;
+        let _permit = self
+            .admit(&RowSpan {
+                max_bytes: 1,
+                ..span.clone()
+            })
+            .await;
         self.call_idempotent(("locate", |_: &_| 0), |engine| async move {
-            engine.locate(span).await
+            engine.summarize(span).await
         })
         .await
     }
 
     pub(super) async fn fetch(&self, span: RowSpan) -> Result<Vec<Row>, StoreError> {
-        let _permit = self.read_permits.acquire().await;
+        let _permit = self.admit(&span).await;
         let metric = ("fetch", |rows: &Vec<Row>| bytes(rows));
         self.call_idempotent(metric, |engine| async move { engine.fetch(span).await })
             .await

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
+use crate::store::distance::{Ceiling, EpochBoundary};
 use crate::store::{BatchRange, Bounds, Probe, Requests, StoreError, StoreFuture};
 
 /// A broker's right to write one shard.
@@ -114,6 +115,16 @@ pub struct RowSpan {
     pub within: bool,
 }
 
+/// Rows that an engine can download without any others.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct Extent {
+    /// The key of the last row.
+    pub last: i64,
+    /// The size of the download.
+    pub bytes: u64,
+}
+
 /// A group commit: one atomic write to a shard. If it has no changes, it only verifies the claim.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -163,6 +174,41 @@ pub trait Engine: Send + Sync + Debug + 'static {
     fn locate(&self, span: RowSpan) -> StoreFuture<'_, Vec<BatchRange>> {
         let rows = self.fetch(span);
         Box::pin(async move { Ok(rows.await?.iter().map(|row| row.piece).collect()) })
+    }
+
+    /// Like [`Engine::locate`] within one part, but a range after the first may cover many rows.
+    #[doc(hidden)]
+    fn summarize(&self, span: RowSpan) -> StoreFuture<'_, Vec<BatchRange>> {
+        self.locate(span)
+    }
+
+    /// The longest beginning of a span that fits its limit and wastes no download, or else the
+    /// shortest. `None` if the engine reads single rows.
+    #[doc(hidden)]
+    fn extent(&self, _span: &RowSpan) -> Option<Extent> {
+        None
+    }
+
+    /// Finds the end of a leader epoch in a span. `None` if that takes a read for each probe.
+    #[doc(hidden)]
+    fn find_epoch(&self, _span: RowSpan, _epoch: i32) -> StoreFuture<'_, Option<EpochBoundary>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// Whether concurrent reads share requests, whose number the engine limits itself.
+    #[doc(hidden)]
+    fn combines_reads(&self) -> bool {
+        false
+    }
+
+    /// Says whether every live broker reads the engine's newest format.
+    #[doc(hidden)]
+    fn allow_upgrade(&self, _is_allowed: bool) {}
+
+    /// Measures the use of each limit.
+    #[doc(hidden)]
+    fn ceilings(&self) -> StoreFuture<'_, Vec<Ceiling>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// Loads every shard of this cluster for reading without a claim. Changes nothing.

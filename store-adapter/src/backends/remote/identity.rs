@@ -16,7 +16,7 @@ pub(crate) fn check_identity(
     (format, supported): (i32, i32),
     (stored_id, cluster_id): (&str, &str),
 ) -> Result<(), StoreError> {
-    let reason = if format != supported {
+    let reason = if !(1..=supported).contains(&format) {
         format!("has format {format}, but this version reads only {supported}; upgrade Fencepost")
     } else if stored_id != cluster_id {
         format!(

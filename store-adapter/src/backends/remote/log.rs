@@ -8,7 +8,9 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use uuid::Uuid;
 
+use super::plan::PART_BYTES;
 use super::shard::Shard;
 use super::{Change, LogMetadata, Row, RowSpan};
 use crate::ids::{LogId, ShardId};
@@ -18,7 +20,7 @@ use crate::store::{BatchRange, Bounds, LogInfo, Size, StoreError};
 /// The size of the cache of recent batches, which all logs share. It serves reads near the log end.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
 /// The memory that a cached row uses in addition to its batch.
-const ROW_OVERHEAD: u64 = 160;
+pub(super) const ROW_OVERHEAD: u64 = 160;
 
 #[derive(Debug)]
 struct State {
@@ -27,6 +29,15 @@ struct State {
     parts: VecDeque<BatchRange>,
     /// The last rows of the log. A row's `piece` is its offset range and size.
     cached_rows: VecDeque<Row>,
+    compactions: u64,
+}
+
+/// Identifies the contents of a log. Rows that were read stay valid until it changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Version {
+    claim: Uuid,
+    log: i64,
+    compactions: u64,
 }
 
 #[derive(Debug)]
@@ -65,6 +76,7 @@ impl Log {
                 metadata,
                 parts: parts.into(),
                 cached_rows: VecDeque::new(),
+                compactions: 0,
             }),
         })
     }
@@ -107,11 +119,39 @@ impl Log {
         let parts = self.parts(from, |_, _| false);
         // Most of the first part may be before `from`.
         let target_bytes = max_bytes.saturating_add(parts.first()?.bytes);
-        let last = self
-            .parts(from, |taken, _| taken < target_bytes)
-            .last()?
-            .last;
-        Some(self.span(from..=last, max_bytes))
+        let parts = self.parts(from, |taken, _| taken < target_bytes);
+        let max_bytes = max_bytes.min(parts.iter().map(|it| it.bytes).sum());
+        Some(self.span(from..=parts.last()?.last, max_bytes))
+    }
+
+    /// Estimates the size of a read, as if the offsets of a part were of equal size.
+    pub(super) fn estimate(&self, from: i64, max_bytes: u64) -> u64 {
+        let (parts, mut bytes) = (&self.state.lock().parts, 0);
+        for part in parts.range(parts.partition_point(|it| it.last < from)..) {
+            let [unread, all] =
+                [from.max(part.base), part.base].map(|it| part.last.abs_diff(it) + 1);
+            bytes += part.bytes.saturating_mul(unread) / all;
+            if bytes >= max_bytes {
+                // Only a large batch makes a part much too large, and a read returns it whole.
+                return max_bytes.max(part.bytes.saturating_sub(PART_BYTES));
+            }
+        }
+        bytes
+    }
+
+    pub(super) fn version(&self) -> Version {
+        Version {
+            claim: self.shard.claim.token,
+            log: self.number,
+            compactions: self.state.lock().compactions,
+        }
+    }
+
+    /// Whether the log contains `from`, but the cache of its newest rows does not.
+    pub(super) fn is_cold(&self, from: i64) -> bool {
+        let state = self.state.lock();
+        let Bounds { start, end } = state.metadata.bounds;
+        (start..state.cached_rows.front().map_or(end, |it| it.piece.base)).contains(&from)
     }
 
     pub(super) fn watch(&self) -> watch::Receiver<Bounds> {
@@ -192,6 +232,7 @@ impl Log {
         // A compaction has replaced the rows at these offsets.
         if let Some(cleared) = &change.cleared {
             state.cached_rows = VecDeque::new();
+            state.compactions += 1;
             state.parts.retain(|it| !cleared.contains(&it.base));
         }
         for part in &change.parts {

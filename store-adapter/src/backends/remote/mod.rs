@@ -8,6 +8,9 @@
 //! rows (`log`).
 
 mod calls;
+mod ceilings;
+#[cfg(any(feature = "postgres", feature = "s3"))]
+pub(crate) mod combine;
 mod compaction;
 mod counts;
 mod engine;
@@ -15,6 +18,7 @@ mod engine;
 mod identity;
 mod log;
 mod plan;
+mod prefetch;
 mod read;
 mod shard;
 mod writer;
@@ -22,6 +26,7 @@ mod writer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -29,24 +34,26 @@ use uuid::Uuid;
 use self::calls::Core;
 use self::counts::CommitCounts;
 pub use self::counts::{RECOVERY_ADVICE, forget_commit_counts};
-pub use self::engine::{Change, Claim, Engine, GroupCommit, LogMetadata, Logs, Row, RowSpan};
+pub use self::engine::{
+    Change, Claim, Engine, Extent, GroupCommit, LogMetadata, Logs, Row, RowSpan,
+};
 #[cfg(any(feature = "postgres", feature = "s3"))]
 pub(crate) use self::identity::{check_identity, not_found};
 use self::log::Log;
 use self::plan::Command;
 use self::shard::Shard;
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{GroupCommit as Round, LogMetadata as Head, RowSpan as Span};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
-use crate::runtime::Env;
+use crate::runtime::{BoxFuture, Env};
+use crate::store::distance::{Ceiling, EpochBoundary, Prefetch, Residence};
 use crate::store::{
     AtomicScope, BatchRange, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op,
     Probe, ReadParams, Requests, Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture,
     StoredBatch,
 };
 use crate::volume::Volume;
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{GroupCommit as Round, LogMetadata as Head, RowSpan as Span};
 
 const MAX_APPEND: usize = 16 << 20;
 /// A [`LogStore`] over an [`Engine`].
@@ -276,7 +283,7 @@ impl LogStore for RemoteStore {
     fn delete(&self, topic: Uuid) -> StoreFuture<'_, ()> {
         let shards = self.open_shards();
         let commits = shards.iter().map(|it| it.send(Command::Delete(topic)));
-        let commits = futures_util::future::join_all(commits);
+        let commits = join_all(commits);
         Box::pin(async move { commits.await.into_iter().collect() })
     }
 
@@ -382,6 +389,38 @@ impl LogStore for RemoteStore {
         Box::pin(self.core.probe(probe))
     }
 
+    fn prefetch(&self, reads: &[(LogId, ReadParams)], limits: Prefetch) -> BoxFuture<'_, ()> {
+        self.core.prefetch(reads, limits)
+    }
+
+    fn residence(&self, id: LogId, from: i64) -> Residence {
+        self.core.residence(id, from)
+    }
+
+    fn find_epoch(
+        &self,
+        id: LogId,
+        bounds: Bounds,
+        epoch: i32,
+    ) -> StoreFuture<'_, Option<EpochBoundary>> {
+        Box::pin(async move {
+            let log = self.core.log(id)?;
+            let found = self
+                .core
+                .find_epoch(log.span(bounds.start..=bounds.end - 1, 1), epoch)
+                .await;
+            log.bounds_for(bounds.start).and(found)
+        })
+    }
+
+    fn allow_upgrade(&self, is_allowed: bool) {
+        self.core.engine.allow_upgrade(is_allowed);
+    }
+
+    fn ceilings(&self) -> Vec<Ceiling> {
+        self.core.ceilings.lock().last.clone()
+    }
+
     fn requests(&self) -> Option<&Requests> {
         self.core
             .engine
@@ -395,10 +434,10 @@ impl LogStore for RemoteStore {
             for shard in &shards {
                 shard.begin_close();
             }
-            for shard in shards {
-                self.close_shard(shard.claim.shard).await?;
-            }
-            Ok(())
+            join_all(shards.iter().map(|it| self.close_shard(it.claim.shard)))
+                .await
+                .into_iter()
+                .collect()
         })
     }
 }

@@ -11,7 +11,9 @@ use crate::store::registry::RegistryEntry as _;
 use crate::store::{BatchRange, ReadParams, StoreError, StoredBatch};
 
 /// Maximum bytes that one read returns, unless its first batch is larger.
-const READ_BYTES_MAX: usize = 16 << 20;
+pub(super) const READ_BYTES_MAX: usize = 16 << 20;
+/// A read of this size is probably one of a series. It ends early rather than download rows twice.
+const SCAN_BYTES_MIN: u64 = 1 << 20;
 
 /// Checks that batch ranges cover a log contiguously from `from` on. A gap means that the log was
 /// trimmed concurrently, possibly by a newer owner, or that the server has lost rows.
@@ -59,7 +61,10 @@ impl Row {
 }
 
 /// How many of these batch ranges a read returns.
-fn count_within_limits(ranges: impl Iterator<Item = BatchRange>, params: &ReadParams) -> usize {
+pub(super) fn count_within_limits(
+    ranges: impl Iterator<Item = BatchRange>,
+    params: &ReadParams,
+) -> usize {
     let (mut bytes, max) = (0, params.max_bytes.min(READ_BYTES_MAX) as u64);
     let fits = ranges.take_while(|range| {
         // Unless `within` makes the limit hard, the first batch is returned whatever its size.
@@ -87,6 +92,13 @@ impl Core {
         Ok(rows)
     }
 
+    /// The span of the engine's [`Extent`](super::Extent) at `from`, if it has extents.
+    pub(super) fn aligned_span(&self, log: &Log, from: i64, max_bytes: u64) -> Option<RowSpan> {
+        let last = log.bounds().end - 1;
+        let extent = self.engine.extent(&log.span(from..=last, max_bytes))?;
+        Some(log.span(from..=last.min(extent.last), extent.bytes))
+    }
+
     async fn fetch_from(
         &self,
         log: &Log,
@@ -95,7 +107,11 @@ impl Core {
     ) -> Result<Vec<Row>, StoreError> {
         let mut tried_keys = None;
         // Compaction may remove every row of a span, and then merges its parts with later ones.
-        while let Some(span) = log.span_from(from, max_bytes)
+        let aligned = || {
+            self.aligned_span(log, from, max_bytes)
+                .filter(|_| max_bytes >= SCAN_BYTES_MIN)
+        };
+        while let Some(span) = aligned().or_else(|| log.span_from(from, max_bytes))
             && tried_keys.replace(span.keys.clone()).as_ref() != Some(&span.keys)
         {
             let rows = self
@@ -127,6 +143,9 @@ impl Core {
         let mut rows = log.cached_rows(from, bytes).unwrap_or_default();
         let is_fetched = rows.is_empty();
         if is_fetched {
+            rows = self.downloaded_rows(&log, &params)?;
+        }
+        if rows.is_empty() {
             rows = self
                 .fetch_from(&log, from, (bytes.max(1), is_hard_limit))
                 .await?;
@@ -147,6 +166,7 @@ impl Core {
         Ok(batches)
     }
 
+    /// Asks the server only about the first part. Each later part is one range.
     pub(super) async fn batch_ranges(
         &self,
         id: LogId,
@@ -155,18 +175,31 @@ impl Core {
     ) -> Result<Vec<BatchRange>, StoreError> {
         let log = self.log(id)?;
         log.bounds_for(from)?;
-        let (mut ranges, mut next, mut bytes_left) = (Vec::new(), from, min_bytes.max(1));
-        while let Some(span) = log.span_from(next, bytes_left.min(READ_BYTES_MAX as u64)) {
-            for range in self.ranges_in(&log, span).await? {
-                let base = range.base.max(from);
-                ranges.push(BatchRange { base, ..range });
-                (next, bytes_left) = (range.last + 1, bytes_left.saturating_sub(range.bytes));
-                if bytes_left == 0 {
-                    return Ok(ranges);
-                }
-            }
-        }
-        Ok(ranges)
+        let Some(first) = log.parts(from, |_, _| false).pop() else {
+            return Ok(Vec::new());
+        };
+        let parts = log.parts(from, |taken, _| {
+            taken < min_bytes.saturating_add(first.bytes)
+        });
+        let last = parts.first().unwrap_or(&first).last;
+        let max_bytes = if min_bytes <= 1 { 1 } else { u64::MAX };
+        let ranges = self
+            .ranges_in(&log, log.span(from..=last, max_bytes))
+            .await?;
+        let mut bytes = 0;
+        let ranges = ranges
+            .into_iter()
+            .chain(parts.into_iter().skip(1))
+            .take_while(|range| {
+                bytes += range.bytes;
+                bytes - range.bytes < min_bytes.max(1)
+            });
+        Ok(ranges
+            .map(|range| BatchRange {
+                base: range.base.max(from),
+                ..range
+            })
+            .collect())
     }
 
     pub(super) async fn find_time(
@@ -202,10 +235,16 @@ impl Core {
         span: RowSpan,
         timestamp_ms: i64,
     ) -> Result<Result<StoredBatch, i64>, StoreError> {
-        let next = span.keys.end() + 1;
+        let (from, next) = (*span.keys.start(), span.keys.end() + 1);
         let ranges = self.ranges_in(log, span).await?;
         for range in ranges.iter().filter(|it| it.max_timestamp >= timestamp_ms) {
-            for row in self.rows(log, log.span(range.last..=range.last, 0)).await? {
+            for row in self
+                .rows(
+                    log,
+                    log.span(range.base.max(from)..=range.last, range.bytes),
+                )
+                .await?
+            {
                 let header = row.header(log.id(), true)?;
                 if header.has_timestamp_from(timestamp_ms) {
                     return Ok(Ok(row.into_batch(&header)));

@@ -74,6 +74,10 @@ async fn sweep(core: Arc<Core>, shard: Arc<Shard>) {
         loop {
             let has_more = core.sweep(id).await;
             shard.update_health(|it| it.sweep_error = has_more.clone().err());
+            core.downloads.lock().expire(core.env.clock.monotonic());
+            if has_more.is_ok() {
+                core.check_ceilings_if_due().await;
+            }
             if has_more != Ok(true) {
                 core.env.clock.sleep(SWEEP_INTERVAL).await;
             }

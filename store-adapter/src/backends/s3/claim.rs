@@ -6,8 +6,10 @@
 //! safe: claims are never deleted, and a claim is valid only if no newer checkpoint has appeared
 //! by the time it is stored.
 
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
+use super::chain::estimated_bytes;
 use super::dir::{CHECKPOINT, CONCURRENCY, LOG, ShardDir, corrupt};
 use super::format::{Index, ObjectId, Position};
 use super::objects::{CONFLICTS_MAX, conflict_error};
@@ -35,6 +37,21 @@ impl ShardDir {
         self.index(kind, id).await?.ok_or_else(missing)
     }
 
+    async fn load_chain(&self, id: ObjectId) -> Result<State, StoreError> {
+        let newest = self.require_index(CHECKPOINT, id).await?;
+        let parents = try_join_all(
+            newest
+                .parents
+                .iter()
+                .map(|it| self.require_index(CHECKPOINT, *it)),
+        )
+        .await?;
+        let mut chain: Vec<_> = newest.parents.iter().copied().zip(parents).collect();
+        chain.push((id, newest));
+        let size = estimated_bytes(chain.iter().flat_map(|it| &it.1.logs), 0);
+        self.compute(size, || State::from_chain(chain)).await
+    }
+
     fn replay(&self, state: &mut State, index: Index) -> Result<(), StoreError> {
         // The ID of a claim or commit is its sequence number and 0.
         let path = self.path(LOG, ObjectId(state.sequence + 1, 0));
@@ -48,7 +65,7 @@ impl ShardDir {
         claim: Option<Claim>,
     ) -> Result<State, StoreError> {
         let mut state = match checkpoint {
-            Some(id) => State::from_checkpoint(id, self.require_index(CHECKPOINT, id).await?),
+            Some(id) => self.load_chain(id).await?,
             None => State::default(),
         };
         let sequences = state.sequence + 1..=self.last_sequence(state.sequence).await?;
@@ -68,7 +85,7 @@ impl ShardDir {
                 return Err(StoreError::Fenced);
             }
             let id = ObjectId(state.sequence + 1, 0);
-            let claim_index = Index {
+            let mut claim_index = Index {
                 position: Position {
                     owner,
                     token,

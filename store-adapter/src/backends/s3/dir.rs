@@ -1,29 +1,24 @@
-//! Names, lists and reads the S3 objects of one shard, a set of logs with one owner. Batches are
-//! read through a block cache, in *runs*: checksummed byte ranges of one log's consecutive batches.
+//! Names, lists and reads the S3 objects of one shard, a set of logs with one owner.
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use object_store::GetRange;
-use quick_cache::Weighter;
 use tokio::sync::oneshot;
 
-use super::format::{Index, ObjectId, Run, read_run};
+use super::download::Downloads;
+use super::format::{Index, ObjectId};
 use super::objects::{Objects, PAGE_KEYS};
 use crate::ids::ShardId;
-use crate::remote::Row;
 use crate::runtime::Runtime;
 use crate::store::StoreError;
 
-/// Objects are read and cached in aligned blocks, so that small runs share a request.
-const BLOCK_BYTES: u64 = 1 << 20;
-const CACHE_BYTES: u64 = 128 << 20;
 /// The size of the first read of an index. Most indexes are smaller.
 const INDEX_BYTES: usize = 64 << 10;
 /// An index larger than this is encoded and decoded on a separate thread.
-const INLINE_BYTES: usize = 1 << 20;
-/// Maximum number of requests that one read, replay, copy or deletion has in flight.
-pub(super) const CONCURRENCY: usize = 16;
+const INLINE_BYTES: u64 = 1 << 20;
+/// Maximum number of requests that one replay or deletion has in flight.
+pub(super) const CONCURRENCY: usize = 32;
 
 /// The directory of commits and ownership claims, which share one sequence of numbers.
 pub(super) const LOG: &str = "log";
@@ -32,29 +27,10 @@ pub(super) const SEGMENT: &str = "segment";
 /// The directory of snapshots of the shard's index.
 pub(super) const CHECKPOINT: &str = "checkpoint";
 
-/// A cache key. The number is the block's byte offset in its object.
-type Block = (ShardId, ObjectId, u64);
-
-#[derive(Debug, Clone)]
-pub(super) struct ByLength;
-
-impl Weighter<Block, Bytes> for ByLength {
-    fn weight(&self, _: &Block, bytes: &Bytes) -> u64 {
-        // With an allowance for the entry's overhead.
-        bytes.len() as u64 + 256
-    }
-}
-
-pub(super) type Cache = quick_cache::sync::Cache<Block, Bytes, ByLength>;
-
-pub(super) fn cache() -> Cache {
-    Cache::with_weighter(128, CACHE_BYTES, ByLength)
-}
-
 #[derive(Debug)]
 pub(super) struct ShardDir {
     pub(super) objects: Arc<dyn Objects>,
-    pub(super) cache: Arc<Cache>,
+    pub(super) downloads: Arc<Downloads>,
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) shard: ShardId,
     /// The longest index that is written. Its trailer has 32 bits for the length.
@@ -129,7 +105,7 @@ impl ShardDir {
     /// Works on an index of about `len` bytes without blocking an async worker for long.
     pub(super) async fn compute<T: Send + 'static>(
         &self,
-        len: usize,
+        len: u64,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, StoreError> {
         if len <= INLINE_BYTES {
@@ -170,52 +146,16 @@ impl ShardDir {
         let Some(tail) = tail else {
             return Ok(None);
         };
-        if kind == LOG && tail.len() < INDEX_BYTES {
-            // This is the whole object, and a new owner replays its batches next.
-            self.cache.insert((self.shard, id, 0), tail.clone());
+        let whole = (kind == LOG && tail.len() < INDEX_BYTES).then(|| tail.clone());
+        let index = self
+            .compute(tail.len() as u64, move || Index::read(&tail))
+            .await?;
+        if let (Some(object), Some(index)) = (whole, &index) {
+            // A new owner replays these batches next.
+            self.cache_runs(&object, index);
         }
-        let index = self.compute(tail.len(), move || Index::read(&tail)).await?;
         let corrupt = || corrupt(self.path(kind, id), "its index is corrupt");
         index.map(Some).ok_or_else(corrupt)
-    }
-
-    /// Reads and verifies a run. Each `Row` is one batch, with its offset range and append time.
-    pub(super) async fn rows(&self, run: Run) -> Result<Vec<Row>, StoreError> {
-        let (path, end) = (self.data_path(run.object), run.at + run.len);
-        let starts = (run.at - run.at % BLOCK_BYTES..end).step_by(1 << BLOCK_BYTES.ilog2());
-        let blocks = starts.clone().map(async |start| {
-            let get = async {
-                let block = self
-                    .objects
-                    .get(path.clone(), (start..start + BLOCK_BYTES).into());
-                block
-                    .await?
-                    .ok_or_else(|| corrupt(path.clone(), "the object is missing"))
-            };
-            let block = self
-                .cache
-                .get_or_insert_async(&(self.shard, run.object, start), get)
-                .await?;
-            let offset_in_block = |at: u64| {
-                usize::try_from(at.saturating_sub(start)).map_or(0, |it| it.min(block.len()))
-            };
-            Ok::<_, StoreError>(block.slice(offset_in_block(run.at)..offset_in_block(end)))
-        });
-        // A copy, so that a row does not keep a block alive.
-        let mut data = BytesMut::with_capacity(usize::try_from(run.len).unwrap_or(0));
-        for block in futures_util::future::try_join_all(blocks).await? {
-            data.extend_from_slice(&block);
-        }
-        read_run(&run, data.freeze()).ok_or_else(|| {
-            // Evict the corrupt blocks, so that a retry downloads them again.
-            for start in starts {
-                self.cache.remove(&(self.shard, run.object, start));
-            }
-            corrupt(
-                path,
-                &format!("the checksum of bytes {} to {end} does not match", run.at),
-            )
-        })
     }
 }
 

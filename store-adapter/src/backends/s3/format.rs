@@ -1,4 +1,4 @@
-//! The names and contents of the S3 store's objects. `docs/s3.md` describes this format, version 1.
+//! The names and contents of the S3 store's objects. `docs/s3.md` describes this format.
 //!
 //! A shard (a set of logs with one owner) has four kinds. A *commit* holds batches, called rows,
 //! followed by a JSON [`Index`]. A *claim* is an index that records a new owner, and a *checkpoint*
@@ -9,10 +9,16 @@ use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
 use crate::ids::{LeaderEpoch, LogId};
+use crate::record::batch::BatchHeader;
 use crate::remote::{LogMetadata, Row};
 use crate::store::{BatchRange, Bounds, StoreError};
 
-pub(super) const FORMAT: i32 = 1;
+/// The format of a new store, and that of one which may have incremental checkpoints.
+pub(super) const FIRST_FORMAT: i32 = 1;
+pub(super) const FORMAT: i32 = 2;
+/// The index of an incremental checkpoint is wrapped in this field, so that a reader of format 1
+/// fails instead of taking it for the whole shard.
+const INCREMENT: &[u8] = br#"{"increment":"#;
 /// Maximum size of a run, unless its first row is larger.
 const RUN_BYTES: usize = 1 << 20;
 /// Five 64-bit numbers: the four of the row's offset range (`Row::piece`), and its append time.
@@ -69,6 +75,42 @@ pub(super) struct Run {
     pub(super) at: u64,
     pub(super) len: u64,
     pub(super) crc: u32,
+    #[serde(skip)]
+    pub(super) summary: Summary,
+    /// See [`Log::generation`].
+    #[serde(skip)]
+    pub(super) generation: u32,
+}
+
+/// What a search needs to know to skip a run. Release 0.2 neither writes nor keeps it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "(i64, Option<i32>)", into = "(i64, Option<i32>)")]
+pub(super) struct Summary {
+    /// No row has a larger timestamp.
+    pub(super) max_timestamp: i64,
+    /// The leader epoch of the last live row, if it is known.
+    pub(super) last_epoch: Option<i32>,
+}
+
+impl Default for Summary {
+    fn default() -> Self {
+        (i64::MAX, None).into()
+    }
+}
+
+impl From<(i64, Option<i32>)> for Summary {
+    fn from((max_timestamp, last_epoch): (i64, Option<i32>)) -> Self {
+        Self {
+            max_timestamp,
+            last_epoch,
+        }
+    }
+}
+
+impl From<Summary> for (i64, Option<i32>) {
+    fn from(summary: Summary) -> Self {
+        (summary.max_timestamp, summary.last_epoch)
+    }
 }
 
 /// A run is serialized as an array to save space, because a checkpoint has many.
@@ -92,6 +134,7 @@ pub(super) fn write_runs(object: ObjectId, data: &mut Vec<u8>, mut rows: &[Row])
     let mut runs = Vec::new();
     while let Some(first) = rows.first() {
         let (start, mut last, mut bytes) = (data.len(), 0, 0);
+        let mut summary = Summary::from((i64::MIN, None));
         while let Some((row, rest)) = rows.split_first()
             && (data.len() == start
                 || data.len() - start + ROW_HEADER_LEN + row.bytes.len() <= RUN_BYTES)
@@ -107,6 +150,8 @@ pub(super) fn write_runs(object: ObjectId, data: &mut Vec<u8>, mut rows: &[Row])
             }
             data.put_u64(row.piece.bytes);
             data.put_slice(&row.bytes);
+            summary.max_timestamp = summary.max_timestamp.max(max_timestamp);
+            summary.last_epoch = BatchHeader::read(&row.bytes).ok().map(|it| it.leader_epoch);
         }
         runs.push(Run {
             first: first.piece.last,
@@ -116,6 +161,8 @@ pub(super) fn write_runs(object: ObjectId, data: &mut Vec<u8>, mut rows: &[Row])
             at: start as u64,
             len: (data.len() - start) as u64,
             crc: crc32c::crc32c(&data[start..]),
+            summary,
+            generation: 0,
         });
     }
     runs
@@ -158,11 +205,37 @@ pub(super) fn read_run(run: &Run, mut data: Bytes) -> Option<Vec<Row>> {
 
 /// A summary of consecutive rows: first offset, last offset, bytes and largest timestamp.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Part(pub(super) i64, pub(super) i64, u64, i64);
+#[serde(from = "(i64, i64, u64, i64)", into = "(i64, i64, u64, i64)")]
+pub(super) struct Part {
+    pub(super) range: BatchRange,
+    /// See [`Log::generation`].
+    pub(super) generation: u32,
+}
+
+impl From<(i64, i64, u64, i64)> for Part {
+    fn from((base, last, bytes, max_timestamp): (i64, i64, u64, i64)) -> Self {
+        (&BatchRange {
+            base,
+            last,
+            bytes,
+            max_timestamp,
+        })
+            .into()
+    }
+}
+
+impl From<Part> for (i64, i64, u64, i64) {
+    fn from(Part { range, .. }: Part) -> Self {
+        (range.base, range.last, range.bytes, range.max_timestamp)
+    }
+}
 
 impl From<&BatchRange> for Part {
     fn from(range: &BatchRange) -> Self {
-        Self(range.base, range.last, range.bytes, range.max_timestamp)
+        Self {
+            range: *range,
+            generation: 0,
+        }
     }
 }
 
@@ -183,6 +256,18 @@ pub(super) struct Log {
     pub(super) cleared: Option<(i64, i64)>,
     pub(super) parts: Vec<Part>,
     pub(super) runs: Vec<Run>,
+    /// Those of `runs`, only while the index is encoded or decoded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    summaries: Vec<Summary>,
+    /// In an incremental checkpoint: the first and last keys of each series of earlier entries
+    /// that remains. A part's key is its first offset, and a run's its last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) kept_parts: Vec<(i64, i64)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) kept_runs: Vec<(i64, i64)>,
+    /// The number, in this process, of the first checkpoint that includes its last change.
+    #[serde(skip)]
+    pub(super) generation: u32,
 }
 
 impl Log {
@@ -200,24 +285,38 @@ impl Log {
             cleared: None,
             parts: Vec::new(),
             runs: Vec::new(),
+            summaries: Vec::new(),
+            kept_parts: Vec::new(),
+            kept_runs: Vec::new(),
+            generation: 0,
+        }
+    }
+
+    pub(super) fn set_generation(&mut self, generation: u32) {
+        self.generation = generation;
+        for part in &mut self.parts {
+            part.generation = generation;
+        }
+        for run in &mut self.runs {
+            run.generation = generation;
         }
     }
 
     pub(super) fn summary(&self) -> (LogMetadata, Vec<BatchRange>) {
+        (
+            self.metadata(),
+            self.parts.iter().map(|it| it.range).collect(),
+        )
+    }
+
+    pub(super) fn metadata(&self) -> LogMetadata {
         let (topic, partition, start, end) = (self.topic_id, self.partition, self.start, self.end);
-        let metadata = LogMetadata {
+        LogMetadata {
             epoch: self.epoch.map(LeaderEpoch),
             last_epoch: self.last_epoch.map(LeaderEpoch),
             bounds: Bounds { start, end },
             ..LogMetadata::new(self.number, LogId { topic, partition }, self.topic.clone())
-        };
-        let range = |&Part(base, last, bytes, max_timestamp)| BatchRange {
-            base,
-            last,
-            bytes,
-            max_timestamp,
-        };
-        (metadata, self.parts.iter().map(range).collect())
+        }
     }
 }
 
@@ -243,15 +342,30 @@ pub(super) struct Index {
     /// In a checkpoint: the objects that it refers to, with the length of their data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) objects: Vec<(ObjectId, u64)>,
+    /// In an incremental checkpoint: the checkpoints that it builds on, from the full one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) parents: Vec<ObjectId>,
+    /// In an incremental checkpoint: how many times its oldest changes have been merged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) tier: Option<u32>,
 }
 
 impl Index {
     /// Appends this index to `data`, and returns the complete object. Fails if the index is longer
     /// than `len_max`.
-    pub(super) fn write(&self, mut data: Vec<u8>, len_max: u32) -> Result<Bytes, StoreError> {
+    pub(super) fn write(&mut self, mut data: Vec<u8>, len_max: u32) -> Result<Bytes, StoreError> {
         let start = data.len();
+        for log in &mut self.logs {
+            log.summaries = log.runs.iter().map(|it| it.summary).collect();
+        }
+        let is_increment = !self.parents.is_empty();
+        data.put_slice(if is_increment { INCREMENT } else { b"" });
         // Serializing these types into a vector cannot fail.
         serde_json::to_writer(&mut data, self).unwrap_or_default();
+        data.extend(is_increment.then_some(b'}'));
+        for log in &mut self.logs {
+            log.summaries = Vec::new();
+        }
         let len = data.len() - start;
         let Some(len) = u32::try_from(len).ok().filter(|it| *it <= len_max) else {
             return Err(StoreError::Unavailable(format!(
@@ -276,6 +390,15 @@ impl Index {
         let json =
             tail.get(tail.len().checked_sub(Self::len_in(tail)?)?..tail.len() - TRAILER_LEN)?;
         let is_intact = crc32c::crc32c(json) == u32::from_be_bytes(*tail.last_chunk()?);
-        serde_json::from_slice(json).ok().filter(|_| is_intact)
+        let json = json
+            .strip_prefix(INCREMENT)
+            .map_or(Some(json), |it| it.strip_suffix(b"}"))?;
+        let mut index: Self = serde_json::from_slice(json).ok().filter(|_| is_intact)?;
+        for log in &mut index.logs {
+            for (run, summary) in log.runs.iter_mut().zip(std::mem::take(&mut log.summaries)) {
+                run.summary = summary;
+            }
+        }
+        Some(index)
     }
 }

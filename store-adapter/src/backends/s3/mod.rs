@@ -6,9 +6,11 @@
 //! `shard` commits and reads, and `sweep` deletes the objects that `garbage` selects. `objects`
 //! makes the requests, and `Sender` adds timeouts and retries.
 
+mod chain;
 mod claim;
 mod config;
 mod dir;
+mod download;
 mod format;
 mod garbage;
 mod objects;
@@ -18,9 +20,11 @@ mod state;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod throttle;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
 use futures_util::TryFutureExt as _;
@@ -28,15 +32,20 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 pub use self::config::S3Config;
-use self::dir::{Cache, ShardDir};
-use self::format::{FORMAT, Identity};
+use self::dir::ShardDir;
+use self::download::Downloads;
+use self::format::{FIRST_FORMAT, FORMAT, Identity};
 use self::objects::{Bucket, Objects};
 use self::retry::Sender;
 use self::shard::Shard;
+use self::state::State;
 use crate::ids::ShardId;
-use crate::remote::{Claim, Engine, GroupCommit, Logs, Row, RowSpan, check_identity, not_found};
+use crate::remote::{
+    Claim, Engine, Extent, GroupCommit, Logs, Row, RowSpan, check_identity, not_found,
+};
 use crate::runtime::Env;
-use crate::store::{Probe, Requests, StoreError, StoreFuture};
+use crate::store::distance::{Ceiling, EpochBoundary};
+use crate::store::{BatchRange, Probe, Requests, StoreError, StoreFuture};
 
 const IDENTITY: &str = "format.json";
 /// An empty object. Creating it again changes nothing, but needs the right to write.
@@ -46,6 +55,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent garbage collections. Each may hold two copies of a merged object in
 /// memory.
 const SWEEPS_MAX: usize = 2;
+/// A store keeps format 1, which release 0.2 can read, until a checkpoint has this size.
+const UPGRADE_BYTES: u64 = 256 << 10;
 
 /// Keeps logs under a prefix of a bucket.
 #[derive(Debug)]
@@ -56,7 +67,10 @@ pub struct S3 {
     must_exist: bool,
     objects: Arc<dyn Objects>,
     requests: Arc<Requests>,
-    cache: Arc<Cache>,
+    downloads: Arc<Downloads>,
+    /// The highest version that was read from `format.json`.
+    format: AtomicI32,
+    may_upgrade: AtomicBool,
     shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
     sweeps: Semaphore,
     next_probe: Mutex<Duration>,
@@ -66,27 +80,31 @@ impl S3 {
     /// Creates the store without connecting. With `must_exist`, `attach` fails if the prefix holds
     /// no store yet, instead of creating one.
     pub fn new(env: Env, config: &S3Config, must_exist: bool) -> Result<Self, StoreError> {
-        let requests = Arc::default();
+        let (requests, downloads) = (Arc::default(), Downloads::new(&env, Some(download::LINGER)));
         let sender = Sender {
             env: env.clone(),
             requests: Arc::clone(&requests),
+            downloads: Arc::clone(&downloads),
         };
         let bucket = Bucket::new(config, sender)?;
         Ok(Self {
             must_exist,
             requests,
+            downloads,
             ..Self::with_objects(env, config, Arc::new(bucket))
         })
     }
 
     fn with_objects(env: Env, config: &S3Config, objects: Arc<dyn Objects>) -> Self {
         Self {
+            downloads: Downloads::new(&env, None),
             env,
             config: config.clone(),
             must_exist: false,
             objects,
             requests: Arc::default(),
-            cache: Arc::new(dir::cache()),
+            format: FIRST_FORMAT.into(),
+            may_upgrade: false.into(),
             shards: Mutex::default(),
             sweeps: Semaphore::new(SWEEPS_MAX),
             next_probe: Mutex::default(),
@@ -104,10 +122,9 @@ impl S3 {
     /// Loads a shard, read-only if there is no `claim`. Returns its last commit number (stored as
     /// `round`) and its logs.
     async fn load(&self, shard: ShardId, claim: Option<Claim>) -> Result<(i64, Logs), StoreError> {
-        let (objects, cache) = (Arc::clone(&self.objects), Arc::clone(&self.cache));
         let dir = ShardDir {
-            objects,
-            cache,
+            objects: Arc::clone(&self.objects),
+            downloads: Arc::clone(&self.downloads),
             runtime: Arc::clone(&self.env.runtime),
             shard,
             index_len_max: u32::MAX,
@@ -141,6 +158,34 @@ impl S3 {
             (found.version, FORMAT),
             (&found.cluster_id, cluster_id),
         )
+    }
+
+    async fn upgrade_if_needed(&self, shard: &Shard) -> Result<(), StoreError> {
+        let is_needed =
+            |state: &State| state.is_checkpoint_due() && state.checkpoint_len() >= UPGRADE_BYTES;
+        if self.format.load(Ordering::Relaxed) >= FORMAT
+            || !self.may_upgrade.load(Ordering::Relaxed)
+            || !is_needed(&shard.state.lock())
+        {
+            return Ok(());
+        }
+        let found = self
+            .identity()
+            .await?
+            .ok_or_else(|| not_found(&self.config))?;
+        if found.version < FORMAT {
+            let identity = serde_json::to_vec(&Identity {
+                version: FORMAT,
+                ..found
+            })
+            .unwrap_or_default();
+            self.objects
+                .put(IDENTITY.to_owned(), identity.into())
+                .await?;
+            tracing::info!(format = FORMAT, "upgraded the store's format");
+        }
+        self.format.fetch_max(FORMAT, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Tries every kind of request that the store needs.
@@ -180,7 +225,7 @@ impl Engine for S3 {
             }
             self.check_server().await?;
             let identity = Identity {
-                version: FORMAT,
+                version: FIRST_FORMAT,
                 cluster_id: cluster_id.to_owned(),
             };
             let identity = serde_json::to_vec(&identity).unwrap_or_default();
@@ -225,7 +270,8 @@ impl Engine for S3 {
     fn probe(&self, probe: Probe) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let found = self.identity().await?;
-            found.ok_or_else(|| not_found(&self.config))?;
+            let found = found.ok_or_else(|| not_found(&self.config))?;
+            self.format.fetch_max(found.version, Ordering::Relaxed);
             *self.next_probe.lock() = self.env.clock.monotonic() + PROBE_INTERVAL;
             if probe == Probe::Write {
                 self.objects
@@ -253,6 +299,50 @@ impl Engine for S3 {
         Box::pin(async move { self.shard(span.shard)?.fetch(span).await }.map_err(retriable))
     }
 
+    fn summarize(&self, span: RowSpan) -> StoreFuture<'_, Vec<BatchRange>> {
+        Box::pin(async move { self.shard(span.shard)?.summarize(span).await }.map_err(retriable))
+    }
+
+    fn extent(&self, span: &RowSpan) -> Option<Extent> {
+        self.shard(span.shard).ok()?.state.lock().extent(span)
+    }
+
+    fn find_epoch(&self, span: RowSpan, epoch: i32) -> StoreFuture<'_, Option<EpochBoundary>> {
+        Box::pin(
+            async move {
+                self.shard(span.shard)?
+                    .find_epoch(span, epoch)
+                    .await
+                    .map(Some)
+            }
+            .map_err(retriable),
+        )
+    }
+
+    fn combines_reads(&self) -> bool {
+        true
+    }
+
+    fn allow_upgrade(&self, is_allowed: bool) {
+        self.may_upgrade.store(is_allowed, Ordering::Relaxed);
+    }
+
+    fn ceilings(&self) -> StoreFuture<'_, Vec<Ceiling>> {
+        let largest = self
+            .shards
+            .lock()
+            .values()
+            .map(|it| it.state.lock().index_bytes())
+            .max();
+        let largest = u32::try_from(largest.unwrap_or(0)).unwrap_or(u32::MAX);
+        let ceiling = Ceiling {
+            name: "index_size",
+            used: f64::from(largest) / f64::from(u32::MAX),
+            remedy: "shorten retention, and raise store.shards for new topics",
+        };
+        Box::pin(std::future::ready(Ok(vec![ceiling])))
+    }
+
     fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {
         let sweep = async move {
             let (shard, now) = (self.shard(shard)?, self.env.clock.monotonic());
@@ -264,7 +354,11 @@ impl Engine for S3 {
                 self.probe(Probe::Read).await?;
             }
             let _permit = self.sweeps.acquire().await;
-            shard.sweep().await
+            if let Err(error) = self.upgrade_if_needed(&shard).await {
+                // Full checkpoints still work.
+                tracing::warn!(%error, "failed to upgrade the store's format; checkpoints are not incremental");
+            }
+            shard.sweep(self.format.load(Ordering::Relaxed)).await
         };
         Box::pin(sweep.map_err(retriable))
     }

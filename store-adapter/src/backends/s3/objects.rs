@@ -48,6 +48,9 @@ pub(super) struct Page {
 pub(super) trait Objects: Send + Sync + fmt::Debug {
     /// `false` if the name is taken, possibly by an earlier attempt of this very call.
     fn create(&self, name: String, bytes: Bytes) -> StoreFuture<'_, bool>;
+    /// Creates or overwrites an object.
+    fn put(&self, name: String, bytes: Bytes) -> StoreFuture<'_, ()>;
+
     /// `None` if there is no such object. The range may be longer than the object.
     fn get(&self, name: String, range: GetRange) -> StoreFuture<'_, Option<Bytes>>;
     /// The objects of a directory whose names are greater than `after`, if that is not empty.
@@ -210,6 +213,21 @@ impl Bucket {
 }
 
 impl Objects for Bucket {
+    fn put(&self, name: String, bytes: Bytes) -> StoreFuture<'_, ()> {
+        Box::pin(async move {
+            let (path, bytes, clients) = (&self.path(&name), &bytes, &self.clients().await);
+            let sent = self
+                .sender
+                .send(("put", &name, bytes.len() as u64), |timeout| async move {
+                    timeout
+                        .run(clients.main.put(path, bytes.clone().into()))
+                        .await??;
+                    Ok(((), bytes.len()))
+                });
+            sent.await
+        })
+    }
+
     fn create(&self, name: String, bytes: Bytes) -> StoreFuture<'_, bool> {
         Box::pin(async move {
             let (path, bytes) = (&self.path(&name), &bytes);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use object_store::Error;
 use object_store::client::HttpError;
 
+use super::download::Downloads;
 use crate::runtime::{Clock, Env};
 use crate::store::{Requests, StoreError};
 
@@ -43,8 +44,14 @@ pub(super) fn cause(error: &Error) -> String {
 }
 
 /// The library shows a response's status only in the text of its error.
+fn status(error: &Error) -> Option<u16> {
+    text_between(&error.to_string(), "status code: ", ' ')?
+        .parse()
+        .ok()
+}
+
 fn is_transient(error: &Error) -> bool {
-    let (text, cause) = (error.to_string(), cause(error));
+    let cause = cause(error);
     // These also come with status 200, 400 or 409.
     let codes = [
         "InternalError",
@@ -52,12 +59,11 @@ fn is_transient(error: &Error) -> bool {
         "RequestTimeout",
         "SlowDown",
     ];
-    let status = text_between(&text, "status code: ", ' ').and_then(|it| it.parse::<u16>().ok());
     let mut sources = std::iter::successors(error.source(), |&it| it.source());
     // Request Timeout (408), Too Many Requests (429), and server errors except Not Implemented
     // (501).
     codes.contains(&&*cause)
-        || matches!(status, Some(408 | 429 | 500 | 502..))
+        || matches!(status(error), Some(408 | 429 | 500 | 502..))
         || (sources.any(<dyn std::error::Error>::is::<HttpError>) && !cause.contains("certificate"))
 }
 
@@ -102,6 +108,7 @@ impl From<Error> for Failure {
 pub(super) struct Sender {
     pub(super) env: Env,
     pub(super) requests: Arc<Requests>,
+    pub(super) downloads: Arc<Downloads>,
 }
 
 impl Sender {
@@ -129,9 +136,18 @@ impl Sender {
                 Ok((outcome, _)) => return Ok(outcome),
                 Err(Failure::TimedOut) => {
                     timeouts += 1;
+                    // Downloads may be filling the link.
+                    if operation == "put" {
+                        self.downloads.throttle.slow_down();
+                    }
                     failed(&format!("no response within {seconds} s"))
                 }
-                Err(Failure::Error(error)) if is_transient(&error) => failed(&cause(&error)),
+                Err(Failure::Error(error)) if is_transient(&error) => {
+                    if matches!(status(&error), Some(429 | 503)) || cause(&error) == "SlowDown" {
+                        self.downloads.throttle.slow_down();
+                    }
+                    failed(&cause(&error))
+                }
                 Err(Failure::Error(error)) => {
                     return Err(StoreError::Offline(failed(&cause(&error))));
                 }

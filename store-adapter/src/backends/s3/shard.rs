@@ -5,12 +5,14 @@
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 
-use super::dir::{CONCURRENCY, LOG, ShardDir};
+use super::dir::{LOG, ShardDir, corrupt};
 use super::format::{Index, Log, ObjectId, Position, buffer_for, write_runs};
 use super::state::State;
 use super::sweep::Progress;
+use crate::record::batch::BatchHeader;
 use crate::remote::{GroupCommit, Row, RowSpan};
-use crate::store::StoreError;
+use crate::store::distance::EpochBoundary;
+use crate::store::{BatchRange, StoreError};
 
 #[derive(Debug)]
 pub(super) struct Shard {
@@ -75,7 +77,7 @@ impl Shard {
             round: group_commit.number,
             ..last
         };
-        let (index, data) = encode(group_commit, id, position);
+        let (mut index, data) = encode(group_commit, id, position);
         let object = index.write(data, self.dir.index_len_max)?;
         let stored = match self.dir.create(LOG, id, object).await {
             Ok(true) => Ok(Some(position)),
@@ -94,11 +96,92 @@ impl Shard {
         }
     }
 
+    /// Downloads only the first run, and lists its rows. Each later run is one range.
+    pub(super) async fn summarize(&self, span: RowSpan) -> Result<Vec<BatchRange>, StoreError> {
+        let rows = self
+            .fetch(RowSpan {
+                max_bytes: 1,
+                ..span.clone()
+            })
+            .await?;
+        let mut ranges: Vec<_> = rows.iter().map(|it| it.piece).collect();
+        if let Some(last) = ranges.last().filter(|_| span.max_bytes > 1) {
+            let keys = last.last + 1..=*span.keys.end();
+            ranges.extend(self.state.lock().ranges(&RowSpan { keys, ..span }));
+        }
+        Ok(ranges)
+    }
+
+    /// The batch headers from an offset to the end of its run. There is at least one.
+    async fn headers(&self, span: &RowSpan, from: i64) -> Result<Vec<BatchHeader>, StoreError> {
+        let rows = self
+            .fetch(RowSpan {
+                keys: from..=i64::MAX,
+                max_bytes: 1,
+                ..*span
+            })
+            .await?;
+        let headers: Option<Vec<_>> = rows
+            .iter()
+            .map(|it| BatchHeader::read(&it.bytes).ok())
+            .collect();
+        headers.filter(|it| !it.is_empty()).ok_or_else(|| {
+            corrupt(
+                format!("offset {from}"),
+                "no valid batch found at this offset",
+            )
+        })
+    }
+
+    /// Searches the index for the first run with a higher epoch, and then that run.
+    pub(super) async fn find_epoch(
+        &self,
+        span: RowSpan,
+        epoch: i32,
+    ) -> Result<EpochBoundary, StoreError> {
+        let (mut low, mut high) = (*span.keys.start(), span.keys.end() + 1);
+        let mut boundary = EpochBoundary::default();
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let run = self
+                .state
+                .lock()
+                .runs_from(span.log, middle)
+                .first()
+                .copied();
+            let mut known = run.and_then(|it| Some((it.last, it.summary.last_epoch?)));
+            if known.is_none() {
+                known = self
+                    .headers(&span, middle)
+                    .await?
+                    .pop()
+                    .map(|it| (it.last_offset(), it.leader_epoch));
+            }
+            match known {
+                Some((last, found)) if found <= epoch => {
+                    (low, boundary.last_epoch) = (last + 1, Some(found))
+                }
+                _ => high = run.map_or(middle, |it| middle.min(it.first)),
+            }
+        }
+        while span.keys.contains(&low) {
+            for header in self.headers(&span, low).await? {
+                if header.leader_epoch > epoch {
+                    boundary.next_offset = Some(header.base_offset);
+                    return Ok(boundary);
+                }
+                (low, boundary.last_epoch) =
+                    (header.last_offset().max(low) + 1, Some(header.leader_epoch));
+            }
+        }
+        Ok(boundary)
+    }
+
     pub(super) async fn fetch(&self, span: RowSpan) -> Result<Vec<Row>, StoreError> {
         'located: loop {
             let (runs, mut rows) = (self.state.lock().select(&span), Vec::new());
             let reads = stream::iter(runs.clone()).map(|run| self.dir.rows(run));
-            let mut reads = reads.buffered(CONCURRENCY);
+            let mut reads = reads.buffered(runs.len().max(1));
             while let Some(read) = reads.next().await {
                 match read {
                     // A run may extend past the requested offsets. `piece` is a row's offset range.

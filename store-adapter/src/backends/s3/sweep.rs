@@ -13,11 +13,14 @@ use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, stream};
 
-use super::dir::{CHECKPOINT, CONCURRENCY, LOG, SEGMENT};
-use super::format::{ObjectId, Run, buffer_for, write_runs};
+use super::chain::estimated_bytes;
+use super::dir::{CHECKPOINT, LOG, SEGMENT};
+use super::download::neighbors;
+use super::format::{FIRST_FORMAT, ObjectId, Run, buffer_for, read_run, write_runs};
 use super::objects::PAGE_KEYS;
 use super::shard::Shard;
 use super::state::RunGroup;
+use super::throttle::GETS_MAX;
 use crate::remote::Row;
 use crate::store::StoreError;
 
@@ -25,8 +28,6 @@ use crate::store::StoreError;
 const FAILURES_MAX: u32 = 3;
 /// The directories that each owner searches for orphans, once. `LOG` holds commits and claims.
 const ORPHAN_DIRS: [&str; 2] = [LOG, SEGMENT];
-/// The approximate size of a run's entry in a checkpoint.
-const RUN_JSON_BYTES: usize = 100;
 
 /// The state that carries over from one sweep to the next.
 #[derive(Debug, Default)]
@@ -39,9 +40,9 @@ pub(super) struct Progress {
 
 impl Shard {
     /// Returns whether there is more to do. Only repeated failures are errors.
-    pub(super) async fn sweep(&self) -> Result<bool, StoreError> {
+    pub(super) async fn sweep(&self, format: i32) -> Result<bool, StoreError> {
         let mut progress = self.sweep_progress.lock().await;
-        let outcome = self.free_space(&mut progress).await;
+        let outcome = self.free_space(&mut progress, format).await;
         progress.failures = match outcome {
             Ok(_) => 0,
             Err(_) => progress.failures.saturating_add(1),
@@ -56,12 +57,12 @@ impl Shard {
         }
     }
 
-    async fn free_space(&self, progress: &mut Progress) -> Result<bool, StoreError> {
+    async fn free_space(&self, progress: &mut Progress, format: i32) -> Result<bool, StoreError> {
         let plan = self.state.lock().plan_segment();
         let has_copied = !plan.is_empty() && self.copy_to_segment(&plan).await?;
         let is_due = self.state.lock().is_checkpoint_due();
         if is_due {
-            self.checkpoint().await?;
+            self.checkpoint(format).await?;
         }
         self.confirm().await?;
         let has_garbage = self.delete_garbage().await?;
@@ -70,7 +71,7 @@ impl Shard {
     }
 
     /// The rows (stored batches) of the runs that are not corrupt, by log number and the run's last
-    /// offset. They are read object by object.
+    /// offset. They bypass the cache.
     async fn read_all(
         &self,
         plan: &[RunGroup],
@@ -80,15 +81,27 @@ impl Shard {
             .flat_map(|(log, runs)| runs.iter().map(|run| (*log, *run)));
         let mut runs: Vec<(i64, Run)> = runs.collect();
         runs.sort_by_key(|(_, run)| (run.object, run.at));
-        let reads = stream::iter(runs)
-            .map(|(log, run)| async move { ((log, run.last), self.dir.rows(run).await) });
-        let (mut reads, mut all) = (reads.buffered(CONCURRENCY), BTreeMap::new());
-        while let Some((key, rows)) = reads.next().await {
-            match rows {
+        let groups = neighbors(&runs, |(_, run)| self.dir.place(run));
+        let reads: Vec<_> = groups
+            .into_iter()
+            .map(|group| async move {
+                let _permit = self.dir.downloads.throttle.admit().await;
+                let places: Vec<_> = group.iter().map(|(_, run)| self.dir.place(run)).collect();
+                (group, self.dir.download(&places).await)
+            })
+            .collect();
+        let (mut reads, mut all) = (
+            stream::iter(reads).buffer_unordered(GETS_MAX as usize),
+            BTreeMap::new(),
+        );
+        while let Some((group, data)) = reads.next().await {
+            match data {
                 Err(error @ StoreError::Corrupt { .. }) => {
-                    tracing::debug!(%error, "failed to copy a run");
+                    tracing::debug!(%error, "failed to copy a run")
                 }
-                rows => drop(all.insert(key, rows?)),
+                data => all.extend(group.iter().zip(data?).filter_map(|((log, run), data)| {
+                    Some(((*log, run.last), read_run(run, data)?))
+                })),
             }
         }
         Ok(all)
@@ -118,7 +131,7 @@ impl Shard {
             }
         }
         if !data.is_empty() {
-            self.state.lock().add_segment(id, data.len() as u64);
+            self.state.lock().add_object(id, data.len() as u64);
             self.dir.store(SEGMENT, id, data.into()).await?;
         }
         let (mut state, has_copied) = (self.state.lock(), !copies.is_empty());
@@ -128,20 +141,20 @@ impl Shard {
         Ok(has_copied)
     }
 
-    async fn checkpoint(&self) -> Result<(), StoreError> {
-        let (id, index, freed) = self.state.lock().checkpoint();
-        let runs: usize = index.logs.iter().map(|log| log.runs.len()).sum();
+    async fn checkpoint(&self, format: i32) -> Result<(), StoreError> {
+        let (draft, mut index) = self.state.lock().checkpoint(format > FIRST_FORMAT);
+        let size = estimated_bytes(&index.logs, index.objects.len());
         let len_max = self.dir.index_len_max;
         let write = move || index.write(Vec::new(), len_max);
         // Serialize the index without blocking an async worker for long.
-        let bytes = self.dir.compute(runs * RUN_JSON_BYTES, write).await??;
+        let bytes = self.dir.compute(size, write).await??;
         let len = bytes.len() as u64;
-        self.dir.store(CHECKPOINT, id, bytes).await?;
-        self.state.lock().record_checkpoint(id, len, freed);
+        self.dir.store(CHECKPOINT, draft.id, bytes).await?;
+        self.state.lock().record_checkpoint(draft, len);
         Ok(())
     }
 
-    /// Checks the claim after a new checkpoint, and deletes the older checkpoints.
+    /// Checks the claim after a new checkpoint, and deletes the older ones that it does not need.
     async fn confirm(&self) -> Result<(), StoreError> {
         let Some(id) = self.state.lock().garbage.unconfirmed() else {
             return Ok(());
@@ -151,7 +164,8 @@ impl Shard {
         let last = self.dir.last_sequence(known).await?;
         if last <= self.state.lock().sequence {
             let mut older = self.dir.list(CHECKPOINT, None).await?;
-            older.retain(|it| *it < id);
+            let chain = self.state.lock().chain.clone();
+            older.retain(|it| *it < id && chain.iter().all(|link| link.id != *it));
             let path = |id| self.dir.path(CHECKPOINT, id);
             self.dir.delete(&older, path).await?;
             self.state.lock().garbage.confirm(id);

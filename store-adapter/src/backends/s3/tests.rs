@@ -1,6 +1,7 @@
 //! Tests in which brokers take over a shard from each other while requests fail, are delayed and
 //! are reordered. One thread polls all brokers, so a seed reproduces its schedule.
 
+mod chain;
 mod large;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,9 @@ use object_store::GetRange;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::dir::{ShardDir, cache};
+use super::dir::ShardDir;
+use super::download::Downloads;
+use super::format::FIRST_FORMAT;
 use super::objects::{Objects, Page};
 use super::shard::Shard;
 use super::{S3, S3Config};
@@ -90,6 +93,10 @@ fn lost() -> StoreError {
 }
 
 impl Objects for Server {
+    fn put(&self, name: String, bytes: Bytes) -> StoreFuture<'_, ()> {
+        self.request(|stored| drop(stored.objects.insert(name, bytes)))
+    }
+
     fn create(&self, name: String, bytes: Bytes) -> StoreFuture<'_, bool> {
         let created = self.request(|stored| {
             if stored.has_faults && stored.random.u8(..20) == 0 {
@@ -270,6 +277,13 @@ async fn no_schedule_loses_acknowledged_rows() {
         let server = Arc::new(Server::default());
         server.0.lock().random.seed(seed);
         broker(&server).attach("cluster").await.unwrap();
+        if seed % 3 > 0 {
+            let identity = r#"{"version":2,"clusterId":"cluster"}"#;
+            server
+                .put("format.json".to_owned(), identity.into())
+                .await
+                .unwrap();
+        }
         server.0.lock().has_faults = true;
         let acknowledged = join_all((1..6).map(|instance| run_broker(&server, instance)))
             .await
@@ -411,7 +425,7 @@ async fn oversized_checkpoint_is_not_written_and_nothing_is_deleted_for_it() {
     let (server, claim) = (Arc::new(Server::default()), claim(1, 1));
     let dir = ShardDir {
         objects: server.clone(),
-        cache: Arc::new(cache()),
+        downloads: Downloads::new(&Env::real(), None),
         runtime: Env::real().runtime,
         shard: SHARD,
         // Enough for one log, but not for two.
@@ -441,21 +455,21 @@ async fn oversized_checkpoint_is_not_written_and_nothing_is_deleted_for_it() {
     };
     let names = || -> Vec<String> { server.0.lock().objects.keys().cloned().collect() };
     commit(1, 1, false).await;
-    shard.sweep().await.unwrap();
+    shard.sweep(FIRST_FORMAT).await.unwrap();
     commit(2, 2, false).await;
     commit(3, 3, true).await;
     let before = names();
     let sweeps = [
-        shard.sweep().await,
-        shard.sweep().await,
-        shard.sweep().await,
+        shard.sweep(FIRST_FORMAT).await,
+        shard.sweep(FIRST_FORMAT).await,
+        shard.sweep(FIRST_FORMAT).await,
     ];
     assert!(matches!(&sweeps[2], Err(StoreError::Unavailable(it)) if it.contains("at most 2000")));
     assert!(before.iter().all(|it| names().contains(it)));
     assert_eq!(shard.dir.load(None).await.unwrap().logs().len(), 2);
 
     commit(4, 2, true).await;
-    shard.sweep().await.unwrap();
+    shard.sweep(FIRST_FORMAT).await.unwrap();
     assert!(before[0].contains("checkpoint") && !names().contains(&before[0]));
     assert_eq!(shard.fetch(span(0, 8)).await.unwrap().len(), 9);
 }

@@ -2,6 +2,7 @@
 //! a lost target from one that never existed.
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 
 use super::area::{MarkedTarget, mark_name, marked_target, path_of};
 use super::{Claim, OwnedError};
@@ -35,8 +36,14 @@ impl Claim {
         let dir = self.area().dir();
         let names = self.volume().list(&dir).await;
         let mut targets = Vec::new();
-        for entry in names.map_err(OwnedError::NotApplied)? {
-            targets.extend(self.target_of(&dir.join(&entry.name)).await?);
+        for entries in names.map_err(OwnedError::NotApplied)?.chunks(256) {
+            let marks: Vec<_> = entries.iter().map(|it| dir.join(&it.name)).collect();
+            targets.extend(
+                try_join_all(marks.iter().map(|it| self.target_of(it)))
+                    .await?
+                    .into_iter()
+                    .flatten(),
+            );
         }
         Ok(targets)
     }

@@ -62,8 +62,15 @@ async fn status(
     let sql = "SELECT relispopulated, row_security_active('state_secrets') FROM pg_class \
                WHERE oid = 'state_origin'::regclass";
     let row = client.query_one(sql, &[]).await.map_err(store_error)?;
-    if version.is_none() || !row.get::<_, bool>(0) {
-        return reject("is only partly restored");
+    if version.is_none() {
+        return reject("is only partly restored; finish the restore or the replication");
+    } else if !row.get::<_, bool>(0) {
+        return reject(&format!(
+            "is only partly restored, or was copied by logical replication; stop all brokers, let \
+             the copy finish, drop its subscription, run `REFRESH MATERIALIZED VIEW \
+             \"{}\".state_origin`, and then `fencepost volume recover`",
+            config.schema
+        ));
     } else if row.get(1) {
         return reject("belongs to another role; connect as the owner of its tables");
     }

@@ -57,6 +57,10 @@ impl Server {
 }
 
 impl Objects for Server {
+    fn put(&self, name: String, _: Bytes) -> StoreFuture<'_, ()> {
+        panic!("{name} was upgraded without the brokers' consent")
+    }
+
     fn create(&self, name: String, bytes: Bytes) -> StoreFuture<'_, bool> {
         self.request("put", |stored| {
             if let Some(sequence) = sequence(&name) {
