@@ -15,6 +15,8 @@ use crate::views::OFFSETS_TOPIC;
 
 /// Partitions that are read at the same time.
 pub(crate) const CONCURRENCY: usize = 8;
+/// A search reads more at a time if the first ones show that its byte limit allows that.
+const CONCURRENCY_MAX: usize = 64;
 /// No further partition is read after this time.
 const DURATION_MAX_MS: i64 = 8_000;
 /// About this many records are held for the merge.
@@ -60,12 +62,13 @@ impl Responses {
     pub(crate) async fn read(app: &App, mut targets: Vec<Target>, max_bytes: usize) -> Self {
         let (mut all, count) = (Self::default(), targets.len());
         let deadline_ms = app.gateway.now_ms() + DURATION_MAX_MS;
+        let mut concurrency = CONCURRENCY;
         while !targets.is_empty()
             && all.scanned_bytes < max_bytes
             && app.gateway.now_ms() < deadline_ms
         {
             let share = (max_bytes - all.scanned_bytes).div_ceil(targets.len());
-            let next = targets.drain(..targets.len().min(CONCURRENCY));
+            let next = targets.drain(..targets.len().min(concurrency));
             let reads = next.map(|(topic, n, mut query)| async move {
                 (query.max_bytes, query.limit) = (share, limit_per_partition(query.limit, count));
                 let result = query.run(app, (&topic, n)).await;
@@ -83,6 +86,11 @@ impl Responses {
                         reason: problem.detail().to_owned(),
                     }),
                 }
+            }
+            let largest = all.lists.iter().map(|it| it.1.scanned_bytes).max();
+            if let Some(largest) = largest.filter(|_| app.gateway.external().is_none()) {
+                concurrency = (max_bytes.saturating_sub(all.scanned_bytes) / largest.max(1))
+                    .clamp(CONCURRENCY, CONCURRENCY_MAX);
             }
         }
         let ended = all.lists.iter().filter(|it| it.1.next_offset.is_none());

@@ -28,6 +28,9 @@ use store_adapter::runtime::Env;
 use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::{Reserve, SpaceWatch, Volume, VolumeError};
 
+// Former names, kept for compatibility.
+#[doc(hidden)]
+pub use self::{BootDeps as Outside, ClusterParams as Sharing, RunningBroker as Running};
 use crate::app::admin::Transactions;
 pub use crate::app::cluster::ClusterParams;
 use crate::app::store;
@@ -43,10 +46,6 @@ use crate::broker::{
 pub use crate::config::StoreKind;
 use crate::config::groups;
 use crate::protocol::features::{TRANSACTION_VERSION, transaction_version};
-
-// Former names, kept for compatibility.
-#[doc(hidden)]
-pub use self::{BootDeps as Outside, ClusterParams as Sharing, RunningBroker as Running};
 
 /// How long shutdown waits for each flush of transaction state or history.
 pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -301,7 +300,13 @@ impl RunningBroker {
         };
         running.follow_slots();
         let (broker, node) = (running.broker.clone(), running.node.clone());
-        let watch = async move { broker.watch_store_access(&node).await };
+        let watch = async move {
+            futures_util::future::join(
+                broker.watch_store_access(&node),
+                broker.follow_members(&node),
+            )
+            .await;
+        };
         drop(txns::spawn(&running.broker, "store-access", watch));
         running
     }

@@ -1,7 +1,10 @@
 //! Measures the data directory's disk space and the sizes of partitions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
+use store_adapter::ids::LogId;
 use store_adapter::store::Size;
 use store_adapter::volume::Space;
 use tokio::sync::oneshot;
@@ -10,6 +13,19 @@ use super::Broker;
 use crate::partition::Partition;
 
 impl Broker {
+    /// The sizes of these partitions that [`Self::size_of`] omits. Failed ones are left out.
+    pub(crate) async fn uncounted_bytes(
+        &self,
+        partitions: Vec<Arc<Partition>>,
+    ) -> BTreeMap<LogId, u64> {
+        let measure =
+            |it: Arc<Partition>| async move { Some((it.id(), it.uncounted_bytes().await.ok()?)) };
+        self.concurrently(partitions.into_iter().map(measure))
+            .filter_map(std::future::ready)
+            .collect()
+            .await
+    }
+
     /// The data directory's disk space; `None` if it cannot be measured. The call blocks, so it
     /// runs in an I/O task.
     pub(crate) async fn disk_space(&self) -> Option<Space> {

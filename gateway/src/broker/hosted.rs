@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinator::service::cluster::PARTITIONS_MAX;
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::RwLock;
 use store_adapter::compression::Compression;
@@ -222,19 +224,38 @@ impl Broker {
         new: NewTopic,
         validate_only: bool,
     ) -> Result<Option<Uuid>, TopicError> {
-        self.check_topic_configs(&new.configs)?;
-        self.catalogue.check(&new.name, new.partitions)?;
+        self.check_topic(&new)?;
         if validate_only {
             return Ok(None);
         }
-        let _one_at_a_time = self.registry.change_lock.lock().await;
-        let topic = self
-            .catalogue
-            .create(&new.name, new.partitions, new.configs)
-            .await?;
-        let id = topic.id;
-        self.open_topic(topic).await;
-        Ok(Some(id))
+        self.create_topics(vec![new]).await.pop().transpose()
+    }
+
+    pub(crate) fn check_topic(&self, new: &NewTopic) -> Result<(), TopicError> {
+        self.check_topic_configs(&new.configs)?;
+        self.catalogue.check(&new.name, new.partitions)
+    }
+
+    /// Creates and opens checked topics, many at a time, and returns the outcome for each.
+    pub(crate) async fn create_topics(&self, new: Vec<NewTopic>) -> Vec<Result<Uuid, TopicError>> {
+        let mut ids = Vec::new();
+        for chunk in new.chunks(self.concurrency()) {
+            let _one_at_a_time = self.registry.change_lock.lock().await;
+            let created = join_all(chunk.iter().map(|it| {
+                self.catalogue
+                    .create(&it.name, it.partitions, it.configs.clone())
+            }))
+            .await;
+            ids.extend(
+                created
+                    .iter()
+                    .map(|it| it.as_ref().map(|topic| topic.id).map_err(Clone::clone)),
+            );
+            self.open_topics(created.into_iter().flatten().collect())
+                .await;
+        }
+        self.warn_of_partition_limit();
+        ids
     }
 
     /// Auto-creates a topic. Succeeds if a concurrent request created it first.
@@ -332,21 +353,31 @@ impl Broker {
                 self.close_topic(topic.id).await;
             }
         }
+        let mut new_topics = Vec::new();
         for topic in self.catalogue.topics() {
             match self.topic_by_id(topic.id) {
-                None => self.open_topic(topic).await,
+                None => new_topics.push(topic),
                 Some(current) if current.is_up_to_date(&topic) => {}
                 Some(_) => self.refresh_topic(topic).await,
             }
         }
+        self.open_topics(new_topics).await;
         self.acquire_shards().await;
         *self.registry.applied_version.lock() = version;
     }
 
-    /// Opens all partitions at startup in one call, so that their recovery shares reads and writes.
     pub(super) async fn open_all_topics(self: &Arc<Self>) {
         let topics = self.catalogue.topics();
         self.remove_deleted_logs(&topics).await;
+        self.open_topics(topics).await;
+        self.warn_of_partition_limit();
+    }
+
+    /// Opens all partitions in one call, so that their recovery shares reads and writes.
+    async fn open_topics(&self, topics: Vec<CatalogueTopic>) {
+        if topics.is_empty() {
+            return;
+        }
         let new_topics = topics.into_iter().map(|topic| {
             let partitions = self.new_partitions(&topic, 0);
             (topic, partitions)
@@ -380,10 +411,16 @@ impl Broker {
         }
     }
 
-    async fn open_topic(&self, topic: CatalogueTopic) {
-        let partitions = self.new_partitions(&topic, 0);
-        self.open_partitions(&partitions).await;
-        self.publish_topic(topic, partitions);
+    fn warn_of_partition_limit(&self) {
+        let topics = self.registry.topics.read();
+        let partitions: usize = topics.by_id.values().map(|it| it.partitions.len()).sum();
+        if partitions >= PARTITIONS_MAX / 4 * 3 {
+            tracing::warn!(
+                partitions,
+                limit = PARTITIONS_MAX,
+                "the cluster is close to its limit of partitions"
+            );
+        }
     }
 
     /// Publishes a topic with its current configs and the given partitions.

@@ -6,6 +6,7 @@ mod alter;
 mod catalogue;
 mod compaction;
 mod disk_usage;
+mod distance;
 mod error;
 pub mod fetch_session;
 mod group_configs;
@@ -28,13 +29,24 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, OnceLock, Weak};
 
+pub use catalogue::{Catalogue, CatalogueTopic};
+pub use compaction::CleanerConfig;
 use coordinator::service::cluster::ClusterNode;
 use coordinator::service::fences::Fences;
 use coordinator::service::groups::{Groups, Offsets};
 use coordinator::service::producer_ids::ProducerIds;
 use coordinator::service::txns::Txns;
+pub(crate) use distance::NextRead;
+pub use error::TopicLookupError;
+pub use hosted::{HostedTopic, NewTopic};
 use kafka_protocol::protocol::StrBytes;
+pub use link::{PeerError, PeerTransport};
+pub use node::{NodeCatalogue, NodeSnapshots};
+pub(crate) use ownership::OwnershipChecks;
 use parking_lot::{Mutex, RwLock};
+pub use peers::{Coordinators, NoPeers, Peers};
+pub(crate) use placement::{LeaderError, Routing};
+pub use repair::{StorageHealth, log_shard_recovery};
 use store_adapter::ids::{BrokerId, OwnerEpoch, ShardId};
 use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::store::LogStore;
@@ -42,39 +54,26 @@ use store_adapter::volume::{SpaceWatch, Volume};
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-pub use catalogue::{Catalogue, CatalogueTopic};
-pub use compaction::CleanerConfig;
-pub use error::TopicLookupError;
-pub use hosted::{HostedTopic, NewTopic};
-pub use link::{PeerError, PeerTransport};
-pub use node::{NodeCatalogue, NodeSnapshots};
-pub(crate) use ownership::OwnershipChecks;
-pub use peers::{Coordinators, NoPeers, Peers};
-pub(crate) use placement::{LeaderError, Routing};
-pub use repair::{StorageHealth, log_shard_recovery};
-
 use self::alter::TopicDefaults;
 use self::hosted::TopicRegistry;
 use self::link::PeerLink;
 use self::txns::hints::Wakeups;
-use crate::broker::fetch_session::FetchSessions;
-pub use crate::config::BrokerConfig;
-use crate::metrics::{CompactionMetrics, ProduceCheckCounters, StoreFailures};
-use crate::partition::{
-    CompletionQueue, DECOMPRESSION_PERMITS_MIN, Partition, PartitionDeps, SnapshotFiles,
-    SnapshotScheduler,
-};
-use crate::protocol::api::RequestContext;
-use crate::protocol::response_budget::ResponseBudget;
-pub use crate::protocol::topic_error::TopicError;
-use crate::security::{Access, Security};
-
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{
     AdvertisedAddress as Advertised, BrokerDeps as BrokerParts, StorageHealth as Condition,
     TopicLookupError as NoTopic, log_shard_recovery as report_opened,
 };
+use crate::broker::fetch_session::FetchSessions;
+pub use crate::config::BrokerConfig;
+use crate::metrics::{CompactionMetrics, ProduceCheckCounters, StoreFailures};
+use crate::partition::{
+    CompletionQueue, DECOMPRESSION_PERMITS_MIN, PartitionDeps, SnapshotFiles, SnapshotScheduler,
+};
+use crate::protocol::api::RequestContext;
+use crate::protocol::response_budget::ResponseBudget;
+pub use crate::protocol::topic_error::TopicError;
+use crate::security::{Access, Security};
 
 /// A listener's advertised address.
 #[derive(Debug, Clone)]
@@ -264,21 +263,6 @@ impl Broker {
         self.write_snapshots().await;
         if let Err(error) = self.store.close().await {
             tracing::error!(%error, "failed to close the store cleanly");
-        }
-    }
-
-    /// Writes snapshots of the partitions that changed, for a bounded time.
-    pub(crate) async fn write_snapshots(&self) {
-        let changed = self.registry.partitions().into_iter();
-        let changed = changed.map(|partition| (partition.unsaved_bytes(), partition));
-        let changed = changed.filter(|(bytes, _)| *bytes > 0).collect();
-        let write = async |partition: Arc<Partition>| partition.snapshot_if_changed().await;
-        let clock = || self.env.clock.monotonic();
-        let skipped = shutdown::write_largest_first(changed, write, clock).await;
-        if skipped > 0 {
-            let message = "storage is too slow to snapshot every partition at shutdown; the next \
-                        startup will replay the remaining partitions from their previous snapshots";
-            tracing::warn!(partitions = skipped, "{message}");
         }
     }
 

@@ -26,6 +26,8 @@ use crate::partition::{AppendError, ReadError};
 /// load their state. The delay doubles from the minimum, and the wake-ups end at the maximum.
 const WAKE_DELAY_MIN: Duration = Duration::from_millis(10);
 const WAKE_DELAY_MAX: Duration = Duration::from_secs(2);
+/// The first peer protocol version whose brokers read format 2 of the S3 store.
+const STORE_FORMAT_PEER_VERSION: u16 = 4;
 
 /// The results of one request's ownership checks, by shard.
 pub(crate) type OwnershipChecks = BTreeMap<ShardId, Result<(), ReadError>>;
@@ -87,6 +89,29 @@ impl Broker {
         }
     }
 
+    /// Prepares for changes of the membership, until the node stops.
+    pub(crate) async fn follow_members(&self, node: &ClusterNode) {
+        let (mut roster, mut workers) = (node.roster(), None);
+        loop {
+            let members = roster.borrow_and_update().members.clone();
+            let are_known = members.iter().all(|it| it.health.is_some());
+            self.store.allow_upgrade(
+                are_known && node.broker_older_than(STORE_FORMAT_PEER_VERSION).is_none(),
+            );
+            let now = members
+                .iter()
+                .filter(|it| it.is_live() && it.store.takes_work())
+                .count();
+            if workers.replace(now).is_some_and(|before| now > before) {
+                // In a few seconds, the controller will move shards to the new broker.
+                self.snapshot_scheduler.shards_due.notify_one();
+            }
+            if roster.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Wakes the tasks that poll for other brokers' markers and confirmations, and the one that
     /// completes prepared transactions.
     fn wake_txn_tasks(&self) {
@@ -132,6 +157,8 @@ impl Broker {
             Err(error) => tracing::warn!(shard = shard.0, %error, "failed to close shard"),
         };
         join_all(lost.into_iter().map(close)).await;
+        // The controller moves one shard at a time, so another may follow.
+        self.snapshot_scheduler.shards_due.notify_one();
     }
 
     /// Takes over the newly assigned shards. Each serves as soon as it is open. The caller holds

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use store_adapter::ids::ShardId;
 use store_adapter::runtime::{BoxFuture, LogLimiter};
 use store_adapter::store::{ShardInfo, StoreError};
@@ -154,30 +155,33 @@ impl Broker {
         // The lock prevents recreating the logs of a topic that is being deleted.
         let _one_at_a_time = self.registry.change_lock.lock().await;
         let mut outcome = self.repair_shards(log_limiters).await;
+        let mut offline = Vec::new();
         for topic in self.topics() {
-            for (partition, shard) in topic.partitions.iter().zip(&topic.shards) {
-                let offline_error = partition.storage_error();
-                if !offline_error
+            let all = topic
+                .partitions
+                .iter()
+                .cloned()
+                .zip(topic.shards.iter().copied());
+            offline.extend(all.filter(|it| {
+                it.0.storage_error()
                     .as_ref()
                     .is_some_and(AppendError::is_transient)
-                {
-                    continue;
-                }
-                let opened = match self.store.check_shard(*shard) {
-                    Ok(()) => self.open_partition(partition, *shard).await,
-                    Err(error) => Err(error),
-                };
-                let number = partition.id().partition;
-                match opened {
-                    Ok(()) => {
-                        let topic = &*topic.name;
-                        tracing::info!(topic, partition = number, "reopened partition");
-                    }
-                    // The remaining partitions would fail too.
-                    Err(error @ StoreError::Full { .. }) => return Err(error),
-                    Err(error) => outcome = outcome.and(Err(error)),
-                }
+            }));
+        }
+        let mut reopened =
+            self.concurrently(offline.into_iter().map(|(partition, shard)| async move {
+                self.store.check_shard(shard)?;
+                self.open_partition(&partition, shard).await?;
+                let (topic, partition) = (&**partition.topic(), partition.id().partition);
+                tracing::info!(topic, partition, "reopened partition");
+                Ok(())
+            }));
+        while let Some(opened) = reopened.next().await {
+            // The remaining partitions would fail too.
+            if matches!(opened, Err(StoreError::Full { .. })) {
+                return opened;
             }
+            outcome = outcome.and(opened);
         }
         outcome
     }

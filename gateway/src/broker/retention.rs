@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
 use store_adapter::runtime::BoxFuture;
 
-use super::{Broker, HostedTopic};
-use crate::partition::TrimError;
+use super::Broker;
+use crate::partition::{Partition, TrimError};
 
 impl Broker {
     /// Applies retention after `log.initial.task.delay.ms`, and then every
@@ -34,52 +35,48 @@ impl Broker {
                 }
                 // Retry failed deletions while their tombstones last.
                 broker.remove_deleted_logs(&[]).await;
-                for topic in broker.topics() {
-                    broker.apply_topic_retention(&topic).await;
-                }
+                let partitions = broker.registry.partitions().into_iter();
+                broker
+                    .concurrently(partitions.map(|it| broker.apply_retention(it)))
+                    .collect::<()>()
+                    .await;
             }
         });
         drop(self.env.runtime.spawn("retention", task));
     }
 
-    async fn apply_topic_retention(&self, topic: &HostedTopic) {
-        for partition in topic
-            .partitions
-            .iter()
-            .filter(|p| p.not_leader_error().is_none())
+    async fn apply_retention(&self, partition: Arc<Partition>) {
+        if self.stopping.is_cancelled() || partition.not_leader_error().is_some() {
+            return;
+        }
+        // Reread the configs for each partition: a pass can be slow, and must respect a change
+        // that was acknowledged in the meantime.
+        let topic = self.topic_by_id(partition.id().topic);
+        // `cleanup.policy` must include `delete`. Mirror topics are exempt, and an invalid
+        // config pauses retention, because it may have been meant to keep the records.
+        let eligible = topic.filter(|topic| topic.rules.delete && topic.may_delete_records());
+        let Some(topic) = eligible else {
+            return;
+        };
+        let now_ms = self.env.clock.wall_ms();
+        let log = partition.id();
+        match partition
+            .apply_retention(topic.rules.retention, now_ms)
+            .await
         {
-            if self.stopping.is_cancelled() {
-                return;
+            Ok(Some(start)) => {
+                tracing::debug!(
+                    topic = %partition.topic(), %log, start,
+                    "retention deleted records"
+                );
             }
-            // Reread the configs for each partition: a pass can be slow, and must respect a change
-            // that was acknowledged in the meantime.
-            let topic = self.topic_by_id(topic.id);
-            // `cleanup.policy` must include `delete`. Mirror topics are exempt, and an invalid
-            // config pauses retention, because it may have been meant to keep the records.
-            let eligible = topic.filter(|topic| topic.rules.delete && topic.may_delete_records());
-            let Some(topic) = eligible else {
-                return;
-            };
-            let now_ms = self.env.clock.wall_ms();
-            let log = partition.id();
-            match partition
-                .apply_retention(topic.rules.retention, now_ms)
-                .await
-            {
-                Ok(Some(start)) => {
-                    tracing::debug!(
-                        topic = %partition.topic(), %log, start,
-                        "retention deleted records"
-                    );
-                }
-                // Storage errors and lost leadership are logged elsewhere.
-                Ok(None) | Err(TrimError::NotLeader | TrimError::Storage(_)) => {}
-                Err(error) => {
-                    tracing::warn!(
-                        %log, %error,
-                        "failed to apply retention; retrying at the next check"
-                    );
-                }
+            // Storage errors and lost leadership are logged elsewhere.
+            Ok(None) | Err(TrimError::NotLeader | TrimError::Storage(_)) => {}
+            Err(error) => {
+                tracing::warn!(
+                    %log, %error,
+                    "failed to apply retention; retrying at the next check"
+                );
             }
         }
     }

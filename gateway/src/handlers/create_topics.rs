@@ -41,21 +41,15 @@ pub(crate) fn handle(
         for topic in &request.topics {
             *occurrences.entry(topic.name.clone()).or_insert(0_usize) += 1;
         }
-        let mut response = CreateTopicsResponse::default();
+        let (mut response, mut valid) = (CreateTopicsResponse::default(), Vec::new());
         for topic in request.topics {
             let name = topic.name.clone();
             let outcome = match occurrences.remove(&name) {
                 None => continue,
-                Some(1) => {
-                    create(
-                        &broker,
-                        &context,
-                        topic,
-                        request.validate_only,
-                        with_configs,
-                    )
-                    .await
-                }
+                Some(1) => prepare(&broker, &context, &topic, with_configs).map(|(new, result)| {
+                    valid.extend((!request.validate_only).then_some((response.topics.len(), new)));
+                    result
+                }),
                 Some(_) => Err(Rejection::new(
                     ResponseError::InvalidRequest,
                     "Duplicate topic name.",
@@ -64,6 +58,14 @@ pub(crate) fn handle(
             let mut result = outcome.unwrap_or_else(rejected);
             result.name = name;
             response.topics.push(result);
+        }
+        let (indexes, new): (Vec<_>, _) = valid.into_iter().unzip();
+        for (index, created) in indexes.into_iter().zip(broker.create_topics(new).await) {
+            let result = &mut response.topics[index];
+            match created {
+                Ok(id) => result.topic_id = id,
+                Err(error) => *result = rejected(rejection(&error)).with_name(result.name.clone()),
+            }
         }
         ApiResponse::CreateTopics(Box::new(response))
     }))
@@ -79,14 +81,18 @@ fn rejected(rejection: Rejection) -> CreatableTopicResult {
     result
 }
 
-async fn create(
+fn rejection(error: &TopicError) -> Rejection {
+    Rejection::new(error_code::topic(error), error.to_string())
+}
+
+/// Checks a topic, and returns it with the result of its creation, except for the ID.
+fn prepare(
     broker: &Arc<Broker>,
     context: &RequestContext,
-    requested: CreatableTopic,
-    validate_only: bool,
+    requested: &CreatableTopic,
     with_configs: bool,
-) -> Result<CreatableTopicResult, Rejection> {
-    let reject = |error: TopicError| Rejection::new(error_code::topic(&error), error.to_string());
+) -> Result<(NewTopic, CreatableTopicResult), Rejection> {
+    let reject = |error| rejection(&error);
     // Configs that make the topic a mirror of another cluster's topic need extra authorization.
     mirror::authorize_configs(
         broker,
@@ -103,9 +109,9 @@ async fn create(
         }
         checked => checked.map_err(reject)?,
     }
-    let configs = configs(&requested)?;
+    let configs = configs(requested)?;
     broker.check_topic_configs(&configs).map_err(reject)?;
-    let partitions = partitions(broker, &requested)?;
+    let partitions = partitions(broker, requested)?;
     let mut effective = Vec::new();
     if with_configs {
         effective = effective_configs(broker, &configs);
@@ -118,17 +124,16 @@ async fn create(
         partitions,
         configs,
     };
-    let created = broker.create_topic(topic, validate_only).await;
-    let created = created.map_err(reject)?;
+    broker.check_topic(&topic).map_err(reject)?;
     let mut result = CreatableTopicResult::default();
-    result.topic_id = created.unwrap_or_default();
+
     result.num_partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
     result.replication_factor =
         i16::try_from(broker.routing().replication_factor()).unwrap_or(i16::MAX);
     // The crate's default is an empty message; Kafka sends none.
     result.error_message = None;
     result.configs = Some(effective.into_iter().map(config).collect());
-    Ok(result)
+    Ok((topic, result))
 }
 
 fn config((name, value, source): (&'static str, String, i8)) -> CreatableTopicConfigs {

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
@@ -61,7 +62,7 @@ fn resolve_high_watermarks(broker: &Broker, topic: &mut DeleteRecordsTopic) {
     }
 }
 
-/// Spawns a task that trims the partitions in order, and continues after a timeout.
+/// Spawns a task that trims the partitions, and continues after a timeout.
 fn spawn_deletions(
     broker: &Arc<Broker>,
     topics: Arc<Vec<DeleteRecordsTopic>>,
@@ -69,12 +70,20 @@ fn spawn_deletions(
     let (done, outcomes) = mpsc::unbounded_channel();
     let task_broker = Arc::clone(broker);
     let task = Box::pin(async move {
-        for topic in topics.iter() {
-            for requested in &topic.partitions {
-                let outcome = trim_partition(&task_broker, &topic.name, requested).await;
-                // The request may have timed out.
-                done.send(outcome).unwrap_or_default();
-            }
+        let all = topics.iter().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|it| (topic.name.clone(), it.clone()))
+        });
+        let (all, broker) = (all.collect::<Vec<_>>(), &task_broker);
+        let trims = all.into_iter().map(|(topic, requested)| async move {
+            trim_partition(broker, &topic, &requested).await
+        });
+        let mut outcomes = broker.concurrently(trims);
+        while let Some(outcome) = outcomes.next().await {
+            // The request may have timed out.
+            done.send(outcome).unwrap_or_default();
         }
     });
     drop(broker.env().runtime.spawn("delete-records", task));

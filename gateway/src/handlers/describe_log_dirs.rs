@@ -85,17 +85,14 @@ fn partitions<'a>(
 
 /// Each partition's bytes near its log start offset, which the store's size omits. Needs I/O.
 async fn log_start_bytes(broker: &Broker, requested: &PartitionFilter) -> BTreeMap<LogId, u64> {
-    let mut start_bytes = BTreeMap::new();
-    for topic in topics(broker, requested) {
-        for (_, partition) in partitions(&topic, requested) {
-            // After a read error these bytes are omitted; a later request counts them.
-            let bytes = partition.uncounted_bytes().await.unwrap_or(0);
-            if bytes > 0 {
-                start_bytes.insert(partition.id(), bytes);
-            }
-        }
-    }
-    start_bytes
+    let topics = topics(broker, requested);
+    let all = topics
+        .iter()
+        .flat_map(|topic| partitions(topic, requested))
+        .map(|it| Arc::clone(it.1))
+        .collect();
+    // After a read error these bytes are omitted; a later request counts them.
+    broker.uncounted_bytes(all).await
 }
 
 fn directory(

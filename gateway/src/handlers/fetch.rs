@@ -96,7 +96,7 @@ pub(crate) fn handle(
     let access = broker.access(context);
     let is_replica = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
     let replica_allowed = is_replica.then(|| access.authorize_cluster(Operation::ClusterAction));
-    let broker = broker.clone();
+    let (broker, connection) = (broker.clone(), context.connection.clone());
     let response_context = ResponseContext {
         version: context.version,
         listener: context.connection.listener,
@@ -116,7 +116,14 @@ pub(crate) fn handle(
             targets.iter_mut().for_each(Target::reject_follower);
         }
         let preemptible = (!is_parked).then_some(&request_memory);
-        let mut result = poll(&broker, &mut targets, limits, preemptible).await;
+        let mut result = poll(
+            &broker,
+            &mut targets,
+            limits,
+            preemptible,
+            &connection.turns.read_ahead,
+        )
+        .await;
         confirm_resets(&broker, &targets, &mut result.replies).await;
         let has_many_partitions = targets.len() > UNBUDGETED_PARTITIONS_MAX;
         let mut reply = assemble(&broker, &response_context, targets, result.replies);

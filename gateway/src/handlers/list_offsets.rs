@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{
@@ -44,45 +45,50 @@ pub(crate) fn handle(
                 }
             }
         }
-        let mut response = ListOffsetsResponse::default();
-        let mut checks = OwnershipChecks::new();
-        for topic in request.topics {
-            let mut topic_response = ListOffsetsTopicResponse::default();
+        let (mut checks, mut lookups) = (OwnershipChecks::new(), Vec::new());
+        for topic in &request.topics {
             for requested in &topic.partitions {
-                let is_duplicate =
-                    duplicates.contains(&(topic.name.clone(), requested.partition_index));
-                let outcome = if is_duplicate {
-                    Err(ResponseError::InvalidRequest)
-                } else {
-                    list_offset(
-                        &broker,
-                        &mut checks,
-                        &topic.name,
-                        requested,
-                        isolation,
-                        version,
-                    )
-                    .await
-                };
-                topic_response
-                    .partitions
-                    .push(entry(requested.partition_index, outcome, version));
+                let partition =
+                    if duplicates.contains(&(topic.name.clone(), requested.partition_index)) {
+                        Err(ResponseError::InvalidRequest)
+                    } else {
+                        find_partition(&broker, &mut checks, &topic.name, requested, version).await
+                    };
+                lookups.push((requested.partition_index, partition, requested.timestamp));
             }
-            topic_response.name = topic.name;
-            response.topics.push(topic_response);
+        }
+        let mut entries = broker.concurrently(lookups.into_iter().map(
+            |(index, partition, timestamp)| async move {
+                let outcome = async {
+                    offset_for_timestamp(&*partition?, timestamp, isolation, version).await
+                };
+                entry(index, outcome.await, version)
+            },
+        ));
+        let mut response = ListOffsetsResponse::default();
+        for topic in request.topics {
+            let partitions = entries
+                .by_ref()
+                .take(topic.partitions.len())
+                .collect()
+                .await;
+            response.topics.push(
+                ListOffsetsTopicResponse::default()
+                    .with_name(topic.name)
+                    .with_partitions(partitions),
+            );
         }
         ApiResponse::ListOffsets(Box::new(response))
     }))
 }
 
-async fn list_offset(
+async fn find_partition(
     broker: &Broker,
     checks: &mut OwnershipChecks,
     topic: &TopicName,
     requested: &ListOffsetsPartition,
-    isolation: Isolation,
     version: i16,
-) -> Result<ListedOffset, ResponseError> {
+) -> Result<Arc<Partition>, ResponseError> {
     // A replaced leader's offsets would be stale, so confirm leadership on shared storage. `checks`
     // caches the confirmations for this request.
     let partition =
@@ -95,7 +101,7 @@ async fn list_offset(
     partition
         .check_leader_epoch(epoch)
         .map_err(|error| error_code::read(&error))?;
-    offset_for_timestamp(&partition, requested.timestamp, isolation, version).await
+    Ok(partition)
 }
 
 async fn offset_for_timestamp(

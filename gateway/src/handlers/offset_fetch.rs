@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use coordinator::machine::group::GroupError;
 use coordinator::service::groups::{FetchedOffset, FetchedTopic, TopicPartitions};
+use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::{
@@ -68,18 +69,27 @@ async fn unconfirmed_groups(
     request: &OffsetFetchRequest,
 ) -> UnconfirmedGroups {
     let batched = request.groups.iter().map(|group| &group.group_id);
-    let (mut unconfirmed, mut by_slot) = (UnconfirmedGroups::new(), BTreeMap::new());
+    // Groups that hash to the same slot share a coordinator, so one check covers them all.
+    let mut by_slot = BTreeMap::<_, Vec<_>>::new();
     for group in batched.chain((version < 8).then_some(&request.group_id)) {
-        // Groups that hash to the same slot share a coordinator, so one check covers them all.
-        let slot = broker.offsets().owned_slot(group);
-        let confirmed = match by_slot.get(&slot) {
-            Some(known) => *known,
-            None => broker.confirm_coordinator(group).await,
-        };
-        by_slot.insert(slot, confirmed);
-        unconfirmed.extend(confirmed.err().map(|error| (group.0.clone(), error)));
+        by_slot
+            .entry(broker.offsets().owned_slot(group))
+            .or_default()
+            .push(&group.0);
     }
-    unconfirmed
+    let checks = join_all(
+        by_slot
+            .values()
+            .map(|groups| broker.confirm_coordinator(groups[0])),
+    )
+    .await;
+    let failed = by_slot
+        .into_values()
+        .zip(checks)
+        .filter_map(|(groups, check)| Some((groups, check.err()?)));
+    failed
+        .flat_map(|(groups, error)| groups.into_iter().map(move |it| (it.clone(), error)))
+        .collect()
 }
 
 fn fetch(

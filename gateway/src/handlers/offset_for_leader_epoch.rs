@@ -3,19 +3,18 @@
 
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
-use kafka_protocol::messages::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
-};
+use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 use super::shared::leadership;
 use crate::broker::{Broker, OwnershipChecks};
 use crate::handlers::error_code;
-use crate::partition::EpochEnd;
+use crate::partition::{EpochEnd, Partition};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
@@ -25,42 +24,61 @@ pub(crate) fn handle(
 ) -> Staged<ApiResponse> {
     let broker = broker.clone();
     Staged::Later(Box::pin(async move {
-        let mut response = OffsetForLeaderEpochResponse::default();
-        let mut checks = OwnershipChecks::new();
-        for topic in request.topics {
-            let mut topic_result = OffsetForLeaderTopicResult::default();
+        let (mut checks, mut lookups) = (OwnershipChecks::new(), Vec::new());
+        for topic in &request.topics {
             for requested in &topic.partitions {
-                let found = epoch_end(&broker, &mut checks, &topic.topic, requested).await;
-                let mut result = EpochEndOffset::default();
-                result.partition = requested.partition;
-                let end = found.unwrap_or_else(|code| {
-                    result.error_code = code.code();
-                    EpochEnd::UNKNOWN
-                });
-                result.leader_epoch = end.epoch;
-                result.end_offset = end.end_offset;
-                topic_result.partitions.push(result);
+                // A replaced leader's end offset is stale. `checks` caches the result by shard.
+                let partition = leadership::confirmed_partition(
+                    &broker,
+                    &topic.topic,
+                    requested.partition,
+                    &mut checks,
+                );
+                lookups.push((partition.await, requested.clone()));
             }
-            topic_result.topic = topic.topic;
-            response.topics.push(topic_result);
+        }
+        let mut entries = broker.concurrently(
+            lookups
+                .into_iter()
+                .map(|(partition, requested)| entry(partition, requested)),
+        );
+        let mut response = OffsetForLeaderEpochResponse::default();
+        for topic in request.topics {
+            let partitions = entries
+                .by_ref()
+                .take(topic.partitions.len())
+                .collect()
+                .await;
+            response.topics.push(
+                OffsetForLeaderTopicResult::default()
+                    .with_topic(topic.topic)
+                    .with_partitions(partitions),
+            );
         }
         ApiResponse::OffsetForLeaderEpoch(Box::new(response))
     }))
 }
 
-/// Confirms on shared storage that this broker still leads, because a replaced leader's end offset
-/// is stale. `checks` caches that confirmation for each shard.
-async fn epoch_end(
-    broker: &Broker,
-    checks: &mut OwnershipChecks,
-    topic: &TopicName,
-    requested: &OffsetForLeaderPartition,
-) -> Result<EpochEnd, ResponseError> {
-    let partition =
-        leadership::confirmed_partition(broker, topic, requested.partition, checks).await?;
-    partition
-        .check_leader_epoch(requested.current_leader_epoch)
-        .map_err(|error| error_code::read(&error))?;
-    let end = partition.end_of_epoch(requested.leader_epoch).await;
-    end.map_err(|error| error_code::read(&error))
+async fn entry(
+    partition: Result<Arc<Partition>, ResponseError>,
+    requested: OffsetForLeaderPartition,
+) -> EpochEndOffset {
+    let found = async {
+        let (partition, to_code) = (partition?, |error| error_code::read(&error));
+        partition
+            .check_leader_epoch(requested.current_leader_epoch)
+            .map_err(to_code)?;
+        partition
+            .end_of_epoch(requested.leader_epoch)
+            .await
+            .map_err(to_code)
+    };
+    let mut result = EpochEndOffset::default().with_partition(requested.partition);
+    let end = found.await.unwrap_or_else(|code| {
+        result.error_code = code.code();
+        EpochEnd::UNKNOWN
+    });
+    result
+        .with_leader_epoch(end.epoch)
+        .with_end_offset(end.end_offset)
 }

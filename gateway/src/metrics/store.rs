@@ -8,6 +8,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
 use store_adapter::store::{LogStore, RequestTotals};
 
 #[derive(Debug)]
@@ -18,6 +19,12 @@ impl Collector for StoreRequests {
         let Some(requests) = self.0.requests() else {
             return Ok(());
         };
+        let help = "Fraction in use of a limit of the store's server or format";
+        let mut limits =
+            encoder.encode_descriptor("store_limit_usage", help, None, MetricType::Gauge)?;
+        for it in self.0.ceilings() {
+            ConstGauge::new(it.used).encode(limits.encode_family(&[("limit", it.name)])?)?;
+        }
         let totals = requests.totals();
         let (all, to) = (&totals, &mut encoder);
         let help = "Requests to the store's server";

@@ -4,7 +4,8 @@
 //! epochs never decrease along a log, so a binary search of the log finds where one ends.
 
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
-use store_adapter::store::StoreError;
+use store_adapter::store::distance::EpochBoundary;
+use store_adapter::store::{Bounds, StoreError};
 
 use super::{ListedOffset, Partition, ReadError, VisibleOffsets, lagging_read};
 
@@ -50,12 +51,13 @@ impl Partition {
             let visible = self.visible();
             let (start, end) = (visible.log_start, visible.high_watermark);
             let leader_epoch = if start < end {
-                match self.epoch_at(start, end).await {
+                let first = async { Ok(self.epoch_at(start, end).await?.2) };
+                match self.lookups.first_epoch.get_or(start, first).await {
                     Err(StoreError::OutOfRange { .. }) => {
                         self.check_log_start_moved(visible)?;
                         continue;
                     }
-                    found => found.map_or(-1, |(_, _, epoch)| epoch),
+                    found => found.unwrap_or(-1),
                 }
             } else {
                 self.epoch_for_clients()
@@ -94,34 +96,45 @@ impl Partition {
                 end_offset: end,
             });
         }
+        let search = async {
+            let boundary = self.find_boundary(epoch, Bounds { start, end }).await?;
+            Ok(EpochEnd {
+                // Batches imported from another cluster have epoch -1, which clients would treat as a
+                // truncation.
+                epoch: boundary
+                    .last_epoch
+                    .filter(|it| *it != IMPORTED_EPOCH)
+                    .unwrap_or(epoch),
+                // An upper bound. The exact end is unknown once compaction has removed the epoch's
+                // last batches, and a lower offset would make clients detect a truncation.
+                end_offset: boundary.next_offset.unwrap_or(end).max(start),
+            })
+        };
+        self.lookups
+            .epoch_end
+            .get_or((start, end, epoch), search)
+            .await
+    }
+
+    async fn find_boundary(&self, epoch: i32, bounds: Bounds) -> Result<EpochBoundary, StoreError> {
         // The first batch with a higher epoch begins in `low..=high`; there is none below `low`.
-        let (mut low, mut high) = (start, end);
-        // An upper bound on the epoch's end. The exact end is unknown once compaction has removed
-        // its last batches, and a lower offset would make clients detect a truncation.
-        let mut end_offset = end;
-        // If no batch has this epoch or a lower one, the epoch ends at the log start offset.
-        let mut floor_epoch = epoch;
+        let (mut low, mut high) = (bounds.start, bounds.end);
+        if low < high
+            && let Some(found) = self.deps.store.find_epoch(self.id, bounds, epoch).await?
+        {
+            return Ok(found);
+        }
+        let mut boundary = EpochBoundary::default();
         while low < high {
             let middle = low + (high - low) / 2;
-            let (base, last, batch_epoch) = self.epoch_at(middle, end).await?;
+            let (base, last, batch_epoch) = self.epoch_at(middle, bounds.end).await?;
             if batch_epoch > epoch {
-                end_offset = base.max(start);
-                high = end_offset.min(middle);
+                (high, boundary.next_offset) = (base.min(middle), Some(base));
             } else {
-                low = last + 1;
-                // Batches imported from another cluster have epoch -1, which clients would treat as
-                // a truncation.
-                floor_epoch = if batch_epoch == IMPORTED_EPOCH {
-                    epoch
-                } else {
-                    batch_epoch
-                };
+                (low, boundary.last_epoch) = (last + 1, Some(batch_epoch));
             }
         }
-        Ok(EpochEnd {
-            epoch: floor_epoch,
-            end_offset,
-        })
+        Ok(boundary)
     }
 
     /// First offset, last offset and leader epoch of the batch that holds `offset`.

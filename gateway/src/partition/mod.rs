@@ -23,6 +23,7 @@ mod guard;
 mod import;
 mod inspect;
 mod lagging_read;
+mod lookups;
 mod marker;
 mod offload;
 mod open;
@@ -184,7 +185,7 @@ pub struct Partition {
     /// Compaction progress. Never locked together with another lock.
     cleaner: Mutex<compaction::CleanerState>,
     /// Retention's cached timestamp for the start of the log. Never locked with another lock.
-    first_timestamp_cache: retention::FirstTimestampCache,
+    lookups: lookups::Lookups,
 }
 
 impl Partition {

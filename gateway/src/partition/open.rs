@@ -20,7 +20,7 @@ use store_adapter::store::{Bounds, LogStore, StoreError, StoredBatch};
 use tokio::sync::watch;
 
 use super::guard::Guards;
-use super::retention::FirstTimestampCache;
+use super::lookups::Lookups;
 use super::snapshot::UnsavedBytes;
 use super::{
     AppendError, Partition, PartitionDeps, State, Status, UNKNOWN_SIZE_BYTES, VisibleOffsets,
@@ -112,7 +112,7 @@ impl Partition {
             visible: watch::Sender::new(VisibleOffsets::default()),
             snapshot_lock: tokio::sync::Mutex::default(),
             cleaner: Mutex::default(),
-            first_timestamp_cache: FirstTimestampCache::default(),
+            lookups: Lookups::default(),
         })
     }
 
@@ -273,6 +273,7 @@ impl Partition {
                 bytes: visible.bytes.wrapping_add(UNKNOWN_SIZE_BYTES),
             };
         });
+        self.lookups.clear();
         state.producers = producers;
         state.unsaved_bytes.clear();
         state.unsaved_bytes.add(replayed_bytes);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use coordinator::machine::producer::AbortedTxn;
 use store_adapter::batch::BatchHeader;
 use store_adapter::records::{first_at_or_after, max_timestamp_offset};
+use store_adapter::store::distance::Residence;
 use store_adapter::store::{FetchedBatch, ReadParams, StoreError, StoredBatch};
 use tokio::sync::oneshot;
 
@@ -85,6 +86,16 @@ impl Partition {
         match isolation {
             Isolation::ReadUncommitted => visible.high_watermark,
             Isolation::ReadCommitted => visible.last_stable,
+        }
+    }
+
+    /// Whether a read from this offset needs the store's server.
+    pub(crate) fn residence(&self, from: i64, isolation: Isolation) -> Residence {
+        let residence = self.deps.store.residence(self.id, from);
+        if residence == Residence::Local || from < self.readable_end(isolation) {
+            residence
+        } else {
+            Residence::Local
         }
     }
 
@@ -339,6 +350,16 @@ impl Partition {
         // Binary search over timestamps, because the store's time index can only find the first
         // batch that reaches a given one.
         let (store, id) = (&self.deps.store, self.id);
+        // The index usually has the answer, unless that record was deleted.
+        let likely = store
+            .parts(id, from)
+            .and_then(|all| all.iter().map(|it| it.max_timestamp).max());
+        if let Some(likely) = likely.filter(|it| (0..i64::MAX).contains(it))
+            && let Some(found) = store.find_time(id, from, likely).await?
+            && store.find_time(id, from, likely + 1).await?.is_none()
+        {
+            return Ok(Some((found, likely)));
+        }
         let (mut low, mut high) = (0_i64, i64::MAX);
         let Some(mut found) = store.find_time(id, from, low).await? else {
             return Ok(None);

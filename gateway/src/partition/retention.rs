@@ -8,7 +8,6 @@
 //! Listing ranges may need I/O, so a fast path first uses *parts*: runs of consecutive ranges that
 //! the store lists from memory.
 
-use parking_lot::Mutex;
 use store_adapter::store::BatchRange;
 
 use super::{Partition, TrimError, VisibleOffsets};
@@ -170,17 +169,6 @@ pub fn nothing_expired(
     !planner.is_expired(&lower_bound)
 }
 
-/// Caches `(log start offset, timestamp of the first range)`. Valid until that offset moves.
-#[derive(Debug, Default)]
-pub(super) struct FirstTimestampCache(Mutex<Option<(i64, i64)>>);
-
-impl FirstTimestampCache {
-    /// Clears the cache, because compaction may have changed the first range.
-    pub(super) fn clear(&self) {
-        *self.0.lock() = None;
-    }
-}
-
 impl Partition {
     /// Fast path: returns `true` if it can prove, reading at most one range, that nothing expired.
     async fn nothing_expired(
@@ -192,22 +180,22 @@ impl Partition {
         let Some(parts) = store.parts(self.id, input.start) else {
             return Ok(false);
         };
-        let cached = self
-            .first_timestamp_cache
-            .0
-            .lock()
-            .filter(|(start, _)| *start == input.start);
-        let first_timestamp = if let Some((_, time)) = cached {
-            time
-        } else {
-            let ranges = store
+        if parts.is_empty() || (rules.retention_ms < 0 && rules.retention_bytes < 0) {
+            return Ok(true);
+        }
+        let first = async {
+            store
                 .pieces(self.id, input.start, FIRST_QUERY_BYTES)
-                .await?;
-            let Some(first) = ranges.first() else {
-                return Ok(true);
-            };
-            *self.first_timestamp_cache.0.lock() = Some((input.start, first.max_timestamp));
-            first.max_timestamp
+                .await
+                .map(|all| Some(all.first()?.max_timestamp))
+        };
+        let Some(first_timestamp) = self
+            .lookups
+            .first_timestamp
+            .get_or(input.start, first)
+            .await?
+        else {
+            return Ok(false);
         };
         let bytes = parts.iter().map(|part| part.bytes).sum();
         let input = RetentionInput { bytes, ..input };
@@ -273,6 +261,13 @@ impl Partition {
 
     /// Total size of the ranges from `start` on that begin before `upto`.
     pub(super) async fn bytes_before(&self, start: i64, upto: i64) -> Result<u64, TrimError> {
+        self.lookups
+            .bytes_before
+            .get_or((start, upto), self.count_bytes(start, upto))
+            .await
+    }
+
+    async fn count_bytes(&self, start: i64, upto: i64) -> Result<u64, TrimError> {
         let (mut next, mut bytes) = (start, 0_u64);
         while next < upto {
             let ranges = self
@@ -293,7 +288,14 @@ impl Partition {
         mut planner: RetentionPlanner,
         from: i64,
     ) -> Result<i64, TrimError> {
-        let (mut next, mut bytes) = (from, FIRST_QUERY_BYTES);
+        // To a store on a server, a query of any size costs one request.
+        let (mut next, mut bytes) = (
+            from,
+            self.deps
+                .store
+                .requests()
+                .map_or(FIRST_QUERY_BYTES, |_| u64::MAX),
+        );
         loop {
             let ranges = self.deps.store.pieces(self.id, next, bytes).await?;
             let Some(last) = ranges.last() else {

@@ -26,6 +26,8 @@ const BROKER_UNSAVED_MAX: u64 = 2 << 30;
 const SNAPSHOT_BYTES_MIN: u64 = 2 << 20;
 /// Shard snapshots are due each time the broker has appended or replayed this many bytes.
 const SHARD_SNAPSHOT_BYTES: u64 = 1 << 30;
+/// The least of that where a replay has to download them.
+const REMOTE_SHARD_SNAPSHOT_BYTES: u64 = 64 << 20;
 /// Maximum number of concurrent background snapshot writes.
 const CONCURRENT_WRITES_MAX: usize = 4;
 
@@ -37,6 +39,8 @@ pub struct SnapshotScheduler {
     write_permits: Semaphore,
     /// Bytes that were appended or replayed since startup.
     total_bytes: AtomicU64,
+    /// The bytes between shard snapshots.
+    shard_interval: AtomicU64,
     /// Notified when shard snapshots are due.
     pub(crate) shards_due: Notify,
 }
@@ -46,9 +50,20 @@ impl Default for SnapshotScheduler {
         Self {
             unsaved_bytes: AtomicU64::new(0),
             total_bytes: AtomicU64::new(0),
+            shard_interval: SHARD_SNAPSHOT_BYTES.into(),
             shards_due: Notify::new(),
             write_permits: Semaphore::new(CONCURRENT_WRITES_MAX),
         }
+    }
+}
+
+impl SnapshotScheduler {
+    /// Makes shard snapshots of this size frequent, but at most a thirtieth of the bytes written.
+    pub(crate) fn pace_for_remote_store(&self, snapshot_bytes: usize) {
+        let interval = (30 * snapshot_bytes as u64)
+            .next_power_of_two()
+            .clamp(REMOTE_SHARD_SNAPSHOT_BYTES, SHARD_SNAPSHOT_BYTES);
+        self.shard_interval.store(interval, Ordering::Relaxed);
     }
 }
 
@@ -76,7 +91,8 @@ impl UnsavedBytes {
             .scheduler
             .total_bytes
             .fetch_add(bytes, Ordering::Relaxed);
-        if before % SHARD_SNAPSHOT_BYTES + bytes >= SHARD_SNAPSHOT_BYTES {
+        let interval = self.scheduler.shard_interval.load(Ordering::Relaxed);
+        if before % interval + bytes >= interval {
             self.scheduler.shards_due.notify_one();
         }
     }

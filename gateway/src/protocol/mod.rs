@@ -7,6 +7,7 @@ pub mod api;
 pub(crate) mod facts;
 pub mod features;
 pub(crate) mod re2;
+pub(crate) mod read_ahead;
 pub(crate) mod receive_limit;
 pub mod request_budget;
 pub mod response_budget;

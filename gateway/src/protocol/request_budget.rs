@@ -13,11 +13,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use crate::protocol::admitted::RequestMemory;
-
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::PoolSet as Parts;
+use crate::protocol::admitted::RequestMemory;
 
 /// Bytes per permit of the budget.
 const UNIT: usize = 1024;
@@ -258,6 +257,12 @@ impl ByteBudget {
         };
         let _waiting = WaiterGuard::new(&self.0, pool.kind);
         pool.take(bytes).await
+    }
+
+    /// Reserves `bytes` only if half of the large pool is free, so that no reader waits for them.
+    pub(crate) fn try_take_spare(&self, bytes: usize) -> Option<Share> {
+        let large = &self.0.large;
+        (large.reserved_units() < large.total / 2).then(|| large.try_take(bytes))?
     }
 
     fn is_huge(&self, frame_len: usize) -> bool {

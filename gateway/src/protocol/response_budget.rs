@@ -71,6 +71,11 @@ impl ResponseBudget {
         self.0.usage.lock().bytes
     }
 
+    /// The largest share that [`Self::take`] would grant now.
+    pub(crate) fn share(&self) -> usize {
+        (self.0.total.saturating_sub(self.reserved_bytes()) / SHARE_DIVISOR).max(SHARE_MIN)
+    }
+
     /// Reserves up to `wanted` bytes, and at least `min`. If that does not fit, returns a share
     /// of 0 bytes that may exceed the budget, or `None` if another response already has that one.
     pub fn take(&self, wanted: usize, min: usize) -> Option<Reservation> {

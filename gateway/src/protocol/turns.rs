@@ -20,6 +20,7 @@ use store_adapter::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::read_ahead::ReadAhead;
 use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
 use crate::protocol::receive_limit::ReceiveLimit;
@@ -51,6 +52,7 @@ pub struct Turns {
     /// In monotonic milliseconds; 0 if the connection has never been muted.
     muted_until_ms: AtomicU64,
     pub(crate) receive_limit: ReceiveLimit,
+    pub(crate) read_ahead: ReadAhead,
 }
 
 impl Default for Turns {
@@ -70,6 +72,7 @@ impl Turns {
             closed,
             muted_until_ms: AtomicU64::new(0),
             receive_limit: ReceiveLimit::default(),
+            read_ahead: ReadAhead::default(),
         }
     }
 

@@ -20,11 +20,10 @@ mod vector_tests;
 
 pub use entry::{LastMarker, ProducerEntry};
 pub use states::{BatchFingerprint, Image, ProducerStates};
-pub use txn_index::{AbortedTxn, TxnIndex};
-pub use window::{BatchMetadata, WINDOW_LEN, Window};
-
 use store_adapter::batch::BatchHeader;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
+pub use txn_index::{AbortedTxn, TxnIndex};
+pub use window::{BatchMetadata, WINDOW_LEN, Window};
 
 // Former names, kept for compatibility.
 #[doc(hidden)]
@@ -115,7 +114,8 @@ impl BatchMeta {
 }
 
 /// The append time of imported producers.
-const IMPORTED_MS: i64 = -1;
+#[doc(hidden)]
+pub const IMPORTED_MS: i64 = -1;
 
 /// The original batch, durable or queued, that a retry duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use store_adapter::ids::{BrokerId, ShardId};
 use store_adapter::runtime::Env;
 use store_adapter::volume::VolumeError;
@@ -18,7 +19,7 @@ use uuid::Uuid;
 use super::balance;
 use super::cleanup::{Cleanup, Scope};
 use super::context::NodeContext;
-use super::error::{StartError, TopicError};
+use super::error::{StartError, TopicError, topic_error};
 use super::files::Files;
 use super::files::topics::{KnownState, LoadedTopic, TopicFiles};
 use super::membership::{Member, Membership};
@@ -122,25 +123,39 @@ impl Controller {
         for id in self.files.tombstones().await? {
             self.topics.set_deleted(id);
         }
-        for name in self.files.dirs.topics() {
-            self.reload_topic(&name, true).await?;
+        for names in
+            Vec::from_iter(self.files.dirs.topics()).chunks(self.files.files().concurrency())
+        {
+            let loaded = join_all(names.iter().map(|name| self.read_topic(name, true))).await;
+            for (name, found) in names.iter().zip(loaded) {
+                let found = match found? {
+                    // This reports the duplicate ID.
+                    LoadedTopic::Topic(topic) if self.topics.by_id(topic.id).is_some() => {
+                        self.read_topic(name, true).await?
+                    }
+                    found => found,
+                };
+                self.adopt_topic(name, found);
+            }
         }
         Ok(())
     }
 
-    /// Rereads one topic's files and updates the in-memory state to match. `has_all_tombstones`
-    /// means that `self.topics` already knows every deleted topic ID on the volume.
-    async fn reload_topic(
-        &mut self,
+    /// `has_all_tombstones` means that `self.topics` knows every deleted topic ID on the volume.
+    async fn read_topic(
+        &self,
         name: &str,
         has_all_tombstones: bool,
-    ) -> Result<(), OwnedError> {
+    ) -> Result<LoadedTopic, OwnedError> {
         let known = KnownState {
             topics: &self.topics,
             has_all_tombstones,
             assignment: self.last_assignment.as_ref(),
         };
-        let found = self.files.load(name, &known).await?;
+        self.files.load(name, &known).await
+    }
+
+    fn adopt_topic(&mut self, name: &str, found: LoadedTopic) {
         if let Some(old) = self.topics.get(name).cloned() {
             self.topics.remove(&old);
         }
@@ -156,14 +171,14 @@ impl Controller {
         }
         self.uncertain_topics.remove(name);
         self.dirty = true;
-        Ok(())
     }
 
     /// Rereads every file whose last write failed. Topics that cannot be read stay uncertain.
     pub(super) async fn reload_uncertain(&mut self) {
         self.reload_cluster_if_uncertain().await;
         for name in self.uncertain_topics.clone() {
-            if let Err(error) = self.reload_topic(&name, false).await {
+            let found = self.read_topic(&name, false).await;
+            if let Err(error) = found.map(|it| self.adopt_topic(&name, it)) {
                 tracing::debug!(
                     %error,
                     topic = name,
@@ -173,33 +188,43 @@ impl Controller {
         }
     }
 
-    /// Creates a topic. It is not visible before [`Controller::commit`].
-    pub(super) async fn create(&mut self, new: NewTopic) -> Result<Arc<Topic>, TopicError> {
+    /// Creates topics concurrently. They are not visible before [`Controller::commit`].
+    pub(super) async fn create_all(
+        &mut self,
+        new: Vec<NewTopic>,
+    ) -> Vec<Result<Arc<Topic>, TopicError>> {
+        let mut outcomes: Vec<_> = new.into_iter().map(|it| self.reserve(it)).collect();
+        let writes = outcomes.iter().flatten().map(|it| self.files.create(it));
+        let mut written = join_all(writes).await.into_iter();
+        for outcome in &mut outcomes {
+            let Ok(topic) = outcome.clone() else { continue };
+            if let Some(Err(error)) = written.next() {
+                self.topics.remove(&topic);
+                self.uncertain_topics.insert(topic.name.to_string());
+                *outcome = Err(topic_error(error, &topic.name));
+            } else {
+                let (id, partitions) = (topic.id, topic.partitions());
+                tracing::info!(topic = &*topic.name, %id, partitions, "created topic");
+                self.dirty = true;
+            }
+        }
+        outcomes
+    }
+
+    /// Adds a topic in memory, so that the next is checked and placed with it in mind.
+    fn reserve(&mut self, new: NewTopic) -> Result<Arc<Topic>, TopicError> {
         self.check_new(&new)?;
-        let topic = Topic {
+        let mut topic = Topic {
             id: self.new_topic_id(),
             name: new.name.as_str().into(),
             shards: Vec::new(),
             configs: new.configs,
         };
-        let topic = Topic {
-            shards: self.choose_shards(&topic, new.partitions),
-            ..topic
-        };
-        match self.files.create(&topic).await {
-            Ok(()) => {
-                let (id, partitions) = (topic.id, new.partitions);
-                tracing::info!(topic = new.name, %id, partitions, "created topic");
-                let topic = Arc::new(topic);
-                self.topics.insert(topic.clone());
-                self.dirty = true;
-                Ok(topic)
-            }
-            Err(error) => {
-                self.uncertain_topics.insert(new.name.clone());
-                Err(topic_error(error, &new.name))
-            }
-        }
+        topic.shards = self.choose_shards(&topic, new.partitions);
+        let topic = Arc::new(topic);
+        self.files.dirs.reserve(&new.name);
+        self.topics.insert(topic.clone());
+        Ok(topic)
     }
 
     fn check_new(&self, new: &NewTopic) -> Result<(), TopicError> {
@@ -462,18 +487,5 @@ impl Controller {
             topics: Arc::new(topics),
             assignment: Arc::new(Assignment::new(file, &self.topics, self.is_shared())),
         })
-    }
-}
-
-/// Converts a failed write of a topic's files into the caller's error.
-fn topic_error(error: OwnedError, name: &str) -> TopicError {
-    match error {
-        OwnedError::Stale => TopicError::NotController,
-        OwnedError::Damaged { .. } => TopicError::Damaged {
-            name: name.to_owned(),
-        },
-        OwnedError::NotApplied(error) | OwnedError::MaybeApplied(error) => {
-            TopicError::Unavailable(error.to_string())
-        }
     }
 }

@@ -246,3 +246,16 @@ pub(super) fn is_disk_full(error: &OwnedError) -> bool {
         NotApplied(VolumeError::NoSpace { .. }) | MaybeApplied(VolumeError::NoSpace { .. })
     )
 }
+
+/// Converts a failed write of a topic's files into the caller's error.
+pub(super) fn topic_error(error: OwnedError, name: &str) -> TopicError {
+    match error {
+        OwnedError::Stale => TopicError::NotController,
+        OwnedError::Damaged { .. } => TopicError::Damaged {
+            name: name.to_owned(),
+        },
+        OwnedError::NotApplied(error) | OwnedError::MaybeApplied(error) => {
+            TopicError::Unavailable(error.to_string())
+        }
+    }
+}

@@ -51,6 +51,8 @@ mod balance;
 mod boot;
 mod candidates;
 mod cleanup;
+mod command;
+mod concurrent;
 mod config;
 mod context;
 mod controller;
@@ -78,9 +80,6 @@ mod watcher;
 #[cfg(test)]
 mod tests;
 
-pub use super::metadata::settings::{BrokerConfigs, Configs, FinalizedFeatures, Levels};
-pub use super::metadata::topic_name::{NameError, validate as validate_topic_name};
-pub use super::metadata::view::{Assignment, ClusterView, Ownership, Topic, TopicIndex};
 pub use audit::{Audit, AuditError, audit};
 pub use config::NodeConfig;
 pub use copy::copy_volume;
@@ -104,3 +103,6 @@ pub use topic_limits::{CONFIGS_LEN_MAX, NewTopic, PARTITIONS_MAX, TOPIC_PARTITIO
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{BrokerFile as Found, CorruptFile as Damage, CorruptionLog as DamageLog};
+pub use super::metadata::settings::{BrokerConfigs, Configs, FinalizedFeatures, Levels};
+pub use super::metadata::topic_name::{NameError, validate as validate_topic_name};
+pub use super::metadata::view::{Assignment, ClusterView, Ownership, Topic, TopicIndex};

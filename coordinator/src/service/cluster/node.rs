@@ -1,76 +1,27 @@
-//! The broker's main I/O task, which executes the commands of `ClusterNode` one at a time. It runs
+//! The broker's main I/O task, which executes the commands of `ClusterNode` in order. It runs
 //! the controller while this broker has that role, and reads and writes partition snapshots.
 //! Heartbeats and failure detection run separately, in the watcher task.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store_adapter::ids::{LogId, OwnerEpoch, ShardId};
+use store_adapter::ids::OwnerEpoch;
 use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError};
 use tokio::sync::{mpsc, oneshot, watch};
-use uuid::Uuid;
 
 use super::cleanup::STEP_PAUSE;
+use super::command::{Command, PendingResponse, TopicChange, respond};
+use super::concurrent::Concurrent;
 use super::controller::Controller;
 use super::error::{NodeError, StartError, TopicError};
-use super::files::partitions::{
-    PartitionContent, PartitionFile, PartitionStore, ShardEntry, ShardImage,
-};
+use super::files::partitions::PartitionStore;
 use super::identity;
 use super::membership::Roster;
 use super::node_state::{self, NodeStatus, Writer};
-use super::security::SecurityChange;
-use super::topic_limits::NewTopic;
 use super::watcher::{Shared, WatcherCommand};
-use crate::service::metadata::settings::{Configs, Levels};
-use crate::service::metadata::view::Topic;
 use crate::volume::format::Health;
 
 /// Commands that may share one write of the assignment.
 const BATCH_MAX: usize = 64;
-
-/// The channel for a command's result. The caller may have stopped waiting.
-pub(super) type Reply<T> = oneshot::Sender<T>;
-
-/// A request to the I/O task.
-#[derive(Debug)]
-pub(super) enum Command {
-    Topic(TopicChange, Reply<Result<Arc<Topic>, TopicError>>),
-    DeleteTopic(Uuid, Reply<Result<(), TopicError>>),
-    FinalizeFeatures(Levels, Reply<Result<(), NodeError>>),
-    /// A broker ID, or an empty string for the cluster-wide defaults, and the new configs.
-    AlterBroker(String, Configs, Reply<Result<(), NodeError>>),
-    Security(SecurityChange, Reply<Result<(), NodeError>>),
-    ReadPartition(LogId, Reply<Result<PartitionContent, NodeError>>),
-    WritePartition(LogId, Box<PartitionFile>, Reply<Result<(), NodeError>>),
-    ReadShard(ShardId, Reply<Result<Vec<ShardEntry>, NodeError>>),
-    WriteShard(ShardId, Vec<ShardImage>, Reply<Result<(), NodeError>>),
-    /// The file's path, and what is wrong with it.
-    ReportCorrupt(String, String, Reply<()>),
-    /// Announces that this broker is shutting down.
-    Drain(Reply<Result<(), NodeError>>),
-    Stop(Reply<Result<(), NodeError>>),
-}
-
-/// A topic change that returns the resulting topic.
-#[derive(Debug)]
-pub(super) enum TopicChange {
-    Create(NewTopic),
-    AlterConfigs(Uuid, BTreeMap<String, String>),
-    /// The topic ID and the new total partition count.
-    AddPartitions(Uuid, u32),
-}
-
-/// A change whose response is held until the assignment is written, which makes it visible.
-#[derive(Debug)]
-enum PendingResponse {
-    TopicChanged(
-        Result<Arc<Topic>, TopicError>,
-        Reply<Result<Arc<Topic>, TopicError>>,
-    ),
-    TopicDeleted(Result<(), TopicError>, Reply<Result<(), TopicError>>),
-    ClusterChanged(Result<(), NodeError>, Reply<Result<(), NodeError>>),
-}
 
 /// The state of the I/O task.
 #[derive(Debug)]
@@ -275,11 +226,26 @@ impl Node {
         let mut next = Some(first);
         let mut stop = None;
         let mut count = 0;
+        let concurrency = self.shared.files.concurrency();
         while let Some(command) = next.take() {
-            count += 1;
-            match command {
-                Command::Stop(reply) => stop = Some(reply),
-                command => pending.extend(self.apply(command).await),
+            let mut group = Concurrent::default();
+            let mut other = group.add(command);
+            while other.is_none()
+                && group.len() < concurrency
+                && let Ok(command) = commands.try_recv()
+            {
+                other = group.add(command);
+            }
+            count += group.len().max(1);
+            pending.extend(
+                group
+                    .run(&self.shared, &mut self.partitions, self.controller.as_mut())
+                    .await,
+            );
+            match other {
+                Some(Command::Stop(reply)) => stop = Some(reply),
+                Some(command) => pending.extend(self.apply(command).await),
+                None => {}
             }
             if stop.is_none() && count < BATCH_MAX {
                 next = commands.try_recv().ok();
@@ -314,7 +280,7 @@ impl Node {
             Command::Topic(change, reply) => {
                 let outcome = match (controller, change) {
                     (None, _) => Err(TopicError::NotController),
-                    (Some(active), TopicChange::Create(new)) => active.create(new).await,
+
                     (Some(active), TopicChange::AlterConfigs(id, new)) => {
                         active.alter_configs(id, new).await
                     }
@@ -352,12 +318,6 @@ impl Node {
                 };
                 return Some(PendingResponse::ClusterChanged(outcome, reply));
             }
-            Command::ReadPartition(log, reply) => {
-                respond(reply, self.partitions.read(files, &view, log).await);
-            }
-            Command::WritePartition(log, file, reply) => {
-                respond(reply, self.partitions.write(files, &view, log, *file).await);
-            }
             Command::ReadShard(shard, reply) => {
                 respond(reply, self.partitions.read_shard(files, &view, shard).await);
             }
@@ -370,7 +330,10 @@ impl Node {
             }
             Command::Drain(reply) => respond(reply, self.drain().await),
             // Handled by `run_batch`.
-            Command::Stop(_) => {}
+            Command::Stop(_)
+            | Command::CreateTopic(..)
+            | Command::ReadPartition(..)
+            | Command::WritePartition(..) => {}
         }
         None
     }
@@ -450,50 +413,5 @@ impl Node {
             running
         });
         released.and(stopped)
-    }
-}
-
-impl PendingResponse {
-    fn found_another_controller(&self) -> bool {
-        matches!(
-            self,
-            Self::TopicChanged(Err(TopicError::NotController), _)
-                | Self::TopicDeleted(Err(TopicError::NotController), _)
-                | Self::ClusterChanged(Err(NodeError::Fenced), _)
-        )
-    }
-
-    /// Sends the response, given the result of the assignment write.
-    fn send(self, committed: &Result<(), OwnedError>) {
-        let topic_result = committed.as_ref().map_err(assignment_error).copied();
-        match self {
-            Self::TopicChanged(outcome, reply) => {
-                respond(
-                    reply,
-                    outcome.and_then(|topic| topic_result.map(|()| topic)),
-                );
-            }
-            Self::TopicDeleted(outcome, reply) => respond(reply, outcome.and(topic_result)),
-            Self::ClusterChanged(outcome, reply) => {
-                respond(
-                    reply,
-                    outcome.and(committed.clone().map_err(NodeError::from)),
-                );
-            }
-        }
-    }
-}
-
-/// The error for a topic change that was applied although the assignment write failed.
-fn assignment_error(error: &OwnedError) -> TopicError {
-    match error {
-        OwnedError::Stale => TopicError::NotController,
-        error => TopicError::Unavailable(error.to_string()),
-    }
-}
-
-fn respond<T>(reply: Reply<T>, outcome: T) {
-    if reply.send(outcome).is_err() {
-        tracing::trace!("response dropped; the caller is gone");
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::join_all;
 use store_adapter::runtime::Env;
 use store_adapter::volume::owned::{Area, CurrentOwner, OwnedError, OwnedFiles};
 use tokio::sync::{mpsc, oneshot};
@@ -29,8 +30,9 @@ impl OwnerReader {
                 for (area, reply) in batch.drain(..) {
                     by_area.entry(area).or_default().push(reply);
                 }
-                for (area, replies) in by_area {
-                    let owner = owned_files.current_owner(area).await;
+                let owners =
+                    join_all(by_area.keys().map(|it| owned_files.current_owner(*it))).await;
+                for (owner, replies) in owners.into_iter().zip(by_area.into_values()) {
                     for reply in replies {
                         // The caller may be gone.
                         reply.send(owner.clone()).unwrap_or_default();

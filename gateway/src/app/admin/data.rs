@@ -183,9 +183,13 @@ impl DataViews for BrokerData {
     fn sizes<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Result<BTreeMap<i32, u64>, Problem>> {
         Box::pin(async move {
             let mut sizes = BTreeMap::new();
-            for (n, partition) in (0..).zip(&hosted_topic(&self.broker, topic)?.partitions) {
-                let uncounted = partition.uncounted_bytes().await.ok();
-                let parts = self.broker.size_of(partition).zip(uncounted);
+            let partitions = &hosted_topic(&self.broker, topic)?.partitions;
+            let uncounted = self.broker.uncounted_bytes(partitions.clone()).await;
+            for (n, partition) in (0..).zip(partitions) {
+                let parts = self
+                    .broker
+                    .size_of(partition)
+                    .zip(uncounted.get(&partition.id()));
                 sizes.extend(parts.map(|(size, uncounted)| (n, size.bytes + uncounted)));
             }
             Ok(sizes)

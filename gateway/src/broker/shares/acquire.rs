@@ -28,7 +28,7 @@ pub(crate) struct Delivery<'a> {
 }
 
 impl Session {
-    fn isolation(&self) -> Isolation {
+    pub(crate) fn isolation(&self) -> Isolation {
         Isolation::from_wire(self.rules.read_committed.into())
     }
 

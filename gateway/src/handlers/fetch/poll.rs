@@ -3,26 +3,32 @@
 //! response budget, the broker's memory limit for unsent responses.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::error::ResponseError;
 use store_adapter::batch::HEADER_LEN;
+use store_adapter::runtime::BoxFuture;
+use store_adapter::store::distance::Residence;
 use tokio::sync::watch;
 
 use super::{Limits, Target, UNBUDGETED_PARTITIONS_MAX};
-use crate::broker::Broker;
 use crate::broker::fetch_session::FetchParams;
+use crate::broker::{Broker, NextRead};
 use crate::handlers::error_code;
 use crate::partition::{EpochEnd, Isolation, Partition, VisibleOffsets};
 use crate::protocol::admitted::RequestMemory;
 use crate::protocol::import::SOURCE_CONFIG;
+use crate::protocol::read_ahead::ReadAhead;
 use crate::protocol::response_budget::{Reservation, ResponseBudget};
 use crate::protocol::wire::fetch::FetchPartitionReply;
 use crate::protocol::wire::segment::Segment;
 
 /// Bytes per partition of a response, in memory and encoded, excluding records.
 const REPLY_BYTES_PER_PARTITION: usize = 256;
+/// How often a poll checks for a download that is late or has not found memory.
+const DOWNLOAD_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The result of one read of all requested partitions.
 pub(super) struct ReadResult {
@@ -45,13 +51,28 @@ pub(super) async fn poll(
     targets: &mut [Target],
     limits: Limits,
     preemptible: Option<&RequestMemory>,
+    read_ahead: &ReadAhead,
 ) -> ReadResult {
-    let mut deadline = broker.env().clock.sleep(limits.max_wait);
+    let clock = &broker.env().clock;
+    let mut deadline = clock.sleep(limits.max_wait);
     let mut is_last_read = limits.max_wait.is_zero();
     let mut min_reserve = 0;
+    find_epochs(broker, targets).await;
     loop {
         let watch = |target| Watch::new(broker, target, limits.by_id);
         let watches: Vec<Watch> = targets.iter_mut().filter_map(watch).collect();
+        let is_cold = broker.has_remote_store()
+            && targets
+                .iter()
+                .any(|it| residence(it, limits) != Residence::Local);
+        if is_cold && (!is_last_read || limits.max_wait.is_zero()) {
+            tokio::select! {
+                biased;
+                () = prefetch(broker, targets, limits, read_ahead) => {}
+                () = broker.stopping() => is_last_read = true,
+                () = &mut deadline, if !is_last_read => is_last_read = true,
+            }
+        }
         let mut released = broker.response_budget().watch();
         let result =
             read_within_budget(broker.response_budget(), targets, limits, min_reserve).await;
@@ -59,13 +80,18 @@ pub(super) async fn poll(
             .replies
             .iter()
             .any(|reply| reply.error_code != 0 || reply.diverging_epoch.is_some());
-        let enough = result.bytes >= limits.min_bytes && result.retry_bytes.is_none();
+        if is_cold {
+            read_ahead.record(result.bytes, clock.monotonic());
+        }
+        // As in Kafka, a consumer that is behind does not wait for `min_bytes`.
+        let min_bytes = if is_cold { 1 } else { limits.min_bytes };
+        let enough = result.bytes >= min_bytes && result.retry_bytes.is_none();
         if enough || result.budget_limited || has_error || is_last_read || watches.is_empty() {
             return result;
         }
         min_reserve = result.retry_bytes.unwrap_or(0);
         let needs_budget = result.retry_bytes.is_some();
-        let missing = limits.min_bytes.saturating_sub(result.bytes);
+        let missing = min_bytes.saturating_sub(result.bytes);
         drop(result);
         tokio::select! {
             biased;
@@ -76,8 +102,41 @@ pub(super) async fn poll(
             () = preempted(preemptible) => is_last_read = true,
             () = wait_for_bytes(watches, missing, limits.isolation) => {}
             () = broker.response_budget().wait_for_release(&mut released), if needs_budget => {}
+            () = async { clock.sleep(DOWNLOAD_POLL_INTERVAL).await }, if is_cold => {}
         }
     }
+}
+
+fn next_read(target: &Target, limits: Limits) -> Option<NextRead<'_>> {
+    Some(NextRead {
+        partition: target.partition.as_ref().ok()?,
+        from: target.params.fetch_offset,
+        max_bytes: usize::try_from(target.params.max_bytes).unwrap_or(0),
+        isolation: limits.isolation,
+    })
+}
+
+fn residence(target: &Target, limits: Limits) -> Residence {
+    next_read(target, limits).map_or(Residence::Local, |it| {
+        it.partition.residence(it.from, it.isolation)
+    })
+}
+
+/// Downloads records from a store on a server. A partition whose records are late is left out of
+/// the response, and a later one gets them.
+fn prefetch<'a>(
+    broker: &'a Broker,
+    targets: &[Target],
+    limits: Limits,
+    read_ahead: &ReadAhead,
+) -> BoxFuture<'a, ()> {
+    let reads = targets.iter().filter_map(|it| next_read(it, limits));
+    broker.prefetch(
+        reads,
+        limits.max_bytes,
+        limits.max_wait,
+        read_ahead.bytes(broker.env().clock.monotonic()),
+    )
 }
 
 /// A subscription to a partition's offsets, with their values before the read.
@@ -227,7 +286,8 @@ async fn read_all(
         let reply = match &target.partition {
             Ok(partition) => {
                 // `None` returns offsets and errors without reading records.
-                let remaining = with_records.then_some(remaining);
+                let remaining = (with_records && residence(target, limits) != Residence::Remote)
+                    .then_some(remaining);
                 read_one(partition, target, limits, remaining, has_records).await
             }
             Err(code) => Err(*code),
@@ -291,6 +351,25 @@ async fn read_one(
     }
     reply.aborted_transactions = outcome.aborted;
     Ok(reply)
+}
+
+/// Runs the searches of [`diverging`] concurrently. The partitions remember the results.
+async fn find_epochs(broker: &Broker, targets: &[Target]) {
+    let targets = targets
+        .iter()
+        .filter(|it| it.params.last_fetched_epoch >= 0);
+    let searches: Vec<_> = targets
+        .filter_map(|it| Some((it.partition.clone().ok()?, it.params.last_fetched_epoch)))
+        .collect();
+    let search = |(partition, epoch): (Arc<Partition>, i32)| async move {
+        drop(partition.end_of_epoch(epoch).await)
+    };
+    if !searches.is_empty() && broker.has_remote_store() {
+        broker
+            .concurrently(searches.into_iter().map(search))
+            .collect::<()>()
+            .await;
+    }
 }
 
 /// Detects log truncation: returns the diverging epoch if this log lacks the consumer's last

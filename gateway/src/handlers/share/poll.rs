@@ -13,11 +13,12 @@ use futures_util::stream::FuturesUnordered;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::share_fetch_response::PartitionData;
 use store_adapter::fault::{Flaw, has_flaw};
+use store_adapter::store::distance::Residence;
 use tokio::sync::watch::Receiver;
 
 use super::{Key, find_log};
 use crate::broker::shares::{Delivery, Session, ShareError};
-use crate::broker::{HostedTopic, OwnershipChecks};
+use crate::broker::{HostedTopic, NextRead, OwnershipChecks};
 use crate::handlers::error_code;
 use crate::partition::{Partition, ReadError};
 use crate::protocol::response_budget::Reservation;
@@ -26,6 +27,8 @@ use crate::security::Access;
 /// The pause after an attempt that found records but returned none.
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
+/// The size of one partition's download from a store on a server.
+const DOWNLOAD_BYTES: usize = 1 << 20;
 const FAILURE_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(super) type Results = BTreeMap<Key, PartitionData>;
@@ -170,12 +173,48 @@ impl<'a> Poll<'a> {
         targets
     }
 
+    /// Downloads the targets' records concurrently, and removes the targets that have to wait.
+    async fn download<'t>(&self, ready: &mut Vec<&'t Target>) {
+        let (
+            session,
+            Limits {
+                max_bytes,
+                max_wait,
+                ..
+            },
+        ) = (self.session, self.limits);
+        let next_read = |it: &&'t Target| {
+            Some(NextRead {
+                partition: &it.log,
+                from: session.next_offset(it.key, &it.log, 0)?,
+                max_bytes: DOWNLOAD_BYTES,
+                isolation: session.isolation(),
+            })
+        };
+        let downloads =
+            session
+                .broker
+                .prefetch(ready.iter().filter_map(next_read), max_bytes, max_wait, 0);
+        downloads.await;
+        ready.retain(|it| {
+            next_read(it).is_some_and(|it| {
+                it.partition.residence(it.from, it.isolation) != Residence::Remote
+            })
+        });
+    }
+
     async fn attempt(&mut self, targets: &[Target], is_last: bool) -> Result<Reservation, Miss> {
         let session = self.session;
         let is_ready = |it: &&Target| session.next_offset(it.key, &it.log, 0).is_some();
-        let ready: Vec<_> = targets.iter().filter(is_ready).collect();
+        let mut ready: Vec<_> = targets.iter().filter(is_ready).collect();
         if ready.is_empty() {
             return Err(Miss::Wait);
+        }
+        if session.broker.has_remote_store() {
+            self.download(&mut ready).await;
+        }
+        if ready.is_empty() {
+            return Err(Miss::Retry);
         }
         let budget = session.broker.response_budget();
         let mut reservation = budget.take(self.limits.max_bytes, 0).ok_or(Miss::Retry)?;

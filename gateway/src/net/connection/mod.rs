@@ -17,13 +17,16 @@ mod activity;
 mod outgoing;
 mod reader;
 mod sender;
+mod window;
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+pub use activity::{Activity, Contended, Eviction};
 use futures_util::FutureExt;
 use futures_util::stream::FuturesUnordered;
+pub use sender::Senders;
 use smallvec::SmallVec;
 use store_adapter::runtime::{BoxFuture, Clock};
 use tokio::io::{AsyncWriteExt, WriteHalf};
@@ -33,12 +36,10 @@ use tokio::sync::mpsc;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-pub use activity::{Activity, Contended, Eviction};
-pub use sender::Senders;
-
 use self::activity::{HeldBytes, PROGRESS_BYTES};
 use self::outgoing::WriteBuffer;
 use self::reader::Reader;
+use self::window::{Place, Window};
 use crate::layers::observe::Timing;
 use crate::layers::rescue::await_response;
 pub use crate::metrics::LogLimit;
@@ -52,7 +53,8 @@ use crate::protocol::response_budget::{ResponseBudget, ResponseReservation};
 use crate::protocol::wire::codec::{self, EncodedReply};
 use crate::stack::{Ordered, Stack};
 
-/// Maximum number of queued responses per connection. At the limit, the reader stops reading.
+/// Maximum number of queued responses per connection, except for small Produce requests. At the
+/// limit, the reader stops reading.
 pub const PIPELINE_MAX: usize = 16;
 /// The writer stops adding responses to a write once it has this many bytes.
 const WRITE_TARGET: usize = 256 * 1024;
@@ -112,7 +114,7 @@ pub(super) fn stream_tasks(
             (Either::Right(read), Sink::Encrypted(write), Some(socket))
         }
     };
-    let (outcomes, queue) = mpsc::channel(PIPELINE_MAX);
+    let (outcomes, queue) = mpsc::unbounded_channel();
     // The writer counts ready responses, so that the reader knows when a request may start.
     let (pipeline, ready_counter) = Pipeline::new();
     let frames = FrameReader::new(
@@ -130,6 +132,7 @@ pub(super) fn stream_tasks(
         context: Arc::clone(&context),
         stack,
         outcomes,
+        window: Window::new(),
         pipeline,
         // In-flight Produce requests with acks=0.
         unacknowledged: FuturesUnordered::new(),
@@ -180,6 +183,7 @@ fn is_disconnect(error: &io::Error) -> bool {
 
 /// An ordered request, queued for the writer to send its response.
 struct QueuedRequest {
+    _place: Place,
     ordered: Ordered,
     /// Request bytes attributed to this connection until the response is written.
     held_bytes: HeldBytes,
@@ -206,6 +210,7 @@ impl PendingRequest {
         QueuedRequest {
             ordered,
             held_bytes,
+            ..
         }: QueuedRequest,
     ) -> Self {
         let state = match ordered.answer {
@@ -279,7 +284,7 @@ enum Sink {
 struct Writer {
     sink: Sink,
     context: Arc<ConnectionContext>,
-    queue: mpsc::Receiver<QueuedRequest>,
+    queue: mpsc::UnboundedReceiver<QueuedRequest>,
     /// Unblocks the reader when it is waiting for earlier responses to be ready.
     ready_counter: ReadyCounter,
     shared: Shared,

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tower::{Service, ServiceExt};
 
 use super::activity::HeldBytes;
+use super::window::Window;
 use super::{Activity, QueuedRequest, Shared, is_disconnect, report_close};
 use crate::net::frame::{Frame, FrameError, FrameReader};
 use crate::net::order::{self, Pipeline};
@@ -37,7 +38,9 @@ pub(super) struct Reader {
     pub(super) context: Arc<ConnectionContext>,
     pub(super) stack: Stack,
     /// The queue to the writer task.
-    pub(super) outcomes: mpsc::Sender<QueuedRequest>,
+    pub(super) outcomes: mpsc::UnboundedSender<QueuedRequest>,
+    /// Bounds that queue.
+    pub(super) window: Window,
     /// Tracks which earlier responses are ready, and so whether the next request may start.
     pub(super) pipeline: Pipeline,
     /// In-flight Produce requests with acks=0. If one fails, the connection is closed. Bounded by
@@ -244,13 +247,16 @@ impl Reader {
                     .fetch_add(1, Ordering::Relaxed);
                 // The writer removes this charge once it has sent the response.
                 self.activity.hold(held_bytes);
-                self.outcomes
-                    .send(QueuedRequest {
-                        ordered,
-                        held_bytes,
-                    })
-                    .await
-                    .is_ok()
+                let place = self
+                    .window
+                    .enter(frame.peek.key, bytes, &self.shared.budget)
+                    .await;
+                let queued = place.map(|place| QueuedRequest {
+                    _place: place,
+                    ordered,
+                    held_bytes,
+                });
+                queued.is_some_and(|it| self.outcomes.send(it).is_ok())
             }
         }
     }

@@ -14,10 +14,6 @@ mod samples;
 mod scan;
 mod scanner;
 
-pub use filter::{AbortedIndex, CleanerFilter, LastProducerBatch, NewestOffsets, last_batches};
-pub use plan::{CompactionRules, Plan, Planner, PlannerInput, RATIO_ONE};
-pub use scan::Scan;
-
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::num::NonZeroU64;
@@ -25,7 +21,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+pub use filter::{AbortedIndex, CleanerFilter, LastProducerBatch, NewestOffsets, last_batches};
 use futures_util::future::join_all;
+pub use plan::{CompactionRules, Plan, Planner, PlannerInput, RATIO_ONE};
+pub use scan::Scan;
 use store_adapter::ids::LogId;
 use store_adapter::store::{CompactionFilter, Retained, Rewrite, RewriteReport, StoredBatch};
 
@@ -328,7 +327,7 @@ impl Partition {
         let (scan, is_valid) = (&prepared.scan, prepared.rewrite.sieve.stands());
         let log_start = self.visible().log_start;
         // Retention caches the log's first timestamp, which the rewrite may have changed.
-        self.first_timestamp_cache.clear();
+        self.lookups.clear();
         let mut cleaner = self.cleaner.lock();
         (cleaner.first_dirty, cleaner.first_active) = (None, None);
         cleaner.transactional = scan.transactional;

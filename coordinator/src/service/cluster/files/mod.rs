@@ -42,6 +42,11 @@ pub(super) struct Files {
 }
 
 impl Files {
+    /// How many files to use at once. The calls of a file system block, so they gain nothing.
+    pub(super) fn concurrency(&self) -> usize {
+        self.volume.database().map_or(1, |_| 1024)
+    }
+
     /// Reads an owned file; `None` if it was never written. A file that fails to parse is copied to
     /// quarantine, reported, and returned as `Damaged` (`INV-V1`).
     pub(super) async fn read<T: Format>(

@@ -6,6 +6,7 @@
 //! which is safe because it can be rebuilt from the log.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use store_adapter::ids::{BrokerId, LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use store_adapter::volume::owned::{Area, Claim, CurrentOwner, OwnedError, OwnedFiles};
@@ -57,7 +58,7 @@ pub(in crate::service::cluster) struct PartitionStore {
     /// Identifies this process: increases each time this broker ID starts.
     instance: u64,
     /// At most one claim per shard.
-    claims: BTreeMap<ShardId, Claim>,
+    claims: BTreeMap<ShardId, Arc<Claim>>,
 }
 
 /// A partition that this broker leads.
@@ -110,8 +111,12 @@ impl PartitionStore {
     }
 
     /// Returns the claim on a shard's files. Reuses the store's claim if it has one.
-    async fn claim(&mut self, shard: ShardId, epoch: OwnerEpoch) -> Result<&Claim, OwnedError> {
-        let claimed_epoch = self.claims.get(&shard).map(Claim::epoch);
+    async fn claim(
+        &mut self,
+        shard: ShardId,
+        epoch: OwnerEpoch,
+    ) -> Result<&Arc<Claim>, OwnedError> {
+        let claimed_epoch = self.claims.get(&shard).map(|it| it.epoch());
         if claimed_epoch != Some(epoch) {
             let area = Area::Shard(shard);
             let owner = CurrentOwner {
@@ -130,44 +135,24 @@ impl PartitionStore {
                 }
                 Err(error) => return Err(error),
             };
-            self.claims.insert(shard, claim);
+            self.claims.insert(shard, Arc::new(claim));
         }
         self.claims.get(&shard).ok_or(OwnedError::Stale)
     }
 
-    /// Reads the three files of a partition.
-    pub(in crate::service::cluster) async fn read(
+    /// Claims the shard of a partition, whose files can then be used concurrently with others.
+    pub(in crate::service::cluster) async fn open<'a>(
         &mut self,
-        files: &Files,
+        files: &'a Files,
         view: &ClusterView,
         log: LogId,
-    ) -> Result<PartitionContent, NodeError> {
+    ) -> Result<PartitionFiles<'a>, NodeError> {
         let local = self.local_partition(view, log)?;
-        let claim = self.claim(local.shard, local.epoch).await?;
-        let paths = PartitionPaths::of(&local);
-        // The controller removes the marks of an earlier topic with this name.
-        for path in [&paths.manifest, &paths.producer_state, &paths.txn_index] {
-            claim.forget_mark(path);
-        }
-        Ok(PartitionContent {
-            manifest: read(files, claim, &paths.manifest, |found: &Manifest| {
-                found.topic_id.is_none_or(|id| id == local.topic_id)
-            })
-            .await?,
-            producer_state: read(
-                files,
-                claim,
-                &paths.producer_state,
-                |found: &ProducerSnapshot| found.topic_id.is_none_or(|id| id == local.topic_id),
-            )
-            .await?,
-            txn_index: read(
-                files,
-                claim,
-                &paths.txn_index,
-                |found: &TxnIndexSnapshot| found.topic_id.is_none_or(|id| id == local.topic_id),
-            )
-            .await?,
+        let claim = Arc::clone(self.claim(local.shard, local.epoch).await?);
+        Ok(PartitionFiles {
+            files,
+            claim,
+            local,
         })
     }
 
@@ -205,18 +190,60 @@ impl PartitionStore {
         let snapshot = ShardSnapshot::of(images);
         Ok(claim.put(&path, super::encode(&path, &snapshot)?).await?)
     }
+}
+
+pub(in crate::service::cluster) struct PartitionFiles<'a> {
+    files: &'a Files,
+    claim: Arc<Claim>,
+    local: LocalPartition,
+}
+
+impl PartitionFiles<'_> {
+    /// Reads the three files of a partition.
+    pub(in crate::service::cluster) async fn read(&self) -> Result<PartitionContent, NodeError> {
+        let Self {
+            files,
+            claim,
+            local,
+        } = self;
+        let paths = PartitionPaths::of(local);
+        // The controller removes the marks of an earlier topic with this name.
+        for path in [&paths.manifest, &paths.producer_state, &paths.txn_index] {
+            claim.forget_mark(path);
+        }
+        Ok(PartitionContent {
+            manifest: read(files, claim, &paths.manifest, |found: &Manifest| {
+                found.topic_id.is_none_or(|id| id == local.topic_id)
+            })
+            .await?,
+            producer_state: read(
+                files,
+                claim,
+                &paths.producer_state,
+                |found: &ProducerSnapshot| found.topic_id.is_none_or(|id| id == local.topic_id),
+            )
+            .await?,
+            txn_index: read(
+                files,
+                claim,
+                &paths.txn_index,
+                |found: &TxnIndexSnapshot| found.topic_id.is_none_or(|id| id == local.topic_id),
+            )
+            .await?,
+        })
+    }
 
     /// Writes one file of a partition; durable when it returns.
     pub(in crate::service::cluster) async fn write(
-        &mut self,
-        files: &Files,
-        view: &ClusterView,
-        log: LogId,
+        &self,
         file: PartitionFile,
     ) -> Result<(), NodeError> {
-        let local = self.local_partition(view, log)?;
-        let claim = self.claim(local.shard, local.epoch).await?;
-        let paths = PartitionPaths::of(&local);
+        let Self {
+            files,
+            claim,
+            local,
+        } = self;
+        let paths = PartitionPaths::of(local);
         let dir = layout::partition_dir(&local.dir, local.partition);
         let created = files.volume.create_dir_all(&dir).await;
         created.map_err(OwnedError::NotApplied)?;

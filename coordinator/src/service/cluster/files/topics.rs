@@ -315,12 +315,12 @@ impl TopicFiles {
         Ok(numbers.max().map_or(0, |last| last.saturating_add(1)))
     }
 
-    /// Creates a topic. Writes the config file, then the ID file, which commits the creation.
+    /// Creates a topic whose name is reserved in `dirs`. Writes the config file, then the ID file,
+    /// which commits the creation.
     pub(in crate::service::cluster) async fn create(
-        &mut self,
+        &self,
         topic: &Topic,
     ) -> Result<(), OwnedError> {
-        self.dirs.reserve(&topic.name);
         let dir = self.dir(&topic.name);
         let created = self
             .files

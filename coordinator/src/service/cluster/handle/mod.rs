@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
 use super::boot;
+use super::command::{Command, Reply, TopicChange};
 use super::config::NodeConfig;
 use super::context::NodeContext;
 use super::corruption::{CorruptFile, CorruptionLog};
@@ -29,7 +30,6 @@ use super::files::partitions::{PartitionContent, PartitionFile};
 use super::files::queues::VolumeQueueFiles;
 use super::files::txns::VolumeSlotFiles;
 use super::membership::{Membership, Roster};
-use super::node::{Command, Reply, TopicChange};
 use super::node_state::{NodeState, NodeStatus};
 use super::owners::OwnerReader;
 use super::topic_limits::{self, NewTopic};
@@ -40,7 +40,7 @@ use crate::service::metadata::view::{ClusterView, Ownership, Topic};
 use crate::volume::format::RestoredState;
 
 /// Capacity of the I/O task's command queue. Callers wait when it is full.
-const COMMANDS_MAX: usize = 256;
+const COMMANDS_MAX: usize = 1024;
 
 /// Handle to a running broker. Dropping every handle without calling [`ClusterNode::stop`] leaves
 /// the volume in the same state as a crash.
@@ -248,7 +248,9 @@ impl ClusterNode {
     /// Creates a topic, which is durable and visible in [`ClusterNode::view`] on success. Only one
     /// of several concurrent calls for a name succeeds. After `Unavailable` the outcome is unknown.
     pub async fn create_topic(&self, new: NewTopic) -> Result<Arc<Topic>, TopicError> {
-        self.change(TopicChange::Create(new)).await
+        self.request(|reply| Command::CreateTopic(new, reply))
+            .await
+            .unwrap_or(Err(TopicError::Stopped))
     }
 
     async fn change(&self, change: TopicChange) -> Result<Arc<Topic>, TopicError> {

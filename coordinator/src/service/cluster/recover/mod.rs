@@ -5,12 +5,13 @@
 
 mod contents;
 mod rollback;
+mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::Arc;
 
-use store_adapter::ids::{LeaderEpoch, LogId, ProducerId, ShardId};
+use store_adapter::ids::{LogId, ProducerId, ShardId};
 use store_adapter::local::Host;
 use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::volume::Volume;
@@ -21,18 +22,16 @@ pub use self::contents::StoreContents;
 use super::audit;
 use super::error::StartError;
 use super::files::Files;
-use super::files::partitions::PartitionFile;
 use super::files::topics::TopicFiles;
 use super::handle::ClusterNode;
 use super::inspect::SharedFiles;
-use crate::machine::producer::Image;
 use crate::machine::txn::{TIMEOUT_DEFAULT_MS, TxnEntry};
 use crate::service::groups::{FoundGroup, GroupFiles as _};
-use crate::service::metadata::view::{Topic, TopicIndex};
+use crate::service::metadata::view::TopicIndex;
 use crate::service::txns::SlotFiles as _;
 use crate::volume::format::{
-    ClusterFile, Extra, GROUP_SLOTS, GroupOffsetsFile, IdBlockFile, Manifest, PartitionEntry,
-    ProducerSnapshot, Role, SlotEntry, SnapshotWriter, TxnEntryFile, TxnIndexSnapshot,
+    ClusterFile, Extra, GROUP_SLOTS, GroupOffsetsFile, IdBlockFile, PartitionEntry, Role,
+    SlotEntry, TxnEntryFile,
 };
 use crate::volume::layout::StateFile;
 
@@ -122,11 +121,7 @@ impl Recovery<'_> {
         if let Some(name) = self.topics.corrupt_names().next() {
             return Err(format!("the files of topic {name} are corrupt; repair them first").into());
         }
-        for topic in Arc::clone(&self.topics).iter() {
-            for partition in 0..topic.partitions() {
-                self.reset_snapshots(node, topic, partition).await?;
-            }
-        }
+        self.reset_snapshots(node).await?;
         let (slots, store) = (node.txn_files(), self.store);
         let (mut changed, mut forgotten) = (BTreeMap::new(), BTreeSet::new());
         for (slot, epoch) in node.txn_slots() {
@@ -171,53 +166,6 @@ impl Recovery<'_> {
             let path = StateFile::TxnSlot(slot).path();
             self.files.replace(&claim, &path, &file).await?;
         }
-        Ok(())
-    }
-
-    /// Empties the snapshots that describe records which the store has lost.
-    async fn reset_snapshots(
-        &mut self,
-        node: &ClusterNode,
-        topic: &Topic,
-        partition: u32,
-    ) -> Outcome {
-        let (log, end) = (
-            LogId {
-                topic: topic.id,
-                partition,
-            },
-            self.store.end_offset(topic.id, partition),
-        );
-        let name = format!("{}-{partition}", topic.name);
-        if !self.store.logs.contains_key(&log) {
-            let detail = "is not in the store, and starts empty".to_owned();
-            self.note("partition", &name, detail);
-        }
-        let content = node.read_partition(log).await?;
-        let snapshot_end = content.producer_state.and_then(|it| it.log_end_offset);
-        let known_end = snapshot_end.max(content.manifest.map(|it| it.high_watermark));
-        let Some(known_end) = known_end.filter(|known_end| *known_end > end) else {
-            return Ok(());
-        };
-        let writer = SnapshotWriter {
-            leader_epoch: LeaderEpoch(0),
-            topic_id: topic.id,
-        };
-        for file in [
-            PartitionFile::TxnIndex(TxnIndexSnapshot::of(&Image::default(), writer)),
-            PartitionFile::ProducerState(ProducerSnapshot::of(&Image::default(), writer)),
-            PartitionFile::Manifest(Manifest {
-                epoch: 0,
-                high_watermark: end,
-                log_start_offset: 0,
-                topic_id: None,
-                extra: Extra::new(),
-            }),
-        ] {
-            node.write_partition(log, file).await?;
-        }
-        let detail = format!("ends at offset {end}, but had reached at least {known_end}");
-        self.note("partition", &name, detail);
         Ok(())
     }
 
@@ -326,6 +274,7 @@ impl Recovery<'_> {
                 files.replace_shards(&topic.name, &topic.shards).await?;
                 format!("grown to {count} partitions")
             } else {
+                files.dirs.reserve(&topic.name);
                 files.create(&topic).await?;
                 format!("added with retention off (partitions: {count})")
             };

@@ -10,6 +10,7 @@ mod holes;
 mod json;
 pub(crate) mod location;
 mod partition_files;
+mod producers;
 pub(super) mod recover;
 mod scratch;
 mod shard;

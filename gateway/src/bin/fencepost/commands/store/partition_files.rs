@@ -10,7 +10,7 @@ use coordinator::volume::format::{
 use coordinator::volume::layout::{StateFile, is_reserved, partition_of, topic_dir};
 use store_adapter::ids::LogId;
 use store_adapter::offline::{Finding, OfflineLog};
-use store_adapter::volume::{VolumeError, VolumePath};
+use store_adapter::volume::{Volume, VolumeError, VolumePath};
 use uuid::Uuid;
 
 use super::shard::Shard;
@@ -25,7 +25,7 @@ pub(super) async fn findings(store: &OpenedStore) -> Vec<Finding> {
         let state_file =
             |kind: fn(String, u32) -> StateFile| kind(log.name.clone(), log.id.partition);
         let manifest = state_file(StateFile::Manifest);
-        match read::<Manifest>(store, &manifest).await {
+        match read::<Manifest>(&*store.volume, &manifest).await {
             Ok(file) => {
                 let file = file.filter(|file| is_comparable && belongs_to(log, file.topic_id));
                 let problem = file.and_then(|file| contradiction(log, &file));
@@ -34,7 +34,7 @@ pub(super) async fn findings(store: &OpenedStore) -> Vec<Finding> {
             Err(corrupt) => findings.push(corrupt),
         }
         let producers = state_file(StateFile::ProducerState);
-        match read::<ProducerSnapshot>(store, &producers).await {
+        match read::<ProducerSnapshot>(&*store.volume, &producers).await {
             Ok(file) => {
                 let file = file.filter(|file| is_comparable && belongs_to(log, file.topic_id));
                 let problem = file.and_then(|file| lost_tail(log, file.log_end_offset?));
@@ -42,7 +42,7 @@ pub(super) async fn findings(store: &OpenedStore) -> Vec<Finding> {
             }
             Err(corrupt) => findings.push(corrupt),
         }
-        let txns = read::<TxnIndexSnapshot>(store, &state_file(StateFile::TxnIndex)).await;
+        let txns = read::<TxnIndexSnapshot>(&*store.volume, &state_file(StateFile::TxnIndex)).await;
         findings.extend(txns.err());
     }
     // A log that seems missing may be in a shard that failed to open.
@@ -62,7 +62,9 @@ async fn unknown_logs(store: &OpenedStore) -> Vec<Finding> {
     let logs = remote.flat_map(Shard::logs);
     let mut unknown: BTreeMap<Uuid, _> = logs.map(|log| (log.id.topic, &log.name)).collect();
     for topic in dirs(store, &VolumePath::root(), &mut Vec::new()).await {
-        if let Ok(Some(file)) = read::<TopicIdFile>(store, &StateFile::TopicId(topic)).await {
+        if let Ok(Some(file)) =
+            read::<TopicIdFile>(&*store.volume, &StateFile::TopicId(topic)).await
+        {
             unknown.remove(&file.topic_id);
         }
     }
@@ -94,7 +96,8 @@ async fn lost_logs(store: &OpenedStore) -> Vec<Finding> {
         if is_reserved(&topic) {
             continue;
         }
-        let id = match read::<TopicIdFile>(store, &StateFile::TopicId(topic.clone())).await {
+        let id = match read::<TopicIdFile>(&*store.volume, &StateFile::TopicId(topic.clone())).await
+        {
             Ok(Some(file)) if !file.deleted => file.topic_id,
             Ok(_) => continue,
             Err(corrupt) => {
@@ -115,7 +118,7 @@ async fn lost_logs(store: &OpenedStore) -> Vec<Finding> {
                 partition,
             };
             let manifest = StateFile::Manifest(topic.clone(), partition);
-            let recorded = match read::<Manifest>(store, &manifest).await {
+            let recorded = match read::<Manifest>(&*store.volume, &manifest).await {
                 Ok(Some(recorded)) if !known.contains(&log) => recorded,
                 // `findings` has already reported the corrupt manifests of existing logs.
                 _ => continue,
@@ -155,11 +158,11 @@ async fn dirs(store: &OpenedStore, dir: &VolumePath, findings: &mut Vec<Finding>
 }
 
 /// Decodes a file as a broker would; `None` if it is missing or empty.
-async fn read<T: Format>(
-    store: &OpenedStore,
+pub(super) async fn read<T: Format>(
+    volume: &dyn Volume,
     state_file: &StateFile,
 ) -> Result<Option<T>, Finding> {
-    match store.volume.read(&state_file.path(), T::LEN_MAX).await {
+    match volume.read(&state_file.path(), T::LEN_MAX).await {
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(finding(state_file, error.to_string())),
         // Other writers use an empty file to mean "none".

@@ -2,7 +2,6 @@
 //! store, after the volume was lost or either was restored. It scans every shard (the logs of a
 //! set of partitions) for topics, producers and open transactions.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
@@ -11,18 +10,17 @@ use coordinator::volume::format::{AssignmentFile, Format as _, decode};
 use coordinator::volume::layout::StateFile;
 use gateway_commands::output::{Columns, Failure, Format, Row, help, render};
 use serde::Serialize;
-use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
-use store_adapter::control::EndTxnMarker;
-use store_adapter::ids::{LogId, OwnerEpoch, ProducerId, ShardId};
-use store_adapter::offline::{OfflineLog, layouts};
+use store_adapter::ids::{LogId, OwnerEpoch, ProducerEpoch, ShardId};
+use store_adapter::offline::layouts;
 use store_adapter::remote::forget_commit_counts;
 use store_adapter::runtime::Env;
 use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::{MemoryVolume, Overlay, Volume, VolumeStatus};
 
 use super::location::{Location, host_for};
+use super::producers::{Scan, scan};
 use super::shard::{Shard, cluster_id, parse_server};
-use super::{ensure_stopped, log_name, to_failure};
+use super::{ensure_stopped, to_failure};
 
 #[derive(Debug, Clone, Args)]
 #[group(skip)]
@@ -90,10 +88,9 @@ impl Recover {
         contents.is_rollback = matches!(location, Location::Server(_));
         // If the store matches a state that was rolled back, the coordinators know every outcome.
         let may_lack_markers = !contents.is_rollback || !mismatches.is_empty();
-        for shard in &shards {
-            for log in shard.logs() {
-                open_txns.extend(scan(shard, log, may_lack_markers, &mut contents).await?);
-            }
+        // After a rollback, a mirror still ends the transactions that it has copied.
+        for log in scan(&shards, &*existing, contents.is_rollback).await? {
+            open_txns.extend(add_log(&log, may_lack_markers, &mut contents));
         }
         let changes = if self.execute {
             let (volume, locked) = location.write(env, true).await?;
@@ -219,72 +216,35 @@ async fn fence_owner(store: &dyn LogStore, shard: ShardId, known: u32) -> Result
     Err(StoreError::Fenced)
 }
 
-/// Reads a whole log into `contents`, and returns the open transactions that the operator must end.
-async fn scan(
-    shard: &Shard,
-    log: &OfflineLog,
-    may_lack_markers: bool,
-    contents: &mut StoreContents,
-) -> Result<Vec<Change>, Failure> {
-    let (epoch, end) = (log.epoch.map_or(0, |it| it.0), log.bounds.end);
-    contents.add_log((log.id, shard.id()), &log.name, epoch, end);
-    let (mut open_txns, mut next) = (BTreeMap::new(), log.bounds.start);
-    let mut last_markers = BTreeMap::new();
-    while next < end {
-        let read_failed = |reason: &dyn std::fmt::Display| {
-            Failure::Rejected(format!(
-                "failed to read {} at offset {next}: {reason}",
-                log_name(log)
-            ))
+/// Adds a log to `contents`, and returns the open transactions that the operator must end.
+fn add_log(scan: &Scan<'_>, may_lack_markers: bool, contents: &mut StoreContents) -> Vec<Change> {
+    let (log, mut unknown) = (scan.log, Vec::new());
+    contents.add_log(
+        (log.id, scan.shard.id()),
+        &log.name,
+        log.epoch.map_or(0, |it| it.0),
+        log.bounds.end,
+    );
+    for (&id, producer) in &scan.producers {
+        contents.add_batch(id, ProducerEpoch(producer.epoch), producer.txn_seq);
+        if let Some((txn_seq, epoch)) = producer.commit {
+            contents.add_commit(id, epoch, txn_seq);
+        }
+        let Some(txn) = producer.open_txn else {
+            continue;
         };
-        let batches = shard.batches(log.id, next).await;
-        let batches = batches.map_err(|error| read_failed(&error))?;
-        for batch in &batches {
-            let header = BatchHeader::read(&batch.bytes).map_err(|error| read_failed(&error))?;
-            if contents.is_rollback && header.leader_epoch == IMPORTED_EPOCH {
-                // Its producer belongs to another cluster, and the mirror ends its transaction.
-                continue;
-            }
-            let (id, marker) = (header.producer_id, EndTxnMarker::read(&batch.bytes));
-            // Unlike Kafka's, a marker carries the coordinator's number for the transaction.
-            let txn_seq = marker.and_then(|it| it.txn_seq).unwrap_or(0);
-            let txn_seq = header.is_transactional().then_some(txn_seq);
-            contents.add_batch(id, header.producer_epoch, txn_seq);
-            if let Some(marker) = marker {
-                if marker.commit {
-                    contents.add_commit(id, header.producer_epoch, txn_seq.unwrap_or(0));
-                }
-                open_txns.remove(&id);
-                last_markers.insert(id, txn_seq.unwrap_or(0));
-            } else if header.is_transactional() && header.records_count > 0 {
-                open_txns
-                    .entry(id)
-                    .or_insert((header.base_offset, header.producer_epoch));
-            }
-        }
-        let last = batches
-            .last()
-            .ok_or_else(|| read_failed(&"no batch found"))?;
-        next = last.last_offset + 1;
-    }
-    for (id, (_, epoch)) in &open_txns {
-        contents.add_unmarked(
-            *id,
-            *epoch,
-            log.id,
-            last_markers.get(id).copied().unwrap_or(0),
-        );
+        contents.add_unmarked(id, txn.epoch, log.id, producer.last_marker_seq);
         if may_lack_markers {
-            contents.add_open_transaction(*id);
+            contents.add_open_transaction(id);
         }
+        unknown.extend((!contents.is_rollback).then(|| Change {
+            kind: "transaction",
+            name: format!("{}-{}", log.name, log.id.partition),
+            what: format!(
+                "outcome unknown: producer {}, start offset {}",
+                id.0, txn.first_offset
+            ),
+        }));
     }
-    if contents.is_rollback {
-        return Ok(Vec::new());
-    }
-    let unknown = |(id, (offset, _)): (ProducerId, (i64, _))| Change {
-        kind: "transaction",
-        name: format!("{}-{}", log.name, log.id.partition),
-        what: format!("outcome unknown: producer {}, start offset {offset}", id.0),
-    };
-    Ok(open_txns.into_iter().map(unknown).collect())
+    unknown
 }

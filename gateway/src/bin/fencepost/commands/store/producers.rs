@@ -1,0 +1,196 @@
+//! For a recovery: finds the producers of each log, and their open transactions. A log is read from
+//! the end of its snapshot on the volume, if the two agree (`INV-P4`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinator::machine::producer::{IMPORTED_MS, Image, ProducerEntry};
+use coordinator::volume::format::restore;
+use coordinator::volume::layout::StateFile;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use gateway_commands::output::Failure;
+use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
+use store_adapter::control::EndTxnMarker;
+use store_adapter::ids::{ProducerEpoch, ProducerId};
+use store_adapter::offline::OfflineLog;
+use store_adapter::volume::Volume;
+
+use super::log_name;
+use super::partition_files::read;
+use super::shard::Shard;
+
+const CONCURRENT_LOGS: usize = 256;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct OpenTxn {
+    pub(super) first_offset: i64,
+    pub(super) epoch: ProducerEpoch,
+}
+
+/// What a log shows of one producer.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Producer {
+    /// The highest epoch.
+    pub(super) epoch: i16,
+    /// The highest transaction number, if the producer is transactional.
+    pub(super) txn_seq: Option<u64>,
+    pub(super) last_marker_seq: u64,
+    /// The transaction number and epoch of the latest commit marker.
+    pub(super) commit: Option<(u64, ProducerEpoch)>,
+    pub(super) open_txn: Option<OpenTxn>,
+    /// The epoch of an abort marker in the snapshot, which hides any earlier commit.
+    abort_epoch: Option<ProducerEpoch>,
+}
+
+impl Producer {
+    fn add_marker(&mut self, txn_seq: u64, epoch: ProducerEpoch, is_commit: bool) {
+        self.txn_seq = self.txn_seq.max(Some(txn_seq));
+        self.commit = self.commit.max(is_commit.then_some((txn_seq, epoch)));
+        (self.last_marker_seq, self.open_txn) = (txn_seq, None);
+    }
+
+    fn add_batch(&mut self, header: &BatchHeader, marker: Option<EndTxnMarker>) {
+        let epoch = header.producer_epoch;
+        self.epoch = self.epoch.max(epoch.0);
+        self.txn_seq = self.txn_seq.max(header.is_transactional().then_some(0));
+        if let Some(marker) = marker {
+            // Unlike Kafka's, a marker carries the coordinator's number for the transaction.
+            self.add_marker(marker.txn_seq.unwrap_or(0), epoch, marker.commit);
+        } else if header.is_transactional() && header.records_count > 0 {
+            self.open_txn.get_or_insert(OpenTxn {
+                first_offset: header.base_offset,
+                epoch,
+            });
+        }
+    }
+
+    fn restore(entry: &ProducerEntry) -> Self {
+        let mut it = Self {
+            epoch: entry.epoch.0,
+            ..Self::default()
+        };
+        if let Some(marker) = entry.last_marker {
+            it.add_marker(marker.txn_seq, marker.epoch, marker.commit);
+            it.abort_epoch = (!marker.commit).then_some(marker.epoch);
+        }
+        it.open_txn = entry.current_txn_first_offset.map(|first_offset| OpenTxn {
+            first_offset,
+            epoch: entry.epoch,
+        });
+        it.txn_seq = it.txn_seq.max(it.open_txn.map(|_| 0));
+        it
+    }
+}
+
+pub(super) struct Scan<'a> {
+    pub(super) shard: &'a Shard,
+    pub(super) log: &'a OfflineLog,
+    pub(super) producers: BTreeMap<ProducerId, Producer>,
+    skips_imported: bool,
+}
+
+impl Scan<'_> {
+    async fn snapshot(&self, volume: &dyn Volume) -> Option<Image> {
+        let OfflineLog {
+            id, name, bounds, ..
+        } = self.log;
+        let producers = read(
+            volume,
+            &StateFile::ProducerState(name.clone(), id.partition),
+        )
+        .await
+        .ok()??;
+        let index = read(volume, &StateFile::TxnIndex(name.clone(), id.partition))
+            .await
+            .ok()??;
+        let image = restore(&producers, &index, id.topic).ok()??.image;
+        let last = image
+            .last_batch
+            .filter(|_| image.log_end_offset <= bounds.end)?;
+        let batches = self.shard.batches(*id, last.base_offset).await.ok()?;
+        let header = BatchHeader::read(&batches.first()?.bytes).ok()?;
+        ((header.base_offset, header.crc) == (last.base_offset, last.crc)).then_some(image)
+    }
+
+    async fn read_from(&mut self, image: Image) -> Result<(), Failure> {
+        let entries = image
+            .entries
+            .iter()
+            .filter(|it| !self.skips_imported || it.1.last_append_ms != IMPORTED_MS);
+        self.producers = entries
+            .map(|(id, entry)| (*id, Producer::restore(entry)))
+            .collect();
+        let (log, mut next) = (self.log, self.log.bounds.start.max(image.log_end_offset));
+        while next < log.bounds.end {
+            let failed = |reason: &dyn std::fmt::Display| {
+                Failure::Rejected(format!(
+                    "failed to read {} at offset {next}: {reason}",
+                    log_name(log)
+                ))
+            };
+            let batches = self
+                .shard
+                .batches(log.id, next)
+                .await
+                .map_err(|it| failed(&it))?;
+            for batch in &batches {
+                let header = BatchHeader::read(&batch.bytes).map_err(|it| failed(&it))?;
+                if !self.skips_imported || header.leader_epoch != IMPORTED_EPOCH {
+                    self.producers
+                        .entry(header.producer_id)
+                        .or_default()
+                        .add_batch(&header, EndTxnMarker::read(&batch.bytes));
+                }
+            }
+            next = batches
+                .last()
+                .ok_or_else(|| failed(&"no batch found"))?
+                .last_offset
+                + 1;
+        }
+        Ok(())
+    }
+}
+
+/// With `skips_imported`, it ignores the batches that a mirror has copied from another cluster.
+pub(super) async fn scan<'a>(
+    shards: &'a [Shard],
+    volume: &dyn Volume,
+    skips_imported: bool,
+) -> Result<Vec<Scan<'a>>, Failure> {
+    let mut scans = Vec::new();
+    for shard in shards {
+        scans.extend(shard.logs().into_iter().map(|log| Scan {
+            shard,
+            log,
+            producers: BTreeMap::new(),
+            skips_imported,
+        }));
+    }
+    for chunk in scans.chunks_mut(CONCURRENT_LOGS) {
+        try_join_all(chunk.iter_mut().map(|it| async move {
+            it.read_from(it.snapshot(volume).await.unwrap_or_default())
+                .await
+        }))
+        .await?;
+    }
+    let producers = scans.iter().flat_map(|it| &it.producers);
+    let open: BTreeSet<_> = producers
+        .filter_map(|(id, it)| Some((*id, it.open_txn?.epoch)))
+        .collect();
+    // The marker that would prove the commit of an open transaction may precede a snapshot.
+    let may_hide_commit = |(id, it): (&ProducerId, &Producer)| {
+        it.commit.is_none()
+            && it.abort_epoch.is_some_and(|epoch| {
+                open.range((*id, ProducerEpoch(i16::MIN))..(*id, epoch))
+                    .next()
+                    .is_some()
+            })
+    };
+    for it in &mut scans {
+        if it.producers.iter().any(may_hide_commit) {
+            it.read_from(Image::default()).await?;
+        }
+    }
+    Ok(scans)
+}
