@@ -116,6 +116,9 @@ pub enum Tool {
         /// Leave out what needs a broker.
         #[arg(long)]
         no_broker: bool,
+        /// Only these parts.
+        #[arg(conflicts_with = "no_broker")]
+        parts: Vec<stores::Part>,
     },
     /// The other benchmarks.
     #[command(flatten)]
@@ -135,7 +138,16 @@ pub fn main(args: Args) -> Result<String> {
         Some(Tool::Stores {
             ref only,
             no_broker,
-        }) => stores::measure(&args, only.as_deref(), no_broker),
+            ref parts,
+        }) => stores::measure(
+            &args,
+            only.as_deref(),
+            if no_broker {
+                &[stores::Part::Ratios]
+            } else {
+                parts
+            },
+        ),
         Some(Tool::Loadgen(load)) => Ok(serde_json::to_string(&loadgen::run(&load)?)?),
         Some(Tool::Growth) => growth::measure(&args),
         Some(Tool::Blackbox(benchmark)) => {

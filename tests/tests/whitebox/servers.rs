@@ -77,7 +77,7 @@ async fn conforms(product: Product) {
 }
 
 async fn behind_proxy(server: &Server, name: &str) -> (OnServer, Arc<Proxy>) {
-    let proxy = Proxy::start(server.port()).await.unwrap();
+    let proxy = Proxy::start(server.relay.port()).await.unwrap();
     let plain = if server.product == Product::Postgres {
         "&sslmode=disable"
     } else {

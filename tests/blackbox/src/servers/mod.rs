@@ -1,8 +1,10 @@
-//! Real PostgreSQL and MinIO servers on loopback. `scripts/setup-clients.sh servers` installs them.
+//! Real PostgreSQL and MinIO servers. `scripts/setup-clients.sh servers` installs them. Their URLs
+//! lead through a relay, which adds the latency of a server in the same cloud region.
 
 pub mod pgbouncer;
 mod postgres;
 pub mod proxy;
+pub mod relay;
 
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -16,6 +18,7 @@ use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+use self::relay::Relay;
 use crate::process::{Port, Process, cache_dir, free_port, output};
 use crate::wallclock::poll_until;
 
@@ -42,6 +45,8 @@ pub struct Server {
     process: Mutex<Option<Process>>,
     ip: Ipv4Addr,
     port: Port,
+    /// The way from brokers to the server.
+    pub relay: Relay,
     dir: TempDir,
     /// The other server of a synchronous pair. Either may be the primary.
     partner: OnceLock<Arc<Self>>,
@@ -83,11 +88,18 @@ pub fn credentials() -> Vec<(String, String)> {
 
 impl Server {
     fn new(product: Product, ip: Ipv4Addr) -> Result<Self> {
+        let port = free_port()?;
+        let delay_ms = match (std::env::var("STORE_DELAY_MS"), product) {
+            (Ok(ms), _) => ms.parse()?,
+            (_, Product::Postgres) => 2,
+            (_, Product::Minio) => 30,
+        };
         Ok(Self {
+            relay: Relay::start((ip, port.number()).into(), Duration::from_millis(delay_ms))?,
             product,
             process: Mutex::default(),
             ip,
-            port: free_port()?,
+            port,
             dir: tempfile::tempdir()?,
             partner: OnceLock::new(),
         })
@@ -114,9 +126,9 @@ impl Server {
         self.port.number()
     }
 
-    /// Its port and its partner's.
+    /// The ports in its URLs.
     pub(crate) fn ports(&self) -> impl Iterator<Item = u16> {
-        std::iter::once(self.port()).chain(self.partner.get().map(|it| it.port()))
+        std::iter::once(self.relay.port()).chain(self.partner.get().map(|it| it.relay.port()))
     }
 
     /// A file or directory of the server.
@@ -131,7 +143,7 @@ impl Server {
 
     /// The URL of the store in a schema, or under a prefix.
     pub fn url(&self, name: &str) -> String {
-        self.url_at(self.port(), name)
+        self.url_at(self.relay.port(), name)
     }
 
     /// The same through another port.
@@ -139,7 +151,10 @@ impl Server {
         let ip = self.ip;
         match self.product {
             Product::Postgres => {
-                let partner = self.partner.get().map(|it| format!(",{ip}:{}", it.port()));
+                let partner = self
+                    .partner
+                    .get()
+                    .map(|it| format!(",{ip}:{}", it.relay.port()));
                 let partner = partner.unwrap_or_default();
                 format!("postgres://{USER}@{ip}:{port}{partner}/postgres?schema={name}")
             }

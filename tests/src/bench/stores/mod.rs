@@ -2,6 +2,7 @@
 
 #![allow(clippy::cast_precision_loss, reason = "reported to three digits")]
 
+mod clients;
 mod ratios;
 mod raw;
 
@@ -13,11 +14,10 @@ use anyhow::Result;
 use blackbox::servers::{Product, Server, credentials};
 use clap::Parser as _;
 
-use super::Args;
-use super::MIB_BYTES;
 use super::cluster::Load;
 use super::driver::Workload;
 use super::table::Table;
+use super::{Args, MIB_BYTES};
 use crate::cluster::Cluster;
 use crate::flights::deadline::pause;
 use crate::gatewayproc::{self, Gateway, GatewayOptions};
@@ -27,28 +27,37 @@ use crate::loadgen;
 const DATA_BYTES: u64 = 256 << 20;
 const REQUESTS: &str = "fencepost_store_requests_total";
 
-pub(super) fn measure(args: &Args, only: Option<&str>, no_broker: bool) -> Result<String> {
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub enum Part {
+    Ratios,
+    Broker,
+    Producers,
+    Consumers,
+    Takeover,
+    WideTakeover,
+}
+
+pub(super) fn measure(args: &Args, only: Option<&str>, parts: &[Part]) -> Result<String> {
+    let parts = if parts.is_empty() {
+        clap::ValueEnum::value_variants()
+    } else {
+        parts
+    };
     let (dir, mut table) = (tempfile::tempdir()?, Table::default());
     for (product, name) in [(Product::Postgres, "postgres"), (Product::Minio, "s3")] {
         if only.is_some_and(|only| only != name) {
             continue;
         }
         let (server, runs) = (Server::start(product)?, args.runs.max(1));
-        let runtime = tokio::runtime::Runtime::new()?;
-        for (label, values) in runtime.block_on(ratios::measure(&server, runs))? {
-            table.add(&format!("{name}: {label}"), values)?;
-        }
-        if !no_broker {
-            let mut brokers = Brokers {
-                server,
-                name,
-                dir: dir.path(),
-                runs,
-                table: &mut table,
-            };
-            brokers.single_broker(args.seconds())?;
-            brokers.takeover(100)?;
-            brokers.takeover(1000)?;
+        let mut brokers = Brokers {
+            server,
+            name,
+            dir: dir.path(),
+            runs,
+            table: &mut table,
+        };
+        for part in parts {
+            brokers.measure(*part, args.seconds())?;
         }
     }
     table.finish(dir.path())
@@ -71,6 +80,25 @@ struct Brokers<'a> {
 }
 
 impl Brokers<'_> {
+    fn measure(&mut self, part: Part, seconds: u64) -> Result<()> {
+        match part {
+            Part::Ratios => {
+                let rows = tokio::runtime::Runtime::new()?
+                    .block_on(ratios::measure(&self.server, self.runs))?;
+                rows.into_iter().try_for_each(|(label, values)| {
+                    self.table.add(&format!("{}: {label}", self.name), values)
+                })
+            }
+            Part::Broker => self.single_broker(seconds),
+            Part::Producers => self.default_producers(seconds),
+            Part::Consumers => [(1, 16), (48, 16), (300, 600)]
+                .into_iter()
+                .try_for_each(|(partitions, kb)| self.default_consumers(partitions, kb)),
+            Part::Takeover => self.takeover(100).and_then(|()| self.takeover(1000)),
+            Part::WideTakeover => self.wide_takeover(),
+        }
+    }
+
     fn options(&self, store: &str) -> Result<GatewayOptions> {
         Ok(GatewayOptions {
             binary: Some(gatewayproc::build("release")?),
@@ -83,7 +111,7 @@ impl Brokers<'_> {
     /// Keeps PostgreSQL's deferred work for one load out of the next one.
     fn settle(&self) -> Result<()> {
         if self.server.product == Product::Postgres {
-            self.server.sql("TRUNCATE raw")?;
+            self.server.sql("DROP TABLE IF EXISTS raw")?;
             self.server.sql("CHECKPOINT")?;
         }
         Ok(())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use blackbox::servers::{Product, Server};
+use futures_util::future::try_join_all;
 use store_adapter::batch::Batch;
 use store_adapter::conformance::batch_of;
 use store_adapter::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
@@ -191,6 +192,33 @@ pub(super) async fn plain_rate(server: &Server, bytes: u64) -> Result<f64> {
             .await?;
     }
     Ok(bytes as f64 / 1e6 / (now() - began).as_secs_f64())
+}
+
+/// The MB/s of plain SELECTs or GETs of 1 MiB, with as many in flight as the broker reads ahead.
+pub(super) async fn concurrent_read_rate(server: &Server) -> Result<f64> {
+    const READERS: i64 = 32;
+    let (batch, first) = (
+        batch_of(1, BATCH_BYTES as usize, 0, 1),
+        fastrand::i64(1 << 32..1 << 62),
+    );
+    let mut readers = Vec::new();
+    for write in first..first + READERS {
+        let raw = Raw::connect(server).await?;
+        raw.write(write, batch.bytes(), 2 * READ_BATCHES as usize)
+            .await?;
+        readers.push(async move {
+            let mut bytes = 0;
+            for from in [0, READ_BATCHES].repeat(16) {
+                bytes += raw
+                    .read(write, (from, from + READ_BATCHES), BATCH_BYTES.into())
+                    .await?;
+            }
+            anyhow::Ok(bytes)
+        });
+    }
+    let began = now();
+    let read = try_join_all(readers.into_iter().map(tokio::spawn)).await?;
+    Ok(read.into_iter().sum::<Result<usize>>()? as f64 / 1e6 / (now() - began).as_secs_f64())
 }
 
 /// The first run only warms up.

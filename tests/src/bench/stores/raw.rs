@@ -18,7 +18,7 @@ pub(super) enum Raw {
 
 impl Raw {
     pub(super) async fn connect(server: &Server) -> Result<Self> {
-        let port = server.port();
+        let port = server.relay.port();
         if server.product == Product::Minio {
             drop(store_adapter::tls::provider().install_default());
             let s3 = AmazonS3Builder::new()

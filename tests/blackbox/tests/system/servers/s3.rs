@@ -24,7 +24,7 @@ struct Proxied {
 impl Proxied {
     fn start(rule: impl FnMut(&Request) -> Action + Send + 'static) -> Self {
         let setup = Setup::new(Product::Minio);
-        let proxy = HttpProxy::start(setup.server.port(), rule).unwrap();
+        let proxy = HttpProxy::start(setup.server.relay.port(), rule).unwrap();
         let url = setup.server.url_at(proxy.port, &setup.name);
         // Plain HTTP needs no CA certificates.
         let mut env = credentials();

@@ -81,7 +81,7 @@ fn startup_gives_up_on_a_server_that_stays_down() {
 #[ignore = "stage stores: needs MinIO"]
 fn wrong_credentials_and_a_missing_bucket_are_not_retried() {
     let (it, (counted, requests)) = (Setup::new(Product::Minio), counter());
-    let proxy = HttpProxy::start(it.server.port(), move |_| {
+    let proxy = HttpProxy::start(it.server.relay.port(), move |_| {
         counted.fetch_add(1, SeqCst);
         Action::Forward
     });

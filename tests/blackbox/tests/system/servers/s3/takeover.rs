@@ -20,7 +20,7 @@ use crate::servers::Setup;
 fn the_others_take_over_from_a_broker_that_cannot_reach_the_store() {
     let (setup, is_cut) = (Setup::new(Product::Minio), Arc::new(AtomicBool::new(false)));
     let flag = Arc::clone(&is_cut);
-    let route = HttpProxy::start(setup.server.port(), move |_| {
+    let route = HttpProxy::start(setup.server.relay.port(), move |_| {
         if flag.load(Ordering::SeqCst) {
             Action::Ignore
         } else {
@@ -32,7 +32,7 @@ fn the_others_take_over_from_a_broker_that_cannot_reach_the_store() {
         let port = if id == 0 {
             route.port
         } else {
-            setup.server.port()
+            setup.server.relay.port()
         };
         GatewayOptions {
             args: vec!["--store".to_owned(), setup.server.url_at(port, &setup.name)],
@@ -78,7 +78,7 @@ fn a_new_owner_downloads_each_small_commit_once() {
     broker.command("produce t", "a\n").unwrap();
     broker.process().kill().unwrap();
     let seen = Arc::clone(&gets);
-    let route = HttpProxy::start(setup.server.port(), move |request| {
+    let route = HttpProxy::start(setup.server.relay.port(), move |request| {
         if request.is("GET", "/log/") && !request.target.contains('?') {
             seen.lock().push(request.target.clone());
         }
@@ -99,7 +99,7 @@ fn a_new_owner_downloads_each_small_commit_once() {
 #[ignore = "stage stores: needs MinIO"]
 fn a_broker_stays_ready_while_it_opens_its_first_shards() {
     let setup = Setup::new(Product::Minio);
-    let slow = HttpProxy::start(setup.server.port(), |_| {
+    let slow = HttpProxy::start(setup.server.relay.port(), |_| {
         pause(Duration::from_millis(50));
         Action::Forward
     })

@@ -139,7 +139,7 @@ async fn a_killed_database_causes_retriable_errors_and_moves_nothing() {
 async fn a_silent_database_causes_retriable_errors_and_moves_nothing() {
     let mut it = Stateless::new();
     let (switch, is_up) = watch::channel(true);
-    let port = proxy(it.setup.server.port(), is_up).await;
+    let port = proxy(it.setup.server.relay.port(), is_up).await;
     it.use_url(it.setup.server.url_at(port, "fencepost"));
     rides_out_an_outage(&it, |is_up| switch.send(is_up).unwrap()).await;
 }
