@@ -300,13 +300,7 @@ impl RunningBroker {
         };
         running.follow_slots();
         let (broker, node) = (running.broker.clone(), running.node.clone());
-        let watch = async move {
-            futures_util::future::join(
-                broker.watch_store_access(&node),
-                broker.follow_members(&node),
-            )
-            .await;
-        };
+        let watch = async move { broker.watch_store(&node).await };
         drop(txns::spawn(&running.broker, "store-access", watch));
         running
     }

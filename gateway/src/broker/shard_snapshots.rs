@@ -93,7 +93,7 @@ impl Broker {
             match node.write_shard_snapshot(shard, images).await {
                 Ok(()) | Err(NodeError::NotLeader) => {}
                 Err(error) => {
-                    tracing::warn!(shard = shard.0, %error, "failed to write a shard snapshot")
+                    tracing::warn!(shard = shard.0, %error, "failed to write a shard snapshot");
                 }
             }
         }

@@ -112,8 +112,12 @@ fn log_change(old: &StoreReport, new: &StoreReport, wait: Duration) {
 }
 
 impl Broker {
+    pub(crate) async fn watch_store(&self, node: &ClusterNode) {
+        futures_util::future::join(self.watch_store_access(node), self.follow_members(node)).await;
+    }
+
     /// Runs until it is dropped, unless the store has no probe.
-    pub(crate) async fn watch_store_access(&self, node: &ClusterNode) {
+    async fn watch_store_access(&self, node: &ClusterNode) {
         let (clock, mut access) = (&self.env.clock, Access::default());
         loop {
             clock.sleep(SUSPECT_INTERVAL).await;

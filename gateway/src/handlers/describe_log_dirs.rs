@@ -103,12 +103,14 @@ fn directory(
 ) -> DescribeLogDirsResult {
     let mut directory = DescribeLogDirsResult::default();
     directory.log_dir = text(&broker.config().log_dir);
-    let Some(Space { free, total }) = space else {
-        directory.error_code = ResponseError::KafkaStorageError.code();
-        return directory;
-    };
-    directory.total_bytes = to_i64(total);
-    directory.usable_bytes = to_i64(free);
+    match space {
+        Some(Space { free, total }) => {
+            (directory.total_bytes, directory.usable_bytes) = (to_i64(total), to_i64(free))
+        }
+        // With the state in a database there is no disk, and both sizes are unknown (-1).
+        None if broker.has_remote_store() => {}
+        None => return directory.with_error_code(ResponseError::KafkaStorageError.code()),
+    }
     for topic in topics(broker, requested) {
         let mut topic_result = DescribeLogDirsTopic::default();
         topic_result.name = TopicName(topic.name.clone());

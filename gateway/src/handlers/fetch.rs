@@ -116,14 +116,8 @@ pub(crate) fn handle(
             targets.iter_mut().for_each(Target::reject_follower);
         }
         let preemptible = (!is_parked).then_some(&request_memory);
-        let mut result = poll(
-            &broker,
-            &mut targets,
-            limits,
-            preemptible,
-            &connection.turns.read_ahead,
-        )
-        .await;
+        let ahead = &connection.turns.read_ahead;
+        let mut result = poll(&broker, &mut targets, limits, preemptible, ahead).await;
         confirm_resets(&broker, &targets, &mut result.replies).await;
         let has_many_partitions = targets.len() > UNBUDGETED_PARTITIONS_MAX;
         let mut reply = assemble(&broker, &response_context, targets, result.replies);

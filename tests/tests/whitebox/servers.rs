@@ -1,5 +1,7 @@
 //! The stores on real servers: the conformance suite, and lost or delayed requests.
 
+mod lookups;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -170,6 +172,12 @@ macro_rules! on {
     ($module:ident, $product:expr) => {
         mod $module {
             use super::Product;
+
+            #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "stage servers: needs the server"]
+            async fn lookups_agree_with_the_log() {
+                super::lookups::search($product).await;
+            }
 
             #[tokio::test(flavor = "multi_thread")]
             #[ignore = "stage servers: needs the server"]

@@ -66,7 +66,7 @@ impl Concurrent {
                 match access {
                     Access::Read(reply) => respond(reply, async { files?.read().await }.await),
                     Access::Write(file, reply) => {
-                        respond(reply, async { files?.write(*file).await }.await)
+                        respond(reply, async { files?.write(*file).await }.await);
                     }
                 }
             });

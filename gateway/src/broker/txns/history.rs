@@ -17,6 +17,7 @@ use coordinator::machine::txn::{Transition, TxnState};
 use coordinator::service::txns::HistorySink;
 use coordinator::volume::format::HistoryLine;
 use coordinator::volume::layout::{StateFile, history_dir};
+use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use store_adapter::ids::OwnerEpoch;
 use store_adapter::runtime::Env;
@@ -277,16 +278,43 @@ impl Worker {
                 }
             }
         }
-        for (slot, lines) in lines {
-            let count = u64::try_from(lines.len()).unwrap_or(u64::MAX);
-            if self.is_paused() {
-                self.counters.failed.fetch_add(count, Ordering::Relaxed);
-            } else if let Err(error) = self.append(slot, &lines).await {
-                self.counters.failed.fetch_add(count, Ordering::Relaxed);
-                self.pause(slot, &error);
-            }
+        let slots = Vec::from_iter(lines);
+        for slots in slots.chunks(self.concurrency()) {
+            self.write_slots(slots).await;
         }
         next
+    }
+
+    /// In a database, concurrent calls share a statement.
+    fn concurrency(&self) -> usize {
+        self.volume.database().map_or(1, |_| SLOT_FILES_MAX)
+    }
+
+    async fn write_slots(&mut self, slots: &[(u32, Vec<Bytes>)]) {
+        let mut failed: usize = slots.iter().map(|it| it.1.len()).sum();
+        if !self.is_paused() {
+            let mut files: Vec<_> = slots
+                .iter()
+                .map(|it| self.active_files.remove(&it.0))
+                .collect();
+            let outcomes = join_all(
+                slots
+                    .iter()
+                    .zip(&mut files)
+                    .map(|((slot, lines), file)| self.append(*slot, file, lines)),
+            )
+            .await;
+            for (((slot, lines), file), outcome) in slots.iter().zip(files).zip(outcomes) {
+                self.active_files.extend(file.map(|it| (*slot, it)));
+                match outcome {
+                    Ok(()) => failed -= lines.len(),
+                    Err(error) => self.pause(*slot, &error),
+                }
+            }
+        }
+        self.counters
+            .failed
+            .fetch_add(failed as u64, Ordering::Relaxed);
     }
 
     /// A volume in a database buffers writes in this process, so they would be lost at its exit.
@@ -304,27 +332,35 @@ impl Worker {
     }
 
     fn pause(&mut self, slot: u32, error: &VolumeError) {
+        let was_paused = self.is_paused();
         self.paused_until = Some(self.env.clock.monotonic() + FAILURE_PAUSE);
         if let VolumeError::NoSpace { .. } = error {
             // `SpaceWatch` logs a full disk once. The next write overwrites any partial data.
             tracing::debug!(slot, %error, "failed to write transaction history; dropping entries");
             return;
         }
-        tracing::warn!(slot, %error, "failed to write transaction history; dropping entries");
+        if !was_paused {
+            tracing::warn!(slot, %error, "failed to write transaction history; dropping entries");
+        }
         if let Some(active) = self.active_files.get_mut(&slot) {
             // Make the next write roll the file.
             active.len = FILE_BYTES_MAX;
         }
     }
 
-    async fn append(&mut self, slot: u32, lines: &[Bytes]) -> Result<(), VolumeError> {
+    async fn append(
+        &self,
+        slot: u32,
+        active: &mut Option<ActiveFile>,
+        lines: &[Bytes],
+    ) -> Result<(), VolumeError> {
         let epoch = self.slot_epochs.lock().get(&slot).copied();
         let must_roll =
             |active: &ActiveFile| active.len >= FILE_BYTES_MAX || Some(active.epoch) != epoch;
-        if self.active_files.get(&slot).is_none_or(must_roll) {
-            self.roll(slot).await?;
+        if active.as_ref().is_none_or(must_roll) {
+            self.roll(slot, active).await?;
         }
-        let Some(active) = self.active_files.get_mut(&slot) else {
+        let Some(active) = active else {
             return Ok(());
         };
         active.file.write_at(active.len, lines).await?;
@@ -334,15 +370,12 @@ impl Worker {
     }
 
     /// Starts a slot's next file, and removes the oldest ones.
-    async fn roll(&mut self, slot: u32) -> Result<(), VolumeError> {
+    async fn roll(&self, slot: u32, active: &mut Option<ActiveFile>) -> Result<(), VolumeError> {
         let Some(epoch) = self.slot_epochs.lock().get(&slot).copied() else {
             return Ok(());
         };
         self.volume.create_dir_all(&history_dir(slot)).await?;
-        let mut seq = self
-            .active_files
-            .get(&slot)
-            .map_or(0, |active| active.seq + 1);
+        let mut seq = active.as_ref().map_or(0, |active| active.seq + 1);
         let file = loop {
             let path = StateFile::TxnHistory(slot, epoch, seq).path();
             match self.volume.create_new(&path).await {
@@ -352,15 +385,12 @@ impl Worker {
                 Err(error) => return Err(error),
             }
         };
-        self.active_files.insert(
-            slot,
-            ActiveFile {
-                file,
-                epoch,
-                seq,
-                len: 0,
-            },
-        );
+        *active = Some(ActiveFile {
+            file,
+            epoch,
+            seq,
+            len: 0,
+        });
         if let Err(error) = self.prune(slot).await {
             tracing::debug!(slot, %error, "failed to remove old transaction history files");
         }
@@ -372,8 +402,14 @@ impl Worker {
         let mut bytes = 0;
         // Always keep the active file.
         files.pop();
-        for (index, path) in files.iter().rev().enumerate() {
-            bytes += self.volume.open(path).await?.size().await?;
+        let sizes = try_join_all(
+            files
+                .iter()
+                .map(|path| async { self.volume.open(path).await?.size().await }),
+        )
+        .await?;
+        for (index, (path, size)) in files.iter().zip(sizes).rev().enumerate() {
+            bytes += size;
             if bytes > SLOT_BYTES_MAX || index + 1 >= SLOT_FILES_MAX {
                 self.volume.remove(path).await?;
             }
@@ -403,8 +439,15 @@ impl Worker {
 
     async fn read(&self, slot: u32, id: &str) -> Result<HistoryRead, VolumeError> {
         let mut history = HistoryRead::default();
-        for path in self.files(slot).await? {
-            match self.volume.read(&path, READ_BYTES_MAX).await {
+        let files = self.files(slot).await?;
+        for read in join_all(
+            files
+                .iter()
+                .map(|path| self.volume.read(path, READ_BYTES_MAX)),
+        )
+        .await
+        {
+            match read {
                 Ok(bytes) => {
                     let (lines, unreadable) = HistoryLine::read(&bytes);
                     let matching = lines.into_iter().filter(|line| line.transactional_id == id);

@@ -362,7 +362,7 @@ async fn find_epochs(broker: &Broker, targets: &[Target]) {
         .filter_map(|it| Some((it.partition.clone().ok()?, it.params.last_fetched_epoch)))
         .collect();
     let search = |(partition, epoch): (Arc<Partition>, i32)| async move {
-        drop(partition.end_of_epoch(epoch).await)
+        drop(partition.end_of_epoch(epoch).await);
     };
     if !searches.is_empty() && broker.has_remote_store() {
         broker

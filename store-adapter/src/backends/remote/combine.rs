@@ -49,7 +49,7 @@ impl<R: Ord + Copy, T> Combiner<R, T> {
         &self,
         read: R,
         turn: impl Fn() -> Turn,
-        pick: fn(&Waiting<R, T>, Ticket<R>) -> Vec<Ticket<R>>,
+        pick: impl Copy + Fn(&Waiting<R, T>, Ticket<R>) -> Vec<Ticket<R>>,
         send: impl Fn(Vec<(R, Reply<T>)>) -> Sent,
     ) -> Result<T, StoreError> {
         let ticket = Ticket {

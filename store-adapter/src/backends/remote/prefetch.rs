@@ -220,7 +220,7 @@ impl Core {
                         .iter()
                         .map(|it| it.piece.bytes)
                         .sum::<u64>()
-                        .min(*max_bytes)
+                        .min(*max_bytes);
                 }
                 None if has_room && now <= deadline => {
                     loading += log.estimate(*from, *max_bytes).min(download.bytes);

@@ -159,7 +159,7 @@ impl Shard {
             }
             match known {
                 Some((last, found)) if found <= epoch => {
-                    (low, boundary.last_epoch) = (last + 1, Some(found))
+                    (low, boundary.last_epoch) = (last + 1, Some(found));
                 }
                 _ => high = run.map_or(middle, |it| middle.min(it.first)),
             }

@@ -97,7 +97,7 @@ impl Shard {
         while let Some((group, data)) = reads.next().await {
             match data {
                 Err(error @ StoreError::Corrupt { .. }) => {
-                    tracing::debug!(%error, "failed to copy a run")
+                    tracing::debug!(%error, "failed to copy a run");
                 }
                 data => all.extend(group.iter().zip(data?).filter_map(|((log, run), data)| {
                     Some(((*log, run.last), read_run(run, data)?))

@@ -120,7 +120,7 @@ fn relay(mut client: &TcpStream, mut server: &TcpStream, state: &Mutex<State>) -
                 );
                 drop(state);
                 sender.send(sent).is_ok()
-            })
+            });
         });
         scope.spawn(move || {
             for (due, next, bytes) in in_transit {

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
@@ -10,7 +11,7 @@ use blackbox::http;
 use blackbox::process::repository;
 use blackbox::raw::{RawClient, fetch, group, txn};
 use blackbox::servers::{Product, Server, credentials};
-use blackbox::wallclock::poll_until;
+use blackbox::wallclock::{eventually, poll_until};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{ConsumerGroupDescribeRequest, DescribeConfigsRequest, GroupId};
 use tempfile::TempDir;
@@ -195,12 +196,10 @@ async fn postgres_format_1() {
     assert_eq!(server.sql(values).unwrap(), "2\n3\n4");
 }
 
-#[tokio::test]
-#[ignore = "stage servers: needs MinIO"]
-async fn s3_format_1() {
+fn minio_with(archive: &str) -> Arc<Server> {
     let server = Server::start(Product::Minio).unwrap();
     let dump = server.path("dump");
-    unpack("s3-1/store.tar.gz", &dump);
+    unpack(archive, &dump);
     let mut find = Command::new("find");
     let files = find
         .arg(&dump)
@@ -211,5 +210,122 @@ async fn s3_format_1() {
         let upload = ["-T", &*dump.join(name).display().to_string()];
         server.curl(&format!("fixture/{name}"), &upload).unwrap();
     }
+    server
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs MinIO"]
+async fn s3_format_1() {
+    let server = minio_with("s3-1/store.tar.gz");
     assert_opens_intact("s3-1/volume.tar.gz", &server.url("fixture")).await;
+    assert!(
+        server
+            .curl("fixture/format.json", &[])
+            .unwrap()
+            .contains(r#""version":1"#)
+    );
+}
+
+fn objects(server: &Server) -> Vec<String> {
+    let listing = server.curl("?list-type=2", &[]).unwrap();
+    listing
+        .split("<Key>")
+        .skip(1)
+        .map(|it| it.split('<').next().unwrap().to_owned())
+        .collect()
+}
+
+/// Its long name makes the index large.
+fn wide_topic() -> String {
+    "w".repeat(200)
+}
+
+async fn assert_format_2_intact(server: &Server, gateway: Gateway) {
+    assert!(
+        server
+            .curl("fixture/format.json", &[])
+            .unwrap()
+            .contains(r#""version":2"#)
+    );
+    assert_eq!(
+        read(&gateway, &format!("{} -p 0", wide_topic())),
+        "0:k=1,1:k=2,2:k=3,"
+    );
+    assert_intact(gateway).await;
+}
+
+#[tokio::test]
+#[ignore = "stage stores: needs MinIO"]
+async fn s3_format_1_is_upgraded_when_its_index_grows() {
+    let server = minio_with("s3-1/store.tar.gz");
+    let (mut gateway, dir) = open("s3-1/volume.tar.gz", &server.url("fixture"));
+    gateway
+        .command(&format!("topic create {} -p 750", wide_topic()), "")
+        .unwrap();
+    let newest = || {
+        objects(&server)
+            .into_iter()
+            .rfind(|it| it.contains("/checkpoint/"))
+    };
+    for round in 1..=3 {
+        gateway
+            .command(
+                &format!("produce {} -p 0 -k k", wide_topic()),
+                &format!("{round}\n"),
+            )
+            .unwrap();
+        // The deletion makes a checkpoint due.
+        gateway.command("topic create garbage -p 1", "").unwrap();
+        gateway
+            .command("produce garbage", &("x".repeat(900_000) + "\n").repeat(4))
+            .unwrap();
+        gateway.command("topic delete garbage", "").unwrap();
+        eventually("the garbage is deleted", || {
+            server.bytes("fixture").unwrap() < 900_000
+        });
+    }
+    gateway.process().kill().unwrap();
+    assert!(
+        server
+            .curl(&newest().unwrap(), &["-r", "0-11"])
+            .unwrap()
+            .contains("increment")
+    );
+    if std::env::var_os("UPDATE_FIXTURE").is_some() {
+        for name in objects(&server) {
+            server
+                .curl(
+                    &name,
+                    &[
+                        "--create-dirs",
+                        "-o",
+                        dir.path().join(&name).to_str().unwrap(),
+                    ],
+                )
+                .unwrap();
+        }
+        for (from, archive) in [("fixture", "store"), ("data", "volume")] {
+            let archive = repository().join(format!("tests/fixtures/s3-2/{archive}.tar.gz"));
+            let mut tar = Command::new("tar");
+            assert!(
+                tar.arg("-czf")
+                    .arg(archive)
+                    .arg(".")
+                    .current_dir(dir.path().join(from))
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+        }
+    }
+    gateway.restart().unwrap();
+    assert_format_2_intact(&server, gateway).await;
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs MinIO"]
+async fn s3_format_2() {
+    let server = minio_with("s3-2/store.tar.gz");
+    let (gateway, _dir) = open("s3-2/volume.tar.gz", &server.url("fixture"));
+    assert_format_2_intact(&server, gateway).await;
 }

@@ -4,15 +4,13 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use store_adapter::ids::{LeaderEpoch, LogId};
-use store_adapter::local::Host;
-use store_adapter::volume::{Volume, VolumeError};
+use store_adapter::volume::VolumeError;
 use uuid::Uuid;
 
 use super::{Outcome, Recovery};
 use crate::machine::producer::Image;
 use crate::service::cluster::files::partitions::PartitionFile;
 use crate::service::cluster::handle::ClusterNode;
-use crate::service::groups::GroupFiles as _;
 use crate::service::metadata::view::Topic;
 use crate::volume::format::{
     Extra, Format, Manifest, ProducerSnapshot, SnapshotWriter, TxnIndexSnapshot,

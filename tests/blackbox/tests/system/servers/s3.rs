@@ -2,6 +2,7 @@
 
 mod faults;
 mod orphans;
+mod reads;
 mod rotation;
 mod takeover;
 

@@ -7,7 +7,6 @@ use coordinator::machine::producer::{IMPORTED_MS, Image, ProducerEntry};
 use coordinator::volume::format::restore;
 use coordinator::volume::layout::StateFile;
 use futures_util::future::try_join_all;
-use futures_util::{StreamExt as _, TryStreamExt as _};
 use gateway_commands::output::Failure;
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::control::EndTxnMarker;

@@ -12,8 +12,8 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http;
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::{RawClient, fetch, ops};
-use blackbox::servers::Product;
 use blackbox::servers::relay::Traffic;
+use blackbox::servers::{Product, Server};
 use blackbox::wallclock::{eventually, pause};
 use kafka_protocol::messages::ProduceRequest;
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ use super::Setup;
 
 const KB: u64 = 1000;
 
-/// A broker on one server. With PostgreSQL, its state is there too.
+/// A broker with its state in PostgreSQL. The budgets are for the server that has its records.
 struct Site {
     broker: Gateway,
     setup: Setup,
@@ -33,9 +33,14 @@ struct Site {
 impl Site {
     fn start(product: Product, overrides: &[&str]) -> Self {
         let setup = Setup::new(product);
+        let mut state = setup.server.clone();
+        if product == Product::Minio {
+            state = Server::start(Product::Postgres).unwrap();
+            state.relay.set_delay(Duration::ZERO);
+        }
         let options = GatewayOptions {
             server: Some(setup.server.clone()),
-            state: (product == Product::Postgres).then(|| setup.server.clone()),
+            state: Some(state),
             overrides: overrides.iter().map(|it| (*it).to_owned()).collect(),
             ..GatewayOptions::default()
         };

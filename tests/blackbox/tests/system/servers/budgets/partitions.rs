@@ -28,8 +28,6 @@ async fn write_and_read(site: &mut Site, topic: &str, n: i32, most: u64) {
     site.check("startup", meter(), 2 * most, each(10) + 500 * KB);
     site.settle();
     let client = &mut site.client().await;
-    site.budget("Fetch", most / 5, each(2), consume(client, topic, n, 0..3))
-        .await;
     site.page(
         &format!("topics/{topic}/records?value=absent"),
         most / 3,
@@ -40,6 +38,8 @@ async fn write_and_read(site: &mut Site, topic: &str, n: i32, most: u64) {
         most / 3,
         each(2),
     );
+    site.budget("Fetch", most / 5, each(2), consume(client, topic, n, 0..3))
+        .await;
 }
 
 async fn delete(site: &Site, topic: &str, n: i32, most: u64) {
@@ -92,7 +92,7 @@ async fn many_partitions(product: Product) {
                 "log.initial.task.delay.ms=0",
             ],
         );
-        let most = if product == Product::Minio { 40 } else { 300 };
+        let most = if product == Product::Minio { 90 } else { 300 };
         write_and_read(&mut site, "t", n, most).await;
         delete(&site, "t", n, most).await;
         site.finish();

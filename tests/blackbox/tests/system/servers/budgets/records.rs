@@ -91,11 +91,15 @@ async fn epoch_end(client: &mut RawClient, topic: &str, epoch: i32) -> (i32, i64
 /// A recovery also raises the leader epochs.
 fn recover(site: &mut Site) {
     assert!(site.broker.stop().unwrap().success());
+    let state = site
+        .broker
+        .options()
+        .state
+        .as_ref()
+        .unwrap()
+        .url(&site.setup.name);
     let (url, meter) = (&site.setup.url, site.setup.server.relay.meter());
-    let command = match site.setup.server.product {
-        Product::Postgres => format!("volume recover --state {url}"),
-        Product::Minio => "store --data-dir data recover".to_owned(),
-    };
+    let command = format!("volume recover --state {state}");
     site.setup.expect(
         0,
         &format!("{command} --store {url} --execute"),
@@ -146,7 +150,7 @@ async fn long_logs(product: Product) {
         );
         site.page(&format!("topics/{topic}/sizes"), few, RUN);
         site.page(
-            &format!("topics/{topic}/partitions/0/records?offset=15&count=2"),
+            &format!("topics/{topic}/partitions/0/records?offset=15&limit=2"),
             few,
             3 * RUN,
         );

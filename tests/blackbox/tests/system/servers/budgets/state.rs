@@ -1,6 +1,5 @@
 //! Operations on the state in PostgreSQL.
 
-use serde_json::Value;
 use blackbox::gatewayproc::Gateway;
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::{RawClient, group, ops, txn};
@@ -10,6 +9,7 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{CreateTopicsRequest, GroupId, OffsetFetchRequest, ProduceResponse};
 use kafka_protocol::protocol::Request;
+use serde_json::Value;
 
 use super::{KB, Site, at, fill};
 
@@ -195,7 +195,9 @@ async fn handover_and_takeover() {
         let mut site = Site::start(Product::Postgres, &["auto.leader.rebalance.enable=false"]);
         let client = &mut site.client().await;
         ops::create_topic(client, "t", n, &[]).await.unwrap();
-        fill(client, "t", n, 0..10, 2 * KB).await;
+        for round in 0..10 {
+            fill(client, "t", n, round..round + 1, 2 * KB).await;
+        }
         let mut options = site.broker.options().clone();
         options.args = ["--broker-id", "1"].map(str::to_owned).into();
         let second = Gateway::start(&site.setup.dir.path().join("data"), &options).unwrap();
@@ -213,9 +215,7 @@ async fn handover_and_takeover() {
             let counts = log
                 .lines()
                 .filter(|it| it.contains("took over shard"))
-                .filter_map(|it| {
-                    serde_json::from_str::<Value>(it).ok()?["partitions"].as_i64()
-                });
+                .filter_map(|it| serde_json::from_str::<Value>(it).ok()?["partitions"].as_i64());
             counts.sum::<i64>() == i64::from(n)
         });
         // Less than the records, which have 20 kB in each partition.

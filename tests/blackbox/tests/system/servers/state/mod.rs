@@ -2,6 +2,7 @@
 
 mod copy;
 mod fixture;
+mod maintenance;
 mod outage;
 mod rollback;
 mod secrets;

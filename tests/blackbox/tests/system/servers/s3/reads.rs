@@ -1,0 +1,121 @@
+//! Downloads that hang or fail.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use blackbox::raw::{RawClient, fetch, ops};
+use blackbox::servers::proxy::http::Action;
+use blackbox::wallclock::wait_until;
+use parking_lot::Mutex;
+
+use super::Proxied;
+use crate::servers::budgets::{at, consume, fill};
+
+/// How the proxy handles a download of this object.
+type Rule = Box<dyn FnMut(&str) -> Action + Send>;
+
+/// A restarted broker with two large batches in each partition of `t`.
+async fn cold(partitions: i32) -> (Proxied, RawClient, Arc<Mutex<Rule>>) {
+    let rule: Arc<Mutex<Rule>> = Arc::new(Mutex::new(Box::new(|_| Action::Forward)));
+    let shared = Arc::clone(&rule);
+    let mut it = Proxied::start(move |request| {
+        if request.is("GET", "/log/") && !request.target.contains('?') {
+            shared.lock()(&request.target)
+        } else {
+            Action::Forward
+        }
+    });
+    let client = &mut RawClient::connect(&it.broker.address()).await.unwrap();
+    ops::create_topic(client, "t", partitions, &[])
+        .await
+        .unwrap();
+    for round in 0..3 {
+        fill(
+            client,
+            "t",
+            partitions,
+            round..round + 1,
+            if round < 2 { 530_000 } else { 1 },
+        )
+        .await;
+    }
+    assert!(it.broker.stop().unwrap().success());
+    it.broker.restart().unwrap();
+    let metrics = || {
+        blackbox::http::get(&it.broker.admin_address(), "/metrics")
+            .unwrap()
+            .body
+    };
+    it.eventually("the first sweep ends", || {
+        metrics().contains(r#"limit="index_size""#)
+    });
+    let client = RawClient::connect(&it.broker.address()).await.unwrap();
+    (it, client, rule)
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs MinIO"]
+async fn a_hanging_or_failing_partition_delays_no_other() {
+    let (_it, mut client, rule) = cold(3).await;
+    for (hangs, other) in [(false, 1), (true, 2)] {
+        // The first object that is requested stays bad.
+        let mut bad = None;
+        *rule.lock() =
+            Box::new(
+                move |object| match bad.get_or_insert(object.to_owned()) == object {
+                    true if hangs => Action::Ignore,
+                    true => Action::Respond(403, String::new()),
+                    false => Action::Forward,
+                },
+            );
+        let alone = fetch::fetch(&mut client, "t", &[(0, 0)], 1000, 600_000)
+            .await
+            .unwrap();
+        assert_eq!(alone[0].error_code == 0, hangs);
+        // A Fetch that waited for the download would get its error.
+        wait_until("the other partition is served", async || {
+            let both = fetch::fetch(&mut client, "t", &[(0, 0), (other, 1)], 500, 600_000)
+                .await
+                .unwrap();
+            assert!(both[0].records.is_empty() && (both[0].error_code == 0 || !hangs));
+            !both[1].records.is_empty()
+        })
+        .await;
+    }
+    *rule.lock() = Box::new(|_| Action::Forward);
+    consume(&mut client, "t", 3, 0..3).await;
+}
+
+#[tokio::test]
+#[ignore = "stage stores: needs MinIO"]
+async fn downloads_are_bounded_and_do_not_hold_up_commits() {
+    let (it, mut client, rule) = cold(100).await;
+    let failures = || {
+        it.broker
+            .counter("fencepost_store_requests_failed_total")
+            .unwrap()
+    };
+    let (sent, failed_before) = (Arc::new(AtomicU64::new(0)), failures());
+    let counter = Arc::clone(&sent);
+    *rule.lock() = Box::new(move |_| {
+        counter.fetch_add(1, SeqCst);
+        Action::Ignore
+    });
+    client
+        .send(&ops::list_request("t", &at(100, ops::EARLIEST)), 7)
+        .await
+        .unwrap();
+    it.eventually("the downloads hang", || sent.load(SeqCst) >= 64);
+    fill(
+        &mut RawClient::connect(&it.broker.address()).await.unwrap(),
+        "t",
+        100,
+        3..5,
+        1,
+    )
+    .await;
+    assert!(sent.load(SeqCst) <= 64 + failures() - failed_before);
+    assert!(client.is_silent_for(Duration::ZERO).await);
+}
