@@ -28,6 +28,8 @@ const WAKE_DELAY_MIN: Duration = Duration::from_millis(10);
 const WAKE_DELAY_MAX: Duration = Duration::from_secs(2);
 /// The first peer protocol version whose brokers read format 2 of the S3 store.
 const STORE_FORMAT_PEER_VERSION: u16 = 4;
+/// How long an older broker must be down before it is no longer expected to return.
+const OLDER_BROKER_WAIT: Duration = Duration::from_hours(24);
 
 /// The results of one request's ownership checks, by shard.
 pub(crate) type OwnershipChecks = BTreeMap<ShardId, Result<(), ReadError>>;
@@ -91,12 +93,19 @@ impl Broker {
 
     /// Prepares for changes of the membership, until the node stops.
     pub(crate) async fn follow_members(&self, node: &ClusterNode) {
-        let (mut roster, mut workers) = (node.roster(), None);
+        let (mut roster, mut workers, clock) = (node.roster(), None, &self.env.clock);
+        let mut older_seen_at = clock.monotonic();
         loop {
             let members = roster.borrow_and_update().members.clone();
-            let are_known = members.iter().all(|it| it.health.is_some());
+            let older: Vec<_> = members
+                .iter()
+                .filter(|it| it.is_older_than(STORE_FORMAT_PEER_VERSION))
+                .collect();
+            if older.iter().any(|it| it.is_live()) {
+                older_seen_at = clock.monotonic();
+            }
             self.store.allow_upgrade(
-                are_known && node.broker_older_than(STORE_FORMAT_PEER_VERSION).is_none(),
+                older.is_empty() || clock.monotonic() >= older_seen_at + OLDER_BROKER_WAIT,
             );
             let now = members
                 .iter()
@@ -106,8 +115,10 @@ impl Broker {
                 // In a few seconds, the controller will move shards to the new broker.
                 self.snapshot_scheduler.shards_due.notify_one();
             }
-            if roster.changed().await.is_err() {
-                return;
+            tokio::select! {
+                biased;
+                changed = roster.changed() => if changed.is_err() { return },
+                () = clock.sleep(OLDER_BROKER_WAIT / 60) => {}
             }
         }
     }

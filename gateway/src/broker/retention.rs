@@ -49,19 +49,17 @@ impl Broker {
         if self.stopping.is_cancelled() || partition.not_leader_error().is_some() {
             return;
         }
-        // Reread the configs for each partition: a pass can be slow, and must respect a change
-        // that was acknowledged in the meantime.
-        let topic = self.topic_by_id(partition.id().topic);
-        // `cleanup.policy` must include `delete`. Mirror topics are exempt, and an invalid
-        // config pauses retention, because it may have been meant to keep the records.
-        let eligible = topic.filter(|topic| topic.rules.delete && topic.may_delete_records());
-        let Some(topic) = eligible else {
-            return;
+        // `cleanup.policy` must include `delete`. Mirror topics are exempt, and an invalid config
+        // pauses retention, because it may have been meant to keep the records.
+        let current_rules = || {
+            let topic = self.topic_by_id(partition.id().topic)?;
+            (topic.rules.delete && topic.may_delete_records()).then_some(topic.rules.retention)
         };
+        let Some(rules) = current_rules() else { return };
         let now_ms = self.env.clock.wall_ms();
         let log = partition.id();
         match partition
-            .apply_retention(topic.rules.retention, now_ms)
+            .apply_retention_if(rules, now_ms, || current_rules() == Some(rules))
             .await
         {
             Ok(Some(start)) => {

@@ -105,7 +105,7 @@ fn directory(
     directory.log_dir = text(&broker.config().log_dir);
     match space {
         Some(Space { free, total }) => {
-            (directory.total_bytes, directory.usable_bytes) = (to_i64(total), to_i64(free))
+            (directory.total_bytes, directory.usable_bytes) = (to_i64(total), to_i64(free));
         }
         // With the state in a database there is no disk, and both sizes are unknown (-1).
         None if broker.has_remote_store() => {}

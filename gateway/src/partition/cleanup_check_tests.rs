@@ -126,3 +126,19 @@ async fn config_change_that_retains_more_cancels_compaction() {
         assert!(!partition.is_uncleanable());
     }
 }
+
+#[tokio::test]
+async fn config_change_during_a_check_cancels_retention() {
+    let (_, partition) = filled().await;
+    let rules = RetentionRules {
+        retention_ms: 1,
+        ..RetentionRules::default()
+    };
+    for are_in_effect in [false, true] {
+        partition
+            .apply_retention_if(rules, i64::MAX, || are_in_effect)
+            .await
+            .unwrap();
+        assert_eq!(partition.visible().log_start > 0, are_in_effect);
+    }
+}

@@ -99,8 +99,8 @@ impl Partition {
         let search = async {
             let boundary = self.find_boundary(epoch, Bounds { start, end }).await?;
             Ok(EpochEnd {
-                // Batches imported from another cluster have epoch -1, which clients would treat as a
-                // truncation.
+                // Batches imported from another cluster have epoch -1, which clients would treat as
+                // a truncation.
                 epoch: boundary
                     .last_epoch
                     .filter(|it| *it != IMPORTED_EPOCH)

@@ -212,6 +212,16 @@ impl Partition {
         rules: RetentionRules,
         now_ms: i64,
     ) -> Result<Option<i64>, TrimError> {
+        self.apply_retention_if(rules, now_ms, || true).await
+    }
+
+    /// Deletes nothing unless the rules are still in effect by then.
+    pub(crate) async fn apply_retention_if(
+        &self,
+        rules: RetentionRules,
+        now_ms: i64,
+        are_in_effect: impl FnOnce() -> bool,
+    ) -> Result<Option<i64>, TrimError> {
         let VisibleOffsets {
             log_start,
             high_watermark,
@@ -244,7 +254,8 @@ impl Partition {
         if start <= log_start {
             return Ok(None);
         }
-        self.delete_records(start).await.map(Some)
+        let start = self.delete_records_if(start, are_in_effect).await?;
+        Ok((start > log_start).then_some(start))
     }
 
     /// Bytes that the store's size omits because the log start offset falls inside a part: the

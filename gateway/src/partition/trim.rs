@@ -53,6 +53,15 @@ impl Partition {
     /// # Errors
     /// See [`TrimError`]. After [`TrimError::Unavailable`] the records may have been deleted.
     pub async fn delete_records(&self, offset: i64) -> Result<i64, TrimError> {
+        self.delete_records_if(offset, || true).await
+    }
+
+    /// `is_wanted` is asked last, because the steps before it can take seconds.
+    pub(super) async fn delete_records_if(
+        &self,
+        offset: i64,
+        is_wanted: impl FnOnce() -> bool,
+    ) -> Result<i64, TrimError> {
         if let Status::Closed(reason) = &self.state.lock().status {
             return Err(to_trim_error(reason));
         }
@@ -78,6 +87,9 @@ impl Partition {
         self.write_snapshot()
             .await
             .map_err(TrimError::Unavailable)?;
+        if !is_wanted() {
+            return Ok(log_start);
+        }
         let trim = Op::Trim {
             log: self.id,
             epoch: self.epoch(),

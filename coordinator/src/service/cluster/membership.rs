@@ -135,6 +135,12 @@ pub struct Member {
 }
 
 impl Member {
+    /// Internal: whether it can join a cluster, but lacks this version of the peer protocol.
+    #[doc(hidden)]
+    pub fn is_older_than(&self, peer_version: u16) -> bool {
+        (1..peer_version).contains(&self.peer_version)
+    }
+
     /// Whether the broker is known to be running.
     pub fn is_live(&self) -> bool {
         matches!(self.health, Some(Health::Alive | Health::Draining))

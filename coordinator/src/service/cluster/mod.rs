@@ -24,7 +24,9 @@
 //! | `handle` | [`ClusterNode`] |
 //! | `owners` | the I/O task that reads the owner of an area |
 //! | `boot` | broker startup |
-//! | `node` | the main I/O task and its commands |
+//! | `node` | the main I/O task |
+//! | `concurrent` | its commands that run together |
+//! | `command` | its commands |
 //! | `watcher` | the I/O task that writes heartbeats and follows the assignment |
 //! | `registration` | broker registration and the duplicate broker ID check |
 //! | `identity` | the cluster ID, and creation of `cluster.json` |

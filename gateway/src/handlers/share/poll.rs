@@ -174,7 +174,7 @@ impl<'a> Poll<'a> {
     }
 
     /// Downloads the targets' records concurrently, and removes the targets that have to wait.
-    async fn download<'t>(&self, ready: &mut Vec<&'t Target>) {
+    async fn download<'t>(&self, ready: &mut Vec<&'t Target>, is_last: bool) {
         let (
             session,
             Limits {
@@ -195,7 +195,9 @@ impl<'a> Poll<'a> {
             session
                 .broker
                 .prefetch(ready.iter().filter_map(next_read), max_bytes, max_wait, 0);
-        downloads.await;
+        if !is_last || max_wait.is_zero() {
+            session.ended.run_until_cancelled(downloads).await;
+        }
         ready.retain(|it| {
             next_read(it).is_some_and(|it| {
                 it.partition.residence(it.from, it.isolation) != Residence::Remote
@@ -211,7 +213,7 @@ impl<'a> Poll<'a> {
             return Err(Miss::Wait);
         }
         if session.broker.has_remote_store() {
-            self.download(&mut ready).await;
+            self.download(&mut ready, is_last).await;
         }
         if ready.is_empty() {
             return Err(Miss::Retry);

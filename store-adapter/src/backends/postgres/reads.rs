@@ -1,5 +1,5 @@
-//! The queries that read a log. When all sessions are busy, the waiting queries are pipelined on the
-//! next free one, so that they share a round trip.
+//! The queries that read a log. When all sessions are busy, the waiting queries are pipelined on
+//! the next free one, so that they share a round trip.
 
 use std::sync::Arc;
 

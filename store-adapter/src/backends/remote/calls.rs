@@ -19,6 +19,9 @@ use crate::store::registry::Registry;
 use crate::store::{BatchRange, Probe, Requests, StoreError};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// For an engine that notices a stalled download itself. On a slow link, many make progress for
+/// longer than [`CALL_TIMEOUT`], and abandoning them would leave none to finish.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_mins(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long startup retries transient errors: once for attaching, and again for opening shards.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -90,7 +93,15 @@ impl Core {
         // These calls need no overall timeout if the engine has one for each of its requests.
         let is_unlimited = matches!(name, "attach" | "claim" | "commit" | "sweep")
             && self.engine.limits_requests();
-        let (began, timeout) = (clock.monotonic(), clock.sleep(CALL_TIMEOUT));
+        let is_download = matches!(name, "fetch" | "locate")
+            && self.engine.limits_requests()
+            && self.engine.combines_reads();
+        let limit = if is_download {
+            DOWNLOAD_TIMEOUT
+        } else {
+            CALL_TIMEOUT
+        };
+        let (began, timeout) = (clock.monotonic(), clock.sleep(limit));
         let (mut reply, outcome) = oneshot::channel();
         let task = async move {
             tokio::select! {

@@ -8,7 +8,6 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use uuid::Uuid;
 
 use super::plan::PART_BYTES;
 use super::shard::Shard;
@@ -29,15 +28,6 @@ struct State {
     parts: VecDeque<BatchRange>,
     /// The last rows of the log. A row's `piece` is its offset range and size.
     cached_rows: VecDeque<Row>,
-    compactions: u64,
-}
-
-/// Identifies the contents of a log. Rows that were read stay valid until it changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Version {
-    claim: Uuid,
-    log: i64,
-    compactions: u64,
 }
 
 #[derive(Debug)]
@@ -76,7 +66,6 @@ impl Log {
                 metadata,
                 parts: parts.into(),
                 cached_rows: VecDeque::new(),
-                compactions: 0,
             }),
         })
     }
@@ -137,14 +126,6 @@ impl Log {
             }
         }
         bytes
-    }
-
-    pub(super) fn version(&self) -> Version {
-        Version {
-            claim: self.shard.claim.token,
-            log: self.number,
-            compactions: self.state.lock().compactions,
-        }
     }
 
     /// Whether the log contains `from`, but the cache of its newest rows does not.
@@ -232,7 +213,6 @@ impl Log {
         // A compaction has replaced the rows at these offsets.
         if let Some(cleared) = &change.cleared {
             state.cached_rows = VecDeque::new();
-            state.compactions += 1;
             state.parts.retain(|it| !cleared.contains(&it.base));
         }
         for part in &change.parts {

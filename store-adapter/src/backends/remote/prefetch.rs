@@ -2,14 +2,16 @@
 //! has been read, so one that misses its response serves the next.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::SetOnce;
+use uuid::Uuid;
 
 use super::calls::Core;
 use super::engine::Row;
-use super::log::{Log, ROW_OVERHEAD, Version};
+use super::log::{Log, ROW_OVERHEAD};
 use super::read::{READ_BYTES_MAX, count_within_limits};
 use crate::ids::LogId;
 use crate::runtime::BoxFuture;
@@ -18,8 +20,10 @@ use crate::store::{ReadParams, StoreError};
 
 /// The memory of all downloads. Reading ahead stops at half of it.
 const BUFFER_BYTES: u64 = 128 << 20;
-/// The most that one call downloads for its own response.
-const CALL_BYTES_MAX: u64 = BUFFER_BYTES / 2;
+/// A reader that has this much must use some of it before it gets more.
+const READER_BYTES_MAX: u64 = 56 << 20;
+/// With this much late, the link is slow rather than a log, and more downloads would not help.
+const LATE_BYTES_MAX: u64 = 6 << 20;
 /// The smallest limit of a download.
 const DOWNLOAD_BYTES_MIN: u64 = 256 << 10;
 /// Added to the size of each download, which bounds their number.
@@ -31,6 +35,21 @@ const CONTENDED_IDLE_MAX: Duration = Duration::from_secs(2);
 const READ_IDLE_MAX: Duration = Duration::from_millis(50);
 
 type Outcome = Arc<SetOnce<Result<Vec<Row>, StoreError>>>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    claim: Uuid,
+    log: i64,
+    from: i64,
+}
+
+fn key(log: &Log, from: i64) -> Key {
+    Key {
+        claim: log.shard.claim.token,
+        log: log.number,
+        from,
+    }
+}
 
 #[derive(Debug)]
 struct Download {
@@ -45,20 +64,45 @@ struct Download {
 
 #[derive(Debug, Default)]
 pub(super) struct Downloads {
-    /// By log and first offset.
-    all: BTreeMap<(Version, i64), Download>,
+    all: BTreeMap<Key, Download>,
     bytes: u64,
 }
 
 impl Downloads {
     fn find(&mut self, log: &Log, from: i64) -> Option<&mut Download> {
-        let version = log.version();
-        let mut earlier = self.all.range_mut((version, i64::MIN)..=(version, from));
+        let mut earlier = self.all.range_mut(key(log, i64::MIN)..=key(log, from));
         Some(
             earlier
-                .rfind(|((_, first), it)| from <= it.last.unwrap_or(*first))?
+                .rfind(|(key, it)| from <= it.last.unwrap_or(key.from))?
                 .1,
         )
+    }
+
+    /// Discards the downloads that may have rows which a compaction has replaced.
+    pub(super) fn invalidate(&mut self, log: &Log, replaced: &RangeInclusive<i64>) {
+        let earlier = key(log, i64::MIN)..=key(log, *replaced.end());
+        self.all
+            .extract_if(earlier, |_, it| {
+                it.last.is_none_or(|last| last >= *replaced.start())
+            })
+            .for_each(drop);
+    }
+
+    /// Returns whether a reader that has nothing may start a download. If the memory is full, it
+    /// takes the place of the least recently used one.
+    fn make_room(&mut self, now: Duration) -> bool {
+        while self.bytes >= BUFFER_BYTES {
+            let idle = self
+                .all
+                .iter()
+                .filter(|(_, it)| it.outcome.initialized() && now >= it.used_at + READ_IDLE_MAX);
+            let oldest = idle.min_by_key(|(_, it)| it.used_at).map(|it| *it.0);
+            let Some(evicted) = oldest.and_then(|key| self.all.remove(&key)) else {
+                return false;
+            };
+            self.bytes -= evicted.bytes;
+        }
+        true
     }
 
     fn evict(&mut self, now: Duration, idle_max: Duration, read_idle_max: Duration) {
@@ -148,10 +192,7 @@ impl Core {
 
     fn start_download(self: &Arc<Self>, downloads: &mut Downloads, cursor: &Cursor) {
         let (core, log, from) = (Arc::clone(self), Arc::clone(&cursor.log), cursor.from);
-        let (key, max_bytes) = (
-            (log.version(), from),
-            cursor.max_bytes.max(DOWNLOAD_BYTES_MIN),
-        );
+        let (key, max_bytes) = (key(&log, from), cursor.max_bytes.max(DOWNLOAD_BYTES_MIN));
         let aligned = self.aligned_span(&log, from, max_bytes);
         let download = Download {
             last: aligned.as_ref().map(|it| *it.keys.end()),
@@ -166,18 +207,22 @@ impl Core {
         let span = aligned.or_else(|| log.span_from(from, max_bytes));
         let span = span.unwrap_or_else(|| log.span(from..=from, max_bytes));
         downloads.bytes += download.bytes;
+        let outcome = Arc::clone(&download.outcome);
         downloads.all.insert(key, download);
         let task = async move {
             let rows = core.rows(&log, span).await;
-            if let Some(download) = core.downloads.lock().all.get_mut(&key) {
+            let mut downloads = core.downloads.lock();
+            if let Some(download) = downloads.all.get_mut(&key)
+                && Arc::ptr_eq(&download.outcome, &outcome)
+            {
                 let found = rows.as_deref().unwrap_or_default();
                 download.last = found.last().map(|it| it.piece.last);
                 download.bytes = download
                     .bytes
                     .max(found.iter().map(|it| it.piece.bytes + ROW_OVERHEAD).sum());
                 download.used_at = core.env.clock.monotonic();
-                drop(download.outcome.set(rows));
             }
+            drop(outcome.set(rows));
         };
         drop(self.env.runtime.spawn("store-download", Box::pin(task)));
     }
@@ -190,10 +235,19 @@ impl Core {
         cursors: &[Cursor],
         limits: Prefetch,
     ) -> Vec<(Outcome, Duration)> {
-        let (now, bytes_max) = (
-            self.env.clock.monotonic(),
-            BUFFER_BYTES.min(downloads.bytes + CALL_BYTES_MAX),
-        );
+        let now = self.env.clock.monotonic();
+        let (mut held, mut late, mut is_starved) = (0, 0, true);
+        for cursor in cursors {
+            let Some(it) = downloads.find(&cursor.log, cursor.from) else {
+                continue;
+            };
+            held += it.bytes;
+            is_starved &= !it.outcome.initialized();
+            if !it.outcome.initialized() && now > it.used_at + limits.max_wait {
+                late += it.bytes;
+            }
+        }
+        let bytes_max = BUFFER_BYTES.min(downloads.bytes + READER_BYTES_MAX.saturating_sub(held));
         let (mut ready, mut loading, mut awaited) = (0, 0, Vec::new());
         for cursor in cursors {
             let Cursor {
@@ -207,7 +261,12 @@ impl Core {
                 ready += log.estimate(*from, *max_bytes);
                 continue;
             }
-            if has_room && downloads.bytes < bytes_max && downloads.find(log, *from).is_none() {
+            if has_room
+                && late < LATE_BYTES_MAX
+                && downloads.find(log, *from).is_none()
+                && ((std::mem::take(&mut is_starved) && downloads.make_room(now))
+                    || downloads.bytes < bytes_max)
+            {
                 self.start_download(downloads, cursor);
             }
             let Some(download) = downloads.find(log, *from) else {

@@ -311,6 +311,9 @@ impl Writer {
                 log
             });
             log.apply(change, &core.cache);
+            if let Some(replaced) = &change.cleared {
+                core.downloads.lock().invalidate(&log, replaced);
+            }
             if change.head.is_deleted {
                 core.logs.remove(id, commit.claim.shard);
             }

@@ -356,7 +356,7 @@ impl Engine for S3 {
             let _permit = self.sweeps.acquire().await;
             if let Err(error) = self.upgrade_if_needed(&shard).await {
                 // Full checkpoints still work.
-                tracing::warn!(%error, "failed to upgrade the store's format; checkpoints are not incremental");
+                tracing::warn!(%error, "failed to upgrade the store's format");
             }
             shard.sweep(self.format.load(Ordering::Relaxed)).await
         };

@@ -23,8 +23,7 @@ impl ClusterNode {
     pub fn broker_older_than(&self, peer_version: u16) -> Option<BrokerId> {
         let roster = self.roster.borrow();
         let mut live = roster.members.iter().filter(|it| it.is_live());
-        // Version 0 is a broker that shares the volume with no other.
-        let older = live.find(|it| (1..peer_version).contains(&it.peer_version));
+        let older = live.find(|it| it.is_older_than(peer_version));
         older.map(|it| it.id)
     }
 

@@ -3,6 +3,7 @@
 mod budgets;
 mod postgres;
 mod recovery;
+mod recovery_snapshots;
 mod s3;
 mod state;
 

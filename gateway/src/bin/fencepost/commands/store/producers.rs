@@ -1,8 +1,9 @@
 //! For a recovery: finds the producers of each log, and their open transactions. A log is read from
 //! the end of its snapshot on the volume, if the two agree (`INV-P4`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use coordinator::machine::producer::id_block::LOCAL_MAX;
 use coordinator::machine::producer::{IMPORTED_MS, Image, ProducerEntry};
 use coordinator::volume::format::restore;
 use coordinator::volume::layout::StateFile;
@@ -12,6 +13,7 @@ use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 use store_adapter::offline::OfflineLog;
+use store_adapter::store::StoredBatch;
 use store_adapter::volume::Volume;
 
 use super::log_name;
@@ -19,11 +21,15 @@ use super::partition_files::read;
 use super::shard::Shard;
 
 const CONCURRENT_LOGS: usize = 256;
+/// A transaction that has been open for longer is hanging, and other logs may have forgotten its
+/// producer.
+const HANGING_MS: i64 = 15 * 60 * 1000;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OpenTxn {
     pub(super) first_offset: i64,
     pub(super) epoch: ProducerEpoch,
+    began_ms: i64,
 }
 
 /// What a log shows of one producer.
@@ -48,16 +54,17 @@ impl Producer {
         (self.last_marker_seq, self.open_txn) = (txn_seq, None);
     }
 
-    fn add_batch(&mut self, header: &BatchHeader, marker: Option<EndTxnMarker>) {
+    fn add_batch(&mut self, header: &BatchHeader, batch: &StoredBatch) {
         let epoch = header.producer_epoch;
         self.epoch = self.epoch.max(epoch.0);
         self.txn_seq = self.txn_seq.max(header.is_transactional().then_some(0));
-        if let Some(marker) = marker {
+        if let Some(marker) = EndTxnMarker::read(&batch.bytes) {
             // Unlike Kafka's, a marker carries the coordinator's number for the transaction.
             self.add_marker(marker.txn_seq.unwrap_or(0), epoch, marker.commit);
         } else if header.is_transactional() && header.records_count > 0 {
             self.open_txn.get_or_insert(OpenTxn {
                 first_offset: header.base_offset,
+                began_ms: batch.append_ms,
                 epoch,
             });
         }
@@ -75,6 +82,7 @@ impl Producer {
         it.open_txn = entry.current_txn_first_offset.map(|first_offset| OpenTxn {
             first_offset,
             epoch: entry.epoch,
+            began_ms: entry.last_append_ms,
         });
         it.txn_seq = it.txn_seq.max(it.open_txn.map(|_| 0));
         it
@@ -86,10 +94,12 @@ pub(super) struct Scan<'a> {
     pub(super) log: &'a OfflineLog,
     pub(super) producers: BTreeMap<ProducerId, Producer>,
     skips_imported: bool,
+    has_skipped: bool,
+    last_append_ms: i64,
 }
 
 impl Scan<'_> {
-    async fn snapshot(&self, volume: &dyn Volume) -> Option<Image> {
+    async fn snapshot(&mut self, volume: &dyn Volume) -> Option<Image> {
         let OfflineLog {
             id, name, bounds, ..
         } = self.log;
@@ -108,7 +118,37 @@ impl Scan<'_> {
             .filter(|_| image.log_end_offset <= bounds.end)?;
         let batches = self.shard.batches(*id, last.base_offset).await.ok()?;
         let header = BatchHeader::read(&batches.first()?.bytes).ok()?;
+        self.last_append_ms = batches.first()?.append_ms;
+        for entry in image.entries.values() {
+            // The snapshot lacks the first epoch of an open transaction that spans several.
+            if let Some(offset) = entry.current_txn_first_offset {
+                let batches = self.shard.batches(*id, offset).await.ok()?;
+                BatchHeader::read(&batches.first()?.bytes)
+                    .ok()
+                    .filter(|it| it.producer_epoch == entry.epoch)?;
+            }
+        }
         ((header.base_offset, header.crc) == (last.base_offset, last.crc)).then_some(image)
+    }
+
+    /// Of the producers without transactions, only the highest ID of each broker matters.
+    fn forget_idempotent(&mut self) {
+        let highest: BTreeMap<_, _> = self
+            .producers
+            .keys()
+            .map(|id| (id.0 / LOCAL_MAX, *id))
+            .collect();
+        self.producers
+            .retain(|id, it| it.txn_seq.is_some() || highest[&(id.0 / LOCAL_MAX)] == *id);
+    }
+
+    /// Whether a marker that proves the commit of an open transaction may precede the snapshot.
+    fn may_hide_commit(&self, id: ProducerId, txn: OpenTxn, now_ms: i64) -> bool {
+        self.has_skipped
+            && match self.producers.get(&id) {
+                Some(it) => it.commit.is_none() && it.abort_epoch > Some(txn.epoch),
+                None => now_ms.saturating_sub(txn.began_ms) > HANGING_MS,
+            }
     }
 
     async fn read_from(&mut self, image: Image) -> Result<(), Failure> {
@@ -120,6 +160,7 @@ impl Scan<'_> {
             .map(|(id, entry)| (*id, Producer::restore(entry)))
             .collect();
         let (log, mut next) = (self.log, self.log.bounds.start.max(image.log_end_offset));
+        self.has_skipped = next > log.bounds.start;
         while next < log.bounds.end {
             let failed = |reason: &dyn std::fmt::Display| {
                 Failure::Rejected(format!(
@@ -133,14 +174,16 @@ impl Scan<'_> {
                 .await
                 .map_err(|it| failed(&it))?;
             for batch in &batches {
+                self.last_append_ms = batch.append_ms;
                 let header = BatchHeader::read(&batch.bytes).map_err(|it| failed(&it))?;
                 if !self.skips_imported || header.leader_epoch != IMPORTED_EPOCH {
                     self.producers
                         .entry(header.producer_id)
                         .or_default()
-                        .add_batch(&header, EndTxnMarker::read(&batch.bytes));
+                        .add_batch(&header, batch);
                 }
             }
+            self.forget_idempotent();
             next = batches
                 .last()
                 .ok_or_else(|| failed(&"no batch found"))?
@@ -163,33 +206,29 @@ pub(super) async fn scan<'a>(
             shard,
             log,
             producers: BTreeMap::new(),
+            has_skipped: false,
+            last_append_ms: 0,
             skips_imported,
         }));
     }
     for chunk in scans.chunks_mut(CONCURRENT_LOGS) {
         try_join_all(chunk.iter_mut().map(|it| async move {
-            it.read_from(it.snapshot(volume).await.unwrap_or_default())
-                .await
+            let image = it.snapshot(volume).await;
+            it.read_from(image.unwrap_or_default()).await
         }))
         .await?;
     }
     let producers = scans.iter().flat_map(|it| &it.producers);
-    let open: BTreeSet<_> = producers
-        .filter_map(|(id, it)| Some((*id, it.open_txn?.epoch)))
+    let open: Vec<_> = producers
+        .filter_map(|(id, it)| Some((*id, it.open_txn?)))
         .collect();
-    // The marker that would prove the commit of an open transaction may precede a snapshot.
-    let may_hide_commit = |(id, it): (&ProducerId, &Producer)| {
-        it.commit.is_none()
-            && it.abort_epoch.is_some_and(|epoch| {
-                open.range((*id, ProducerEpoch(i16::MIN))..(*id, epoch))
-                    .next()
-                    .is_some()
-            })
-    };
-    for it in &mut scans {
-        if it.producers.iter().any(may_hide_commit) {
-            it.read_from(Image::default()).await?;
-        }
+    let now_ms = scans.iter().map(|it| it.last_append_ms).max().unwrap_or(0);
+    for chunk in scans.chunks_mut(CONCURRENT_LOGS) {
+        let doubtful = chunk.iter_mut().filter(|it| {
+            open.iter()
+                .any(|(id, txn)| it.may_hide_commit(*id, *txn, now_ms))
+        });
+        try_join_all(doubtful.map(|it| it.read_from(Image::default()))).await?;
     }
     Ok(scans)
 }
