@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const WINDOW_MS: u64 = 500;
-const BYTES_MAX: u64 = 32 << 20;
+const BYTES_MAX: u64 = 48 << 20;
 
 /// The recent bytes of one connection, whose Fetch requests do not overlap.
 #[derive(Debug, Default)]

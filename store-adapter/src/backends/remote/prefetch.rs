@@ -301,6 +301,10 @@ impl Core {
             .map(|mut it| (it.skip(downloads), it))
             .collect();
         let mut total: u64 = cursors.iter().map(|it| it.0).sum();
+        // Downloads that start together can share requests.
+        if total >= bytes / 4 * 3 {
+            return;
+        }
         cursors.sort_by_key(|it| it.0);
         let mut queue: VecDeque<_> = cursors.into_iter().map(|it| it.1).collect();
         while total < bytes

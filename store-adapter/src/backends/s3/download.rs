@@ -20,10 +20,10 @@ use crate::store::StoreError;
 
 const CACHE_BYTES: u64 = 64 << 20;
 /// The most bytes of a shared GET.
-const GET_BYTES: u64 = 1 << 20;
+const GET_BYTES: u64 = 4 << 20;
 /// Unwanted bytes may be a fifth of a GET, plus this, which is about the size of its headers.
 const WASTE_BYTES: u64 = 2 << 10;
-/// How long a small run waits for others.
+/// How long a run waits for others.
 pub(super) const LINGER: Duration = Duration::from_millis(2);
 
 /// Where a run is stored.
@@ -182,7 +182,7 @@ impl ShardDir {
     pub(super) async fn rows(&self, run: Run) -> Result<Vec<Row>, StoreError> {
         let (downloads, place) = (&*self.downloads, self.place(&run));
         let turn = || async {
-            if let Some(linger) = downloads.linger.filter(|_| run.len < GET_BYTES / 4) {
+            if let Some(linger) = downloads.linger {
                 downloads.throttle.clock.sleep(linger).await;
             }
             downloads.throttle.admit().await

@@ -194,7 +194,7 @@ pub(super) async fn plain_rate(server: &Server, bytes: u64) -> Result<f64> {
     Ok(bytes as f64 / 1e6 / (now() - began).as_secs_f64())
 }
 
-/// The MB/s of plain SELECTs or GETs of 1 MiB, with as many in flight as the broker reads ahead.
+/// The MB/s of plain SELECTs or GETs of 1 MiB, with 32 in flight.
 pub(super) async fn concurrent_read_rate(server: &Server) -> Result<f64> {
     const READERS: i64 = 32;
     let (batch, first) = (

@@ -37,7 +37,7 @@ async fn cold(partitions: i32) -> (Proxied, RawClient, Arc<Mutex<Rule>>) {
             "t",
             partitions,
             round..round + 1,
-            if round < 2 { 530_000 } else { 1 },
+            if round < 2 { 270_000 } else { 1 },
         )
         .await;
     }
@@ -70,13 +70,13 @@ async fn a_hanging_or_failing_partition_delays_no_other() {
                     false => Action::Forward,
                 },
             );
-        let alone = fetch::fetch(&mut client, "t", &[(0, 0)], 1000, 600_000)
+        let alone = fetch::fetch(&mut client, "t", &[(0, 0)], 1000, 300_000)
             .await
             .unwrap();
         assert_eq!(alone[0].error_code == 0, hangs);
         // A Fetch that waited for the download would get its error.
         wait_until("the other partition is served", async || {
-            let both = fetch::fetch(&mut client, "t", &[(0, 0), (other, 1)], 500, 600_000)
+            let both = fetch::fetch(&mut client, "t", &[(0, 0), (other, 1)], 500, 300_000)
                 .await
                 .unwrap();
             assert!(both[0].records.is_empty() && (both[0].error_code == 0 || !hangs));
@@ -91,7 +91,9 @@ async fn a_hanging_or_failing_partition_delays_no_other() {
 #[tokio::test]
 #[ignore = "stage stores: needs MinIO"]
 async fn downloads_are_bounded_and_do_not_hold_up_commits() {
-    let (it, mut client, rule) = cold(100).await;
+    let (it, mut client, rule) = cold(160).await;
+    // Neighbors would share a request.
+    let apart: Vec<_> = at(160, ops::EARLIEST).into_iter().step_by(2).collect();
     let failures = || {
         it.broker
             .counter("fencepost_store_requests_failed_total")
@@ -104,7 +106,7 @@ async fn downloads_are_bounded_and_do_not_hold_up_commits() {
         Action::Ignore
     });
     client
-        .send(&ops::list_request("t", &at(100, ops::EARLIEST)), 7)
+        .send(&ops::list_request("t", &apart), 7)
         .await
         .unwrap();
     it.eventually("the downloads hang", || sent.load(SeqCst) >= 64);
