@@ -12,8 +12,15 @@ use crate::partition::{Isolation, Partition};
 
 /// The store and the state limit the requests and the memory that these share.
 const CONCURRENCY: usize = 1024;
-/// The wait for downloads of a client that does not long-poll, but expects the stored records.
-const DOWNLOAD_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a request waits for downloads. One that does not long-poll still expects records.
+pub(crate) fn download_wait(max_wait: Duration) -> Duration {
+    if max_wait.is_zero() {
+        Duration::from_secs(1)
+    } else {
+        max_wait
+    }
+}
 
 /// A read that a response is about to make.
 pub(crate) struct NextRead<'a> {
@@ -68,11 +75,7 @@ impl Broker {
         let limits = Prefetch {
             response_bytes: self.response_budget.share().min(max_bytes).max(1) as u64,
             ahead_bytes,
-            max_wait: if max_wait.is_zero() {
-                DOWNLOAD_WAIT
-            } else {
-                max_wait
-            },
+            max_wait: download_wait(max_wait),
         };
         self.store.prefetch(&reads.collect::<Vec<_>>(), limits)
     }

@@ -36,7 +36,7 @@ use coordinator::service::fences::Fences;
 use coordinator::service::groups::{Groups, Offsets};
 use coordinator::service::producer_ids::ProducerIds;
 use coordinator::service::txns::Txns;
-pub(crate) use distance::NextRead;
+pub(crate) use distance::{NextRead, download_wait};
 pub use error::TopicLookupError;
 pub use hosted::{HostedTopic, NewTopic};
 use kafka_protocol::protocol::StrBytes;

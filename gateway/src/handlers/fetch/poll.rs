@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::{Limits, Target, UNBUDGETED_PARTITIONS_MAX};
 use crate::broker::fetch_session::FetchParams;
-use crate::broker::{Broker, NextRead};
+use crate::broker::{Broker, NextRead, download_wait};
 use crate::handlers::error_code;
 use crate::partition::{EpochEnd, Isolation, Partition, VisibleOffsets};
 use crate::protocol::admitted::RequestMemory;
@@ -54,23 +54,20 @@ pub(super) async fn poll(
     read_ahead: &ReadAhead,
 ) -> ReadResult {
     let clock = &broker.env().clock;
-    let mut deadline = clock.sleep(limits.max_wait);
-    let mut is_last_read = limits.max_wait.is_zero();
+    let mut deadline = clock.sleep(download_wait(limits.max_wait));
+    let mut is_last_read = false;
     let mut min_reserve = 0;
     find_epochs(broker, targets).await;
     loop {
         let watch = |target| Watch::new(broker, target, limits.by_id);
         let watches: Vec<Watch> = targets.iter_mut().filter_map(watch).collect();
-        let is_cold = broker.has_remote_store()
-            && targets
-                .iter()
-                .any(|it| residence(it, limits) != Residence::Local);
-        if is_cold && (!is_last_read || limits.max_wait.is_zero()) {
+        let was_cold = is_cold(broker, targets, limits);
+        if was_cold && !is_last_read {
             tokio::select! {
                 biased;
                 () = prefetch(broker, targets, limits, read_ahead) => {}
                 () = broker.stopping() => is_last_read = true,
-                () = &mut deadline, if !is_last_read => is_last_read = true,
+                () = &mut deadline => is_last_read = true,
             }
         }
         let mut released = broker.response_budget().watch();
@@ -80,6 +77,9 @@ pub(super) async fn poll(
             .replies
             .iter()
             .any(|reply| reply.error_code != 0 || reply.diverging_epoch.is_some());
+        // Rows may have left the memory meanwhile.
+        let is_cold = was_cold || is_cold(broker, targets, limits);
+        is_last_read |= limits.max_wait.is_zero() && !is_cold;
         if is_cold {
             read_ahead.record(result.bytes, clock.monotonic());
         }
@@ -114,6 +114,13 @@ fn next_read(target: &Target, limits: Limits) -> Option<NextRead<'_>> {
         max_bytes: usize::try_from(target.params.max_bytes).unwrap_or(0),
         isolation: limits.isolation,
     })
+}
+
+fn is_cold(broker: &Broker, targets: &[Target], limits: Limits) -> bool {
+    broker.has_remote_store()
+        && targets
+            .iter()
+            .any(|it| residence(it, limits) != Residence::Local)
 }
 
 fn residence(target: &Target, limits: Limits) -> Residence {

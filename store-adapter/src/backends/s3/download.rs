@@ -150,11 +150,18 @@ impl ShardDir {
         }
     }
 
-    /// Downloads one group of [`neighbors`].
+    /// Downloads one group of [`neighbors`], unless all are cached.
     pub(super) async fn download(&self, places: &[Place]) -> Result<Vec<Bytes>, StoreError> {
         let Some((first, last)) = places.first().zip(places.last()) else {
             return Ok(Vec::new());
         };
+        if let Some(cached) = places
+            .iter()
+            .map(|it| self.downloads.cache.peek(it))
+            .collect()
+        {
+            return Ok(cached);
+        }
         let path = self.data_path(first.object);
         let data = self
             .objects

@@ -106,8 +106,15 @@ impl Shard {
             .await?;
         let mut ranges: Vec<_> = rows.iter().map(|it| it.piece).collect();
         if let Some(last) = ranges.last().filter(|_| span.max_bytes > 1) {
-            let keys = last.last + 1..=*span.keys.end();
-            ranges.extend(self.state.lock().ranges(&RowSpan { keys, ..span }));
+            let rest = RowSpan {
+                keys: last.last + 1..=*span.keys.end(),
+                ..span
+            };
+            let known = self.state.lock().ranges(&rest);
+            match known {
+                Some(known) => ranges.extend(known),
+                None => ranges.extend(self.fetch(rest).await?.iter().map(|it| it.piece)),
+            }
         }
         Ok(ranges)
     }

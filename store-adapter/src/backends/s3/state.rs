@@ -242,8 +242,9 @@ impl State {
         Some(extent)
     }
 
-    /// One range for each run of a span that ends with a part.
-    pub(super) fn ranges(&self, span: &RowSpan) -> Vec<BatchRange> {
+    /// One range for each run of a span that ends with a part. `None` if a size depends on a run
+    /// that is partly compacted, and has yet to be copied.
+    pub(super) fn ranges(&self, span: &RowSpan) -> Option<Vec<BatchRange>> {
         let (mut base, last) = span.keys.clone().into_inner();
         let parts = self.logs.get(&span.log).map_or(&[][..], |log| &log.parts);
         let parts = &parts[parts.partition_point(|it| it.range.last < last)..];
@@ -252,12 +253,13 @@ impl State {
             && let [run, later_runs @ ..] = runs
             && let [part, later_parts @ ..] = parts
         {
-            let mut bytes = run.bytes;
+            let size = |run: &Run| Some(run.bytes).filter(|it| *it > 0);
+            let mut bytes = size(run)?;
             if run.last > last {
                 // What the later parts have beyond the later runs is the rest of this run.
                 let in_parts: u64 = later_parts.iter().map(|it| it.range.bytes).sum();
                 bytes = bytes.saturating_sub(
-                    in_parts.saturating_sub(later_runs.iter().map(|it| it.bytes).sum()),
+                    in_parts.saturating_sub(later_runs.iter().map(size).sum::<Option<_>>()?),
                 );
             }
             let max_timestamp = run.summary.max_timestamp.min(part.range.max_timestamp);
@@ -269,7 +271,7 @@ impl State {
             });
             (base, runs) = (run.last + 1, later_runs);
         }
-        ranges
+        Some(ranges)
     }
 
     /// The runs that contain the rows of a span: a range of offsets (`keys`) with a size limit.

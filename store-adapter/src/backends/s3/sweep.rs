@@ -71,7 +71,7 @@ impl Shard {
     }
 
     /// The rows (stored batches) of the runs that are not corrupt, by log number and the run's last
-    /// offset. They bypass the cache.
+    /// offset. They are not added to the cache.
     async fn read_all(
         &self,
         plan: &[RunGroup],

@@ -70,7 +70,7 @@ async fn scan(store: &dyn LogStore, max_bytes: usize, prefetches: bool) -> Vec<S
     }
 }
 
-async fn check_lookups(store: &dyn LogStore, all: &[StoredBatch], is_compacted: bool) {
+async fn check_lookups(store: &dyn LogStore, all: &[StoredBatch]) {
     let bounds = store.bounds(LOG).unwrap();
     for epoch in 0..=header(&all[all.len() - 1]).leader_epoch {
         let (before, after) =
@@ -102,18 +102,17 @@ async fn check_lookups(store: &dyn LogStore, all: &[StoredBatch], is_compacted: 
                 .clone()
                 .all(|it| header(it).max_timestamp <= range.max_timestamp)
         );
-        // Until it is copied, a partly compacted run counts as empty.
-        let bytes = inside.map(|it| it.bytes.len() as u64).sum();
-        assert!(
-            range.bytes == bytes || (is_compacted && range.bytes < bytes),
-            "{range:?}: {bytes}"
+        assert_eq!(
+            range.bytes,
+            inside.map(|it| it.bytes.len() as u64).sum::<u64>(),
+            "{range:?}"
         );
     }
     assert_eq!(next, bounds.end);
 }
 
 async fn play(url: &str, mut random: fastrand::Rng) {
-    let (mut epoch, mut is_compacted) = (LeaderEpoch(1), false);
+    let mut epoch = LeaderEpoch(1);
     let mut store = open(url, epoch).await;
     for _ in 0..8 {
         let (mut bounds, mut ops) = (store.bounds(LOG).unwrap(), Vec::new());
@@ -152,10 +151,9 @@ async fn play(url: &str, mut random: fastrand::Rng) {
                 })
                 .await
                 .unwrap();
-            is_compacted = true;
         }
         let prefetched = scan(&*store, 50_000 << random.u8(..6), true).await;
-        check_lookups(&*store, &prefetched, is_compacted).await;
+        check_lookups(&*store, &prefetched).await;
         if random.bool() {
             store.close().await.unwrap();
             epoch.0 += random.u32(1..3);

@@ -119,6 +119,6 @@ fn s3_is_checked_at_startup_and_by_store_check() {
         &[],
         "its index is corrupt",
     );
-    put("format.json", r#"{"version":2}"#);
-    it.rejects(1, ("data", url), &[], "has format 2");
+    put("format.json", r#"{"version":3}"#);
+    it.rejects(1, ("data", url), &[], "has format 3");
 }

@@ -187,7 +187,6 @@ async fn many_topics_groups_and_transactions() {
     }
 }
 
-/// The count includes the failure detection, and the takeover of the controller and coordinators.
 #[tokio::test]
 #[ignore = "stage servers: needs PostgreSQL"]
 async fn handover_and_takeover() {
@@ -208,8 +207,18 @@ async fn handover_and_takeover() {
         eventually("a new broker causes shard snapshots", || {
             site.setup.server.sql(&snapshots).unwrap() == "3"
         });
-        let meter = site.meter();
+        let elections = || {
+            second
+                .log()
+                .unwrap()
+                .matches("is now the controller")
+                .count()
+        };
+        let (meter, before) = (site.meter(), elections());
         site.broker.process().kill().unwrap();
+        eventually("the second broker is elected", || elections() > before);
+        site.check("detection and election", meter(), 300, 2000 * KB);
+        let meter = site.meter();
         eventually("the second broker leads all partitions", || {
             let log = second.log().unwrap();
             let counts = log
