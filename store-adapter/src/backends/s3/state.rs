@@ -306,8 +306,7 @@ impl State {
         found.map(|(id, _)| *id).collect()
     }
 
-    /// Selects the next segment's runs, oldest first: small runs, and runs that keep dead rows
-    /// alive.
+    /// Selects the next segment's runs: small runs, and runs that keep dead rows alive.
     pub(super) fn plan_segment(&mut self) -> Vec<RunGroup> {
         if self.uncopied_bytes < SEGMENT_BYTES && !self.is_checkpoint_due() {
             return Vec::new();
@@ -327,7 +326,15 @@ impl State {
                 to_copy.extend(runs.map(|(run, index)| (log.number, index, *run)));
             }
         }
-        to_copy.sort_by_key(|(_, _, run)| run.object);
+        // A checkpoint would have to list the many small runs of commits, so they come first.
+        // Merges follow log by log, so that each is complete.
+        to_copy.sort_by_key(|(log, _, run)| {
+            (
+                !is_small(run),
+                (is_small(run) && !run.object.is_log_entry()).then_some(*log),
+                run.object,
+            )
+        });
         let (candidates, mut bytes) = (to_copy.len(), 0);
         to_copy.retain(|(_, _, run)| {
             bytes += run.len;

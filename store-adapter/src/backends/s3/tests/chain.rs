@@ -211,7 +211,7 @@ fn checkpoints_cost_a_tenth_of_the_records(gigabytes: i64, commits: usize) {
 #[test]
 fn checkpoints_do_not_grow_with_the_shard() {
     for gigabytes in [1, 10] {
-        checkpoints_cost_a_tenth_of_the_records(gigabytes, 1000);
+        checkpoints_cost_a_tenth_of_the_records(gigabytes, 4400);
     }
 }
 
