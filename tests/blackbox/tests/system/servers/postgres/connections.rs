@@ -137,7 +137,9 @@ fn startup_waits_for_a_server_that_is_out_of_connections() {
 #[test]
 #[ignore = "stage stores: needs PostgreSQL"]
 fn startup_waits_for_a_server_that_is_down_but_not_forever() {
-    let it = Setup::new(Product::Postgres);
+    let mut it = Setup::new(Product::Postgres);
+    // The relay would accept the connections.
+    it.url = it.server.url_at(it.server.port(), &it.name);
     let mut broker = with_topic(&it, &it.url);
     broker.stop().unwrap();
     it.server.kill().unwrap();
