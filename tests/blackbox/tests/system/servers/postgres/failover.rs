@@ -97,7 +97,11 @@ fn a_list_of_hosts_follows_the_primary() {
 
     second.kill().unwrap();
     let cause = "error connecting to server: database does not allow writes";
-    let both = format!("{}: {cause}; 127.0.0.1:{}: ", first.port(), second.port());
+    let both = format!(
+        "{}: {cause}; 127.0.0.1:{}: ",
+        first.relay.port(),
+        second.port()
+    );
     it.rejects(1, ("data", &url), &[], &both);
     let strict = format!("{}&target_session_attrs=read-write", it.url);
     it.expect(1, &format!("store check --store {strict}"), &[], cause);
