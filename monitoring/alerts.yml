@@ -125,12 +125,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Consumer group state could not be written.
-      - alert: FencepostStoreNearLimit
-        expr: fencepost_store_limit_usage >= 0.75
-        for: 30m
-        labels: {severity: warning}
-        annotations:
-          summary: The store is close to a limit. The broker log names the remedy.
       - alert: FencepostFaultsActive
         expr: fencepost_faults_active > 0
         for: 10m

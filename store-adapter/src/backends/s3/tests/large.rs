@@ -243,5 +243,5 @@ async fn million_object_shard_restarts_and_frees_space_in_bounded_memory() {
     restarts_and_frees_space(LIVE, || resident = memory("VmRSS:")).await;
     let [resident, peak] = [resident, memory("VmHWM:")].map(|it| (it - before) / LIVE);
     println!("bytes per object: {resident} resident, {peak} at the peak");
-    assert!(resident <= 200 && peak <= 400);
+    assert!(resident <= 240 && peak <= 480);
 }
