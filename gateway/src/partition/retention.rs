@@ -10,6 +10,7 @@
 
 use store_adapter::store::BatchRange;
 
+use super::lookups::Memo;
 use super::{Partition, TrimError, VisibleOffsets};
 pub use crate::config::RetentionRules;
 
@@ -183,16 +184,8 @@ impl Partition {
         if parts.is_empty() || (rules.retention_ms < 0 && rules.retention_bytes < 0) {
             return Ok(true);
         }
-        let first = async {
-            store
-                .pieces(self.id, input.start, FIRST_QUERY_BYTES)
-                .await
-                .map(|all| Some(all.first()?.max_timestamp))
-        };
         let Some(first_timestamp) = self
-            .lookups
-            .first_timestamp
-            .get_or(input.start, first)
+            .first_timestamp(input.start, &self.lookups.first_timestamp)
             .await?
         else {
             return Ok(false);
@@ -200,6 +193,25 @@ impl Partition {
         let bytes = parts.iter().map(|part| part.bytes).sum();
         let input = RetentionInput { bytes, ..input };
         Ok(nothing_expired(rules, input, first_timestamp, &parts))
+    }
+
+    /// The timestamp of the first range at or after `from`. The first value seen is kept, because a
+    /// range that is still growing would otherwise never age.
+    pub(super) async fn first_timestamp(
+        &self,
+        from: i64,
+        memo: &Memo<i64, Option<i64>>,
+    ) -> Result<Option<i64>, TrimError> {
+        memo.get_or(from, async {
+            Ok(self
+                .deps
+                .store
+                .pieces(self.id, from, 1)
+                .await?
+                .first()
+                .map(|it| it.max_timestamp))
+        })
+        .await
     }
 
     /// Deletes expired segments, but nothing at or after the high watermark or last stable offset.
@@ -272,9 +284,17 @@ impl Partition {
 
     /// Total size of the ranges from `start` on that begin before `upto`.
     pub(super) async fn bytes_before(&self, start: i64, upto: i64) -> Result<u64, TrimError> {
+        if start >= upto {
+            return Ok(0);
+        }
+        let first_part = self
+            .deps
+            .store
+            .parts(self.id, start)
+            .and_then(|all| Some(all.first()?.bytes));
         self.lookups
             .bytes_before
-            .get_or((start, upto), self.count_bytes(start, upto))
+            .get_or((start, upto, first_part), self.count_bytes(start, upto))
             .await
     }
 

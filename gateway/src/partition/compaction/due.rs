@@ -125,7 +125,7 @@ impl Partition {
         // Skip the lookup if `max.compaction.lag.ms` is too large for any record to exceed.
         if rules.max_lag_ms < input.now_ms
             && let Some(time) = self
-                .first_timestamp(input.clean_upto, |cleaner| &mut cleaner.first_dirty)
+                .first_timestamp(input.clean_upto, &self.lookups.first_dirty)
                 .await?
         {
             planner.set_first_dirty_timestamp(time);
@@ -133,29 +133,11 @@ impl Partition {
         let active_start = input.settled.max(input.clean_upto);
         if active_start < input.upto
             && let Some(time) = self
-                .first_timestamp(active_start, |cleaner| &mut cleaner.first_active)
+                .first_timestamp(active_start, &self.lookups.first_active)
                 .await?
         {
             planner.set_first_active_timestamp(time);
         }
         Ok(planner)
-    }
-
-    /// The timestamp of the first range at or after `from`, cached in the field that `cache`
-    /// selects. The first value seen is kept, because a range that is still growing would otherwise
-    /// never age.
-    async fn first_timestamp(
-        &self,
-        from: i64,
-        cache: fn(&mut CleanerState) -> &mut Option<(i64, i64)>,
-    ) -> Result<Option<i64>, TrimError> {
-        let cached = cache(&mut self.cleaner.lock()).filter(|(offset, _)| *offset == from);
-        if let Some((_, time)) = cached {
-            return Ok(Some(time));
-        }
-        let ranges = self.deps.store.pieces(self.id, from, 1).await?;
-        let time = ranges.first().map(|range| range.max_timestamp);
-        *cache(&mut self.cleaner.lock()) = time.map(|time| (from, time));
-        Ok(time)
     }
 }

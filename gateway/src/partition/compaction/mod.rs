@@ -28,12 +28,14 @@ pub use scan::Scan;
 use store_adapter::ids::LogId;
 use store_adapter::store::{CompactionFilter, Retained, Rewrite, RewriteReport, StoredBatch};
 
-use self::scanner::{Scanner, read_together};
+use self::scanner::{Scanner, prefetch, read_together};
 use super::{Partition, RetentionRules, TrimError};
 pub use crate::metrics::CompactionOutcome;
 
 /// Maximum number of partitions submitted to the store together.
 const PARTITIONS_PER_REWRITE_MAX: usize = 1024;
+/// Partitions that are planned at once, because each may need round trips to the store.
+const PLANS_MAX: usize = 32;
 /// Backoff in ms after a pass that made no progress. It doubles each time.
 const BACKOFF_MS: RangeInclusive<i64> = 1_000..=600_000;
 
@@ -52,10 +54,6 @@ pub(super) struct CleanerState {
     not_before_ms: i64,
     /// Current backoff in ms, or 0 if the last pass made progress.
     backoff_ms: i64,
-    /// Cached `(offset, timestamp)` of the first dirty batch range, for `max.compaction.lag.ms`.
-    first_dirty: Option<(i64, i64)>,
-    /// The same for the first dirty batch range in the active file, for `segment.ms`.
-    first_active: Option<(i64, i64)>,
 }
 
 impl CleanerState {
@@ -168,19 +166,25 @@ async fn plan_chunk(
     report: &mut OutcomeFn<'_>,
 ) -> Vec<(Arc<Partition>, Scanner)> {
     let (mut due, mut bytes) = (Vec::new(), 0_usize);
-    for partition in partitions {
-        let Some(pass) = pass_lookup(partition.id) else {
-            continue;
-        };
-        match partition.plan_scan(pass).await {
-            Ok(None) => report(&partition, Ok(None)),
-            Err(error) => report(&partition, Err(error)),
-            Ok(Some(scanner)) => {
-                bytes = bytes.saturating_add(scanner.bytes());
-                due.push((partition, scanner));
+    let mut passes = partitions
+        .filter_map(|it| Some((pass_lookup(it.id)?, it)))
+        .peekable();
+    while let Some(budget) = passes.peek().map(|it| it.0.budget) {
+        let plans = passes
+            .by_ref()
+            .take(PLANS_MAX)
+            .map(|(pass, it)| async move { (it.plan_scan(pass).await, it) });
+        for (plan, partition) in join_all(plans).await {
+            match plan {
+                Ok(None) => report(&partition, Ok(None)),
+                Err(error) => report(&partition, Err(error)),
+                Ok(Some(scanner)) => {
+                    bytes = bytes.saturating_add(scanner.bytes());
+                    due.push((partition, scanner));
+                }
             }
         }
-        if due.len() >= PARTITIONS_PER_REWRITE_MAX || bytes > pass.budget / 8 {
+        if due.len() + PLANS_MAX > PARTITIONS_PER_REWRITE_MAX || bytes > budget / 8 {
             break;
         }
     }
@@ -195,7 +199,11 @@ async fn prepare_chunk(
 ) -> Vec<(Arc<Partition>, PreparedRewrite)> {
     let mut due = Vec::new();
     let mut bytes: usize = waiting.iter().map(|(_, scanner)| scanner.bytes()).sum();
-    while let Some((partition, mut scanner)) = waiting.pop_front() {
+    loop {
+        prefetch(waiting).await;
+        let Some((partition, mut scanner)) = waiting.pop_front() else {
+            break;
+        };
         let pass = scanner.pass;
         bytes = bytes.saturating_sub(scanner.bytes());
         scanner.scan.budget = pass.budget.saturating_sub(bytes);
@@ -221,12 +229,17 @@ async fn prepare_chunk(
 
 /// Runs the rewrites concurrently, except those that a config change has canceled.
 async fn rewrite_all(mut due: Vec<(Arc<Partition>, PreparedRewrite)>, report: &mut OutcomeFn<'_>) {
+    let mut snapshots = join_all(due.iter().map(|it| it.0.write_snapshot()))
+        .await
+        .into_iter();
     due.retain(|(partition, prepared)| {
-        let is_valid = prepared.rewrite.sieve.stands();
-        if !is_valid {
-            report(partition, Ok(None));
-        }
-        is_valid
+        let outcome = match snapshots.next() {
+            Some(Err(error)) => Err(TrimError::Unavailable(error)),
+            _ if prepared.rewrite.sieve.stands() => return true,
+            _ => Ok(None),
+        };
+        report(partition, outcome);
+        false
     });
     let rewriting = due.into_iter().map(|(partition, prepared)| async move {
         let outcome = partition.rewrite_records(prepared).await;
@@ -250,6 +263,9 @@ impl Partition {
             return Ok(None);
         };
         let prepared = self.prepare_rewrite(scanner).await?;
+        self.write_snapshot()
+            .await
+            .map_err(TrimError::Unavailable)?;
         self.rewrite_records(prepared).await.map(Some)
     }
 
@@ -270,7 +286,7 @@ impl Partition {
         Ok(Some(Scanner::begin(self, pass, plan)))
     }
 
-    /// Finishes the scan, builds the compaction filter, and writes a producer snapshot.
+    /// Finishes the scan and builds the compaction filter.
     async fn prepare_rewrite(&self, scanner: Scanner) -> Result<PreparedRewrite, TrimError> {
         let (pass, plan) = (scanner.pass, scanner.plan);
         let scanned = scanner.finish(self).await;
@@ -279,10 +295,6 @@ impl Partition {
         }
         let (filter, scan, bytes) = scanned?;
         self.forget_aborted(&filter.needless_markers);
-        // `INV-P5`: after the rewrite, producer state can't be rebuilt from the log alone.
-        self.write_snapshot()
-            .await
-            .map_err(TrimError::Unavailable)?;
         // The filter records the latest pending delete horizon in `awaited_ms`.
         let delete_horizon_ms = Arc::clone(&filter.awaited_ms);
         let scanned_end = scan.end().max(self.cleaner.lock().first_dirty_offset);
@@ -302,6 +314,7 @@ impl Partition {
         })
     }
 
+    /// Write a producer snapshot first: afterwards, the log alone cannot restore it (`INV-P5`).
     async fn rewrite_records(
         &self,
         prepared: PreparedRewrite,
@@ -326,10 +339,8 @@ impl Partition {
     fn record_progress(&self, prepared: &PreparedRewrite, rewritten: &RewriteReport) {
         let (scan, is_valid) = (&prepared.scan, prepared.rewrite.sieve.stands());
         let log_start = self.visible().log_start;
-        // Retention caches the log's first timestamp, which the rewrite may have changed.
         self.lookups.clear();
         let mut cleaner = self.cleaner.lock();
-        (cleaner.first_dirty, cleaner.first_active) = (None, None);
         cleaner.transactional = scan.transactional;
         // `unsifted_upto` is the end of the data that the store skipped as corrupt.
         if rewritten.unsifted_upto > cleaner.unreadable_upto {

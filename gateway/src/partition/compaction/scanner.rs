@@ -2,12 +2,15 @@
 //! each key. Partitions share files, so their logs are first read together, and then each is
 //! finished on its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use store_adapter::runtime::Pace;
+use store_adapter::store::ReadParams;
+use store_adapter::store::distance::Prefetch;
 
-use super::{AbortedIndex, CleanerFilter, CompactionPass, Plan, Scan, last_batches};
+use super::{AbortedIndex, CleanerFilter, CompactionPass, PLANS_MAX, Plan, Scan, last_batches};
 use crate::partition::{Partition, Status, TrimError, lagging_read};
 
 /// Bytes per read.
@@ -154,5 +157,34 @@ pub(super) async fn read_together(scanners: &mut [(Arc<Partition>, Scanner)]) {
             }
         }
         pace.throttle(read_bytes).await;
+    }
+}
+
+/// With a store on a server, downloads the start of the next few logs together.
+pub(super) async fn prefetch(waiting: &VecDeque<(Arc<Partition>, Scanner)>) {
+    let read = |(partition, it): &(Arc<Partition>, Scanner)| {
+        (
+            partition.id,
+            ReadParams {
+                from: it.next_offset,
+                max_bytes: READ_BYTES,
+                upto: it.plan.upto,
+                within: false,
+            },
+        )
+    };
+    let reads: Vec<_> = waiting
+        .iter()
+        .take(PLANS_MAX)
+        .map(read)
+        .filter(|it| it.1.from < it.1.upto)
+        .collect();
+    let limits = Prefetch {
+        response_bytes: 4 * READ_BYTES as u64,
+        ahead_bytes: 0,
+        max_wait: Duration::ZERO,
+    };
+    if let Some((first, _)) = waiting.front() {
+        first.deps.store.prefetch(&reads, limits).await;
     }
 }
