@@ -1,6 +1,7 @@
 //! Request budgets: how many requests in sequence, and how many bytes, an operation may cost at one
 //! size and at ten times that. The counts include the broker's background requests.
 
+mod admin;
 mod partitions;
 mod records;
 mod state;
@@ -132,7 +133,10 @@ pub(super) async fn fill(
     bytes: u64,
 ) {
     for timestamp_ms in rounds.clone() {
-        let records = vec![Record::value(vec![b'x'; bytes.try_into().unwrap()])];
+        let records = vec![Record {
+            key: Some("".into()),
+            ..Record::value(vec![b'x'; bytes.try_into().unwrap()])
+        }];
         let batch = BatchSpec {
             timestamp_ms,
             records,

@@ -6,7 +6,12 @@ use blackbox::wallclock::eventually;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use kafka_protocol::messages::{DescribeLogDirsRequest, OffsetForLeaderEpochRequest};
+use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{
+    DescribeLogDirsRequest, GroupId, OffsetForLeaderEpochRequest, ShareFetchRequest,
+    ShareGroupHeartbeatRequest,
+};
+use kafka_protocol::protocol::StrBytes;
 
 use super::{KB, Site, at, consume, fill};
 
@@ -178,6 +183,106 @@ async fn long_logs(product: Product) {
         site.check("retention", meter(), 4 * few, RUN);
     }
     site.finish();
+}
+
+/// Returns the number of partitions with acquired records.
+async fn share_fetch(client: &mut RawClient, name: &str, partitions: i32) -> usize {
+    let text = || StrBytes::from(name.to_owned());
+    let heartbeat = ShareGroupHeartbeatRequest::default()
+        .with_group_id(GroupId(text()))
+        .with_member_id(text())
+        .with_subscribed_topic_names(Some(vec![text().into()]));
+    assert_eq!(client.call(&heartbeat, 1).await.unwrap().error_code, 0);
+    let topic = FetchTopic::default()
+        .with_topic_id(ops::metadata(client, name).await.unwrap().topics[0].topic_id)
+        .with_partitions(
+            (0..partitions)
+                .map(|it| FetchPartition::default().with_partition_index(it))
+                .collect(),
+        );
+    let request = ShareFetchRequest::default()
+        .with_group_id(Some(GroupId(text())))
+        .with_member_id(Some(text()))
+        .with_max_wait_ms(10_000)
+        .with_min_bytes(1)
+        .with_max_records(500)
+        .with_batch_size(500)
+        .with_topics(vec![topic]);
+    let fetched = client.call(&request, 1).await.unwrap();
+    fetched.responses[0]
+        .partitions
+        .iter()
+        .filter(|it| !it.acquired_records.is_empty())
+        .count()
+}
+
+async fn sharing_and_compaction(product: Product) {
+    let mut site = Site::start(product, &["log.cleaner.backoff.ms=500"]);
+    let (client, sizes) = (&mut site.client().await, [10_i32, 100]);
+    for n in sizes {
+        for topic in [&format!("shared{n}"), &format!("compacted{n}")] {
+            ops::create_topic(client, topic, n, &[("max.compaction.lag.ms", "1")])
+                .await
+                .unwrap();
+            fill(client, topic, n, 0..4, 5 * KB).await;
+        }
+        ops::set_group_config(
+            client,
+            &format!("shared{n}"),
+            "share.auto.offset.reset",
+            "earliest",
+        )
+        .await
+        .unwrap();
+    }
+    site.restart();
+    let (client, mut compacted) = (&mut site.client().await, 0);
+    let few = if product == Product::Minio { 4 } else { 60 };
+    for n in sizes {
+        let count = u64::from(n.unsigned_abs());
+        assert!(
+            site.budget(
+                &format!("ShareFetch of {n}"),
+                few,
+                (30 * count + 100) * KB,
+                share_fetch(client, &format!("shared{n}"), n)
+            )
+            .await
+                > 0
+        );
+        let meter = site.meter();
+        ops::set_config(
+            client,
+            &format!("compacted{n}"),
+            "cleanup.policy",
+            "compact",
+        )
+        .await
+        .unwrap();
+        compacted += count;
+        eventually("all partitions are compacted", || {
+            site.broker.counter("fencepost_compactions_total").unwrap() >= compacted
+        });
+        site.check(
+            &format!("compaction of {n}"),
+            meter(),
+            3 * few + count / 2,
+            (100 * count + 100) * KB,
+        );
+    }
+    site.finish();
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs PostgreSQL"]
+async fn sharing_and_compaction_on_postgres() {
+    sharing_and_compaction(Product::Postgres).await;
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs MinIO"]
+async fn sharing_and_compaction_on_s3() {
+    sharing_and_compaction(Product::Minio).await;
 }
 
 #[tokio::test]
