@@ -39,6 +39,10 @@ impl Broker {
         receiver.await.ok().flatten()
     }
 
+    pub(crate) fn has_disk(&self) -> bool {
+        self.volume.database().is_none()
+    }
+
     /// A partition's size as known without I/O; `None` if it is not open on this broker. It may
     /// omit the oldest bytes after a deletion; [`Partition::uncounted_bytes`] measures those.
     pub(crate) fn size_of(&self, partition: &Partition) -> Option<Size> {

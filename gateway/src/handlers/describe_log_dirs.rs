@@ -108,7 +108,7 @@ fn directory(
             (directory.total_bytes, directory.usable_bytes) = (to_i64(total), to_i64(free));
         }
         // With the state in a database there is no disk, and both sizes are unknown (-1).
-        None if broker.has_remote_store() => {}
+        None if !broker.has_disk() => {}
         None => return directory.with_error_code(ResponseError::KafkaStorageError.code()),
     }
     for topic in topics(broker, requested) {

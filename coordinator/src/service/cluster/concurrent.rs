@@ -60,8 +60,19 @@ impl Concurrent {
         controller: Option<&mut Controller>,
     ) -> Vec<PendingResponse> {
         let (view, mut accesses) = (shared.view.borrow().clone(), Vec::new());
+        let mut failed_claims = BTreeMap::new();
         for (log, access) in self.partitions {
-            let files = partitions.open(&shared.files, &view, log).await;
+            let shard = view
+                .topics
+                .by_id(log.topic)
+                .and_then(|it| it.shard(log.partition));
+            let files = match failed_claims.get(&shard).cloned() {
+                Some(error) => Err(error),
+                None => partitions.open(&shared.files, &view, log).await,
+            };
+            if let Err(error) = &files {
+                failed_claims.insert(shard, error.clone());
+            }
             accesses.push(async move {
                 match access {
                     Access::Read(reply) => respond(reply, async { files?.read().await }.await),

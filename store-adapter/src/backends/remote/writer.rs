@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use uuid::Uuid;
 
 use super::calls::{Core, no_response};
+use super::ceilings::Ceilings;
 use super::log::Log;
 use super::plan::{COMMIT_BYTES, Command, Plan};
 use super::shard::{Queued, Reply, Shard};
@@ -84,6 +85,9 @@ async fn sweep(core: Arc<Core>, shard: Arc<Shard>) {
         }
     };
     shard.writer_ended.run_until_cancelled(sweeping).await;
+    // This may have been the last shard, whose sweeper is needed to refresh both.
+    core.downloads.lock().expire(Duration::MAX);
+    *core.ceilings.lock() = Ceilings::default();
 }
 
 /// The number of failed commits across all of this broker's shards.
