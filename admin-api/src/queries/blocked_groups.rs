@@ -133,11 +133,18 @@ pub(super) fn add_blocked_groups(
     consumers: &[ConsumingGroup],
     first: Option<&str>,
 ) {
+    let topics: Vec<_> = finding
+        .partitions
+        .chunk_by(|a, b| a.topic == b.topic)
+        .collect();
     for consumer in consumers {
-        let mut read = finding
-            .partitions
+        let mut read = topics
             .iter()
-            .filter_map(|it| Some((it, *consumer.offsets.get(&it.topic)?.get(&it.partition)?)))
+            .filter_map(|held| Some((held, consumer.offsets.get(&held[0].topic)?)))
+            .flat_map(|(held, offsets)| {
+                held.iter()
+                    .filter_map(|it| Some((it, *offsets.get(&it.partition)?)))
+            })
             .peekable();
         let held_back = read
             .clone()
