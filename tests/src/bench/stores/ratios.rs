@@ -170,9 +170,11 @@ impl Bench<'_> {
 async fn read_all(store: &dyn LogStore, logs: u32) -> Result<()> {
     let (max_bytes, mut bytes) = ((READ_BATCHES * BATCH_BYTES) as usize, 0);
     let end = store.bounds(log(0)).context("no log")?.end;
-    for from in (0..end).step_by(READ_BATCHES as usize) {
-        for id in (0..logs).map(log) {
-            let batches = store.read(id, from, max_bytes, i64::MAX).await?;
+    let mut positions = vec![0; logs as usize];
+    while positions.iter().any(|from| *from < end) {
+        for (id, from) in (0..).map(log).zip(&mut positions).filter(|it| *it.1 < end) {
+            let batches = store.read(id, *from, max_bytes, i64::MAX).await?;
+            *from = batches.last().context("no batch")?.last_offset + 1;
             bytes += batches.iter().map(|it| it.bytes.len() as u64).sum::<u64>();
         }
     }
