@@ -8,7 +8,7 @@
 #   scripts/test.sh list                  prints the names of the long stages
 #   scripts/test.sh only TARGET [ARG...]  one test program; ARG goes to it, such as a name filter
 #
-# STAGE: stores wire-stores simulation space full-disks power-cuts kafka kafka-tests clients
+# STAGE: stores wire-stores simulation space soak full-disks power-cuts kafka kafka-tests clients
 #        frameworks cluster cluster-stores upgrade suites share tables inspect rehearsal corpus
 #        install install-source package containers kubernetes nfs hosts fresh-run fresh-lint
 #        fresh-tests fresh-e2e
@@ -26,9 +26,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 e2e=(exactly-once security servers stateless console wheel container)
 default=(setup scripts build tests "${e2e[@]}" lint)
-full=(stores wire-stores simulation space full-disks power-cuts kafka kafka-tests clients frameworks
-    cluster cluster-stores upgrade suites share tables table-promises inspect rehearsal corpus
-    install install-source package containers kubernetes nfs hosts fresh-run fresh-lint
+full=(stores wire-stores simulation space soak full-disks power-cuts kafka kafka-tests clients
+    frameworks cluster cluster-stores upgrade suites share tables table-promises inspect rehearsal
+    corpus install install-source package containers kubernetes nfs hosts fresh-run fresh-lint
     fresh-tests fresh-e2e)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
 

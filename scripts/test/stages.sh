@@ -220,6 +220,12 @@ stage_space() {
     run_marked space 1
 }
 
+stage_soak() {
+    scripts/setup-clients.sh packages java
+    use_release_broker
+    FENCEPOST_RELEASE_BIN=$FENCEPOST_BIN run_marked soak 1
+}
+
 stage_full-disks() {
     can_mount || { skip_marked full-disks "needs root to mount a tmpfs"; return; }
     run_marked full-disks 2

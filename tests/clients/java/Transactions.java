@@ -136,6 +136,9 @@ public final class Transactions {
             this.index = index;
             Properties properties = properties();
             properties.put("transactional.id", settings.get("name") + "-" + index);
+            if ("1".equals(settings.get("no_linger"))) {
+                properties.put("linger.ms", "0");
+            }
             var bytes = new ByteArraySerializer();
             producer = new KafkaProducer<>(properties, bytes, bytes);
             value = new byte[number("bytes")];

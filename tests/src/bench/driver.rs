@@ -35,6 +35,8 @@ pub(super) struct Workload {
     pub(super) offsets: bool,
     /// Whether a read_committed consumer measures when records become visible.
     pub(super) watch: bool,
+    /// Whether the producers have `linger.ms=0` instead of the default.
+    pub(super) no_linger: bool,
     /// Transactions per second across all producers; 0 is unlimited.
     pub(super) rate: u32,
 }
@@ -49,6 +51,7 @@ impl Workload {
             partitions: 16,
             offsets: false,
             watch: false,
+            no_linger: false,
             rate: 0,
         }
     }
@@ -95,8 +98,11 @@ pub(super) struct Driver {
 impl Driver {
     /// Starts the client, with its standard error logged in `dir`.
     pub(super) fn start(dir: &Path) -> Result<Self> {
+        Self::of(&mut java("Transactions")?, dir)
+    }
+
+    pub(super) fn of(command: &mut Command, dir: &Path) -> Result<Self> {
         let log = dir.join("java.log");
-        let mut command = java("Transactions")?;
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -126,7 +132,7 @@ impl Driver {
         parse(&response).with_context(|| format!("unexpected line: {response}"))
     }
 
-    fn exchange(&mut self, line: &str, timeout: Duration) -> Result<String> {
+    pub(super) fn exchange(&mut self, line: &str, timeout: Duration) -> Result<String> {
         let sent = writeln!(self.stdin, "{line}").map_err(anyhow::Error::from);
         let response = sent.and_then(|()| read_line(&mut self.stdout, timeout));
         response.with_context(|| {
@@ -150,13 +156,14 @@ fn case_line(workload: &Workload, config: &RunConfig) -> String {
     format!(
         "bootstrap={} name={} topic={} input={} partitions={partitions} producers={producers} \
          records={records} touched={touched} bytes=100 offsets={} watch={} rate={rate} \
-         warmup_ms={} ms={}",
+         no_linger={} warmup_ms={} ms={}",
         config.bootstrap,
         config.name,
         config.topic,
         config.input,
         flag(workload.offsets),
         flag(workload.watch),
+        flag(workload.no_linger),
         config.warmup.as_millis(),
         config.time.as_millis(),
     )

@@ -23,6 +23,10 @@ const VERIFIED_TTL: Duration = Duration::from_mins(1);
 pub(super) enum Load {
     /// Java producers, records per transaction, and whether each commits an offset.
     Transact(u32, u32, bool),
+    /// One Java producer with `linger.ms=0`, with or without a `read_committed` consumer.
+    NoLinger {
+        watch: bool,
+    },
     /// Transactional IDs of the load generator.
     Generate(u32),
     /// Groups that commit offsets.
@@ -44,6 +48,10 @@ impl Load {
                 let with = if offsets { " with offsets" } else { "" };
                 format!("transactions, {producers} x {records}{with}")
             }
+            Self::NoLinger { watch } => format!(
+                "transactions, 1 x 1, linger.ms=0{}",
+                if watch { ", with a consumer" } else { "" }
+            ),
             Self::Generate(ids) => format!("transactions, {ids} x 1, load generator"),
             Self::Commit(groups) => format!("offset commits, {groups} groups"),
             Self::Produce(_, kib, 1) => format!("produce, {kib} KiB batches, one connection"),
@@ -63,7 +71,11 @@ impl Load {
     pub(super) fn counts_bytes(self) -> bool {
         !matches!(
             self,
-            Self::Transact(..) | Self::Generate(_) | Self::Commit(_) | Self::Probe
+            Self::Transact(..)
+                | Self::NoLinger { .. }
+                | Self::Generate(_)
+                | Self::Commit(_)
+                | Self::Probe
         )
     }
 
@@ -158,6 +170,14 @@ impl BenchBroker {
             Load::Transact(producers, records, offsets) => self.on_topic(|one, topic| {
                 let mut workload = Workload::new(producers, records);
                 workload.offsets = offsets;
+                transactions::java(one, java, topic, &workload, span)
+            }),
+            Load::NoLinger { watch } => self.on_topic(|one, topic| {
+                let workload = Workload {
+                    watch,
+                    no_linger: true,
+                    ..Workload::new(1, 1)
+                };
                 transactions::java(one, java, topic, &workload, span)
             }),
             Load::Generate(ids) => {

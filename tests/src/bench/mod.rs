@@ -25,6 +25,7 @@ mod machine;
 mod migration;
 mod results;
 mod security;
+pub mod steady;
 mod stores;
 mod subject;
 mod summary;
@@ -85,6 +86,8 @@ pub struct Args {
 /// What the benchmark runs as processes of their own.
 #[derive(Debug, Subcommand)]
 pub enum Tool {
+    /// Measures a steady load while retention and compaction run.
+    Steady(steady::Options),
     /// Measures three brokers beside a lone one.
     Cluster {
         /// Data in the topic whose leader is killed, in GiB; one measurement for each.
@@ -157,6 +160,12 @@ pub fn main(args: Args) -> Result<String> {
             );
             benchmark.run().map(|()| String::new())
         }
+        Some(Tool::Steady(ref options)) => steady::measure(&args, options),
+        None if args.only.is_empty() => Ok(steady::measure(
+            &args,
+            &steady::Options::parse_from(["steady"]),
+        )? + "\n"
+            + &summary::measure(&args)?),
         None => summary::measure(&args),
     }
 }

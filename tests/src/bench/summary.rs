@@ -11,9 +11,6 @@ use super::warm_up::warm_up;
 use super::{Args, MIB_BYTES, disk, machine};
 use crate::process::repository;
 
-const BEGIN: &str = "<!-- bench:begin -->";
-const END: &str = "<!-- bench:end -->";
-
 /// Loads that are warmed up together.
 struct LoadGroup {
     loads: &'static [Load],
@@ -25,6 +22,8 @@ const LOAD_GROUPS: [LoadGroup; 3] = [
     LoadGroup {
         loads: &[
             Load::Transact(1, 1, false),
+            Load::NoLinger { watch: false },
+            Load::NoLinger { watch: true },
             Load::Transact(16, 10, false),
             Load::Transact(16, 10, true),
             Load::Transact(64, 1, false),
@@ -114,7 +113,7 @@ pub(super) fn measure(args: &Args) -> Result<String> {
         disk_ratios(&results, &limits)
     );
     if args.write {
-        write_into_docs(&report)?;
+        write_into_docs("bench", &report)?;
     }
     if args.quick {
         return Ok(format!(
@@ -179,17 +178,19 @@ fn disk_ratios(results: &Results, runs: &[Vec<(&str, f64)>]) -> String {
 }
 
 /// Replaces the table in `docs/performance.md`.
-fn write_into_docs(report: &str) -> Result<()> {
+pub(super) fn write_into_docs(marker: &str, report: &str) -> Result<()> {
     let path = repository().join("docs/performance.md");
     let page = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-    let page = with_report(&page, report).with_context(|| format!("missing {BEGIN} or {END}"))?;
+    let page = with_report(&page, marker, report)
+        .with_context(|| format!("missing {marker}:begin or {marker}:end"))?;
     std::fs::write(&path, page).with_context(|| path.display().to_string())
 }
 
-fn with_report(page: &str, report: &str) -> Option<String> {
-    let (before, rest) = page.split_once(BEGIN)?;
-    let (_, after) = rest.split_once(END)?;
-    Some(format!("{before}{BEGIN}\n{report}{END}{after}"))
+fn with_report(page: &str, marker: &str, report: &str) -> Option<String> {
+    let [begin, end] = ["begin", "end"].map(|it| format!("<!-- {marker}:{it} -->"));
+    let (before, rest) = page.split_once(&begin)?;
+    let (_, after) = rest.split_once(&end)?;
+    Some(format!("{before}{begin}\n{report}{end}{after}"))
 }
 
 #[cfg(test)]
@@ -199,9 +200,9 @@ mod tests {
     #[test]
     fn a_report_replaces_the_table_of_the_performance_page() {
         let page = std::fs::read_to_string(repository().join("docs/performance.md")).unwrap();
-        let new = with_report(&page, "figures\n").unwrap();
+        let new = with_report(&page, "bench", "figures\n").unwrap();
         assert!(new.starts_with("# Performance"));
-        assert!(new.contains(&format!("{BEGIN}\nfigures\n{END}")));
-        assert_eq!(with_report("no markers", "figures\n"), None);
+        assert!(new.contains("<!-- bench:begin -->\nfigures\n<!-- bench:end -->"));
+        assert_eq!(with_report("no markers", "bench", "figures\n"), None);
     }
 }

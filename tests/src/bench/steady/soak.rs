@@ -1,0 +1,86 @@
+//! The steady load for a long time, while clients, groups and topics come and go.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use blackbox::loadgen::churn::{self, Kind};
+use blackbox::wallclock::now;
+use tokio::runtime::Runtime;
+
+use super::load::{Load, Second, disk_per_live_byte, mean};
+use crate::bench::MIB_BYTES;
+use crate::bench::subject::Subject;
+
+struct Gauge {
+    name: &'static str,
+    value: fn(&Second) -> f64,
+    /// What it may grow for each GB that is kept. A merged file is over half full.
+    per_gb: f64,
+}
+
+const GAUGES: [Gauge; 4] = [
+    Gauge {
+        name: "memory, MiB",
+        value: |it| it.memory_bytes as f64 / MIB_BYTES,
+        per_gb: 0.0,
+    },
+    Gauge {
+        name: "descriptors",
+        value: |it| it.descriptors as f64,
+        per_gb: 16.0,
+    },
+    Gauge {
+        name: "files",
+        value: |it| it.disk.files as f64,
+        per_gb: 16.0,
+    },
+    Gauge {
+        name: "disk use per live byte",
+        value: disk_per_live_byte,
+        per_gb: 0.0,
+    },
+];
+
+/// Fails if a resource's mean in the last third exceeds that in the middle third by over a tenth.
+pub fn soak(minutes: u64) -> Result<()> {
+    let mut load = Load::start(
+        Subject::Fencepost,
+        &std::env::temp_dir(),
+        40,
+        &churn::SETTINGS,
+    )?;
+    let (runtime, address) = (Runtime::new()?, load.broker.address());
+    runtime.block_on(churn::prepare(&address))?;
+    let (mut thirds, mut next) = (<[Vec<Second>; 3]>::default(), 0);
+    for third in &mut thirds {
+        let end = now() + Duration::from_secs(minutes * 20);
+        while now() < end {
+            third.extend(load.run(1)?);
+            for kind in Kind::ALL {
+                runtime.block_on(kind.churn(&address, next..next + 1))?;
+            }
+            next += 1;
+        }
+    }
+    load.finish()?;
+    let means = |value| thirds.each_ref().map(|it| mean(it, value));
+    let [_, gb_before, gb] = means(|it| it.live_bytes as f64 / 1e9);
+    let mut growing = Vec::new();
+    for Gauge {
+        name,
+        value,
+        per_gb,
+    } in GAUGES
+    {
+        let [first, middle, last] = means(value);
+        blackbox::print_uncaptured(&format!("{name}: {first:.2}, {middle:.2}, {last:.2}"));
+        if last > 1.1 * middle + per_gb * (gb - gb_before) {
+            growing.push(name);
+        }
+    }
+    ensure!(
+        growing.is_empty(),
+        "still growing after {next} rounds: {growing:?}"
+    );
+    Ok(())
+}
