@@ -110,6 +110,8 @@ pub enum Flaw {
     ShareLeaderUnconfirmed,
     /// After an outage of the store, the first broker to reconnect takes over from the others.
     CoversBeforeRecovery,
+    /// Recovery mistakes a compacted journal file for one of a fenced owner.
+    CompactedFileDropped,
 }
 
 impl Flaw {
@@ -119,6 +121,7 @@ impl Flaw {
         Flaw::ShareAckBeforeDurable,
         Flaw::ShareLeaderUnconfirmed,
         Flaw::CoversBeforeRecovery,
+        Flaw::CompactedFileDropped,
     ];
 }
 

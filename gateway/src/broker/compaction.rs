@@ -60,6 +60,11 @@ impl Broker {
     /// Runs one pass over all compacted partitions. Returns whether it sealed a file.
     async fn compact(self: &Arc<Self>, may_seal: bool) -> bool {
         let started_at = self.env.clock.monotonic();
+        let (topics, now_ms) = (self.topics().into_iter(), self.env.clock.wall_ms());
+        let limits =
+            topics.map(|it| (it.id, now_ms.saturating_sub(it.rules.compaction.max_lag_ms)));
+        self.store
+            .erase_compacted(limits.filter(|it| it.1 >= 0).collect());
         let (mut sealed, mut uncleanable) = (false, 0);
         let mut report = |partition: &Partition, outcome| {
             sealed |= matches!(&outcome, Ok(Some(CompactionOutcome { sealed: true, .. })));

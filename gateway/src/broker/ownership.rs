@@ -26,8 +26,8 @@ use crate::partition::{AppendError, ReadError};
 /// load their state. The delay doubles from the minimum, and the wake-ups end at the maximum.
 const WAKE_DELAY_MIN: Duration = Duration::from_millis(10);
 const WAKE_DELAY_MAX: Duration = Duration::from_secs(2);
-/// The first peer protocol version whose brokers read format 2 of the S3 store.
-const STORE_FORMAT_PEER_VERSION: u16 = 4;
+/// The first peer protocol version whose brokers read S3 format 2 and journal format 3.
+const STORE_FORMAT_PEER_VERSION: u16 = 5;
 /// How long an older broker must be down before it is no longer expected to return.
 const OLDER_BROKER_WAIT: Duration = Duration::from_hours(24);
 

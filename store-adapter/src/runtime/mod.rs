@@ -19,15 +19,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use self::log_limiter::LogLimiter;
-#[doc(hidden)]
-pub use self::pace::Pace;
-pub use self::tokio::TokioRuntime;
-
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::LogLimiter as Told;
+#[doc(hidden)]
+pub use self::log_limiter::LogLimiter;
+pub(crate) use self::pace::CommitDelay;
+#[doc(hidden)]
+pub use self::pace::Pace;
+pub use self::tokio::TokioRuntime;
 
 /// A boxed future that may move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

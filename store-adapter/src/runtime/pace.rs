@@ -4,6 +4,8 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::Clock;
 
 /// The shortest pause. Timers are too coarse for less.
@@ -23,6 +25,35 @@ pub struct Pace {
     resumed_at: Duration,
     /// Bytes read and written since then.
     bytes: u64,
+    /// If set, the delay of commits since the last pause also caps the next one.
+    commits: Option<Arc<CommitDelay>>,
+    /// Their total delay when the last pause ended.
+    seen_delay: Duration,
+}
+
+/// Measures how much longer than usual commits take.
+#[derive(Debug, Default)]
+pub(crate) struct CommitDelay(Mutex<Delays>);
+
+#[derive(Debug, Default)]
+struct Delays {
+    usual: Option<Duration>,
+    total: Duration,
+}
+
+impl CommitDelay {
+    /// A lasting slowdown becomes usual, so that background work keeps up on a saturated disk.
+    pub(crate) fn record(&self, latency: Duration) {
+        let mut delays = self.0.lock();
+        let usual = delays.usual.unwrap_or(latency);
+        let tolerated = 2 * usual + Duration::from_millis(1);
+        delays.total += latency.saturating_sub(tolerated);
+        delays.usual = Some((usual * 63 + latency.min(tolerated)) / 64);
+    }
+
+    fn total(&self) -> Duration {
+        self.0.lock().total
+    }
 }
 
 impl Pace {
@@ -34,6 +65,8 @@ impl Pace {
             pause_max: PAUSE_MAX,
             resumed_at: clock.monotonic(),
             bytes: 0,
+            commits: None,
+            seen_delay: Duration::ZERO,
         }
     }
 
@@ -45,14 +78,32 @@ impl Pace {
         }
     }
 
+    /// Pauses only for as long as commits were delayed, or as the byte rate requires.
+    pub(crate) fn yielding_to(self, commits: &Arc<CommitDelay>) -> Self {
+        Self {
+            commits: Some(Arc::clone(commits)),
+            seen_delay: commits.total(),
+            ..self
+        }
+    }
+
     /// Records `bytes` as read or written, and pauses if necessary.
     pub async fn throttle(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_add(bytes);
         let work_time = self.clock.monotonic().saturating_sub(self.resumed_at);
-        let pause = pause_for(work_time, self.bytes, self.bytes_per_second, self.pause_max);
+        let max = self.commits.as_ref().map_or(self.pause_max, |it| {
+            it.total()
+                .saturating_sub(self.seen_delay)
+                .min(self.pause_max)
+        });
+        let pause = pause_for(work_time, self.bytes, self.bytes_per_second, max);
         if pause >= PAUSE_MIN {
             self.clock.sleep(pause).await;
             (self.resumed_at, self.bytes) = (self.clock.monotonic(), 0);
+            self.seen_delay = self
+                .commits
+                .as_ref()
+                .map_or(Duration::ZERO, |it| it.total());
         }
     }
 }
@@ -71,6 +122,19 @@ fn pause_for(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stall_counts_as_delay_until_it_is_usual() {
+        let (delay, ms) = (CommitDelay::default(), Duration::from_millis);
+        let added = |count, latency| {
+            let before = delay.total();
+            (0..count).for_each(|_| delay.record(ms(latency)));
+            delay.total().saturating_sub(before)
+        };
+        assert_eq!([added(100, 2), added(1, 50)], [ms(0), ms(45)]);
+        added(200, 50);
+        assert_eq!(added(100, 50), ms(0));
+    }
 
     #[test]
     fn pause_matches_the_work_time_or_the_rate_limit() {

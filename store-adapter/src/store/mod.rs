@@ -25,6 +25,7 @@ mod requests;
 mod rewrite;
 mod rules;
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use bytes::Bytes;
@@ -463,6 +464,11 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// Says whether every live broker reads the store's newest format.
     #[doc(hidden)]
     fn allow_upgrade(&self, _is_allowed: bool) {}
+
+    /// Gives, for each topic with a `max.compaction.lag.ms`, the timestamp up to which the records
+    /// that compaction has removed must also leave the disk.
+    #[doc(hidden)]
+    fn erase_compacted(&self, _before_ms: BTreeMap<Uuid, i64>) {}
 
     /// The use of each limit at the last check.
     #[doc(hidden)]

@@ -28,7 +28,6 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
 #[doc(hidden)]
 pub use database::{Database, ServerVolume, VolumeStatus};
 pub use memory::MemoryVolume;
@@ -199,6 +198,18 @@ pub trait Volume: Send + Sync + Debug + 'static {
     }
 }
 
+/// The outcome of [`VolumeFile::shrink_unlinked`].
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shrink {
+    /// A part was freed, and more is left.
+    More,
+    /// The file is still open elsewhere.
+    InUse,
+    /// Closing the file is all that is left to do.
+    Done,
+}
+
 /// An open file. Dropping it closes it.
 pub trait VolumeFile: Send + Sync + Debug {
     /// Writes all `parts` consecutively from `offset`. After an error, any prefix may have been
@@ -228,6 +239,13 @@ pub trait VolumeFile: Send + Sync + Debug {
     fn make_private(&self) -> VolumeFuture<'_, ()> {
         Box::pin(std::future::ready(Ok(())))
     }
+    /// Frees the last few MiB of a file that has no name and is not open elsewhere. Call it only
+    /// once the unlink is durable.
+    #[doc(hidden)]
+    fn shrink_unlinked(&self) -> VolumeFuture<'_, Shrink> {
+        Box::pin(std::future::ready(Ok(Shrink::Done)))
+    }
+
     /// The file's length in bytes.
     fn size(&self) -> VolumeFuture<'_, u64>;
     /// A range of the file for zero-copy sending. Does no I/O. `None` if that is unsupported.

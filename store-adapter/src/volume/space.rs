@@ -12,7 +12,8 @@ use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
 
 use super::{
-    Database, DirEntry, FileRange, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath,
+    Database, DirEntry, FileRange, Shrink, Space, Volume, VolumeError, VolumeFile, VolumeFuture,
+    VolumePath,
 };
 use crate::runtime::{BoxFuture, Env};
 
@@ -406,6 +407,9 @@ struct WatchedFile {
 }
 
 impl VolumeFile for WatchedFile {
+    fn shrink_unlinked(&self) -> VolumeFuture<'_, Shrink> {
+        self.inner.shrink_unlinked()
+    }
     fn write_at<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
         self.watch
             .observe_future(self.inner.write_at(offset, parts))

@@ -17,14 +17,18 @@ mod corpus;
 mod failing;
 mod faults;
 mod flips;
+#[cfg(target_os = "linux")]
+mod freeing;
 mod index;
 mod merge;
+mod moves;
 mod newest;
 mod reading;
 mod reclaim_faults;
 mod rewrite;
 mod space;
 mod support;
+mod tail;
 mod torn;
 mod unreadable;
 mod unsynced;

@@ -150,6 +150,14 @@ impl Writer {
 }
 
 impl LogStore for SlowStore {
+    fn allow_upgrade(&self, is_allowed: bool) {
+        self.inner.allow_upgrade(is_allowed);
+    }
+
+    fn erase_compacted(&self, before_ms: BTreeMap<Uuid, i64>) {
+        self.inner.erase_compacted(before_ms);
+    }
+
     fn caps(&self) -> Caps {
         self.inner.caps()
     }

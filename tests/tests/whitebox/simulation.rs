@@ -256,6 +256,16 @@ mod planted {
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
+    fn compacted_file_dropped() {
+        assert_causes(
+            Flaw::CompactedFileDropped,
+            "",
+            0..seed_limit(Fault::JoinedNotWhole),
+        );
+    }
+
+    #[test]
+    #[ignore = "stage simulation: takes minutes"]
     fn joined_not_whole() {
         assert_detected(Fault::JoinedNotWhole);
     }

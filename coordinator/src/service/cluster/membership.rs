@@ -14,7 +14,7 @@ use crate::volume::format::{Health, Listener, MemberInfo, Registration, StoreRep
 pub const PEER_VERSION: u16 = 1;
 /// The highest version that this broker supports. Later versions only add requests and files, so
 /// the handshake keeps [`PEER_VERSION`], which older brokers require.
-const PEER_VERSION_MAX: u16 = 4;
+const PEER_VERSION_MAX: u16 = 5;
 /// The first version whose brokers read a [`StoreReport`].
 pub(super) const STORE_REPORTS: u16 = 3;
 /// The first version whose brokers accept a member with other listener names.

@@ -108,7 +108,7 @@ impl<S: QueuedShard> Shards<S> {
         self.0.write().remove(&id)
     }
 
-    fn get(&self, id: ShardId) -> Result<Arc<S>, StoreError> {
+    pub(crate) fn get(&self, id: ShardId) -> Result<Arc<S>, StoreError> {
         let not_open = || StoreError::Offline(format!("{}: the shard is not open", S::dir(id)));
         self.0.read().get(&id).cloned().ok_or_else(not_open)
     }

@@ -4,11 +4,13 @@
 //! A rewrite replaces a file with a smaller copy under the same name. The caches are therefore
 //! keyed by version, and readers use a pinned handle of the old version during the replacement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use uuid::Uuid;
 
 use super::JournalCounters;
 use super::cache::{Cache, Version};
@@ -16,11 +18,13 @@ use super::format::extents::{FileIndex, TRAILER_LEN, footer_position};
 use super::format::file_header::FileId;
 use super::format::frame::{self, Check, FRAME_HEADER_LEN, Frame, Kind};
 use super::read::errors::ReadFailures;
+use super::read::tail::Tails;
 use super::read::zero_copy::{OpenFile, VerifiedFrame};
 use super::recovery::local_index::{IndexStore, stored_index};
 use super::recovery::scanner::{Scanner, Step};
 use crate::backends::embedded::dirs::journal_dir;
 use crate::ids::ShardId;
+use crate::runtime::CommitDelay;
 use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
 
 /// Maximum number of cached handles.
@@ -70,6 +74,10 @@ struct FileEntry {
     /// Whether its bytes were already counted as reclaimed.
     freed_counted: bool,
     swap: Swap,
+    /// The topics whose batches were moved to compacted files, and are not yet erased from this one.
+    moved_topics: BTreeSet<Uuid>,
+    /// The timestamp of its oldest extent.
+    oldest_ms: i64,
 }
 
 impl FileEntry {
@@ -88,6 +96,13 @@ pub(crate) struct JournalFiles {
     closed: Mutex<BTreeMap<FileId, FileEntry>>,
     handles: Cache<OpenFile>,
     indexes: Cache<FileIndex>,
+    pub(crate) tails: Tails,
+    /// Of all shards, because they share a disk.
+    pub(crate) commit_delay: Arc<CommitDelay>,
+    /// Whether every broker reads compacted files.
+    pub(crate) may_move: AtomicBool,
+    /// See [`crate::store::LogStore::erase_compacted`].
+    pub(crate) erase_before_ms: Mutex<BTreeMap<Uuid, i64>>,
     /// State for logging failed reads. `None` if the caller reports them itself.
     pub(crate) failures: Option<ReadFailures>,
 }
@@ -106,6 +121,10 @@ impl JournalFiles {
             closed: Mutex::default(),
             handles: Cache::new(OPEN_MAX),
             indexes: Cache::new(EXTENTS_MAX),
+            tails: Tails::default(),
+            commit_delay: Arc::default(),
+            may_move: false.into(),
+            erase_before_ms: Mutex::default(),
             failures: None,
         }
     }
@@ -139,6 +158,13 @@ impl JournalFiles {
             in_doubt: false,
             freed_counted: false,
             swap: Swap::Idle,
+            moved_topics: BTreeSet::new(),
+            oldest_ms: index
+                .iter()
+                .flat_map(|it| it.logs.values().flatten())
+                .map(|it| it.max_timestamp)
+                .min()
+                .unwrap_or(0),
         };
         self.closed.lock().insert(id, entry);
         if let Some(index) = index {
@@ -202,6 +228,7 @@ impl JournalFiles {
             entry.meta = closed;
             entry.version = entry.version.saturating_add(1);
             entry.in_doubt = false;
+            entry.moved_topics.clear();
             (entry.version, entry.end_swap(), entry.pinned.take())
         };
         self.evict(|file| file == id);
@@ -258,6 +285,28 @@ impl JournalFiles {
     /// Whether `id` is a registered closed file.
     pub(crate) fn has(&self, id: FileId) -> bool {
         self.closed.lock().contains_key(&id)
+    }
+
+    pub(crate) fn mark_moved(&self, id: FileId, topics: impl IntoIterator<Item = Uuid>) {
+        if let Some(entry) = self.closed.lock().get_mut(&id) {
+            entry.moved_topics.extend(topics);
+        }
+    }
+
+    /// The files that must be rewritten to erase moved batches, however little that frees.
+    pub(crate) fn overdue(&self) -> BTreeSet<FileId> {
+        let (limits, closed) = (self.erase_before_ms.lock(), self.closed.lock());
+        let is_overdue = |entry: &FileEntry| {
+            entry
+                .moved_topics
+                .iter()
+                .any(|topic| limits.get(topic) >= Some(&entry.oldest_ms))
+        };
+        closed
+            .iter()
+            .filter(|it| is_overdue(it.1))
+            .map(|it| *it.0)
+            .collect()
     }
 
     /// Marks a file's bytes as already counted as reclaimed, so that its deletion adds none.

@@ -30,6 +30,7 @@ use crate::backends::embedded::dirs::shard_dir;
 use crate::backends::embedded::errors::volume_error;
 use crate::backends::embedded::offline::{Finding, OfflineFile, OfflineLog, finding};
 use crate::backends::embedded::queue::Queue;
+use crate::backends::journal::format::compacted::Compacted;
 use crate::ids::{LogId, ShardId};
 use crate::store::{FetchedBatch, StoreError, StoredBatch};
 use crate::volume::{Volume, VolumePath};
@@ -42,7 +43,7 @@ const READ_BYTES: usize = 1 << 20;
 pub struct OfflineShard {
     shard: ShardId,
     volume: Arc<dyn Volume>,
-    files: JournalFiles,
+    files: Box<JournalFiles>,
     logs: BTreeMap<LogId, (Arc<Log>, OfflineLog)>,
     file_reports: Vec<(FileId, OfflineFile)>,
 }
@@ -79,6 +80,7 @@ impl OfflineShard {
         let index: Arc<MemoryIndex> = Arc::default();
         let counters = Arc::new(JournalCounters::default());
         let files = JournalFiles::new(Arc::clone(&volume), index, counters);
+        let compacted = Compacted::read_offline(&*volume, shard).await?;
         let ids = list(&volume, shard).await?;
         // Each file's valid length, as recorded by the last recovery.
         let seals = read_seals(&volume, shard).await?;
@@ -109,7 +111,7 @@ impl OfflineShard {
         }
         let catalogue = replay.finish();
         Ok(Self::from_scans(
-            volume, shard, files, catalogue, scans, indexes,
+            volume, shard, files, &compacted, catalogue, scans, indexes,
         ))
     }
 
@@ -118,11 +120,19 @@ impl OfflineShard {
         volume: Arc<dyn Volume>,
         shard: ShardId,
         files: JournalFiles,
+        compacted: &Compacted,
         mut catalogue: Catalogue,
         scans: Vec<FileScan>,
         mut indexes: BTreeMap<LogId, LogIndex>,
     ) -> Self {
-        let refs = index_logs(shard, &mut catalogue, &scans, &mut indexes);
+        let refs = index_logs(
+            &files,
+            shard,
+            compacted,
+            &mut catalogue,
+            &scans,
+            &mut indexes,
+        );
         // A `Log` must refer to a shard, although this one has no writer.
         let stub_shard = Arc::new(Shard {
             id: shard,
@@ -147,14 +157,10 @@ impl OfflineShard {
                 damaged: entry.corruption.clone(),
             };
             let log = Log {
-                verified_ahead_from: (-1).into(),
-                id,
-                name: entry.name,
-                shard: Arc::clone(&stub_shard),
-                bounds: watch::Sender::new(entry.bounds),
                 index: RwLock::new(index),
                 // Allow reading the rest of a corrupt log, since each batch has its own checksum.
                 corruption: None,
+                ..Log::new(id, &entry, &stub_shard)
             };
             logs.insert(id, (Arc::new(log), report));
         }
@@ -174,7 +180,7 @@ impl OfflineShard {
         Self {
             shard,
             volume,
-            files,
+            files: Box::new(files),
             logs,
             file_reports,
         }

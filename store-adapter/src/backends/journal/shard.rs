@@ -7,7 +7,9 @@ use std::sync::atomic::AtomicI64;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+use super::catalogue::LogEntry;
 use super::format::extents::LogIndex;
+use super::read::tail::Tail;
 use super::reclaim::compaction_queue::CompactionQueue;
 use crate::backends::embedded::dirs::shard_dir;
 use crate::backends::embedded::queue::Queue;
@@ -63,6 +65,7 @@ impl QueuedShard for Shard {
 pub(crate) struct Log {
     /// Its id.
     pub(crate) id: LogId,
+    pub(crate) create_lsn: u64,
     /// The topic's name.
     pub(crate) name: Arc<str>,
     /// Its shard.
@@ -73,11 +76,26 @@ pub(crate) struct Log {
     pub(crate) bounds: watch::Sender<Bounds>,
     /// Where its batches are stored.
     pub(crate) index: RwLock<LogIndex>,
+    pub(crate) tail: Tail,
     /// The error to return if the log is corrupt.
     pub(crate) corruption: Option<StoreError>,
 }
 
 impl Log {
+    pub(crate) fn new(id: LogId, entry: &LogEntry, shard: &Arc<Shard>) -> Self {
+        Self {
+            id,
+            create_lsn: entry.create_lsn,
+            name: Arc::clone(&entry.name),
+            shard: Arc::clone(shard),
+            bounds: watch::Sender::new(entry.bounds),
+            verified_ahead_from: (-1).into(),
+            index: RwLock::default(),
+            tail: Tail::default(),
+            corruption: entry.corruption.clone(),
+        }
+    }
+
     /// Fails if the shard is closed or the log is corrupt.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         self.shard.check()?;

@@ -109,6 +109,9 @@ impl JournalStore {
         if range.from >= range.upto.min(bounds.end) {
             return Ok(Vec::new());
         }
+        if let Some(batches) = log.tail.read(range, bounds) {
+            return Ok(batches);
+        }
         let spread = usize::from(id.topic.as_bytes()[15]) + id.partition as usize;
         let verifier = &self.readers[spread % READERS];
         let batches = if let Some(batches) = reader::try_zero_copy(&self.files, &log, range) {
@@ -126,6 +129,13 @@ impl JournalStore {
             })
             .await?
         };
+        if range.zero_copy.is_some()
+            && batches
+                .last()
+                .is_some_and(|it| it.last_offset() + 1 >= range.upto.min(bounds.end))
+        {
+            log.tail.follow();
+        }
         if reader::JOBS_MAX - verifier.capacity() < VERIFY_BACKLOG_MAX
             && let Some(next) = range_to_verify(&self.files, &log, range, &batches)
             && let Ok(permit) = verifier.try_reserve()
@@ -409,6 +419,22 @@ impl LogStore for JournalStore {
 
     fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         Box::pin(self.rewrite_log(rewrite))
+    }
+
+    fn allow_upgrade(&self, is_allowed: bool) {
+        self.files.may_move.store(is_allowed, Ordering::Relaxed);
+    }
+
+    fn erase_compacted(&self, before_ms: BTreeMap<Uuid, i64>) {
+        *self.files.erase_before_ms.lock() = before_ms;
+        for shard in self
+            .files
+            .overdue()
+            .iter()
+            .flat_map(|it| self.shards.get(it.shard))
+        {
+            shard.compactions.wake();
+        }
     }
 
     fn bounds(&self, id: LogId) -> Option<Bounds> {

@@ -178,6 +178,14 @@ impl VolumeFile for PosixFile {
         })
     }
 
+    #[cfg(target_os = "linux")]
+    fn shrink_unlinked(&self) -> VolumeFuture<'_, crate::volume::Shrink> {
+        blocking(move || {
+            super::reuse::shrink_unlinked(&self.file.fd)
+                .map_err(|errno| error(&self.path, "truncate", errno))
+        })
+    }
+
     fn size(&self) -> VolumeFuture<'_, u64> {
         blocking(move || self.len())
     }

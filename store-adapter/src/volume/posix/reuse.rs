@@ -7,6 +7,8 @@ use std::path::Path;
 use rustix::fs::{CWD, FileType, FsWord, RenameFlags, Stat};
 use rustix::io::{Errno, Result, retry_on_intr};
 
+use crate::volume::Shrink;
+
 /// ext4 and XFS. They are local, so a lease sees every reader and no exchange is retransmitted, and
 /// they overwrite in place, so reuse saves work. An exchange leaves both directory entries where
 /// they are, so a new owner's concurrent listing cannot miss the temp file (`INV-V1`).
@@ -47,6 +49,25 @@ pub(super) fn lease_and_truncate(fd: &OwnedFd, len: u64) -> Result<bool> {
         retry_on_intr(|| rustix::fs::ftruncate(fd, len))?;
     }
     Ok(true)
+}
+
+/// See [`crate::volume::VolumeFile::shrink_unlinked`].
+///
+/// A socket can still refer to cached pages that `sendfile` gave it. Truncation leaves them intact,
+/// except in a folio that it cuts through. The new length is therefore a multiple of the largest
+/// folio, which is what one page of 8-byte page table entries maps.
+pub(super) fn shrink_unlinked(fd: &OwnedFd) -> Result<Shrink> {
+    let stat = rustix::fs::fstat(fd)?;
+    let step = (rustix::param::page_size() as u64).pow(2) / 4;
+    let len = stat.st_size.unsigned_abs().saturating_sub(1) / step * step;
+    if stat.st_nlink > 0 || len == 0 {
+        return Ok(Shrink::Done);
+    }
+    if !lease(fd) {
+        let is_open = std::io::Error::last_os_error().kind() == std::io::ErrorKind::WouldBlock;
+        return Ok(if is_open { Shrink::InUse } else { Shrink::Done });
+    }
+    retry_on_intr(|| rustix::fs::ftruncate(fd, len)).map(|()| Shrink::More)
 }
 
 fn has_one_name(stat: &Stat) -> bool {

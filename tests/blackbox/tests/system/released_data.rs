@@ -9,7 +9,7 @@ use std::time::Duration;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http;
 use blackbox::process::repository;
-use blackbox::raw::{RawClient, fetch, group, txn};
+use blackbox::raw::{RawClient, fetch, group, ops, txn};
 use blackbox::servers::{Product, Server, credentials};
 use blackbox::wallclock::{eventually, poll_until};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -144,6 +144,72 @@ async fn a_released_volume_grows_into_a_cluster() {
     let second = Gateway::start(&dir.path().join("data"), &options).unwrap();
     assert!(first.stop().unwrap().success());
     assert_intact(second).await;
+}
+
+const MOVED: &str = "1:a=new,2:b=last,";
+
+#[tokio::test]
+async fn a_released_journal_gains_compacted_files() {
+    let (mut gateway, dir) = open("5ce46b4/journal.tar.gz", "sled:");
+    let data = dir.path().join("data");
+    gateway.stop().unwrap();
+    gateway
+        .options()
+        .overrides
+        .extend(["log.cleaner.backoff.ms=50", "journal.segment.bytes=1048576"].map(str::to_owned));
+    gateway.restart().unwrap();
+    let client = &mut RawClient::connect(&gateway.address()).await.unwrap();
+    for topic in ["moved", "beside"] {
+        ops::create_topic(
+            client,
+            topic,
+            1,
+            &[("segment.ms", "1"), ("retention.ms", "-1")],
+        )
+        .await
+        .unwrap();
+    }
+    for (target, value) in [
+        ("moved -k a", "old"),
+        ("beside", &"x".repeat(100_000)),
+        ("moved -k a", "new"),
+        ("moved -k b", "last"),
+    ] {
+        gateway
+            .command(&format!("produce {target}"), value)
+            .unwrap();
+    }
+    ops::set_config(client, "moved", "cleanup.policy", "compact")
+        .await
+        .unwrap();
+    eventually("the log is moved", || {
+        read(&gateway, "moved") == MOVED
+            && std::fs::read_to_string(data.join("__store/shard-0/compacted.json"))
+                .is_ok_and(|it| it.contains(r#""end":3"#))
+    });
+    gateway.process().kill().unwrap();
+    if blackbox::fixture::is_updating() {
+        blackbox::fixture::pack(
+            "journal-3/journal.tar.gz",
+            &data,
+            &["--exclude=./index", "."],
+        )
+        .unwrap();
+    }
+    gateway.restart().unwrap();
+    assert_eq!(read(&gateway, "moved"), MOVED);
+    assert_intact(gateway).await;
+}
+
+#[tokio::test]
+async fn journal_format_3() {
+    let (gateway, _dir) = open("journal-3/journal.tar.gz", "sled:");
+    assert_eq!(read(&gateway, "moved"), MOVED);
+    assert_eq!(
+        read(&gateway, "beside"),
+        format!("0:={},", "x".repeat(100_000))
+    );
+    assert_intact(gateway).await;
 }
 
 #[tokio::test]

@@ -351,6 +351,11 @@ impl LogIndex {
         files
     }
 
+    /// During a roll, a closed file may still be the active file of some logs.
+    pub(crate) fn uses(&self, id: FileId) -> bool {
+        self.active_file == Some(id) || self.has(id)
+    }
+
     /// Whether the closed file `id` holds batches of this log.
     pub(crate) fn has(&self, id: FileId) -> bool {
         self.segment(id).is_some()
@@ -363,17 +368,23 @@ impl LogIndex {
 
     /// Records that the consecutive `files` were merged into the first, by replacing their segments
     /// with `merged`. Does nothing unless the last of those segments ends at the same offset as
-    /// `merged`.
-    pub(crate) fn merge(&mut self, files: &[FileId], merged: Segment) {
+    /// `merged`. Returns the files of the replaced segments.
+    pub(crate) fn merge(&mut self, files: &[FileId], merged: Segment) -> Vec<FileId> {
+        let mut replaced = Vec::new();
         let is_merged = |segment: &Segment| files.contains(&segment.file);
         self.segments.edit(|segments| {
             let last = segments.iter().rev().find(|segment| is_merged(segment));
             if last.is_some_and(|last| last.last == merged.last) {
                 let first = segments.iter().position(is_merged).unwrap_or(0);
-                segments.retain(|segment| !is_merged(segment));
+                replaced.extend(
+                    segments
+                        .extract_if(.., |it| is_merged(it))
+                        .map(|it| it.file),
+                );
                 segments.insert(first, merged);
             }
         });
+        replaced
     }
 
     /// Lists the log from offset `from` on: one range per closed file, and one per extent of the

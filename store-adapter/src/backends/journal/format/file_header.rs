@@ -10,11 +10,15 @@ use crate::ids::{OwnerEpoch, ShardId};
 /// Bytes of a file header, and the position of the first frame.
 pub(crate) const FILE_HEADER_LEN: usize = 64;
 /// The newest format that this code reads.
-pub(crate) const FORMAT_VERSION: u32 = 2;
+pub(crate) const FORMAT_VERSION: u32 = 3;
 /// The format of a file written by appending group commits.
 const VERSION_APPENDED: u32 = 1;
 /// The format of a file that was rewritten without its obsolete data.
 const VERSION_REWRITTEN: u32 = 2;
+/// The same layout, for a compacted file. Readers of format 2 would delete it as a fenced owner's.
+const VERSION_COMPACTED: u32 = 3;
+/// The sequence number of the first compacted file, which no writer reaches.
+const FIRST_COMPACTED: u64 = 1_000_000_000_000;
 
 /// In format 1, this value in header bytes 52 to 59 means that group commits were not synced
 /// individually. Format 2 stores the length before the rewrite there.
@@ -34,6 +38,26 @@ pub(crate) struct FileId {
 }
 
 impl FileId {
+    /// A *compacted file* holds batches that compaction moved out of shared files. They are the
+    /// oldest of their logs, so it takes the lowest epoch.
+    pub(crate) fn compacted(shard: ShardId, number: u64) -> Self {
+        Self {
+            shard,
+            epoch: OwnerEpoch::default(),
+            seq: FIRST_COMPACTED.saturating_add(number),
+        }
+    }
+
+    pub(crate) fn compacted_number(self) -> Option<u64> {
+        self.seq
+            .checked_sub(FIRST_COMPACTED)
+            .filter(|_| self.epoch == OwnerEpoch::default())
+    }
+
+    pub(crate) fn is_compacted(self) -> bool {
+        self.compacted_number().is_some()
+    }
+
     /// `<assignment>.<instance>-<seq>.log`. The first two form the owner epoch: a number that the
     /// controller assigns, and one that grows with each restart of the owner.
     pub(crate) fn name(self) -> String {
@@ -108,6 +132,7 @@ impl FileHeader {
         out.put_slice(MAGIC);
         out.put_u32(match self.original_len {
             None => VERSION_APPENDED,
+            Some(_) if self.id.is_compacted() => VERSION_COMPACTED,
             Some(_) => VERSION_REWRITTEN,
         });
         out.put_u32(self.id.shard.0);
@@ -154,7 +179,7 @@ impl FileHeader {
         }
         let (first_lsn, previous_len) = (rest.get_u64(), rest.get_u64());
         let len_or_flag = rest.get_u64();
-        let rewritten = version == VERSION_REWRITTEN;
+        let rewritten = version >= VERSION_REWRITTEN;
         Ok(Self {
             id,
             first_lsn,

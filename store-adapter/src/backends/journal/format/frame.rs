@@ -10,14 +10,14 @@
 //! | at | bytes | field |
 //! |---|---|---|
 //! | 0 | 8 | magic `FENCEPJ1` |
-//! | 8 | 4 | format version: 1, or 2 if the file was rewritten; newer ones are rejected |
+//! | 8 | 4 | format version: 1, or 2 or 3 if the file was rewritten; newer ones are rejected |
 //! | 12 | 4 | shard |
 //! | 16 | 4 | owner epoch, assignment part |
 //! | 20 | 8 | owner epoch, instance part |
 //! | 28 | 8 | sequence number of the file within the owner epoch |
 //! | 36 | 8 | LSN of position 0: data bytes of all files before this one |
 //! | 44 | 8 | data length of the file before this one in the same epoch; 0 for the first |
-//! | 52 | 8 | format 1: 1 with `flush.policy=os`, else 0; format 2: original data length |
+//! | 52 | 8 | format 1: 1 with `flush.policy=os`, else 0; otherwise the original data length |
 //! | 60 | 4 | CRC-32C of bytes 0 to 59 |
 //!
 //! Frame header, 64 bytes, followed by the payload:

@@ -21,12 +21,15 @@ use crate::runtime::Env;
 use crate::store::{LogBatches, StoredBatch};
 use crate::volume::VolumeError;
 
-/// Number of group commits that may be buffered for the receiver.
-const BUFFERED_COMMITS: usize = 4;
+/// Number of chunks that may be buffered for the receiver.
+const BUFFERED_CHUNKS: usize = 4;
 /// [`FileDemand::has_many_logs`] selects a file if at least this many logs need it.
 const LOGS_MIN: usize = 16;
-/// [`FileDemand::is_dense`] selects a file if a scan reads at most this many bytes per needed byte.
+/// [`FileDemand::is_dense`] selects a file if a scan reads at most this many bytes per needed byte,
+/// or one for each log, which might otherwise read the whole file by itself.
 const READ_AMPLIFICATION_MAX: u64 = 4;
+/// Batches are sent once this much of the file has been scanned.
+const CHUNK_BYTES: u64 = 256 << 10;
 
 /// How much of one file the requested logs need in total.
 #[derive(Debug, Default)]
@@ -43,7 +46,11 @@ impl FileDemand {
     }
 
     pub(crate) fn is_dense(&self) -> bool {
-        self.logs > 1 && self.bytes.saturating_mul(READ_AMPLIFICATION_MAX) >= self.len
+        self.logs > 1
+            && self
+                .bytes
+                .saturating_mul(READ_AMPLIFICATION_MAX.max(self.logs as u64))
+                >= self.len
     }
 }
 
@@ -57,6 +64,8 @@ struct OffsetRange {
     next: i64,
     /// The end offset, exclusive.
     upto: i64,
+    /// Other files may still hold batches that compaction has moved or removed.
+    files: Vec<FileId>,
 }
 
 /// The offset ranges to read, and the files to scan for them.
@@ -96,18 +105,19 @@ impl Plan {
                 .take_while(|file| demands.contains_key(file))
                 .collect();
             if !files.is_empty() {
-                plan.files.extend(files);
-                plan.logs.insert(log, range);
+                plan.files.extend(&files);
+                plan.logs.insert(log, OffsetRange { files, ..range });
             }
         }
         plan
     }
 
     /// Returns the frame's batch if it is the next one needed for its log.
-    fn take(&mut self, scanned: &ScannedFrame) -> Option<(LogId, StoredBatch)> {
+    fn take(&mut self, file: FileId, scanned: &ScannedFrame) -> Option<(LogId, StoredBatch)> {
         let frame = scanned.frame;
         let range = self.logs.get_mut(&frame.log)?;
-        let is_next = (frame.base..=frame.last()).contains(&range.next);
+        let is_next = (frame.base..=frame.last()).contains(&range.next)
+            && range.files.binary_search(&file).is_ok();
         if frame.kind != Kind::Append || !is_next || frame.last() >= range.upto {
             return None;
         }
@@ -128,7 +138,15 @@ fn locate_range(log: &Log, next: i64) -> (LogId, OffsetRange, Vec<FileUsage>) {
     let end = extents.last().map_or(0, Extent::end);
     let active = index.active_file.map(|file| (file, bytes, end));
     let files = closed.chain(active).collect();
-    (log.id, OffsetRange { next, upto }, files)
+    (
+        log.id,
+        OffsetRange {
+            next,
+            upto,
+            files: Vec::new(),
+        },
+        files,
+    )
 }
 
 /// The batch in an append frame. The frame may also cover earlier offsets that compaction removed,
@@ -159,7 +177,7 @@ pub(crate) fn start(
     if plan.files.is_empty() {
         return None;
     }
-    let (batches, receiver) = mpsc::channel(BUFFERED_COMMITS);
+    let (batches, receiver) = mpsc::channel(BUFFERED_CHUNKS);
     let task = run(Arc::clone(files), plan, batches);
     // The task ends when the plan is done or the receiver is dropped.
     drop(env.runtime.spawn_io("journal-bulk-read", Box::pin(task)));
@@ -197,15 +215,19 @@ async fn read(
     // Yields one group commit at a time, as checksummed entries (frames). The checksums are seeded
     // with the file's identity.
     let mut scanner = Scanner::new(&*file, id.seed(), limit, exact).keeping_batches();
+    let (mut chunk, mut sent_at) = (LogBatches::new(), 0);
     while let Step::Commit(commit) = scanner.next().await? {
         if commit.corrupt_at.is_some() {
             break;
         }
         let scanned = commit.frames.iter();
-        let planned: LogBatches = scanned.filter_map(|scanned| plan.take(scanned)).collect();
-        if !planned.is_empty() && batches.send(planned).await.is_err() {
-            return Ok(false);
+        chunk.extend(scanned.filter_map(|scanned| plan.take(id, scanned)));
+        if !chunk.is_empty() && commit.start >= sent_at + CHUNK_BYTES {
+            sent_at = commit.start;
+            if batches.send(std::mem::take(&mut chunk)).await.is_err() {
+                return Ok(false);
+            }
         }
     }
-    Ok(true)
+    Ok(chunk.is_empty() || batches.send(chunk).await.is_ok())
 }

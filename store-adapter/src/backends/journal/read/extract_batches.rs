@@ -75,7 +75,7 @@ impl ReadState {
     }
 
     /// Adds a batch of `len` bytes. If it exceeds a limit, ends the read and returns `false`.
-    fn push(&mut self, base_offset: i64, len: usize, batch: FetchedBatch) -> bool {
+    pub(super) fn push(&mut self, base_offset: i64, len: usize, batch: FetchedBatch) -> bool {
         if self.exceeds_limit(len) || base_offset >= self.upto {
             self.upto = self.next;
             return false;

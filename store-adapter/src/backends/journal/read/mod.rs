@@ -7,5 +7,6 @@ mod offset_ranges;
 pub(super) mod prefetch;
 pub(super) mod reader;
 pub(super) mod segment_list;
+pub(super) mod tail;
 mod time_lookup;
 pub(super) mod zero_copy;

@@ -1,7 +1,7 @@
 //! Lists a log's offset ranges with their sizes and timestamps, for retention decisions. Each range
 //! comes from one entry (extent) of a journal file's index.
 
-use super::reader::{RETRIES_MAX, bounds_for, index_of, is_deleted, missing_error};
+use super::reader::{RETRIES_MAX, bounds_for, has_left, index_of, missing_error};
 use crate::backends::journal::files::JournalFiles;
 use crate::backends::journal::format::extents::{Extent, Location, from_offset};
 use crate::backends::journal::shard::Log;
@@ -31,9 +31,9 @@ pub(crate) async fn batch_ranges(
             Some(Location::Active(_, extents)) => list.extend(extents, min_bytes),
             // Only the active file's extents are in the log's index. Load this file's own index.
             Some(Location::Closed(segment)) => {
-                let index = match index_of(files, segment.file).await {
+                let index = match index_of(files, log, segment.file).await {
                     // Retention or a merge removed the file meanwhile; locate the offset again.
-                    Err(_) if retries < RETRIES_MAX && is_deleted(files, location.as_ref()) => {
+                    Err(_) if retries < RETRIES_MAX && has_left(log, location.as_ref()) => {
                         bounds_for(log, from)?;
                         retries += 1;
                         continue;

@@ -21,7 +21,7 @@ use crate::backends::embedded::dirs::journal_dir;
 use crate::backends::embedded::queue::{Reply, respond};
 use crate::backends::journal::files::{JournalFiles, path};
 use crate::backends::journal::format::extents::{
-    Extent, FileIndex, Location, SPAN_MAX, from_offset,
+    Extent, FileIndex, Location, SPAN_MAX, Segment, from_offset,
 };
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::shard::Log;
@@ -192,7 +192,7 @@ async fn read_more(
 ) -> Result<(), StoreError> {
     let location = log.index.read().locate(state.next, EXTENTS_MAX);
     let outcome = read_from(files, log, state, location.as_ref()).await;
-    if outcome.is_err() && state.retries < RETRIES_MAX && is_deleted(files, location.as_ref()) {
+    if outcome.is_err() && state.retries < RETRIES_MAX && has_left(log, location.as_ref()) {
         // The data was deleted or moved to another file meanwhile.
         bounds_for(log, state.next)?;
         state.retries += 1;
@@ -201,9 +201,13 @@ async fn read_more(
     outcome
 }
 
-/// Whether `location` is in a closed file that has since been removed.
-pub(crate) fn is_deleted(files: &JournalFiles, location: Option<&Location>) -> bool {
-    matches!(location, Some(Location::Closed(segment)) if !files.has(segment.file))
+/// Whether the log has left the file of `location` since it was looked up.
+pub(crate) fn has_left(log: &Log, location: Option<&Location>) -> bool {
+    location.is_some_and(
+        |(Location::Active(file, _) | Location::Closed(Segment { file, .. }))| {
+            !log.index.read().uses(*file)
+        },
+    )
 }
 
 /// Adds the next batches at `location` to `state`, as file ranges or with one read. Returns `Ok`
@@ -219,7 +223,7 @@ async fn read_from(
         // The active file has never been rewritten, so its version is 0.
         Some(Location::Active(file, extents)) => (*file, 0, &extents[..]),
         Some(Location::Closed(segment)) if segment.base <= state.next => {
-            let (version, found) = index_of(files, segment.file).await?;
+            let (version, found) = index_of(files, log, segment.file).await?;
             index = found;
             let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
             (segment.file, version, from_offset(extents, state.next))
@@ -284,6 +288,7 @@ async fn read_from(
 /// Returns a closed file's version, which changes with each rewrite, and the matching index.
 pub(crate) async fn index_of(
     files: &JournalFiles,
+    log: &Log,
     file: FileId,
 ) -> Result<(u32, Arc<FileIndex>), StoreError> {
     for _ in 0..RETRIES_MAX {
@@ -293,6 +298,9 @@ pub(crate) async fn index_of(
             Ok(index) => index,
             Err(error) => return Err(read_error(files, file, &error).await),
         };
+        if !index.logs.contains_key(&log.id) && !log.index.read().uses(file) {
+            break;
+        }
         if files.version(file).0 == version {
             return Ok((version, index));
         }
@@ -408,7 +416,7 @@ pub(crate) async fn next_intact_offset(
 ) -> Option<i64> {
     let segments = log.index.read().segments.clone();
     for segment in segments.at_offset(offset.saturating_add(1)) {
-        let Ok((_, index)) = index_of(files, segment.file).await else {
+        let Ok((_, index)) = index_of(files, log, segment.file).await else {
             continue;
         };
         let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);

@@ -3,7 +3,7 @@
 //! read.
 
 use super::extract_batches::{Extractor, ReadState};
-use super::reader::{RETRIES_MAX, corrupt_error, index_of, is_deleted, open_file, read_at};
+use super::reader::{RETRIES_MAX, corrupt_error, has_left, index_of, open_file, read_at};
 use crate::backends::journal::files::JournalFiles;
 use crate::backends::journal::format::extents::{Location, from_offset};
 use crate::backends::journal::shard::Log;
@@ -38,7 +38,7 @@ pub(super) async fn find(
             Ok(Search::ContinueFrom(offset)) => next = offset,
             Ok(Search::Moved) => retries += 1,
             // Retention or a merge removed the file meanwhile.
-            Err(_) if can_retry && is_deleted(files, Some(&location)) => {
+            Err(_) if can_retry && has_left(log, Some(&location)) => {
                 retries += 1;
                 next = next.max(log.bounds.borrow().start);
             }
@@ -70,7 +70,7 @@ async fn find_in(
     let (file, version, extent) = match location {
         Location::Active(file, extents) => (*file, 0, extents.first().copied()),
         Location::Closed(segment) => {
-            let (version, index) = index_of(files, segment.file).await?;
+            let (version, index) = index_of(files, log, segment.file).await?;
             let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
             let mut later = from_offset(extents, offsets.start).iter();
             let found = later

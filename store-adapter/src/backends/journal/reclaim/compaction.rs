@@ -1,5 +1,5 @@
 //! Log compaction in the journal. The partition logs of a shard share its files, so each file is
-//! rewritten once, through the [`CompactionFilter`]s of all logs that requested compaction.
+//! processed once, through the [`CompactionFilter`]s of all logs that requested compaction.
 //!
 //! Files are processed in offset order, and a log's compaction stops at the first file that fails,
 //! because a record such as a tombstone must not be removed before the records it supersedes. A
@@ -17,6 +17,7 @@ use super::backoff::SkippedFiles;
 use super::compaction_filters::LogFilters;
 use super::compaction_queue::{CompactionRequest, closed_error};
 use super::copy_frames::{FrameSink, LiveExtents, total_bytes};
+use super::move_out::Moves;
 use super::read_windows::Windows;
 use super::rewriter::{RewriteError, Rewriter};
 use crate::backends::embedded::flush::FlushPolicy;
@@ -70,14 +71,21 @@ impl Rewriter {
     /// Runs all queued compactions, file by file. They may span the whole shard, so newly freed
     /// space is reclaimed between files. Returns whether a retry is needed. Fails only if the shard
     /// was closed or has a new owner.
-    pub(super) async fn compact(&self, skipped: &mut SkippedFiles) -> Result<bool, RewriteError> {
+    pub(super) async fn compact(
+        &self,
+        skipped: &mut SkippedFiles,
+        in_doubt: &mut Option<FileId>,
+    ) -> Result<bool, RewriteError> {
         let requests = self.shard.compactions.take();
         let mut logs = self.admit(requests).await;
         let files: BTreeSet<FileId> = logs.values().flat_map(|job| self.files_of(job)).collect();
         let mut outcome = Ok(());
         let mut retry = false;
         let limits = logs.values().filter_map(|job| job.rewrite.bytes_per_second);
-        let mut pace = Pace::rate_only(&self.env.clock, limits.min());
+        let mut pace = self.pace(limits.min());
+        let mut moves = self
+            .plan_moves(&logs.keys().copied().collect(), &files)
+            .await;
         for id in files {
             if outcome.is_ok() && self.reclaim.wake.notified().now_or_never().is_some() {
                 match self.reclaim_space(skipped).await {
@@ -88,14 +96,18 @@ impl Rewriter {
             if self.reclaim.stopped.is_cancelled() {
                 outcome = Err(RewriteError::Closed);
             }
-            if outcome.is_err() || logs.values().all(|job| job.stopped) {
+            if outcome.is_err() || moves.in_doubt.is_some() || logs.values().all(|job| job.stopped)
+            {
                 break;
             }
             if skipped.is_corrupt(id) || self.files.is_corrupt(id) {
                 self.skip_corrupt(id, &mut logs);
                 continue;
             }
-            match self.compact_file(id, &mut logs, &mut pace).await {
+            match self
+                .compact_file(id, &mut logs, &mut moves, &mut pace)
+                .await
+            {
                 Ok(()) => {}
                 Err(corrupt @ RewriteError::Corrupt(_)) => {
                     self.record_failure(id, corrupt, skipped);
@@ -114,6 +126,10 @@ impl Rewriter {
                     }
                 }
             }
+        }
+        *in_doubt = moves.in_doubt;
+        if outcome.is_ok() {
+            self.record_moves(&mut moves, 0).await;
         }
         for job in logs.into_values() {
             let rejected = job
@@ -206,11 +222,17 @@ impl Rewriter {
         segments.map(|segment| segment.file).collect()
     }
 
-    /// The log's end offset (exclusive) in the closed file `id`, if it has batches there.
+    /// The log's end offset (exclusive) in the closed file `id`, if it has work there.
     fn end_offset_in(&self, compaction: &Compaction, id: FileId) -> Option<i64> {
         let log = self.registry.get(compaction.rewrite.log)?;
         let index = log.index.read();
-        Some(index.segment(id)?.last.saturating_add(1))
+        Some(
+            index
+                .segment(id)
+                .filter(|it| it.base < compaction.rewrite.upto)?
+                .last
+                .saturating_add(1),
+        )
     }
 
     /// Skips a corrupt file, and switches the filters of its logs to [`AfterSkippedFile`].
@@ -240,13 +262,14 @@ impl Rewriter {
         &self,
         id: FileId,
         logs: &mut BTreeMap<LogId, Compaction>,
+        moves: &mut Moves,
         pace: &mut Pace,
     ) -> Result<(), RewriteError> {
         loop {
             for job in logs.values_mut() {
                 job.stopped = job.stopped || !job.rewrite.sieve.stands();
             }
-            match self.try_compact_file(id, logs, pace).await {
+            match self.try_compact_file(id, logs, moves, pace).await {
                 Err(RewriteError::Cancelled) => {}
                 outcome => return outcome,
             }
@@ -257,6 +280,7 @@ impl Rewriter {
         &self,
         id: FileId,
         logs: &mut BTreeMap<LogId, Compaction>,
+        moves: &mut Moves,
         pace: &mut Pace,
     ) -> Result<(), RewriteError> {
         let mut filters = self.filters_for(id, logs);
@@ -265,7 +289,20 @@ impl Rewriter {
             return Ok(());
         }
         // The byte ranges of the file's batches that retention and deletions have left.
-        let live = self.live_extents(id).await?;
+        let mut live = self.live_extents(id).await?;
+        if let Some(target) = self.move_target(moves, id, &live, &filters).await {
+            live.retain(|it| filters.has(it.log));
+            self.sync_log_files(&filters).await?;
+            self.stop_fenced(logs, &filters).await?;
+            self.create_target(target, id).await?;
+            let copied = self.replace(&[target], &live, &mut filters, pace).await;
+            self.end_merge(target, &[id], copied, &mut moves.in_doubt)
+                .await?;
+            self.files
+                .mark_moved(id, live.iter().map(|it| it.log.topic));
+            self.record_progress(target, logs, &filters);
+            return Ok(());
+        }
         let (len, live_bytes) = (self.files.closed_len(id), total_bytes(&live));
         // If the unfiltered batches would not fit, measure the filtered size with a full dry run.
         // Nothing else frees space on a volume that compacted topics have filled.

@@ -59,6 +59,11 @@ impl CompactionQueue {
         }
     }
 
+    /// Starts a pass without a request.
+    pub(crate) fn wake(&self) {
+        self.pushed.notify_one();
+    }
+
     /// Waits until a request has been queued.
     pub(super) async fn wait_for_request(&self) {
         self.pushed.notified().await;

@@ -10,6 +10,7 @@ use crate::backends::journal::format::frame::{
     self, BATCH_PREFIX_LEN, Check, FRAME_HEADER_LEN, Frame, Kind, NO_LOG,
 };
 use crate::backends::journal::format::payload::CommitPayload;
+use crate::backends::journal::write::group_commit::footer_frame;
 use crate::ids::LogId;
 use crate::volume::VolumeError;
 
@@ -130,6 +131,15 @@ impl FileEncoder {
         self.crc = crc32c::crc32c_append(self.crc, &crc.to_be_bytes());
         self.frames += 1;
         self.index.add(frame, position);
+    }
+
+    /// The footer that follows the last group commit.
+    pub(super) fn footer(&self) -> Vec<Bytes> {
+        footer_frame(
+            self.index.encode_footer(self.position),
+            self.seed,
+            self.position,
+        )
     }
 
     /// Ends the group commit, and returns its file position and bytes.

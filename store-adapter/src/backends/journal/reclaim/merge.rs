@@ -22,6 +22,7 @@ use super::rewriter::{RewriteError, Rewriter};
 use crate::backends::embedded::queue::{Command, Reply, respond};
 use crate::backends::journal::format::extents::Segment;
 use crate::backends::journal::format::file_header::FileId;
+use crate::backends::journal::write::publish::release_files;
 use crate::backends::journal::write::writer::Writer;
 use crate::fault::{Fault, planted};
 use crate::ids::LogId;
@@ -33,7 +34,7 @@ use crate::store::{CompactionFilter, Retained, StoreError, StoredBatch};
 /// The outcome of a merge, sent to the writer.
 #[derive(Debug)]
 pub(crate) struct MergeResult {
-    /// The target file, on which [`Command::RetainFile`] took a reference.
+    /// The target file, which is new, or on which [`Command::RetainFile`] took a reference.
     pub(super) target: FileId,
     /// The files merged into it; empty if the merge failed.
     pub(super) sources: Vec<FileId>,
@@ -81,7 +82,8 @@ impl Rewriter {
             Err(_) if self.shard.check().is_ok() => return Ok(true),
             Err(_) => return Err(RewriteError::Closed),
         }
-        let error = match self.merge_files(&run).await {
+        let copied = self.merge_files(&run).await;
+        let error = match self.end_merge(target, &run[1..], copied, in_doubt).await {
             Ok(()) => {
                 // There may be another run.
                 self.reclaim.wake.notify_one();
@@ -90,11 +92,6 @@ impl Rewriter {
             Err(RewriteError::Closed) => return Err(RewriteError::Closed),
             Err(error) => error,
         };
-        if let RewriteError::InDoubt(_) = error {
-            *in_doubt = Some(target);
-        } else {
-            self.finish_merge(target, Vec::new(), Vec::new()).await?;
-        }
         // One of the files was trimmed and deleted during the merge.
         if matches!(error, RewriteError::Io(_)) && !run.iter().all(|id| self.files.has(*id)) {
             return Ok(true);
@@ -136,7 +133,7 @@ impl Rewriter {
         }
     }
 
-    async fn merge_files(&self, run: &[FileId]) -> Result<(), RewriteError> {
+    async fn merge_files(&self, run: &[FileId]) -> Result<Vec<(LogId, Segment)>, RewriteError> {
         // The byte ranges of the batches that retention and deletions have left.
         let mut live = Vec::new();
         for id in run {
@@ -148,13 +145,25 @@ impl Rewriter {
         let logs = live.iter().map(|extents| extents.log);
         // `None`: filter at every offset, but copy transactional batches unchanged.
         let mut filters = LogFilters::of(logs.map(|log| (log, Arc::clone(&filter), None)));
-        let mut pace = Pace::new(&self.env.clock, None);
-        let logs = self.replace(run, &live, &mut filters, &mut pace).await?;
-        // The merged file is in place: no step may fail before the writer is notified.
-        match run.split_first() {
-            Some((target, others)) => self.finish_merge(*target, others.to_vec(), logs).await,
-            None => Ok(()),
+        self.replace(run, &live, &mut filters, &mut self.pace(None))
+            .await
+    }
+
+    /// Reports the outcome of a copy to the writer, or sets `in_doubt` if it is unknown.
+    pub(super) async fn end_merge(
+        &self,
+        target: FileId,
+        sources: &[FileId],
+        copied: Result<Vec<(LogId, Segment)>, RewriteError>,
+        in_doubt: &mut Option<FileId>,
+    ) -> Result<(), RewriteError> {
+        match copied {
+            Ok(logs) => return self.finish_merge(target, sources.to_vec(), logs).await,
+            Err(RewriteError::Closed) => {}
+            Err(RewriteError::InDoubt(_)) => *in_doubt = Some(target),
+            Err(_) => self.finish_merge(target, Vec::new(), Vec::new()).await?,
         }
+        copied.map(drop)
     }
 
     /// Reports the outcome to the writer. Fails only if the shard was closed or has a new owner.
@@ -196,20 +205,18 @@ impl Writer {
     pub(crate) async fn apply_merge(&mut self, merge: MergeResult, reply: Reply<()>) {
         let mut files = vec![merge.target];
         files.extend(&merge.sources);
+        let (ref_count, mut released) = (
+            self.refs.entry(merge.target).or_insert(1),
+            vec![merge.target],
+        );
         for (id, segment) in merge.logs {
             if let Some(log) = self.logs.get(&id) {
-                log.index.write().merge(&files, segment);
+                let replaced = log.index.write().merge(&files, segment);
+                *ref_count += usize::from(!replaced.is_empty());
+                released.extend(replaced);
             }
         }
-        for id in &files {
-            let logs = self.logs.values();
-            let ref_count = logs.filter(|log| log.index.read().has(*id)).count();
-            self.refs.insert(*id, ref_count);
-        }
-        files.retain(|id| self.refs.get(id) == Some(&0));
-        for id in &files {
-            self.refs.remove(id);
-        }
+        let files = release_files(&mut self.refs, released);
         let merged_count = merge.sources.iter().filter(|id| files.contains(id)).count();
         let counter = &self.deps.config.counters.joined_files;
         counter.fetch_add(merged_count as u64, std::sync::atomic::Ordering::Relaxed);

@@ -4,11 +4,11 @@
 //! any other is rewritten once less than half of it is live. The complete, synced copy (the draft)
 //! replaces it in one rename, which needs this broker's ownership claim. File and offset order is
 //! therefore preserved, a crash leaves either the old or the new file, and a fenced owner changes
-//! nothing. Rewrites run in the background, one file at a time, for at most half of the time.
+//! nothing. Rewrites run in the background, one file at a time, and pause if they delay commits.
 //!
-//! Compaction rewrites files the same way, filtering the batches of some logs. It pauses only to
-//! keep to its byte limit.
+//! Compaction rewrites files the same way, filtering the batches of some logs.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use super::backoff::SkippedFiles;
 use super::compaction_filters::LogFilters;
 use super::copy_frames::{FileEncoder, FrameSink, LiveExtents, data_len, total_bytes};
+use super::free;
 use super::read_windows::Windows;
 use super::select_files::ReclaimState;
 use crate::backends::embedded::flush::FlushPolicy;
@@ -147,9 +148,9 @@ impl Rewriter {
             self.reclaim_space(skipped).await?;
             return Ok(true);
         }
-        retry |= self.compact(skipped).await?;
+        retry |= self.compact(skipped, in_doubt).await?;
         retry |= self.reclaim_space(skipped).await?;
-        Ok(retry | self.merge(skipped, in_doubt).await?)
+        Ok(in_doubt.is_some() || retry | self.merge(skipped, in_doubt).await?)
     }
 
     /// Rewrites the files that are mostly garbage. Returns whether a retry is needed. Fails only if
@@ -217,7 +218,7 @@ impl Rewriter {
 
     async fn rewrite(&self, id: FileId, len: u64) -> Result<(), RewriteError> {
         let live = self.live_extents(id).await?;
-        if !self.is_worth_copying(total_bytes(&live), len) {
+        if !self.is_worth_copying(total_bytes(&live), len) && !self.files.overdue().contains(&id) {
             return Err(RewriteError::TooLittleGain);
         }
         self.check_space(total_bytes(&live), len).await?;
@@ -244,7 +245,7 @@ impl Rewriter {
         id: FileId,
         live: &[LiveExtents],
     ) -> Result<(), RewriteError> {
-        let (mut filters, mut pace) = (LogFilters::default(), Pace::new(&self.env.clock, None));
+        let (mut filters, mut pace) = (LogFilters::default(), self.pace(None));
         self.replace(&[id], live, &mut filters, &mut pace).await?;
         Ok(())
     }
@@ -271,18 +272,21 @@ impl Rewriter {
 
     /// Builds the new file's header: that of the first file, extended to the range of log sequence
     /// numbers (LSNs) of all. A rewritten file records the size of that range as `original_len`.
-    async fn merged_header(&self, files: &[FileId]) -> Result<FileHeader, RewriteError> {
-        let (Some(first), Some(last)) = (files.first(), files.last()) else {
-            return Err(RewriteError::TooLittleGain);
-        };
-        let (first, last) = (self.header(*first).await?, self.header(*last).await?);
-        let end = match last.original_len {
-            Some(_) => last.end_lsn(0),
-            None => last.end_lsn(data_len(&self.files, last.id).await?),
-        };
-        let lsn_span = end.checked_sub(first.first_lsn);
+    pub(super) async fn merged_header(&self, files: &[FileId]) -> Result<FileHeader, RewriteError> {
+        let first = self
+            .header(*files.first().ok_or(RewriteError::TooLittleGain)?)
+            .await?;
+        // Compacted files are not in the order of their LSNs.
+        let mut end = first.first_lsn;
+        for id in files {
+            let header = self.header(*id).await?;
+            end = end.max(match header.original_len {
+                Some(_) => header.end_lsn(0),
+                None => header.end_lsn(data_len(&self.files, *id).await?),
+            });
+        }
         Ok(FileHeader {
-            original_len: Some(lsn_span.ok_or(RewriteError::Corrupt(last.id))?),
+            original_len: Some(end - first.first_lsn),
             unsynced: false,
             ..first
         })
@@ -300,7 +304,11 @@ impl Rewriter {
         let index = self.files.index(id).await?;
         let mut live = Vec::new();
         for (log, extents) in &index.logs {
-            let Some(log) = self.registry.get(*log).filter(|log| self.log_uses(log, id)) else {
+            let Some(log) = self
+                .registry
+                .get(*log)
+                .filter(|log| log.index.read().uses(id))
+            else {
                 continue;
             };
             let start = log.bounds.borrow().start;
@@ -330,13 +338,6 @@ impl Rewriter {
         }
     }
 
-    fn log_uses(&self, log: &Log, id: FileId) -> bool {
-        let index = log.index.read();
-        // During a roll, the closed file may still be the active file of some logs.
-        let in_closed = index.has(id);
-        log.shard.id == self.shard.id && (in_closed || index.active_file == Some(id))
-    }
-
     /// Streams the live batches to `draft`, followed by the footer.
     async fn write_draft(
         &self,
@@ -346,7 +347,6 @@ impl Rewriter {
         draft: &Draft,
         pace: &mut Pace,
     ) -> Result<(ClosedFile, FileIndex), RewriteError> {
-        let seed = header.id.seed();
         let mut out = FileEncoder::new(header);
         let mut windows = Windows::of(live.iter());
         while self
@@ -359,7 +359,7 @@ impl Rewriter {
         }
         self.write(&mut out, draft, pace).await?;
         let position = out.position;
-        let footer = footer_frame(out.index.encode_footer(position), seed, position);
+        let footer = out.footer();
         let len: usize = footer.iter().map(Bytes::len).sum();
         draft.file().write_at(position, &footer).await?;
         if !filters.none_cancelled() {
@@ -409,6 +409,10 @@ impl Rewriter {
         Ok(true)
     }
 
+    pub(super) fn pace(&self, bytes_per_second: Option<NonZeroU64>) -> Pace {
+        Pace::new(&self.env.clock, bytes_per_second).yielding_to(&self.files.commit_delay)
+    }
+
     /// Throttles after `bytes` of I/O. The byte limit is ignored while the volume is full.
     async fn throttle(&self, pace: &mut Pace, bytes: u64) -> Result<(), RewriteError> {
         let counted = if self.is_volume_full() { 0 } else { bytes };
@@ -441,6 +445,7 @@ impl Rewriter {
             return Err(error.into());
         }
         let old_len = self.files.closed_len(id);
+        let old_file = free::hold(&self.files, id, old_len).await;
         // A closing shard unregisters its logs, so the copy may have omitted live batches.
         if self.reclaim.stopped.is_cancelled() {
             self.files.swap_failed(id);
@@ -468,6 +473,9 @@ impl Rewriter {
                 let counters = &self.config.counters;
                 counters.rewrites.fetch_add(1, Ordering::Relaxed);
                 counters.freed_bytes.fetch_add(freed, Ordering::Relaxed);
+                if let Some(file) = old_file {
+                    drop(self.housekeeping.send(Job::Free(file)).await);
+                }
                 self.remove_if(must_delete, id).await;
                 Ok(logs)
             }

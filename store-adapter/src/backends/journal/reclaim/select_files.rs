@@ -14,10 +14,11 @@ use super::rewriter::Rewriter;
 use crate::backends::journal::files::ClosedFile;
 use crate::backends::journal::format::extents::from_offset;
 use crate::backends::journal::format::file_header::FileId;
+use crate::backends::journal::shard::Log;
 use crate::volume::{SpaceWatch, VolumeFile};
 
 /// A rewrite must free at least `segment_bytes` divided by this.
-const MIN_GAIN_DIVISOR: u64 = 16;
+pub(super) const MIN_GAIN_DIVISOR: u64 = 16;
 /// Files with at most this many live bytes in total are merged even if one holds most of them.
 const SMALL_MERGE_BYTES: u64 = 1 << 20;
 
@@ -58,9 +59,7 @@ impl Rewriter {
         if written < min_gain {
             return false;
         }
-        let logs = self.registry.all().into_iter();
-        let shard_logs = logs.filter(|log| log.shard.id == self.shard.id);
-        let live = shard_logs.map(|log| {
+        let live = self.logs().map(|log| {
             let start = log.bounds.borrow().start;
             let index = log.index.read();
             let active = from_offset(&index.active, start).iter();
@@ -92,16 +91,36 @@ impl Rewriter {
         tried: &[FileId],
     ) -> Option<(FileId, ClosedFile)> {
         let min_gain = self.config.segment_bytes / MIN_GAIN_DIVISOR;
-        let files = self.candidates(skipped).into_iter();
+        let (files, overdue) = (self.candidates(skipped).into_iter(), self.files.overdue());
         let freed = files.filter_map(|(id, closed, live)| {
             let live = live?;
-            let freed = closed.len.checked_sub(live)?;
+            let freed = closed.len.saturating_sub(live);
             let worth = self.is_worth_copying(live, closed.len) && freed >= min_gain;
-            (worth && !tried.contains(&id)).then_some((freed, id, closed))
+            ((worth || overdue.contains(&id)) && !tried.contains(&id))
+                .then_some((freed, id, closed))
         });
         freed
             .max_by_key(|(freed, id, _)| (*freed, *id))
             .map(|(_, id, closed)| (id, closed))
+    }
+
+    pub(super) fn logs(&self) -> impl Iterator<Item = Arc<Log>> {
+        self.registry
+            .all()
+            .into_iter()
+            .filter(|log| log.shard.id == self.shard.id)
+    }
+
+    /// The estimated live bytes of the matching logs in each closed file that they reference.
+    pub(super) fn live_bytes(&self, matches: impl Fn(&Log) -> bool) -> BTreeMap<FileId, u64> {
+        let mut live = BTreeMap::new();
+        for log in self.logs().filter(|log| matches(log)) {
+            let start = log.bounds.borrow().start;
+            for segment in log.index.read().segments.iter() {
+                *live.entry(segment.file).or_default() += segment.bytes_from(start);
+            }
+        }
+        live
     }
 
     /// The referenced closed files in order, with their estimated live bytes, or `None` for a file
@@ -110,24 +129,12 @@ impl Rewriter {
         // List the files before reading the logs. Otherwise a file closed in between would look
         // unreferenced, and its neighbors would look consecutive.
         let files = self.files.closed_files(self.shard.id).into_iter();
-        let mut live = BTreeMap::new();
-        let mut corrupt_log_files = BTreeSet::new();
-        for log in self.registry.all() {
-            if log.shard.id != self.shard.id {
-                continue;
-            }
-            let start = log.bounds.borrow().start;
-            for segment in log.index.read().segments.iter() {
-                *live.entry(segment.file).or_insert(0_u64) += segment.bytes_from(start);
-                if log.corruption.is_some() {
-                    corrupt_log_files.insert(segment.file);
-                }
-            }
-        }
+        let live = self.live_bytes(|_| true);
+        let of_corrupt_logs = self.live_bytes(|log| log.corruption.is_some());
         let files = files.filter_map(|(id, closed)| {
             let live = *live.get(&id)?;
             // `skipped` has the files that are corrupt, or in backoff after a failed rewrite.
-            let eligible = !skipped.has(id) && !corrupt_log_files.contains(&id);
+            let eligible = !skipped.has(id) && !of_corrupt_logs.contains_key(&id);
             let eligible = eligible && !self.files.is_corrupt(id);
             Some((id, closed, eligible.then_some(live)))
         });
@@ -145,6 +152,12 @@ impl Rewriter {
                 run.clear();
                 continue;
             };
+            if run
+                .back()
+                .is_some_and(|last| last.0.is_compacted() != id.is_compacted())
+            {
+                run.clear();
+            }
             if run.len() == count {
                 run.pop_front();
             }

@@ -21,6 +21,7 @@ use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::backends::embedded::flush::FlushPolicy;
 use crate::backends::journal::catalogue::{Catalogue, Replay};
 use crate::backends::journal::files::{JournalFiles, path};
+use crate::backends::journal::format::compacted::Compacted;
 use crate::backends::journal::format::extents::{LogIndex, Segment};
 use crate::backends::journal::format::file_header::{
     FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId,
@@ -249,7 +250,9 @@ async fn recover(
     }
     make_durable(volume, request.shard, &scans).await?;
     let mut catalogue = replay.finish();
-    let refs = index_logs(request.shard, &mut catalogue, &scans, &mut indexes);
+    let (files, shard) = (request.files, request.shard);
+    let moved = Compacted::read(&claim, shard).await?;
+    let refs = index_logs(files, shard, &moved, &mut catalogue, &scans, &mut indexes);
     let new_seals = seals::compute(&seals, new_id, (&sources, &scans), &catalogue);
     if new_seals != seals {
         write_seals(&claim, request.shard, &new_seals).await?;
@@ -389,7 +392,9 @@ async fn make_durable(
 /// Drops the files without live batches from each log's index, and marks logs with an offset gap as
 /// corrupt. Returns the number of logs that reference each file.
 pub(crate) fn index_logs(
+    files: &JournalFiles,
     shard: ShardId,
+    compacted: &Compacted,
     catalogue: &mut Catalogue,
     scans: &[FileScan],
     indexes: &mut BTreeMap<LogId, LogIndex>,
@@ -400,16 +405,25 @@ pub(crate) fn index_logs(
         let Some(entry) = catalogue.get(log) else {
             return false;
         };
+        let found = index.segments.clone();
+        let moved_end = compacted.end_of(*log, entry.create_lsn);
         let is_live = |segment: &Segment| {
             // Batches from before the log's creation belong to a deleted log with the same ID.
             let after_create = end_lsns
                 .get(&segment.file)
                 .is_some_and(|end| *end > entry.create_lsn);
-            after_create && segment.last >= entry.bounds.start
+            after_create
+                && segment.last >= entry.bounds.start
+                && (segment.last >= moved_end || segment.file.is_compacted())
         };
         index.segments.edit(|all| all.retain(is_live));
         // A crash after a merge of files can leave the originals, with the same batches.
         index.drop_merged();
+        if moved_end > 0 || found.iter().take(1).any(|it| it.file.is_compacted()) {
+            for segment in found.iter().filter(|it| !index.has(it.file)) {
+                files.mark_moved(segment.file, [log.topic]);
+            }
+        }
         true
     });
     let mut refs: BTreeMap<FileId, usize> = BTreeMap::new();

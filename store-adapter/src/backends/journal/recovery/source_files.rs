@@ -20,6 +20,7 @@ use crate::backends::journal::format::file_header::{
 };
 use crate::backends::journal::format::frame::Kind;
 use crate::backends::journal::format::payload::CatalogueEntry;
+use crate::fault::{Flaw, has_flaw};
 use crate::store::StoreError;
 use crate::volume::{Volume, VolumeError, VolumeFile};
 
@@ -81,6 +82,14 @@ pub(crate) async fn open_sources(
             }
         }
         sources.push(source);
+    }
+    // A compacted file may hold batches from any closed file.
+    let newest_lsn = sources
+        .iter()
+        .rev()
+        .find_map(|it| Some(it.header?.first_lsn));
+    for source in sources.iter_mut().filter(|it| it.id.is_compacted()) {
+        source.next_lsn = newest_lsn;
     }
     for at in 0..sources.len() {
         let (earlier, rest) = sources.split_at_mut(at);
@@ -179,13 +188,17 @@ pub(crate) fn newer_format(id: FileId, version: u32) -> StoreError {
 impl SourceFile {
     /// Whether the file was created but never held durable data.
     pub(crate) fn is_unused(&self) -> bool {
-        let headerless = self.header.is_none() && self.seal.unwrap_or(0) == 0;
+        let headerless =
+            self.header.is_none() && self.seal.unwrap_or(0) == 0 && !self.id.is_compacted();
         headerless && (self.last_of_epoch || self.data_len == Some(0) || self.size == 0)
     }
 
     /// Whether the file remains part of the journal after a later owner has taken over.
     pub(crate) fn is_inherited(&self) -> bool {
-        self.seal.is_some() || self.missed_seal
+        // A fenced owner cannot create a compacted file, so that needs no seal.
+        self.seal.is_some()
+            || self.missed_seal
+            || (self.id.is_compacted() && !has_flaw(Flaw::CompactedFileDropped))
     }
 
     /// Whether the file is gone. The previous process may still be deleting obsolete files.
@@ -432,7 +445,7 @@ async fn read_without_header(source: &SourceFile, scan: &mut FileScan) -> Result
     };
     let file = source.open().await?;
     // If the file was rewritten, its recorded lengths are out of date.
-    let rewritten = source.begins_with_batches(&*file).await?;
+    let rewritten = source.id.is_compacted() || source.begins_with_batches(&*file).await?;
     let end = source
         .seal
         .filter(|seal| !rewritten && *seal <= source.size);

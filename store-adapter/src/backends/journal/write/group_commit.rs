@@ -286,6 +286,17 @@ impl CommitPlan {
         out.finish(self.staged.end_offsets())
     }
 
+    /// The appended batches, in each log's order.
+    pub(crate) fn batches(&self) -> impl Iterator<Item = (&Frame, &StampedBatch)> {
+        self.groups
+            .iter()
+            .flat_map(|group| &group.frames)
+            .filter_map(|(frame, body)| match body {
+                Body::Batch(batch) => Some((frame, batch)),
+                Body::Bytes(_) => None,
+            })
+    }
+
     /// Sorts the frame groups by log, without moving any across a group that spans several logs.
     fn sort_by_log(&mut self) {
         for run in self

@@ -2,6 +2,7 @@
 //! indexes of closed files), deleting unused files, and checkpointing the broker's local index,
 //! which shortens recovery.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::backends::journal::files::{JournalFiles, path};
 use crate::backends::journal::format::file_header::FileId;
+use crate::backends::journal::reclaim::free::{self, Freeing};
 use crate::backends::journal::recovery::local_index::{
     Changes, Checkpointer, IndexChange, IndexStore, remove_file_index,
 };
@@ -29,6 +31,8 @@ pub(crate) enum Job {
     Sync(Arc<dyn VolumeFile>),
     /// Delete an unreferenced file, after syncing the other file if one is given.
     Remove(FileId, Option<Arc<dyn VolumeFile>>),
+    /// Free a file that was durably replaced.
+    Free(Arc<dyn VolumeFile>),
     /// Write a checkpoint of the local index.
     Checkpoint(Changes),
 }
@@ -45,8 +49,8 @@ struct PendingDelete {
     logged: bool,
 }
 
-/// Runs jobs in order until the channel closes. Sets `needs_all_logs` when the next index
-/// checkpoint cannot be incremental.
+/// Runs jobs until the channel closes. Deletions wait for the other jobs, so that the queue never
+/// holds up the writer. Sets `needs_all_logs` when the next index checkpoint cannot be incremental.
 pub(crate) async fn run(
     files: Arc<JournalFiles>,
     clock: Arc<dyn Clock>,
@@ -56,21 +60,30 @@ pub(crate) async fn run(
 ) {
     let index = Arc::clone(files.local_index());
     let mut checkpointer = Checkpointer::new(shard);
-    let mut remaining = Vec::new();
+    let mut deletions = Deletions::default();
     let mut retry = None;
     loop {
         let job = tokio::select! {
             biased;
             job = jobs.recv() => job,
             () = async { retry.get_or_insert_with(|| clock.sleep(RETRY)).await },
-                if !remaining.is_empty() =>
+                if !deletions.failed.is_empty() =>
             {
                 retry = None;
-                remaining = remove_all(&files, remaining).await;
+                deletions.waiting.extend(deletions.failed.drain(..));
+                continue;
+            }
+            () = async {}, if !deletions.waiting.is_empty() || !deletions.freeing.is_empty() => {
+                deletions.step(&files, &clock).await;
                 continue;
             }
         };
-        let Some(job) = job else { return };
+        let Some(job) = job else {
+            while !deletions.waiting.is_empty() {
+                deletions.step(&files, &clock).await;
+            }
+            return;
+        };
         match job {
             Job::Sync(file) => {
                 if let Err(error) = file.sync_data().await {
@@ -79,14 +92,15 @@ pub(crate) async fn run(
                 }
             }
             Job::Remove(id, sync_first) => {
-                remaining.push(PendingDelete {
+                deletions.waiting.extend(deletions.failed.drain(..));
+                deletions.waiting.push_back(PendingDelete {
                     id,
                     sync_first,
                     freed_bytes: None,
                     logged: false,
                 });
-                remaining = remove_all(&files, remaining).await;
             }
+            Job::Free(file) => deletions.freeing.push(file),
             Job::Checkpoint(changes) => {
                 if let Err(error) = checkpointer.write(&*index, changes) {
                     tracing::warn!(
@@ -101,32 +115,42 @@ pub(crate) async fn run(
     }
 }
 
-/// Deletes the files, and returns those whose deletion failed.
-async fn remove_all(files: &JournalFiles, pending: Vec<PendingDelete>) -> Vec<PendingDelete> {
-    let mut remaining = Vec::new();
-    for mut delete in pending {
-        if let Err(error) = delete.remove(files).await {
+#[derive(Debug, Default)]
+struct Deletions {
+    waiting: VecDeque<PendingDelete>,
+    failed: Vec<PendingDelete>,
+    freeing: Freeing,
+}
+
+impl Deletions {
+    /// Unlinks a file, or frees a part of one.
+    async fn step(&mut self, files: &JournalFiles, clock: &Arc<dyn Clock>) {
+        if self.waiting.is_empty() || self.freeing.is_behind() {
+            self.freeing.step(files, clock).await;
+        } else if let Some(mut delete) = self.waiting.pop_front()
+            && let Err(error) = delete.remove(files, &mut self.freeing).await
+        {
             if !std::mem::replace(&mut delete.logged, true) {
                 let path = path(delete.id);
-                tracing::warn!(
-                    %path,
-                    %error,
-                    "failed to remove an unused journal file; will retry"
-                );
+                tracing::warn!(%path, %error, "failed to remove an unused journal file; will retry");
             }
-            remaining.push(delete);
+            self.failed.push(delete);
         }
     }
-    remaining
 }
 
 impl PendingDelete {
     /// Deletes the file. If a rewrite is replacing it, the rewriter requests the deletion again.
-    async fn remove(&mut self, files: &JournalFiles) -> Result<(), VolumeError> {
+    async fn remove(
+        &mut self,
+        files: &JournalFiles,
+        freeing: &mut Freeing,
+    ) -> Result<(), VolumeError> {
         if let Some(sync_first) = &self.sync_first {
             sync_first.sync_data().await?;
             self.sync_first = None;
         }
+        let len = files.closed_len(self.id);
         let freed_bytes = match self.freed_bytes {
             Some(freed_bytes) => freed_bytes,
             None => match files.unregister(self.id) {
@@ -134,9 +158,19 @@ impl PendingDelete {
                 None => return Ok(()),
             },
         };
+        let held = free::hold(files, self.id, len).await;
         match files.volume().remove(&path(self.id)).await {
             Err(error) if !error.is_not_found() => return Err(error),
             _ => {}
+        }
+        if let Some(file) = held
+            && files
+                .volume()
+                .sync_dir(&path(self.id).parent())
+                .await
+                .is_ok()
+        {
+            freeing.push(file);
         }
         let counters = files.counters();
         counters.clear_corrupt(path(self.id).as_str());

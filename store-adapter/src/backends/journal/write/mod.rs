@@ -3,6 +3,6 @@
 mod disk_space;
 pub(super) mod group_commit;
 pub(super) mod housekeeping;
-mod publish;
+pub(super) mod publish;
 mod roll;
 pub(super) mod writer;

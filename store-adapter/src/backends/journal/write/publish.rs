@@ -19,16 +19,19 @@ use crate::backends::journal::shard::{Log, Shard};
 use crate::ids::LogId;
 use crate::store::{LogState, StoreError};
 
-/// Maximum bytes written between checkpoints of the broker's local index, which shorten recovery.
+/// Bytes written between checkpoints of the broker's local index, which shorten recovery.
 const CHECKPOINT_BYTES: u64 = 16 << 20;
+/// A checkpoint repeats the active file's extents. The next one waits for this many bytes for each,
+/// which is about fifty times their size.
+const CHECKPOINT_BYTES_PER_EXTENT: u64 = 2 << 10;
 
 impl Writer {
     /// Applies `plan` to the writer's catalogue of logs and to the readers' view of them. `encoded`
     /// is `None` if nothing had to be written.
-    pub(super) async fn publish(&mut self, plan: CommitPlan, encoded: Option<EncodedCommit>) {
+    pub(super) async fn publish(&mut self, mut plan: CommitPlan, encoded: Option<EncodedCommit>) {
         let mut unused_files = Vec::new();
         let mut has_garbage = false;
-        let changes = plan.staged.into_changes();
+        let changes = std::mem::take(&mut plan.staged).into_changes();
         for (id, change) in &changes {
             let was_deleted = match (self.catalogue.get(id), change) {
                 // A different creation position means that the log was deleted and created again.
@@ -42,7 +45,7 @@ impl Writer {
             if let Some(entry) = change
                 && !self.logs.contains_key(id)
             {
-                let log = new_log(*id, entry, &self.shard);
+                let log = Arc::new(Log::new(*id, entry, &self.shard));
                 self.logs.insert(*id, Arc::clone(&log));
                 self.deps.registry.insert([log]);
             }
@@ -50,6 +53,11 @@ impl Writer {
         // Index the batches before the end offsets advance, so that readers can find them.
         if let Some(encoded) = encoded {
             self.index_commit(&encoded, &changes);
+            for (frame, batch) in plan.batches() {
+                if let Some(log) = self.logs.get(&frame.log) {
+                    self.deps.files.tails.add(log, frame, batch);
+                }
+            }
             self.active.position += encoded.len;
             let written = self.active.written();
             self.reclaim.active_bytes.store(written, Ordering::Relaxed);
@@ -83,7 +91,11 @@ impl Writer {
             self.reclaim.wake.notify_one();
         }
         self.remove_files(unused_files).await;
-        if self.dirty_bytes >= CHECKPOINT_BYTES.min(self.deps.config.segment_bytes / 4) {
+        if self.dirty_bytes
+            >= CHECKPOINT_BYTES
+                .min(self.deps.config.segment_bytes / 4)
+                .max(self.checkpoint_extents * CHECKPOINT_BYTES_PER_EXTENT)
+        {
             self.checkpoint();
         }
     }
@@ -98,12 +110,13 @@ impl Writer {
             self.dirty_logs.extend(self.catalogue.keys());
         }
         let dirty = std::mem::take(&mut self.dirty_logs);
-        self.dirty_bytes = 0;
+        (self.dirty_bytes, self.checkpoint_extents) = (0, 0);
         let logs = dirty.into_iter().map(|id| {
             let change = self.catalogue.get(&id).zip(self.logs.get(&id));
             // The log's metadata and its byte ranges in the active file; `None` if it was deleted.
             let change = change.map(|(entry, log)| {
                 let extents = log.index.read().active.clone();
+                self.checkpoint_extents += extents.len() as u64;
                 (to_stored_entry(id, entry), extents)
             });
             (id, change)
@@ -163,20 +176,8 @@ impl Writer {
     }
 }
 
-pub(super) fn new_log(id: LogId, entry: &LogEntry, shard: &Arc<Shard>) -> Arc<Log> {
-    Arc::new(Log {
-        id,
-        name: Arc::clone(&entry.name),
-        shard: Arc::clone(shard),
-        bounds: watch::Sender::new(entry.bounds),
-        verified_ahead_from: (-1).into(),
-        index: RwLock::default(),
-        corruption: entry.corruption.clone(),
-    })
-}
-
 /// Decrements the reference count of each of `files`. Returns those that reach zero.
-fn release_files(refs: &mut BTreeMap<FileId, usize>, files: Vec<FileId>) -> Vec<FileId> {
+pub(crate) fn release_files(refs: &mut BTreeMap<FileId, usize>, files: Vec<FileId>) -> Vec<FileId> {
     let mut unused_files = Vec::new();
     for file in files {
         if let Some(count) = refs.get_mut(&file) {

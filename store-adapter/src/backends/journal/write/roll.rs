@@ -66,6 +66,7 @@ impl Writer {
         // Point the task that reclaims disk space at the new file.
         *self.reclaim.active.lock() = Arc::clone(&self.active.file);
         self.reclaim.active_bytes.store(0, Ordering::Relaxed);
+        self.checkpoint_extents = 0;
         let index = self.active_index();
         let mut closed = ClosedFile {
             len: old_file.position,
@@ -158,6 +159,7 @@ impl Writer {
     /// Registers `file` as closed and replaces each log's extents in it with a summary. Returns the
     /// number of logs with batches in the file.
     fn register_closed(&self, file: FileId, closed: ClosedFile, index: FileIndex) -> usize {
+        self.logs.values().for_each(|log| log.tail.clear());
         self.deps.files.add(file, closed, Some(index));
         let has_batches = self
             .logs

@@ -15,7 +15,6 @@ use tokio::sync::mpsc;
 
 use super::group_commit::{CommitPlan, EncodedCommit, PendingReply};
 use super::housekeeping::Job;
-use super::publish::new_log;
 use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::backends::embedded::flush::FlushPolicy;
 use crate::backends::embedded::queue::{Command, QueuedCommand};
@@ -77,6 +76,8 @@ pub(crate) struct Writer {
     pub(super) dirty_logs: BTreeSet<LogId>,
     /// Bytes written since that checkpoint.
     pub(super) dirty_bytes: u64,
+    /// The number of extents in it.
+    pub(super) checkpoint_extents: u64,
 }
 
 /// Why a group commit failed.
@@ -93,7 +94,7 @@ impl Writer {
         let mut logs = BTreeMap::new();
         let mut indexes = recovered.indexes;
         for (id, entry) in &recovered.catalogue {
-            let log = new_log(*id, entry, &shard);
+            let log = Arc::new(Log::new(*id, entry, &shard));
             *log.index.write() = indexes.remove(id).unwrap_or_default();
             logs.insert(*id, log);
         }
@@ -117,6 +118,7 @@ impl Writer {
             footerless: recovered.footerless,
             dirty_logs: BTreeSet::new(),
             dirty_bytes: 0,
+            checkpoint_extents: 0,
         }
     }
 
@@ -212,10 +214,15 @@ impl Writer {
         if !plan.is_empty() {
             let active = &self.active;
             let commit = plan.encode(active.id.seed(), active.position, active.first_lsn);
+            let began = self.deps.env.clock.monotonic();
             if let Err(failure) = self.write(&commit).await {
                 self.fail_commit(plan, failure).await;
                 return;
             }
+            self.deps
+                .files
+                .commit_delay
+                .record(self.deps.env.clock.monotonic().saturating_sub(began));
             encoded = Some(commit);
         }
         if let Err(error) = self.check_claim().await {
