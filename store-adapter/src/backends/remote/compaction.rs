@@ -3,7 +3,7 @@
 //! commit. The last row of a step always stays, as an empty batch if necessary, so every offset is
 //! covered.
 
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use super::log::Log;
 use super::plan::{Command, PART_BYTES, Replace, row};
@@ -12,29 +12,6 @@ use crate::record::batch::BatchHeader;
 use crate::record::rebuild::filler;
 use crate::runtime::Pace;
 use crate::store::{Retained, Rewrite, RewriteReport, StoreError};
-
-/// The most logs that are compacted at once.
-const LOGS_MAX: u32 = 32;
-
-/// Lets small logs be compacted together, so that they share commits. Together they use no more
-/// memory than one step of a large log.
-#[derive(Debug)]
-pub(super) struct Turns(Semaphore);
-
-impl Turns {
-    pub(super) fn new() -> Self {
-        Self(Semaphore::new(LOGS_MAX as usize))
-    }
-
-    pub(super) async fn wait(&self, rewrite: &Rewrite, log_bytes: u64) -> impl Sized {
-        let share = u32::try_from(log_bytes / (PART_BYTES / u64::from(LOGS_MAX)) + 1).ok();
-        // Each compaction applies the whole rate limit.
-        let share = share.filter(|_| rewrite.bytes_per_second.is_none());
-        self.0
-            .acquire_many(share.map_or(LOGS_MAX, |it| it.min(LOGS_MAX)))
-            .await
-    }
-}
 
 /// Applies the compaction filter, `sieve.sift`, to a non-empty run of consecutive rows. Each
 /// remaining row's offset range, `piece`, is extended over the removed rows before it.
@@ -81,7 +58,6 @@ impl Core {
     /// Compacts a log below `rewrite.upto`, at a throttled rate. Stops at a corrupt batch.
     pub(super) async fn rewrite(&self, rewrite: &Rewrite) -> Result<RewriteReport, StoreError> {
         let log = self.log(rewrite.log)?;
-        let _turn = log.compaction.lock().await;
         if log.metadata().epoch != Some(rewrite.epoch) {
             return Err(StoreError::Fenced);
         }

@@ -32,8 +32,6 @@ struct State {
 
 #[derive(Debug)]
 pub(super) struct Log {
-    /// Held during a compaction, so that no other changes the rows that it has read.
-    pub(super) compaction: tokio::sync::Mutex<()>,
     /// Identifies the log on the server.
     pub(super) number: i64,
     pub(super) shard: Arc<Shard>,
@@ -61,7 +59,6 @@ impl Log {
         parts.retain(|part| part.last >= metadata.bounds.start);
         Arc::new(Self {
             number: metadata.number,
-            compaction: tokio::sync::Mutex::default(),
             shard: Arc::clone(shard),
             id: metadata.id,
             bounds: watch::Sender::new(metadata.bounds),

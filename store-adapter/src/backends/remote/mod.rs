@@ -67,7 +67,8 @@ pub struct RemoteStore {
     failures: Mutex<BTreeMap<ShardId, StoreError>>,
     /// Held while a shard is opened or closed.
     shard_locks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
-    compactions: compaction::Turns,
+    /// Held during a compaction, so that no other compaction changes the rows that it has read.
+    compaction_lock: tokio::sync::Mutex<()>,
 }
 
 impl RemoteStore {
@@ -78,7 +79,7 @@ impl RemoteStore {
             shards: Mutex::default(),
             failures: Mutex::default(),
             shard_locks: Mutex::default(),
-            compactions: compaction::Turns::new(),
+            compaction_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -371,13 +372,7 @@ impl LogStore for RemoteStore {
 
     fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         Box::pin(async move {
-            let bytes = self
-                .parts(rewrite.log, 0)
-                .iter()
-                .flatten()
-                .map(|it| it.bytes)
-                .sum();
-            let _turn = self.compactions.wait(&rewrite, bytes).await;
+            let _guard = self.compaction_lock.lock().await;
             self.core.rewrite(&rewrite).await
         })
     }

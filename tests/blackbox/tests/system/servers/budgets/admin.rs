@@ -73,7 +73,7 @@ async fn acls_configs_and_deletions() {
         );
 
         // The controller alters and deletes topics one by one.
-        let one_by_one = 20 + 15 * n;
+        let one_by_one = 20 + 7 * n;
         let config = AlterableConfig::default()
             .with_name("retention.ms".into())
             .with_value(Some("7".into()));

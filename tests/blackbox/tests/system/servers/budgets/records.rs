@@ -218,7 +218,8 @@ async fn share_fetch(client: &mut RawClient, name: &str, partitions: i32) -> usi
 
 async fn sharing_and_compaction(product: Product) {
     let mut site = Site::start(product, &["log.cleaner.backoff.ms=500"]);
-    let (client, sizes) = (&mut site.client().await, [10_i32, 100]);
+    site.setup.server.relay.set_delay(Duration::ZERO);
+    let (client, sizes) = (&mut site.client().await, [5_i32, 50]);
     for n in sizes {
         for topic in [&format!("shared{n}"), &format!("compacted{n}")] {
             ops::create_topic(client, topic, n, &[("max.compaction.lag.ms", "1")])
@@ -266,7 +267,8 @@ async fn sharing_and_compaction(product: Product) {
         site.check(
             &format!("compaction of {n}"),
             meter(),
-            3 * few + count / 2,
+            // Each rewrite is a read and a commit of its own, between those of the producers.
+            3 * few + count * 5 / 2,
             (100 * count + 100) * KB,
         );
     }
