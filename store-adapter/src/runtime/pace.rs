@@ -39,16 +39,22 @@ pub(crate) struct CommitDelay(Mutex<Delays>);
 struct Delays {
     usual: Option<Duration>,
     total: Duration,
+    last_end: Duration,
 }
 
 impl CommitDelay {
     /// A lasting slowdown becomes usual, so that background work keeps up on a saturated disk.
-    pub(crate) fn record(&self, latency: Duration) {
-        let mut delays = self.0.lock();
+    pub(crate) fn record(&self, begin: Duration, end: Duration) {
+        let (mut delays, latency) = (self.0.lock(), end.saturating_sub(begin));
+        delays.last_end = end;
         let usual = delays.usual.unwrap_or(latency);
         let tolerated = 2 * usual + Duration::from_millis(1);
         delays.total += latency.saturating_sub(tolerated);
         delays.usual = Some((usual * 63 + latency.min(tolerated)) / 64);
+    }
+
+    pub(crate) fn last_end(&self) -> Duration {
+        self.0.lock().last_end
     }
 
     fn total(&self) -> Duration {
@@ -128,7 +134,7 @@ mod tests {
         let (delay, ms) = (CommitDelay::default(), Duration::from_millis);
         let added = |count, latency| {
             let before = delay.total();
-            (0..count).for_each(|_| delay.record(ms(latency)));
+            (0..count).for_each(|_| delay.record(ms(0), ms(latency)));
             delay.total().saturating_sub(before)
         };
         assert_eq!([added(100, 2), added(1, 50)], [ms(0), ms(45)]);

@@ -13,13 +13,13 @@ use store_adapter::runtime::{BoxFuture, Clock, Env};
 use store_adapter::store::{
     CompactionFilter, LogStore as _, Retained, Rewrite, StoreError, StoredBatch,
 };
-use store_adapter::volume::VolumePath;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
+use store_adapter::volume::{SpaceWatch, VolumePath};
 
 use crate::compaction::{is_empty, keep_every};
 use crate::support::{
-    EPOCH, SHARD, add_log, config, files, io, log, open, read_all, submit_sized, trim_op, until,
-    volume_from,
+    EPOCH, SHARD, add_log, config, files, io, journal_bytes, log, open, read_all, submit_sized,
+    trim_op, until, volume_from,
 };
 
 /// Shortens the rewriter's pauses.
@@ -28,7 +28,7 @@ struct FastClock(Arc<dyn Clock>);
 
 impl Clock for FastClock {
     fn wall_ms(&self) -> i64 {
-        self.0.wall_ms()
+        0
     }
 
     fn monotonic(&self) -> Duration {
@@ -155,6 +155,38 @@ async fn removed_batches_are_erased_on_time_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_gets_back_the_space_of_moved_batches() {
+    let volume = MemoryVolume::new();
+    compact_beside_another(&volume, true).await;
+    let (before, space) = (
+        journal_bytes(&volume).await,
+        SpaceWatch::new(&Env::real(), Arc::new(volume.clone())),
+    );
+    space.mark_full("journal");
+    let config = JournalConfig {
+        space: Some(space.clone()),
+        segment_bytes: 16 << 10,
+        ..config()
+    };
+    let env = Env {
+        clock: Arc::new(FastClock(Env::real().clock)),
+        ..Env::real()
+    };
+    let store = JournalStore::new(
+        env,
+        Arc::new(volume.clone()),
+        Arc::new(MemoryIndex::new()),
+        config,
+    );
+    open(&store, 2).await.unwrap();
+    until("space is freed", async || {
+        space.mark_full("journal");
+        journal_bytes(&volume).await < before - 10_000
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_compacted_file_restores_no_removed_batch() {
     let volume = MemoryVolume::new();
     compact_beside_another(&volume, true).await;
@@ -187,7 +219,7 @@ async fn a_damaged_compacted_file_restores_no_removed_batch() {
     assert_eq!(offsets(&store, 0).await, Ok(survivors()));
 }
 
-/// Fails some of the rewriter's and the deleter's steps, and finally kills the process.
+/// Fails some of the rewriter's and the deleter's steps, and finally every step, as after a kill.
 #[derive(Debug)]
 struct Faults {
     rng: Mutex<fastrand::Rng>,
@@ -203,10 +235,10 @@ impl StepHook for Faults {
         let may_fail =
             is_background && step.op.is_mutation() && self.is_armed.load(Ordering::SeqCst);
         let outcome = match may_fail.then(|| self.rng.lock().u32(..200)) {
-            _ if self.is_dead.load(Ordering::SeqCst) => StepOutcome::Stop,
+            _ if self.is_dead.load(Ordering::SeqCst) => StepOutcome::Fail(StepFault::Io),
             Some(0) => {
                 self.is_dead.store(true, Ordering::SeqCst);
-                StepOutcome::Stop
+                StepOutcome::Fail(StepFault::Io)
             }
             Some(1) => StepOutcome::Fail(StepFault::Io),
             Some(2..16) if step.op == StepOp::Rename => StepOutcome::FailAfter(StepFault::Io),

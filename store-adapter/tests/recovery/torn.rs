@@ -274,7 +274,7 @@ async fn newer_format_is_rejected_unmodified() {
     let (mut files, _) = written().await;
     let at = largest_journal_file(&files);
     let header = &mut files[at].1[..64];
-    header[11] = 3;
+    header[11] = 4;
     let crc = crc32c::crc32c(&header[..60]);
     header[60..].copy_from_slice(&crc.to_be_bytes());
     let volume = volume_from(&files).await;
@@ -284,7 +284,7 @@ async fn newer_format_is_rejected_unmodified() {
         panic!("{rejected:?}");
     };
     assert!(
-        why.contains("format 3") && why.contains(files[at].0.as_str()),
+        why.contains("format 4") && why.contains(files[at].0.as_str()),
         "{why}"
     );
     assert_eq!(volume.fingerprint(), before);

@@ -9,7 +9,7 @@
 use coordinator::machine::producer::ProducerStates;
 use store_adapter::store::BatchRange;
 
-use super::{CleanerState, CompactionPass, CompactionRules, Plan, Planner, PlannerInput};
+use super::{CompactionPass, CompactionRules, Plan, Planner, PlannerInput};
 use crate::partition::retention::QUERY_BYTES_MAX;
 use crate::partition::{Partition, Status, TrimError, VisibleOffsets};
 

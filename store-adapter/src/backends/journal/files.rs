@@ -4,7 +4,7 @@
 //! A rewrite replaces a file with a smaller copy under the same name. The caches are therefore
 //! keyed by version, and readers use a pinned handle of the old version during the replacement.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -20,6 +20,7 @@ use super::format::frame::{self, Check, FRAME_HEADER_LEN, Frame, Kind};
 use super::read::errors::ReadFailures;
 use super::read::tail::Tails;
 use super::read::zero_copy::{OpenFile, VerifiedFrame};
+use super::reclaim::stale::{EraseLimits, Erasure, StaleBatches};
 use super::recovery::local_index::{IndexStore, stored_index};
 use super::recovery::scanner::{Scanner, Step};
 use crate::backends::embedded::dirs::journal_dir;
@@ -74,10 +75,7 @@ struct FileEntry {
     /// Whether its bytes were already counted as reclaimed.
     freed_counted: bool,
     swap: Swap,
-    /// The topics whose batches were moved to compacted files, and are not yet erased from this one.
-    moved_topics: BTreeSet<Uuid>,
-    /// The timestamp of its oldest extent.
-    oldest_ms: i64,
+    stale: StaleBatches,
 }
 
 impl FileEntry {
@@ -101,8 +99,7 @@ pub(crate) struct JournalFiles {
     pub(crate) commit_delay: Arc<CommitDelay>,
     /// Whether every broker reads compacted files.
     pub(crate) may_move: AtomicBool,
-    /// See [`crate::store::LogStore::erase_compacted`].
-    pub(crate) erase_before_ms: Mutex<BTreeMap<Uuid, i64>>,
+    erase_limits: Mutex<EraseLimits>,
     /// State for logging failed reads. `None` if the caller reports them itself.
     pub(crate) failures: Option<ReadFailures>,
 }
@@ -124,7 +121,7 @@ impl JournalFiles {
             tails: Tails::default(),
             commit_delay: Arc::default(),
             may_move: false.into(),
-            erase_before_ms: Mutex::default(),
+            erase_limits: Mutex::default(),
             failures: None,
         }
     }
@@ -158,13 +155,7 @@ impl JournalFiles {
             in_doubt: false,
             freed_counted: false,
             swap: Swap::Idle,
-            moved_topics: BTreeSet::new(),
-            oldest_ms: index
-                .iter()
-                .flat_map(|it| it.logs.values().flatten())
-                .map(|it| it.max_timestamp)
-                .min()
-                .unwrap_or(0),
+            stale: StaleBatches::new(index.as_ref()),
         };
         self.closed.lock().insert(id, entry);
         if let Some(index) = index {
@@ -228,7 +219,7 @@ impl JournalFiles {
             entry.meta = closed;
             entry.version = entry.version.saturating_add(1);
             entry.in_doubt = false;
-            entry.moved_topics.clear();
+            entry.stale.topics.clear();
             (entry.version, entry.end_swap(), entry.pinned.take())
         };
         self.evict(|file| file == id);
@@ -289,23 +280,24 @@ impl JournalFiles {
 
     pub(crate) fn mark_moved(&self, id: FileId, topics: impl IntoIterator<Item = Uuid>) {
         if let Some(entry) = self.closed.lock().get_mut(&id) {
-            entry.moved_topics.extend(topics);
+            entry.stale.topics.extend(topics);
         }
     }
 
-    /// The files that must be rewritten to erase moved batches, however little that frees.
-    pub(crate) fn overdue(&self) -> BTreeSet<FileId> {
-        let (limits, closed) = (self.erase_before_ms.lock(), self.closed.lock());
-        let is_overdue = |entry: &FileEntry| {
-            entry
-                .moved_topics
-                .iter()
-                .any(|topic| limits.get(topic) >= Some(&entry.oldest_ms))
-        };
+    pub(crate) fn set_erase_limits(&self, new: EraseLimits) {
+        let mut limits = self.erase_limits.lock();
+        for entry in self.closed.lock().values_mut() {
+            entry.stale.change_limits(&limits, &new);
+        }
+        *limits = new;
+    }
+
+    /// The files that still hold moved batches.
+    pub(crate) fn erasures(&self, now_ms: i64) -> BTreeMap<FileId, Erasure> {
+        let (limits, closed) = (self.erase_limits.lock(), self.closed.lock());
         closed
             .iter()
-            .filter(|it| is_overdue(it.1))
-            .map(|it| *it.0)
+            .filter_map(|(id, it)| Some((*id, it.stale.erasure(&limits, now_ms)?)))
             .collect()
     }
 

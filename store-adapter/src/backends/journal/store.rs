@@ -18,6 +18,7 @@ use super::read::bulk::FileDemand;
 use super::read::errors::ReadFailures;
 use super::read::prefetch::range_to_verify;
 use super::read::reader::{self, ReadRange};
+use super::reclaim::stale::Erasure;
 use super::recovery::local_index::IndexStore;
 use super::shard::{Log, LogRegistry, Shard};
 use super::shard_task::run_shard;
@@ -426,14 +427,13 @@ impl LogStore for JournalStore {
     }
 
     fn erase_compacted(&self, before_ms: BTreeMap<Uuid, i64>) {
-        *self.files.erase_before_ms.lock() = before_ms;
-        for shard in self
-            .files
-            .overdue()
-            .iter()
-            .flat_map(|it| self.shards.get(it.shard))
-        {
-            shard.compactions.wake();
+        self.files.set_erase_limits(before_ms);
+        for (file, erasure) in self.files.erasures(self.env.clock.wall_ms()) {
+            if erasure == Erasure::Overdue
+                && let Ok(shard) = self.shards.get(file.shard)
+            {
+                shard.compactions.wake();
+            }
         }
     }
 

@@ -46,7 +46,7 @@ pub(super) struct Second {
     pub(super) latencies: Latencies,
     pub(super) sent: u64,
     pub(super) transactions: u64,
-    awaited: u64,
+    pub(super) awaited: u64,
     pub(super) cpu_seconds: f64,
     pub(super) written_bytes: u64,
     pub(super) disk: DiskUse,
@@ -138,7 +138,7 @@ impl Load {
     }
 
     /// Stops the producer, and checks that the consumer gets every record.
-    pub(super) fn finish(mut self) -> Result<()> {
+    pub(super) fn drain(&mut self) -> Result<()> {
         self.mb_per_second = 0;
         for _ in 0..60 {
             if self.run(1)?[0].awaited == 0 {
@@ -168,6 +168,15 @@ impl Load {
                 .call(&DescribeLogDirsRequest::default().with_topics(None), 4),
         )?;
         let process = self.broker.process();
+        let descriptors: Vec<_> = std::fs::read_dir(format!("/proc/{}/fd", process.pid()))?
+            .flatten()
+            .flat_map(|it| it.path().metadata())
+            .collect();
+        disk.bytes += descriptors
+            .iter()
+            .filter(|it| it.nlink() == 0)
+            .map(|it| it.blocks() * 512)
+            .sum::<u64>();
         let io = std::fs::read_to_string(format!("/proc/{}/io", process.pid()))?;
         let written = io.lines().find_map(|it| it.strip_prefix("write_bytes: "));
         Ok(Second {
@@ -185,7 +194,7 @@ impl Load {
                 .map(|it| it.partition_size)
                 .sum(),
             memory_bytes: process.rss_bytes()?,
-            descriptors: std::fs::read_dir(format!("/proc/{}/fd", process.pid()))?.count(),
+            descriptors: descriptors.len(),
         })
     }
 }

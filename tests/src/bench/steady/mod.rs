@@ -7,7 +7,6 @@ mod soak;
 use anyhow::Result;
 use blackbox::process::repository;
 use clap::{Parser, ValueEnum};
-use gateway::order::Pipeline;
 
 use self::load::{Latencies, Load, RECORD_BYTES, Second, disk_per_live_byte, mean, rate};
 pub use self::soak::soak;
@@ -16,7 +15,7 @@ use super::subject::Subject;
 use super::{Args, MIB_BYTES, machine, progress, summary};
 
 /// The rates to try, in MB/s.
-const RATES: [u64; 12] = [30, 60, 90, 120, 150, 190, 240, 300, 400, 500, 700, 1000];
+const RATES: [u64; 13] = [10, 30, 60, 90, 120, 150, 190, 240, 300, 400, 500, 700, 1000];
 const P99_MS_MAX: f64 = 100.0;
 
 /// Options of `bench steady`.
@@ -25,7 +24,7 @@ pub struct Options {
     /// The retention of the expiring topic. The warm-up takes 50 s longer.
     #[arg(long, default_value_t = 40)]
     retention_seconds: u64,
-    /// The measured time. The pipeline and each higher rate get half of it.
+    /// The measured time. The pipeline gets half of it.
     #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(8..))]
     seconds: u64,
     /// Parts to leave out, separated by commas.
@@ -127,29 +126,47 @@ fn run(subject: Subject, args: &Args, options: &Options) -> Result<Run> {
         load.has_pipeline = false;
     }
     if !options.skip.contains(&Part::HighestRate) {
-        let mut highest = if latencies.ms(0.99) < P99_MS_MAX {
-            load.mb_per_second
-        } else {
-            0
-        };
-        let mut disk_use = mean(&seconds, disk_per_live_byte);
-        for rate in RATES {
-            load.mb_per_second = rate;
-            let seconds = load.run(time / 2)?;
-            let p99 = Latencies::of(&seconds).ms(0.99);
-            progress(&format!("{rate} MB/s: p99 {p99:.1} ms"));
-            if p99 >= P99_MS_MAX {
-                break;
-            }
-            (highest, disk_use) = (rate, mean(&seconds, disk_per_live_byte));
-        }
+        let (highest, disk_use) = highest_rate(&mut load, time / 6 + 1, warm_up * 4 / 3)?;
         note("Highest rate with p99 under 100 ms, MB/s", highest as f64);
         note("Disk use per live byte at that rate", disk_use);
     }
-    load.finish()?;
+    load.drain()?;
     Ok(Run {
         subject,
         seconds,
         figures,
     })
+}
+
+/// Raises the rate in short steps until it fails. Then lowers it until it holds for long enough
+/// that its own records expire. Also returns the disk use per live byte at the end.
+fn highest_rate(load: &mut Load, short: u64, long: u64) -> Result<(u64, f64)> {
+    let mut passed = 1;
+    while passed < RATES.len() && sustain(load, RATES[passed], short)?.is_some() {
+        passed += 1;
+    }
+    for &mb_per_second in RATES[..passed].iter().rev() {
+        load.drain()?;
+        if let Some(seconds) = sustain(load, mb_per_second, long)? {
+            return Ok((
+                mb_per_second,
+                mean(&seconds[seconds.len() * 3 / 4..], disk_per_live_byte),
+            ));
+        }
+    }
+    Ok((0, f64::NAN))
+}
+
+fn sustain(load: &mut Load, mb_per_second: u64, seconds: u64) -> Result<Option<Vec<Second>>> {
+    load.mb_per_second = mb_per_second;
+    let all = load.run(seconds)?;
+    let p99 = Latencies::of(&all).ms(0.99);
+    progress(&format!(
+        "{mb_per_second} MB/s for {seconds} s: p99 {p99:.1} ms"
+    ));
+    // Records that have not arrived are in no percentile.
+    let delivered = rate(&all, |it| {
+        (it.sent as f64 - it.awaited as f64) * RECORD_BYTES as f64 / 1e6
+    });
+    Ok((p99 < P99_MS_MAX && delivered > 0.98 * mb_per_second as f64).then_some(all))
 }

@@ -18,7 +18,12 @@ struct Gauge {
     per_gb: f64,
 }
 
-const GAUGES: [Gauge; 4] = [
+const GAUGES: [Gauge; 5] = [
+    Gauge {
+        name: "disk use beyond the live bytes, MB",
+        value: |it| (it.disk.bytes as f64 - it.live_bytes as f64) / 1e6,
+        per_gb: 30.0,
+    },
     Gauge {
         name: "memory, MiB",
         value: |it| it.memory_bytes as f64 / MIB_BYTES,
@@ -62,7 +67,8 @@ pub fn soak(minutes: u64) -> Result<()> {
             next += 1;
         }
     }
-    load.finish()?;
+    let peak = load.broker.process().rss_peak_bytes()? >> 20;
+    load.drain()?;
     let means = |value| thirds.each_ref().map(|it| mean(it, value));
     let [_, gb_before, gb] = means(|it| it.live_bytes as f64 / 1e9);
     let mut growing = Vec::new();
@@ -82,5 +88,6 @@ pub fn soak(minutes: u64) -> Result<()> {
         growing.is_empty(),
         "still growing after {next} rounds: {growing:?}"
     );
+    ensure!(peak < 256, "memory peaked at {peak} MiB");
     Ok(())
 }

@@ -128,9 +128,7 @@ impl Rewriter {
             }
         }
         *in_doubt = moves.in_doubt;
-        if outcome.is_ok() {
-            self.record_moves(&mut moves, 0).await;
-        }
+        retry |= outcome.is_ok() && self.record_moves().await;
         for job in logs.into_values() {
             let rejected = job
                 .epoch_error

@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::backends::journal::files::{JournalFiles, path};
@@ -17,6 +16,7 @@ const LEN_MIN: u64 = 4 << 20;
 const BACKLOG: usize = 4;
 /// Lets a commit pass between two steps, so that the file system does not join their discards.
 const PAUSE: Duration = Duration::from_millis(10);
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// After this many pauses, a file is left to its last reader.
 const WAITS_MAX: u32 = 500;
 
@@ -42,8 +42,6 @@ pub(crate) struct Freeing {
     files: VecDeque<Arc<dyn VolumeFile>>,
     pace: Option<Pace>,
     waits: u32,
-    /// The number of group commits at the last step.
-    commits: u64,
 }
 
 impl Freeing {
@@ -69,8 +67,7 @@ impl Freeing {
         let pace = self
             .pace
             .get_or_insert_with(|| Pace::new(clock, None).yielding_to(&files.commit_delay));
-        let commits = files.counters().rounds.load(Ordering::Relaxed);
-        let is_idle = std::mem::replace(&mut self.commits, commits) == commits;
+        let is_idle = clock.monotonic() > files.commit_delay.last_end() + IDLE_AFTER;
         match file.shrink_unlinked().await {
             Ok(Shrink::More) if is_behind || is_idle => pace.throttle(0).await,
             Ok(Shrink::More) => clock.sleep(PAUSE).await,

@@ -28,7 +28,6 @@ use crate::fault::{Fault, planted};
 use crate::ids::LogId;
 use crate::record::batch::BatchHeader;
 use crate::record::rebuild::is_filler;
-use crate::runtime::Pace;
 use crate::store::{CompactionFilter, Retained, StoreError, StoredBatch};
 
 /// The outcome of a merge, sent to the writer.

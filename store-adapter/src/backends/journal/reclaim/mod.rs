@@ -11,3 +11,4 @@ mod move_out;
 mod read_windows;
 pub(super) mod rewriter;
 pub(super) mod select_files;
+pub(super) mod stale;

@@ -29,6 +29,10 @@ pub(super) struct Moves {
     pub(super) in_doubt: Option<FileId>,
 }
 
+fn warn(error: &StoreError) {
+    tracing::warn!(%error, "failed to update compacted.json");
+}
+
 impl Rewriter {
     pub(super) async fn plan_moves(
         &self,
@@ -48,23 +52,36 @@ impl Rewriter {
             last_source,
             ..Moves::default()
         };
-        // A canceled log makes one file start again.
-        self.record_moves(&mut moves, files.len() + logs.len())
-            .await;
+        if last_source.is_some() {
+            // A canceled log makes one file start again. Without numbers, files are compacted in place.
+            moves.numbers = self
+                .update_compacted((files.len() + logs.len()) as u64)
+                .await
+                .inspect_err(warn)
+                .unwrap_or_default();
+            self.reclaim
+                .has_unrecorded_move
+                .store(true, Ordering::Relaxed);
+        }
         moves
     }
 
-    /// Records the moves so far, and reserves `count` file numbers. After a failure there are none,
-    /// and files are compacted in place.
-    pub(super) async fn record_moves(&self, moves: &mut Moves, count: usize) {
-        if moves.last_source.is_some() {
-            match self.update_compacted(count as u64).await {
-                Ok(numbers) => moves.numbers = numbers,
-                Err(error) => tracing::warn!(%error, "failed to update compacted.json"),
-            }
-        }
+    /// Brings `compacted.json` up to date. Returns whether a retry is needed.
+    pub(super) async fn record_moves(&self) -> bool {
+        let is_behind = self.reclaim.has_unrecorded_move.load(Ordering::Relaxed)
+            && self
+                .files
+                .closed_files(self.shard.id)
+                .iter()
+                .any(|it| it.0.is_compacted())
+            && self.update_compacted(0).await.inspect_err(warn).is_err();
+        self.reclaim
+            .has_unrecorded_move
+            .store(is_behind, Ordering::Relaxed);
+        is_behind
     }
 
+    /// Records the moves so far, and reserves `count` file numbers.
     async fn update_compacted(&self, count: u64) -> Result<Range<u64>, StoreError> {
         let shard = self.shard.id;
         let old = Compacted::read(&self.claim, shard).await?;
@@ -129,8 +146,12 @@ impl Rewriter {
                 .filter(|it| it.file == source)?;
             bytes += total_bytes(std::slice::from_ref(moved));
         }
-        // A move frees nothing by itself.
-        self.check_space(bytes, 0).await.ok()?;
+        // A move frees nothing by itself, so it must not use the reserve.
+        let mut space = self.files.volume().space().await.ok()?;
+        space.free = space.free.checked_sub(bytes)?;
+        if self.is_volume_full() || self.config.reserve.is_breached(space) {
+            return None;
+        }
         Some(FileId::compacted(source.shard, moves.numbers.next()?))
             .filter(|target| *target < source)
     }

@@ -22,13 +22,13 @@ use super::copy_frames::{FileEncoder, FrameSink, LiveExtents, data_len, total_by
 use super::free;
 use super::read_windows::Windows;
 use super::select_files::ReclaimState;
+use super::stale::Erasure;
 use crate::backends::embedded::flush::FlushPolicy;
 use crate::backends::journal::JournalConfig;
 use crate::backends::journal::files::{ClosedFile, JournalFiles, path};
 use crate::backends::journal::format::extents::{FileIndex, Segment, from_offset};
 use crate::backends::journal::format::file_header::{FILE_HEADER_LEN, FileHeader, FileId};
-use crate::backends::journal::shard::{Log, LogRegistry, Shard};
-use crate::backends::journal::write::group_commit::footer_frame;
+use crate::backends::journal::shard::{LogRegistry, Shard};
 use crate::backends::journal::write::housekeeping::Job;
 use crate::fault::{Fault, planted};
 use crate::ids::LogId;
@@ -162,9 +162,9 @@ impl Rewriter {
         let mut retry = false;
         // Each file is tried at most once per pass.
         let mut tried = Vec::new();
-        while let Some((id, closed)) = self.pick_rewrite(skipped, &tried) {
+        while let Some((id, erasure)) = self.pick_rewrite(skipped, &tried) {
             tried.push(id);
-            match self.rewrite(id, closed.len).await {
+            match self.rewrite(id, erasure).await {
                 Ok(()) | Err(RewriteError::TooLittleGain) => {}
                 Err(RewriteError::Closed) => return Err(RewriteError::Closed),
                 // The file became unreferenced and was deleted during the rewrite.
@@ -216,9 +216,10 @@ impl Rewriter {
         }
     }
 
-    async fn rewrite(&self, id: FileId, len: u64) -> Result<(), RewriteError> {
+    async fn rewrite(&self, id: FileId, erasure: Option<Erasure>) -> Result<(), RewriteError> {
+        let len = self.files.closed_len(id);
         let live = self.live_extents(id).await?;
-        if !self.is_worth_copying(total_bytes(&live), len) && !self.files.overdue().contains(&id) {
+        if !self.is_worth_rewriting(total_bytes(&live), len, erasure) {
             return Err(RewriteError::TooLittleGain);
         }
         self.check_space(total_bytes(&live), len).await?;

@@ -1,9 +1,9 @@
 //! Chooses the journal files to roll, rewrite or merge. The partition logs of a shard share its
 //! files, so retention and topic deletion leave files that are part live data and part garbage.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::backoff::SkippedFiles;
 use super::rewriter::Rewriter;
+use super::stale::Erasure;
 use crate::backends::journal::files::ClosedFile;
 use crate::backends::journal::format::extents::from_offset;
 use crate::backends::journal::format::file_header::FileId;
@@ -31,6 +32,8 @@ pub(crate) struct ReclaimState {
     pub(crate) active: Mutex<Arc<dyn VolumeFile>>,
     /// Bytes written to the active file after the metadata checkpoints at its start.
     pub(crate) active_bytes: AtomicU64,
+    /// Whether `compacted.json` may lack a move, also one of an earlier owner.
+    pub(super) has_unrecorded_move: AtomicBool,
     /// Cancelled when the writer stops.
     pub(crate) stopped: CancellationToken,
 }
@@ -43,6 +46,7 @@ impl ReclaimState {
             wake: Notify::new(),
             active: Mutex::new(active),
             active_bytes: AtomicU64::new(0),
+            has_unrecorded_move: true.into(),
             stopped: CancellationToken::new(),
         };
         state.wake.notify_one();
@@ -84,24 +88,40 @@ impl Rewriter {
         self.config.space.as_ref().is_some_and(SpaceWatch::is_full)
     }
 
+    pub(super) fn is_worth_rewriting(&self, live: u64, len: u64, erasure: Option<Erasure>) -> bool {
+        erasure == Some(Erasure::Overdue)
+            || len.saturating_sub(live) >= self.config.segment_bytes / MIN_GAIN_DIVISOR
+                && (self.is_worth_copying(live, len)
+                    || erasure.is_some() && (live < len / 3 * 2 || self.is_volume_full()))
+    }
+
     /// The file whose rewrite frees the most bytes, among those worth rewriting.
     pub(super) fn pick_rewrite(
         &self,
         skipped: &SkippedFiles,
         tried: &[FileId],
-    ) -> Option<(FileId, ClosedFile)> {
-        let min_gain = self.config.segment_bytes / MIN_GAIN_DIVISOR;
-        let (files, overdue) = (self.candidates(skipped).into_iter(), self.files.overdue());
-        let freed = files.filter_map(|(id, closed, live)| {
-            let live = live?;
-            let freed = closed.len.saturating_sub(live);
-            let worth = self.is_worth_copying(live, closed.len) && freed >= min_gain;
-            ((worth || overdue.contains(&id)) && !tried.contains(&id))
-                .then_some((freed, id, closed))
+    ) -> Option<(FileId, Option<Erasure>)> {
+        let erasures = self.files.erasures(self.env.clock.wall_ms());
+        let freed = self
+            .candidates(skipped)
+            .into_iter()
+            .filter_map(|(id, closed, live)| {
+                let live = live?;
+                self.is_worth_rewriting(live, closed.len, erasures.get(&id).copied())
+                    .then_some((closed.len.saturating_sub(live), id))
+            });
+        // Even if a corrupt log has batches there, or if only the file's header is needed.
+        let overdue = erasures.iter().filter(|(id, it)| {
+            **it == Erasure::Overdue
+                && id.shard == self.shard.id
+                && !skipped.has(**id)
+                && !self.files.is_corrupt(**id)
         });
-        freed
-            .max_by_key(|(freed, id, _)| (*freed, *id))
-            .map(|(_, id, closed)| (id, closed))
+        let (_, id) = freed
+            .chain(overdue.map(|it| (0, *it.0)))
+            .filter(|it| !tried.contains(&it.1))
+            .max()?;
+        Some((id, erasures.get(&id).copied()))
     }
 
     pub(super) fn logs(&self) -> impl Iterator<Item = Arc<Log>> {

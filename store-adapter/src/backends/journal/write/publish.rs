@@ -5,9 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use parking_lot::RwLock;
-use tokio::sync::watch;
-
 use super::group_commit::{CommitPlan, EncodedCommit, PendingReply};
 use super::housekeeping::Job;
 use super::writer::Writer;
@@ -15,7 +12,7 @@ use crate::backends::embedded::queue::respond;
 use crate::backends::journal::catalogue::{LogEntry, to_stored_entry};
 use crate::backends::journal::format::file_header::FileId;
 use crate::backends::journal::recovery::local_index::Changes;
-use crate::backends::journal::shard::{Log, Shard};
+use crate::backends::journal::shard::Log;
 use crate::ids::LogId;
 use crate::store::{LogState, StoreError};
 

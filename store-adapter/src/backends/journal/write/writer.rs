@@ -222,7 +222,7 @@ impl Writer {
             self.deps
                 .files
                 .commit_delay
-                .record(self.deps.env.clock.monotonic().saturating_sub(began));
+                .record(began, self.deps.env.clock.monotonic());
             encoded = Some(commit);
         }
         if let Err(error) = self.check_claim().await {

@@ -1,5 +1,7 @@
 //! Reads and lookups of records that are not in memory.
 
+use std::time::Duration;
+
 use blackbox::raw::{RawClient, fetch, ops};
 use blackbox::servers::Product;
 use blackbox::wallclock::eventually;
