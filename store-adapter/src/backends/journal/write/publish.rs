@@ -16,11 +16,8 @@ use crate::backends::journal::shard::Log;
 use crate::ids::LogId;
 use crate::store::{LogState, StoreError};
 
-/// Bytes written between checkpoints of the broker's local index, which shorten recovery.
+/// Maximum bytes written between checkpoints of the broker's local index, which shorten recovery.
 const CHECKPOINT_BYTES: u64 = 16 << 20;
-/// A checkpoint repeats the active file's extents. The next one waits for this many bytes for each,
-/// which is about fifty times their size.
-const CHECKPOINT_BYTES_PER_EXTENT: u64 = 2 << 10;
 
 impl Writer {
     /// Applies `plan` to the writer's catalogue of logs and to the readers' view of them. `encoded`
@@ -88,11 +85,7 @@ impl Writer {
             self.reclaim.wake.notify_one();
         }
         self.remove_files(unused_files).await;
-        if self.dirty_bytes
-            >= CHECKPOINT_BYTES
-                .min(self.deps.config.segment_bytes / 4)
-                .max(self.checkpoint_extents * CHECKPOINT_BYTES_PER_EXTENT)
-        {
+        if self.dirty_bytes >= CHECKPOINT_BYTES.min(self.deps.config.segment_bytes / 4) {
             self.checkpoint();
         }
     }
@@ -107,13 +100,12 @@ impl Writer {
             self.dirty_logs.extend(self.catalogue.keys());
         }
         let dirty = std::mem::take(&mut self.dirty_logs);
-        (self.dirty_bytes, self.checkpoint_extents) = (0, 0);
+        self.dirty_bytes = 0;
         let logs = dirty.into_iter().map(|id| {
             let change = self.catalogue.get(&id).zip(self.logs.get(&id));
             // The log's metadata and its byte ranges in the active file; `None` if it was deleted.
             let change = change.map(|(entry, log)| {
                 let extents = log.index.read().active.clone();
-                self.checkpoint_extents += extents.len() as u64;
                 (to_stored_entry(id, entry), extents)
             });
             (id, change)

@@ -66,7 +66,6 @@ impl Writer {
         // Point the task that reclaims disk space at the new file.
         *self.reclaim.active.lock() = Arc::clone(&self.active.file);
         self.reclaim.active_bytes.store(0, Ordering::Relaxed);
-        self.checkpoint_extents = 0;
         let index = self.active_index();
         let mut closed = ClosedFile {
             len: old_file.position,

@@ -76,8 +76,6 @@ pub(crate) struct Writer {
     pub(super) dirty_logs: BTreeSet<LogId>,
     /// Bytes written since that checkpoint.
     pub(super) dirty_bytes: u64,
-    /// The number of extents in it.
-    pub(super) checkpoint_extents: u64,
 }
 
 /// Why a group commit failed.
@@ -118,7 +116,6 @@ impl Writer {
             footerless: recovered.footerless,
             dirty_logs: BTreeSet::new(),
             dirty_bytes: 0,
-            checkpoint_extents: 0,
         }
     }
 
