@@ -37,7 +37,7 @@ use store_adapter::journal::{
 use store_adapter::kv::{KvConfig, KvStore};
 use store_adapter::rebuild::for_each_record;
 use store_adapter::runtime::{BoxFuture, Clock, Env, Random, Runtime};
-use store_adapter::store::{FetchedBatch, LogStore};
+use store_adapter::store::{Append, FetchedBatch, LogStore, Op};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOutcome};
 use store_adapter::volume::{PosixVolume, Volume, VolumePath};
 use tempfile::TempDir;
@@ -635,7 +635,7 @@ impl History {
 
     /// Runs random operations on the partition until the process crashes or the history ends.
     async fn run_workload(&mut self, env: &Env, store: Arc<dyn LogStore>, stop: &Stop) -> End {
-        let leader = self.open_partition(env, store).await;
+        let leader = self.open_partition(env, Arc::clone(&store)).await;
         self.check(&leader, None).await;
         let mut left = self.rng.u32(10..60);
         // At most four processes crash, so every history ends.
@@ -652,8 +652,13 @@ impl History {
                     self.clock.0.fetch_add(ms, Ordering::SeqCst);
                 }
                 _ => {
+                    let is_shared =
+                        matches!(stop, Stop::Memory(_)) && self.segment_bytes.is_multiple_of(2);
+                    if is_shared {
+                        write_neighbor(&*store).await;
+                    }
                     if crashes && self.rng.bool() {
-                        stop.arm(self.rng.u64(..30));
+                        stop.arm(self.rng.u64(..if is_shared { 70 } else { 30 }));
                     }
                     tokio::select! {
                         biased;
@@ -1060,4 +1065,29 @@ async fn read(leader: &Partition, isolation: Isolation) -> (Vec<Consumed>, BTree
     }
     assert!(seen.is_sorted_by(|a, b| a.0 < b.0));
     (seen, markers)
+}
+
+/// Makes compaction move the log out of the active file.
+async fn write_neighbor(store: &dyn LogStore) {
+    let (log, epoch) = (
+        LogId {
+            partition: 99,
+            ..LOG
+        },
+        LeaderEpoch(1),
+    );
+    store.allow_upgrade(true);
+    store.create(log, "t", SHARD).await.unwrap();
+    let expect_end = store.acquire(log, epoch).await.unwrap().bounds.end;
+    let batch = store_adapter::conformance::batch_of(1, 3_000, 1_000, 1).stamp(expect_end, epoch);
+    store
+        .submit(vec![Op::Append(Append {
+            log,
+            epoch,
+            expect_end,
+            append_ms: 0,
+            batch,
+        })])
+        .await
+        .unwrap();
 }
