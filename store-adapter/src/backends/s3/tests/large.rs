@@ -239,6 +239,21 @@ async fn large_shard_frees_space_page_by_page() {
 #[ignore = "stage stores: slow, and measures the memory of the process"]
 async fn million_object_shard_restarts_and_frees_space_in_bounded_memory() {
     const LIVE: usize = 1_000_000;
+    // The peak would otherwise include that of earlier tests.
+    if std::env::var_os("IN_OWN_PROCESS").is_none() {
+        let output = std::process::Command::new(std::env::current_exe().unwrap())
+            .args([
+                "--ignored",
+                "--nocapture",
+                std::thread::current().name().unwrap(),
+            ])
+            .env("IN_OWN_PROCESS", "1")
+            .output()
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        println!("{text}");
+        return assert!(text.contains("ok. 1 passed"), "{output:?}");
+    }
     let (before, mut resident) = (memory("VmRSS:"), 0);
     restarts_and_frees_space(LIVE, || resident = memory("VmRSS:")).await;
     let [resident, peak] = [resident, memory("VmHWM:")].map(|it| (it - before) / LIVE);
