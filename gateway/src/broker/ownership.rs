@@ -105,7 +105,8 @@ impl Broker {
                 older_seen_at = clock.monotonic();
             }
             self.store.allow_upgrade(
-                older.is_empty() || clock.monotonic() >= older_seen_at + OLDER_BROKER_WAIT,
+                self.config.settings.is_true("store.format.upgrade.enable")
+                    && (older.is_empty() || clock.monotonic() >= older_seen_at + OLDER_BROKER_WAIT),
             );
             let now = members
                 .iter()

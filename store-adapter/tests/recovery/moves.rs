@@ -6,15 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use store_adapter::ids::LogId;
 use store_adapter::journal::{
     JournalConfig, JournalCounters, JournalStore, MemoryIndex, OfflineShard,
 };
 use store_adapter::runtime::{BoxFuture, Clock, Env};
 use store_adapter::store::{
-    CompactionFilter, LogStore as _, Retained, Rewrite, StoreError, StoredBatch,
+    Append, CompactionFilter, LogStore as _, Op, Retained, Rewrite, StoreError, StoredBatch,
 };
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 use store_adapter::volume::{SpaceWatch, VolumePath};
+use uuid::Uuid;
 
 use crate::compaction::{is_empty, keep_every};
 use crate::support::{
@@ -152,6 +154,47 @@ async fn removed_batches_are_erased_on_time_after_a_restart() {
     .await;
     assert_eq!(offsets(&store, 0).await, Ok(survivors()));
     assert_eq!(offsets(&store, 1).await, Ok((0..END).collect()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moved_batches_of_a_deleted_topic_are_erased_after_a_restart() {
+    let volume = MemoryVolume::new();
+    let store = store_on(&volume, &Arc::default());
+    open(&store, 1).await.unwrap();
+    add_log(&store, 0).await;
+    submit_sized(&store, 0, 0, 1, 200).await.unwrap();
+    let secret = read_all(&store, 0).await.unwrap()[0].bytes.clone();
+    let other = LogId {
+        topic: Uuid::max(),
+        partition: 0,
+    };
+    store.create(other, "other", SHARD).await.unwrap();
+    store.acquire(other, EPOCH).await.unwrap();
+    let append = Append {
+        log: other,
+        epoch: EPOCH,
+        expect_end: 0,
+        append_ms: 0,
+        batch: store_adapter::conformance::batch_of(1, 10_000, 3, 2).stamp(0, EPOCH),
+    };
+    store.submit(vec![Op::Append(append)]).await.unwrap();
+    store
+        .rewrite(Rewrite {
+            sieve: Arc::new(Keep(BTreeSet::new())),
+            ..keep_every(1, EPOCH, true)
+        })
+        .await
+        .unwrap();
+    store.delete(log(0).topic).await.unwrap();
+    let is_erased = async || {
+        !files(&volume)
+            .await
+            .iter()
+            .any(|it| it.1.windows(200).any(|it| *it == secret))
+    };
+    assert!(!is_erased().await);
+    open(&store, 2).await.unwrap();
+    until("it is erased", is_erased).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

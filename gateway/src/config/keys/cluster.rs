@@ -20,6 +20,13 @@ pub(super) const KEYS: &[Key] = &[
          the default is 3.",
     ),
     used(
+        "store.format.upgrade.enable",
+        Kind::Bool,
+        "true",
+        "Whether the journal and the S3 store may start to use a newer format once every broker \
+         reads it. Set it to false on all brokers for as long as you may want to downgrade.",
+    ),
+    used(
         "peer.listen",
         Kind::Text,
         "",

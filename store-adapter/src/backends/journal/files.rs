@@ -4,7 +4,7 @@
 //! A rewrite replaces a file with a smaller copy under the same name. The caches are therefore
 //! keyed by version, and readers use a pinned handle of the old version during the replacement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -278,10 +278,20 @@ impl JournalFiles {
         self.closed.lock().contains_key(&id)
     }
 
-    pub(crate) fn mark_moved(&self, id: FileId, topics: impl IntoIterator<Item = Uuid>) {
+    pub(crate) fn update_stale(&self, id: FileId, update: impl FnOnce(&mut StaleBatches)) {
         if let Some(entry) = self.closed.lock().get_mut(&id) {
-            entry.stale.topics.extend(topics);
+            update(&mut entry.stale);
         }
+    }
+
+    pub(crate) fn stale_topics(&self, shard: ShardId) -> BTreeSet<Uuid> {
+        self.closed
+            .lock()
+            .iter()
+            .filter(|it| it.0.shard == shard)
+            .flat_map(|it| &it.1.stale.topics)
+            .copied()
+            .collect()
     }
 
     pub(crate) fn set_erase_limits(&self, new: EraseLimits) {

@@ -148,15 +148,17 @@ async fn a_released_volume_grows_into_a_cluster() {
 
 const MOVED: &str = "1:a=new,2:b=last,";
 
-#[tokio::test]
-async fn a_released_journal_gains_compacted_files() {
+async fn compact_beside_another_topic(may_upgrade: bool) -> (Gateway, TempDir) {
     let (mut gateway, dir) = open("5ce46b4/journal.tar.gz", "sled:");
-    let data = dir.path().join("data");
     gateway.stop().unwrap();
-    gateway
-        .options()
-        .overrides
-        .extend(["log.cleaner.backoff.ms=50", "journal.segment.bytes=1048576"].map(str::to_owned));
+    gateway.options().overrides.extend(
+        [
+            "log.cleaner.backoff.ms=50",
+            "journal.segment.bytes=1048576",
+            &format!("store.format.upgrade.enable={may_upgrade}"),
+        ]
+        .map(str::to_owned),
+    );
     gateway.restart().unwrap();
     let client = &mut RawClient::connect(&gateway.address()).await.unwrap();
     for topic in ["moved", "beside"] {
@@ -182,10 +184,27 @@ async fn a_released_journal_gains_compacted_files() {
     ops::set_config(client, "moved", "cleanup.policy", "compact")
         .await
         .unwrap();
+    eventually("it is compacted", || read(&gateway, "moved") == MOVED);
+    (gateway, dir)
+}
+
+#[tokio::test]
+async fn the_new_format_can_be_postponed() {
+    let (_gateway, dir) = compact_beside_another_topic(false).await;
+    assert!(
+        !dir.path()
+            .join("data/__store/shard-0/compacted.json")
+            .exists()
+    );
+}
+
+#[tokio::test]
+async fn a_released_journal_gains_compacted_files() {
+    let (mut gateway, dir) = compact_beside_another_topic(true).await;
+    let data = dir.path().join("data");
     eventually("the log is moved", || {
-        read(&gateway, "moved") == MOVED
-            && std::fs::read_to_string(data.join("__store/shard-0/compacted.json"))
-                .is_ok_and(|it| it.contains(r#""end":3"#))
+        std::fs::read_to_string(data.join("__store/shard-0/compacted.json"))
+            .is_ok_and(|it| it.contains(r#""end":3"#))
     });
     gateway.process().kill().unwrap();
     if blackbox::fixture::is_updating() {

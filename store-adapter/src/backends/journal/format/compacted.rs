@@ -3,9 +3,10 @@
 //! The moved batches also stay in the shared files for a while. If a compacted file were lost,
 //! recovery would otherwise serve them, including aborted records that are no longer known as such.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::backends::embedded::dirs::shard_dir;
 use crate::backends::embedded::errors::{owned_error, volume_error};
@@ -22,6 +23,9 @@ const LEN_MAX: u64 = 256 << 20;
 pub(crate) struct Compacted {
     /// Lower file numbers are never used again, because a fenced owner may still unlink them.
     pub(crate) next_file: u64,
+    /// The topics, also deleted ones, that may have stale copies in shared files.
+    #[serde(default)]
+    pub(crate) stale_topics: BTreeSet<Uuid>,
     /// By log ID.
     pub(crate) logs: BTreeMap<String, MovedPrefix>,
 }

@@ -128,7 +128,7 @@ impl Rewriter {
             }
         }
         *in_doubt = moves.in_doubt;
-        retry |= outcome.is_ok() && self.record_moves().await;
+        retry |= outcome.is_ok() && in_doubt.is_none() && self.record_moves().await;
         for job in logs.into_values() {
             let rejected = job
                 .epoch_error
@@ -296,8 +296,9 @@ impl Rewriter {
             let copied = self.replace(&[target], &live, &mut filters, pace).await;
             self.end_merge(target, &[id], copied, &mut moves.in_doubt)
                 .await?;
-            self.files
-                .mark_moved(id, live.iter().map(|it| it.log.topic));
+            self.files.update_stale(id, |stale| {
+                stale.topics.extend(live.iter().map(|it| it.log.topic));
+            });
             self.record_progress(target, logs, &filters);
             return Ok(());
         }

@@ -55,7 +55,7 @@ impl Rewriter {
         if last_source.is_some() {
             // A canceled log makes one file start again. Without numbers, files are compacted in place.
             moves.numbers = self
-                .update_compacted((files.len() + logs.len()) as u64)
+                .update_compacted((files.len() + logs.len()) as u64, logs)
                 .await
                 .inspect_err(warn)
                 .unwrap_or_default();
@@ -66,7 +66,7 @@ impl Rewriter {
         moves
     }
 
-    /// Brings `compacted.json` up to date. Returns whether a retry is needed.
+    /// Brings `compacted.json` up to date. Returns whether a retry is needed. No move may be in doubt.
     pub(super) async fn record_moves(&self) -> bool {
         let is_behind = self.reclaim.has_unrecorded_move.load(Ordering::Relaxed)
             && self
@@ -74,15 +74,23 @@ impl Rewriter {
                 .closed_files(self.shard.id)
                 .iter()
                 .any(|it| it.0.is_compacted())
-            && self.update_compacted(0).await.inspect_err(warn).is_err();
+            && self
+                .update_compacted(0, &BTreeSet::new())
+                .await
+                .inspect_err(warn)
+                .is_err();
         self.reclaim
             .has_unrecorded_move
             .store(is_behind, Ordering::Relaxed);
         is_behind
     }
 
-    /// Records the moves so far, and reserves `count` file numbers.
-    async fn update_compacted(&self, count: u64) -> Result<Range<u64>, StoreError> {
+    /// Records the moves so far, and reserves `count` file numbers for the next ones.
+    async fn update_compacted(
+        &self,
+        count: u64,
+        moving: &BTreeSet<LogId>,
+    ) -> Result<Range<u64>, StoreError> {
         let shard = self.shard.id;
         let old = Compacted::read(&self.claim, shard).await?;
         // An operator may have restored or replaced the file.
@@ -113,7 +121,16 @@ impl Rewriter {
                 )
             })
         });
+        let mut stale_topics = self.files.stale_topics(shard);
+        stale_topics.extend(moving.iter().map(|it| it.topic));
+        if first == 0 {
+            tracing::info!(
+                shard = shard.0,
+                "starting to write journal format 3, which release 0.2 cannot read"
+            );
+        }
         let new = Compacted {
+            stale_topics,
             next_file: first.saturating_add(count),
             logs: logs.collect(),
         };

@@ -40,6 +40,12 @@ impl StaleBatches {
         }
     }
 
+    /// The limit of a topic that was deleted before a recovery is unknown.
+    pub(crate) fn add_deleted(&mut self, topic: Uuid) {
+        self.topics.insert(topic);
+        self.deadline_ms = i64::MIN;
+    }
+
     /// Deleting a topic must not lift its limit.
     pub(crate) fn change_limits(&mut self, old: &EraseLimits, new: &EraseLimits) {
         if self

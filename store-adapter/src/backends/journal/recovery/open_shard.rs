@@ -27,6 +27,7 @@ use crate::backends::journal::format::file_header::{
     FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId,
 };
 use crate::backends::journal::format::{newest_file, seals};
+use crate::backends::journal::read::segment_list::Segments;
 use crate::backends::journal::write::group_commit::encode_checkpoint;
 use crate::fault::{Fault, planted};
 use crate::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
@@ -402,10 +403,17 @@ pub(crate) fn index_logs(
     let end_lsns: BTreeMap<FileId, u64> =
         scans.iter().map(|scan| (scan.id, scan.end_lsn)).collect();
     indexes.retain(|log, index| {
+        let found = if compacted.stale_topics.contains(&log.topic) {
+            index.segments.clone()
+        } else {
+            Segments::default()
+        };
         let Some(entry) = catalogue.get(log) else {
+            for segment in found.iter() {
+                files.update_stale(segment.file, |it| it.add_deleted(log.topic));
+            }
             return false;
         };
-        let found = index.segments.clone();
         let moved_end = compacted.end_of(*log, entry.create_lsn);
         let is_live = |segment: &Segment| {
             // Batches from before the log's creation belong to a deleted log with the same ID.
@@ -419,10 +427,8 @@ pub(crate) fn index_logs(
         index.segments.edit(|all| all.retain(is_live));
         // A crash after a merge of files can leave the originals, with the same batches.
         index.drop_merged();
-        if moved_end > 0 || found.iter().take(1).any(|it| it.file.is_compacted()) {
-            for segment in found.iter().filter(|it| !index.has(it.file)) {
-                files.mark_moved(segment.file, [log.topic]);
-            }
+        for segment in found.iter().filter(|it| !index.has(it.file)) {
+            files.update_stale(segment.file, |it| it.topics.extend([log.topic]));
         }
         true
     });
