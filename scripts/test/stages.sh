@@ -223,7 +223,8 @@ stage_space() {
 stage_soak() {
     scripts/setup-clients.sh packages java
     use_release_broker
-    FENCEPOST_RELEASE_BIN=$FENCEPOST_BIN run_marked soak 1
+    export FENCEPOST_RELEASE_BIN=$FENCEPOST_BIN
+    run_marked soak 1
 }
 
 stage_full-disks() {

@@ -56,6 +56,8 @@ pub fn soak(minutes: u64) -> Result<()> {
     )?;
     let (runtime, address) = (Runtime::new()?, load.broker.address());
     runtime.block_on(churn::prepare(&address))?;
+    // Until records expire.
+    load.run(90)?;
     let (mut thirds, mut next) = (<[Vec<Second>; 3]>::default(), 0);
     for third in &mut thirds {
         let end = now() + Duration::from_secs(minutes * 20);

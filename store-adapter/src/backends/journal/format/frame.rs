@@ -399,7 +399,7 @@ mod tests {
         assert_eq!(FileHeader::decode(other, &bytes), bad);
         assert_eq!(FileHeader::decode(file(), &bytes[..63]), bad);
         let mut newer = bytes.to_vec();
-        newer[11] = 3;
+        newer[11] = 4;
         assert_eq!(
             FileHeader::decode(file(), &newer),
             bad,
@@ -408,7 +408,7 @@ mod tests {
         let crc = crc32c::crc32c(&newer[..60]);
         newer[60..].copy_from_slice(&crc.to_be_bytes());
         let found = FileHeader::decode(file(), &newer);
-        assert_eq!(found, Err(FileHeaderError::Newer(3)));
+        assert_eq!(found, Err(FileHeaderError::Newer(4)));
         let rewritten = FileHeader {
             original_len: Some(777),
             ..header

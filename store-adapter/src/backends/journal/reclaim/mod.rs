@@ -6,6 +6,7 @@ mod compaction_filters;
 pub(super) mod compaction_queue;
 mod copy_frames;
 pub(super) mod free;
+mod install;
 pub(crate) mod merge;
 mod move_out;
 mod read_windows;

@@ -53,7 +53,7 @@ impl Rewriter {
             ..Moves::default()
         };
         if last_source.is_some() {
-            // A canceled log makes one file start again. Without numbers, files are compacted in place.
+            // A canceled log makes one file start again. Without numbers, nothing moves.
             moves.numbers = self
                 .update_compacted((files.len() + logs.len()) as u64, logs)
                 .await
@@ -66,7 +66,7 @@ impl Rewriter {
         moves
     }
 
-    /// Brings `compacted.json` up to date. Returns whether a retry is needed. No move may be in doubt.
+    /// Updates `compacted.json`. Returns whether a retry is needed. No move may be in doubt.
     pub(super) async fn record_moves(&self) -> bool {
         let is_behind = self.reclaim.has_unrecorded_move.load(Ordering::Relaxed)
             && self

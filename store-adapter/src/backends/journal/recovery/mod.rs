@@ -2,6 +2,7 @@
 
 pub(super) mod base_file;
 pub(super) mod file_scan;
+pub(super) mod index_logs;
 pub(super) mod local_index;
 #[cfg(test)]
 mod memory_tests;

@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::base_file;
-use super::file_scan::{FileScan, gap_error};
+use super::file_scan::FileScan;
+use super::index_logs::index_logs;
 use super::local_index::{self, CommitRef, ReplayHint};
 use super::source_files::{newer_format, open_sources, read_source};
 use crate::backends::embedded::dirs::{journal_dir, shard_dir};
@@ -22,12 +23,11 @@ use crate::backends::embedded::flush::FlushPolicy;
 use crate::backends::journal::catalogue::{Catalogue, Replay};
 use crate::backends::journal::files::{JournalFiles, path};
 use crate::backends::journal::format::compacted::Compacted;
-use crate::backends::journal::format::extents::{LogIndex, Segment};
+use crate::backends::journal::format::extents::LogIndex;
 use crate::backends::journal::format::file_header::{
     FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId,
 };
 use crate::backends::journal::format::{newest_file, seals};
-use crate::backends::journal::read::segment_list::Segments;
 use crate::backends::journal::write::group_commit::encode_checkpoint;
 use crate::fault::{Fault, planted};
 use crate::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
@@ -388,66 +388,6 @@ async fn make_durable(
         volume.sync_dir(&journal_dir(shard)).await
     };
     work.await.map_err(|error| volume_error(&error))
-}
-
-/// Drops the files without live batches from each log's index, and marks logs with an offset gap as
-/// corrupt. Returns the number of logs that reference each file.
-pub(crate) fn index_logs(
-    files: &JournalFiles,
-    shard: ShardId,
-    compacted: &Compacted,
-    catalogue: &mut Catalogue,
-    scans: &[FileScan],
-    indexes: &mut BTreeMap<LogId, LogIndex>,
-) -> BTreeMap<FileId, usize> {
-    let end_lsns: BTreeMap<FileId, u64> =
-        scans.iter().map(|scan| (scan.id, scan.end_lsn)).collect();
-    indexes.retain(|log, index| {
-        let found = if compacted.stale_topics.contains(&log.topic) {
-            index.segments.clone()
-        } else {
-            Segments::default()
-        };
-        let Some(entry) = catalogue.get(log) else {
-            for segment in found.iter() {
-                files.update_stale(segment.file, |it| it.add_deleted(log.topic));
-            }
-            return false;
-        };
-        let moved_end = compacted.end_of(*log, entry.create_lsn);
-        let is_live = |segment: &Segment| {
-            // Batches from before the log's creation belong to a deleted log with the same ID.
-            let after_create = end_lsns
-                .get(&segment.file)
-                .is_some_and(|end| *end > entry.create_lsn);
-            after_create
-                && segment.last >= entry.bounds.start
-                && (segment.last >= moved_end || segment.file.is_compacted())
-        };
-        index.segments.edit(|all| all.retain(is_live));
-        // A crash after a merge of files can leave the originals, with the same batches.
-        index.drop_merged();
-        for segment in found.iter().filter(|it| !index.has(it.file)) {
-            files.update_stale(segment.file, |it| it.topics.extend([log.topic]));
-        }
-        true
-    });
-    let mut refs: BTreeMap<FileId, usize> = BTreeMap::new();
-    for (log, entry) in catalogue.iter_mut() {
-        let index = indexes.entry(*log).or_default();
-        for segment in index.segments.iter() {
-            *refs.entry(segment.file).or_default() += 1;
-        }
-        let bounds = entry.bounds;
-        if let Some(offset) = index.first_gap(bounds.start, bounds.end) {
-            // A gap alone is not persisted, so restoring the missing file repairs the log.
-            entry.gap_only = entry.corruption.is_none();
-            entry
-                .corruption
-                .get_or_insert_with(|| gap_error(shard, scans, index, offset));
-        }
-    }
-    refs
 }
 
 /// Initializes the new active file, continuing the LSNs of the recovered files.

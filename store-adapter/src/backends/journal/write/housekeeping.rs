@@ -132,7 +132,10 @@ impl Deletions {
         {
             if !std::mem::replace(&mut delete.logged, true) {
                 let path = path(delete.id);
-                tracing::warn!(%path, %error, "failed to remove an unused journal file; will retry");
+                tracing::warn!(
+                    %path, %error,
+                    "failed to remove an unused journal file; will retry"
+                );
             }
             self.failed.push(delete);
         }
