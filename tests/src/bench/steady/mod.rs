@@ -138,12 +138,19 @@ fn run(subject: Subject, args: &Args, options: &Options) -> Result<Run> {
     })
 }
 
-/// Raises the rate in short steps until it fails. Then lowers it until it holds for long enough
+/// Raises the rate in short steps until two fail. Then lowers it until it holds for long enough
 /// that its own records expire. Also returns the disk use per live byte at the end.
 fn highest_rate(load: &mut Load, short: u64, long: u64) -> Result<(u64, f64)> {
     let mut passed = 1;
-    while passed < RATES.len() && sustain(load, RATES[passed], short)?.is_some() {
-        passed += 1;
+    for (step, mb_per_second) in RATES.into_iter().enumerate().skip(1) {
+        if sustain(load, mb_per_second, short)?.is_some() {
+            passed = step + 1;
+        } else if step > passed {
+            break;
+        } else {
+            // One stall can fail a short step.
+            load.drain()?;
+        }
     }
     for &mb_per_second in RATES[..passed].iter().rev() {
         load.drain()?;
