@@ -19,6 +19,8 @@ use super::{KB, Site, at, consume, fill};
 
 /// Too large for two to share a run, so that each lookup finds the caches empty.
 const BATCH: u64 = 530 * KB;
+/// Up to a fifth of a shared GET is unwanted, depending on the order in which its reads arrive.
+const DOWNLOAD: u64 = BATCH * 13 / 10;
 const RUN: u64 = 1100 * KB;
 
 async fn wide_reads(product: Product) {
@@ -35,10 +37,7 @@ async fn wide_reads(product: Product) {
     // PostgreSQL also confirms the leaders, and new sessions take a dozen round trips.
     let few = if product == Product::Minio { 4 } else { 40 };
     for n in [5_i32, 50] {
-        let (topic, all) = (
-            &format!("t{n}"),
-            u64::from(n.unsigned_abs()) * BATCH * 11 / 10,
-        );
+        let (topic, all) = (&format!("t{n}"), u64::from(n.unsigned_abs()) * DOWNLOAD);
         for (timestamp, offset, bytes) in [
             (ops::EARLIEST, 0, all),
             (ops::EARLIEST, 0, 50 * KB),
@@ -59,7 +58,7 @@ async fn wide_reads(product: Product) {
         let positions = at(n, 2);
         let fetched = fetch::fetch(client, topic, &positions, 10_000, 1 << 20);
         let fetched = site
-            .budget(&format!("Fetch of {n}"), few, 9 * BATCH, fetched)
+            .budget(&format!("Fetch of {n}"), few, 8 * DOWNLOAD, fetched)
             .await
             .unwrap();
         assert!(fetched[..4].iter().all(|it| !it.records.is_empty()));
@@ -71,7 +70,7 @@ async fn wide_reads(product: Product) {
         site.budget(
             &format!("a consumer of {n}"),
             2 * few + count,
-            4 * count * BATCH * 13 / 10,
+            4 * count * DOWNLOAD,
             consume(client, &format!("t{n}"), n, 0..4),
         )
         .await;
