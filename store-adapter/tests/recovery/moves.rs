@@ -42,6 +42,19 @@ impl Clock for FastClock {
     }
 }
 
+fn fast_store(volume: &MemoryVolume, config: JournalConfig) -> JournalStore {
+    let env = Env {
+        clock: Arc::new(FastClock(Env::real().clock)),
+        ..Env::real()
+    };
+    JournalStore::new(
+        env,
+        Arc::new(volume.clone()),
+        Arc::new(MemoryIndex::new()),
+        config,
+    )
+}
+
 fn store_on(volume: &MemoryVolume, counters: &Arc<JournalCounters>) -> JournalStore {
     let config = JournalConfig {
         counters: Arc::clone(counters),
@@ -49,16 +62,7 @@ fn store_on(volume: &MemoryVolume, counters: &Arc<JournalCounters>) -> JournalSt
         join_files: 3,
         ..config()
     };
-    let env = Env {
-        clock: Arc::new(FastClock(Env::real().clock)),
-        ..Env::real()
-    };
-    let store = JournalStore::new(
-        env,
-        Arc::new(volume.clone()),
-        Arc::new(MemoryIndex::new()),
-        config,
-    );
+    let store = fast_store(volume, config);
     store.allow_upgrade(true);
     store
 }
@@ -211,16 +215,7 @@ async fn a_full_disk_gets_back_the_space_of_moved_batches() {
         segment_bytes: 16 << 10,
         ..config()
     };
-    let env = Env {
-        clock: Arc::new(FastClock(Env::real().clock)),
-        ..Env::real()
-    };
-    let store = JournalStore::new(
-        env,
-        Arc::new(volume.clone()),
-        Arc::new(MemoryIndex::new()),
-        config,
-    );
+    let store = fast_store(&volume, config);
     open(&store, 2).await.unwrap();
     until("space is freed", async || {
         space.mark_full("journal");
