@@ -240,6 +240,7 @@ fn things_appear_only_where_they_may() {
             &["sled::"],
             &[
                 "store-adapter/src/backends/journal/recovery/sled_index",
+                "store-adapter/src/backends/journal/recovery/sled_chunks",
                 "store-adapter/src/backends/kv/db",
             ],
         ),

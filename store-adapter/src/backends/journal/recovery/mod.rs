@@ -8,6 +8,7 @@ pub(super) mod local_index;
 mod memory_tests;
 pub(super) mod open_shard;
 pub(super) mod scanner;
+mod sled_chunks;
 #[cfg(feature = "sled")]
 pub(super) mod sled_index;
 pub(super) mod source_files;

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::local_index::{IndexChange, IndexError, IndexStore};
+use super::sled_chunks;
 use crate::backends::guard::try_drop;
 use crate::runtime::{BoxFuture, Env};
 
@@ -139,25 +140,11 @@ impl IndexStore for SledIndex {
     }
 
     fn scan(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, IndexError> {
-        self.call_or_reset(|db| {
-            let entries = db.scan_prefix(prefix);
-            let copied = entries.map(|entry| {
-                let (key, value) = entry?;
-                Ok((Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value)))
-            });
-            copied.collect()
-        })
+        self.call_or_reset(|db| sled_chunks::scan(db, prefix))
     }
 
     fn apply(&self, changes: &[IndexChange]) -> Result<(), IndexError> {
-        let mut batch = sled::Batch::default();
-        for change in changes {
-            match change {
-                IndexChange::Put(key, value) => batch.insert(key.as_slice(), value.as_slice()),
-                IndexChange::Remove(key) => batch.remove(key.as_slice()),
-            }
-        }
-        self.call_or_reset(|db| db.apply_batch(batch).and_then(|()| db.flush().map(drop)))
+        self.call_or_reset(|db| sled_chunks::apply(db, changes).and_then(|()| db.flush().map(drop)))
     }
 }
 
