@@ -1,6 +1,7 @@
 //! Runs calls to the storage server's [`Engine`] on the async workers, with timeouts and metrics.
 //! At startup it also retries, so that a broker can wait for a server that is still starting.
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -53,6 +54,7 @@ pub(super) struct Core {
     pub(super) counts: OnceLock<CommitCounts>,
     pub(super) downloads: Mutex<Downloads>,
     pub(super) ceilings: Mutex<Ceilings>,
+    pub(super) sweepers: AtomicUsize,
     read_permits: Semaphore,
     /// After this time a claim is tried only once, because a running broker retries it itself.
     startup_deadline: Mutex<Duration>,
@@ -70,6 +72,7 @@ impl Core {
             read_permits: Semaphore::new(READING_BYTES_MAX as usize),
             downloads: Mutex::default(),
             ceilings: Mutex::default(),
+            sweepers: AtomicUsize::new(0),
             startup_deadline: Mutex::default(),
         }
     }

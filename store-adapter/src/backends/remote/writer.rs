@@ -10,6 +10,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -71,6 +72,7 @@ pub(super) fn start(
 
 async fn sweep(core: Arc<Core>, shard: Arc<Shard>) {
     let id = shard.claim.shard;
+    core.sweepers.fetch_add(1, Ordering::SeqCst);
     let sweeping = async {
         loop {
             let has_more = core.sweep(id).await;
@@ -85,9 +87,11 @@ async fn sweep(core: Arc<Core>, shard: Arc<Shard>) {
         }
     };
     shard.writer_ended.run_until_cancelled(sweeping).await;
-    // This may have been the last shard, whose sweeper is needed to refresh both.
-    core.downloads.lock().expire(Duration::MAX);
-    *core.ceilings.lock() = Ceilings::default();
+    // Only sweepers refresh these.
+    if core.sweepers.fetch_sub(1, Ordering::SeqCst) == 1 {
+        core.downloads.lock().expire(Duration::MAX);
+        *core.ceilings.lock() = Ceilings::default();
+    }
 }
 
 /// The number of failed commits across all of this broker's shards.
