@@ -6,8 +6,9 @@ use uuid::Uuid;
 
 use crate::backends::journal::format::extents::FileIndex;
 
+const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// With the default `retention.ms` and `segment.ms`, the rest of the file has expired by then.
-const AGE_MS_MAX: i64 = 15 * 24 * 60 * 60 * 1000;
+const AGE_MS_MAX: i64 = 15 * DAY_MS;
 
 /// See [`crate::store::LogStore::erase_compacted`].
 pub(crate) type EraseLimits = BTreeMap<Uuid, i64>;
@@ -59,25 +60,22 @@ impl StaleBatches {
 
     pub(crate) fn erasure(&self, limits: &EraseLimits, now_ms: i64) -> Option<Erasure> {
         let limit = self.topics.iter().map(|topic| limits.get(topic)).max()?;
-        Some(
-            if limit >= Some(&self.oldest_ms) || now_ms >= self.deadline_ms {
-                Erasure::Overdue
-            } else {
-                Erasure::Pending
-            },
-        )
+        // A timestamp that is over a day ahead hides the file's age.
+        let is_young = (1..=AGE_MS_MAX + DAY_MS).contains(&self.deadline_ms.saturating_sub(now_ms));
+        Some(if limit >= Some(&self.oldest_ms) || !is_young {
+            Erasure::Overdue
+        } else {
+            Erasure::Pending
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-
-    use uuid::Uuid;
-
     use super::*;
 
     #[test]
-    fn a_limit_old_age_or_a_deletion_makes_erasure_overdue() {
+    fn a_limit_old_age_a_future_timestamp_or_a_deletion_makes_erasure_overdue() {
         let (mut stale, none, limit) = (StaleBatches::new(None), EraseLimits::new(), |ms| {
             [(Uuid::nil(), ms)].into()
         });
@@ -89,6 +87,7 @@ mod tests {
         );
         assert_eq!(stale.erasure(&limit(0), 0), Some(Erasure::Overdue));
         assert_eq!(stale.erasure(&none, AGE_MS_MAX), Some(Erasure::Overdue));
+        assert_eq!(stale.erasure(&none, -2 * DAY_MS), Some(Erasure::Overdue));
         stale.change_limits(&limit(-1), &none);
         assert_eq!(stale.erasure(&none, 0), Some(Erasure::Overdue));
     }
