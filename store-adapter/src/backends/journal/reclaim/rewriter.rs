@@ -273,22 +273,33 @@ impl Rewriter {
     /// Builds the new file's header: that of the first file, extended to the range of log sequence
     /// numbers (LSNs) of all. A rewritten file records the size of that range as `original_len`.
     pub(super) async fn merged_header(&self, files: &[FileId]) -> Result<FileHeader, RewriteError> {
-        let first = self
-            .header(*files.first().ok_or(RewriteError::TooLittleGain)?)
-            .await?;
-        // Compacted files are not in the order of their LSNs.
-        let mut end = first.first_lsn;
-        for id in files {
-            let header = self.header(*id).await?;
-            end = end.max(match header.original_len {
-                Some(_) => header.end_lsn(0),
-                None => header.end_lsn(data_len(&self.files, *id).await?),
-            });
+        let (id, rest) = files.split_first().ok_or(RewriteError::TooLittleGain)?;
+        let first = self.header(*id).await?;
+        let mut end = self.end_lsn(first).await?;
+        // Only compacted files may be out of the order of their LSNs.
+        let skipped = if id.is_compacted() {
+            0
+        } else {
+            rest.len().saturating_sub(1)
+        };
+        for id in rest.iter().skip(skipped) {
+            let file_end = self.end_lsn(self.header(*id).await?).await?;
+            if file_end < first.first_lsn && !id.is_compacted() {
+                return Err(RewriteError::Corrupt(*id));
+            }
+            end = end.max(file_end);
         }
         Ok(FileHeader {
             original_len: Some(end - first.first_lsn),
             unsynced: false,
             ..first
+        })
+    }
+
+    async fn end_lsn(&self, header: FileHeader) -> Result<u64, RewriteError> {
+        Ok(match header.original_len {
+            Some(_) => header.end_lsn(0),
+            None => header.end_lsn(data_len(&self.files, header.id).await?),
         })
     }
 
