@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::json;
 use crate::backends::embedded::dirs::shard_dir;
 use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::ids::{LogId, ShardId};
 use crate::store::StoreError;
 use crate::volume::owned::Claim;
-use crate::volume::sum::{verify_checksum, with_checksum};
 use crate::volume::{Volume, VolumePath};
 
 const LEN_MAX: u64 = 256 << 20;
@@ -43,13 +43,6 @@ fn path(shard: ShardId) -> VolumePath {
     shard_dir(shard).join("compacted.json")
 }
 
-fn corrupt(shard: ShardId, why: &dyn std::fmt::Display) -> StoreError {
-    StoreError::Corrupt {
-        path: path(shard).to_string(),
-        why: why.to_string(),
-    }
-}
-
 impl Compacted {
     pub(crate) fn end_of(&self, log: LogId, create_lsn: u64) -> i64 {
         self.logs
@@ -63,7 +56,9 @@ impl Compacted {
             .read(&path(shard), LEN_MAX)
             .await
             .map_err(|error| owned_error(&error))?;
-        bytes.map_or(Ok(Self::default()), |bytes| Self::decode(shard, &bytes))
+        bytes.map_or(Ok(Self::default()), |bytes| {
+            json::decode(&path(shard), &bytes)
+        })
     }
 
     pub(crate) async fn read_offline(
@@ -72,19 +67,14 @@ impl Compacted {
     ) -> Result<Self, StoreError> {
         match volume.read(&path(shard), LEN_MAX).await {
             Err(error) if error.is_not_found() => Ok(Self::default()),
-            bytes => Self::decode(shard, &bytes.map_err(|error| volume_error(&error))?),
+            bytes => json::decode(&path(shard), &bytes.map_err(|error| volume_error(&error))?),
         }
     }
 
-    fn decode(shard: ShardId, bytes: &[u8]) -> Result<Self, StoreError> {
-        verify_checksum(bytes).map_err(|error| corrupt(shard, &error))?;
-        serde_json::from_slice(bytes).map_err(|error| corrupt(shard, &error))
-    }
-
     pub(crate) async fn write(&self, claim: &Claim, shard: ShardId) -> Result<(), StoreError> {
-        let json = serde_json::to_vec(self).map_err(|error| corrupt(shard, &error))?;
+        let path = path(shard);
         claim
-            .replace(&path(shard), with_checksum(&json))
+            .replace(&path, json::encode(&path, self)?)
             .await
             .map_err(|error| owned_error(&error))
     }

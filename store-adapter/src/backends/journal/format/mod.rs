@@ -5,6 +5,7 @@ pub(super) mod compacted;
 pub(super) mod extents;
 pub(crate) mod file_header;
 pub(super) mod frame;
+pub(crate) mod json;
 pub(super) mod newest_file;
 pub(super) mod payload;
 pub(super) mod seals;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::file_header::FileId;
+use super::json;
 use crate::backends::embedded::dirs::shard_dir;
 use crate::backends::embedded::errors::{owned_error, volume_error};
 use crate::backends::journal::files::path;
@@ -19,7 +20,7 @@ use crate::backends::journal::recovery::source_files::SourceFile;
 use crate::ids::ShardId;
 use crate::store::StoreError;
 use crate::volume::owned::{Claim, OwnedError};
-use crate::volume::sum::{verify_checksum, with_checksum};
+use crate::volume::sum::with_checksum;
 use crate::volume::{Volume, VolumePath};
 
 /// Maximum size of `newest.json` on read, in bytes.
@@ -88,20 +89,15 @@ async fn validate(
         // Older versions did not write this file.
         return Ok(None);
     };
-    let corrupt = |reason: String| StoreError::Corrupt {
-        path: target.to_string(),
-        why: reason,
-    };
-    verify_checksum(&bytes).map_err(|error| corrupt(error.to_string()))?;
-    let newest: Newest = serde_json::from_slice(&bytes).map_err(|e| corrupt(e.to_string()))?;
+    let newest: Newest = json::decode(&target, &bytes)?;
     if newest.file.is_empty() {
         return Ok(None);
     }
     let Some(id) = FileId::from_name(shard, &newest.file) else {
-        return Err(corrupt(format!(
-            "{:?} is not a valid journal file name",
-            newest.file
-        )));
+        return Err(json::corrupt(
+            &target,
+            format!("{:?} is not a valid journal file name", newest.file),
+        ));
     };
     let found = sources.iter().find(|source| source.id == id);
     let exists = found.is_some_and(|source| !source.is_unused());

@@ -27,13 +27,13 @@ use crate::backends::journal::format::extents::LogIndex;
 use crate::backends::journal::format::file_header::{
     FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId,
 };
+use crate::backends::journal::format::json;
 use crate::backends::journal::format::{newest_file, seals};
 use crate::backends::journal::write::group_commit::encode_checkpoint;
 use crate::fault::{Fault, planted};
 use crate::ids::{BrokerId, LogId, OwnerEpoch, ShardId};
 use crate::store::{ShardInfo, StoreError};
 use crate::volume::owned::{Area, Claim, CurrentOwner, OwnedFiles};
-use crate::volume::sum::{verify_checksum, with_checksum};
 use crate::volume::{Volume, VolumeError, VolumeFile};
 
 /// Maximum size of `seals.json` in bytes, on read and on write. Enough for over a million files.
@@ -316,12 +316,7 @@ pub(crate) fn decode_seals(
     shard: ShardId,
     bytes: &[u8],
 ) -> Result<BTreeMap<String, u64>, StoreError> {
-    let corrupt = |reason: String| StoreError::Corrupt {
-        path: seals_path(shard).to_string(),
-        why: reason,
-    };
-    verify_checksum(bytes).map_err(|error| corrupt(error.to_string()))?;
-    serde_json::from_slice(bytes).map_err(|error| corrupt(error.to_string()))
+    json::decode(&seals_path(shard), bytes)
 }
 
 async fn write_seals(
@@ -329,11 +324,7 @@ async fn write_seals(
     shard: ShardId,
     seals: &BTreeMap<String, u64>,
 ) -> Result<(), StoreError> {
-    let json = serde_json::to_vec(seals).map_err(|error| StoreError::Corrupt {
-        path: seals_path(shard).to_string(),
-        why: error.to_string(),
-    })?;
-    let json = with_checksum(&json);
+    let json = json::encode(&seals_path(shard), seals)?;
     if json.len() as u64 > SEALS_MAX {
         let files = seals.len();
         return Err(StoreError::Offline(format!(
