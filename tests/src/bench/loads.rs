@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::fs::File;
+use std::fs::{File, Metadata};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -207,9 +208,15 @@ impl BenchBroker {
         Ok(sample)
     }
 
-    fn settle(&self, ms: u64) -> Result<()> {
+    fn settle(&mut self, ms: u64) -> Result<()> {
         // Kafka unlinks a deleted topic's files in the background.
         pause(Duration::from_millis(ms));
+        // Fencepost frees its large unlinked files in steps.
+        let is_unfreed = |it: &Metadata| it.nlink() == 0 && it.len() > 1 << 20;
+        let deadline = now() + Duration::from_secs(10);
+        while self.broker.open_files()?.iter().any(is_unfreed) && now() < deadline {
+            pause(Duration::from_millis(50));
+        }
         Ok(rustix::fs::syncfs(File::open(self.broker.dir())?)?)
     }
 

@@ -1,8 +1,9 @@
 //! The brokers under test, and their durability settings.
 
+use std::fs::Metadata;
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 use tempfile::TempDir;
 
@@ -21,6 +22,8 @@ pub enum Subject {
     Kafka,
     /// Apache Kafka with a sync on every append.
     KafkaFsync,
+    /// Another build of the gateway, which `FENCEPOST_BASELINE_BIN` names.
+    Baseline,
 }
 
 impl Subject {
@@ -29,6 +32,7 @@ impl Subject {
         match self {
             Self::Fencepost => "Fencepost",
             Self::FencepostOs => "Fencepost without fsync",
+            Self::Baseline => "Baseline",
             Self::Kafka => "Kafka",
             Self::KafkaFsync => "Kafka with fsync",
         }
@@ -115,7 +119,12 @@ impl Running {
                     "group.initial.rebalance.delay.ms=0".to_owned(),
                 ],
                 // The test binary is not used, because it runs extra self-checks.
-                binary: Some(gatewayproc::build("release")?),
+                binary: Some(match subject {
+                    Subject::Baseline => std::env::var_os("FENCEPOST_BASELINE_BIN")
+                        .context("FENCEPOST_BASELINE_BIN is not set")?
+                        .into(),
+                    _ => gatewayproc::build("release")?,
+                }),
                 ..GatewayOptions::default()
             };
             let keys = keys.iter().map(|(key, value)| format!("{key}={value}"));
@@ -178,6 +187,15 @@ impl Running {
             syncs: syncs as f64,
             wake_ups: switches.sum::<u64>() as f64,
         })
+    }
+
+    /// The files and sockets that it has open.
+    pub(super) fn open_files(&mut self) -> Result<Vec<Metadata>> {
+        let entries = std::fs::read_dir(format!("/proc/{}/fd", self.process().pid()))?;
+        Ok(entries
+            .flatten()
+            .flat_map(|it| it.path().metadata())
+            .collect())
     }
 
     /// Restarts a killed or stopped broker on its data, and waits until its port is open.

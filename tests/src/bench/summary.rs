@@ -124,7 +124,11 @@ pub(super) fn measure(args: &Args) -> Result<String> {
 }
 
 fn takes_part(one: &BenchBroker, load: Load) -> bool {
-    load.writes() || matches!(one.broker.subject, Subject::Fencepost | Subject::Kafka)
+    load.writes()
+        || !matches!(
+            one.broker.subject,
+            Subject::FencepostOs | Subject::KafkaFsync
+        )
 }
 
 /// Repeats the loads until the geometric mean of their rates stops rising.

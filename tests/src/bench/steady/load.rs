@@ -167,11 +167,8 @@ impl Load {
             self.client
                 .call(&DescribeLogDirsRequest::default().with_topics(None), 4),
         )?;
+        let descriptors = self.broker.open_files()?;
         let process = self.broker.process();
-        let descriptors: Vec<_> = std::fs::read_dir(format!("/proc/{}/fd", process.pid()))?
-            .flatten()
-            .flat_map(|it| it.path().metadata())
-            .collect();
         disk.bytes += descriptors
             .iter()
             .filter(|it| it.nlink() == 0)
