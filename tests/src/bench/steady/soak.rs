@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use blackbox::loadgen::churn::{self, Kind};
+use blackbox::raw::{RawClient, ops};
 use blackbox::wallclock::now;
 use tokio::runtime::Runtime;
 
@@ -46,6 +47,20 @@ const GAUGES: [Gauge; 5] = [
     },
 ];
 
+/// A partition's snapshots and a slot's files appear at their first use, which may be late in the
+/// run. Their number is fixed, so they must not count as growth.
+async fn create_lazy_files(address: &str) -> Result<()> {
+    let offsets: Vec<_> = (0..16).map(|partition| (partition, 1)).collect();
+    let mut client = RawClient::connect(address).await?;
+    let response = client
+        .call(&ops::trim_request("lasting", &offsets), 2)
+        .await?;
+    for partition in &response.topics[0].partitions {
+        ops::check(partition.error_code, "DeleteRecords")?;
+    }
+    Kind::TransactionalId.churn(address, 0..200).await
+}
+
 /// Fails if a resource's mean in the last third exceeds that in the middle third by over a tenth.
 pub fn soak(minutes: u64) -> Result<()> {
     let mut load = Load::start(
@@ -56,8 +71,10 @@ pub fn soak(minutes: u64) -> Result<()> {
     )?;
     let (runtime, address) = (Runtime::new()?, load.broker.address());
     runtime.block_on(churn::prepare(&address))?;
+    load.run(10)?;
+    runtime.block_on(create_lazy_files(&address))?;
     // Until records expire.
-    load.run(90)?;
+    load.run(80)?;
     let (mut thirds, mut next) = (<[Vec<Second>; 3]>::default(), 0);
     for third in &mut thirds {
         let end = now() + Duration::from_secs(minutes * 20);
@@ -72,7 +89,8 @@ pub fn soak(minutes: u64) -> Result<()> {
     let peak = load.broker.process().rss_peak_bytes()? >> 20;
     load.drain()?;
     let means = |value| thirds.each_ref().map(|it| mean(it, value));
-    let [_, gb_before, gb] = means(|it| it.live_bytes as f64 / 1e9);
+    let [gb_first, gb_before, gb] = means(|it| it.live_bytes as f64 / 1e9);
+    blackbox::print_uncaptured(&format!("live GB: {gb_first:.2}, {gb_before:.2}, {gb:.2}"));
     let mut growing = Vec::new();
     for Gauge {
         name,
