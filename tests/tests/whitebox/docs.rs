@@ -159,26 +159,24 @@ fn unsupported_apis_are_listed() {
     assert_eq!(unsupported, listed);
 }
 
-/// A row of the README, its load in the benchmark, and its target ÷ Kafka (0 if it has none).
-const README_LOADS: &[(&str, &str, f64)] = &[
-    ("Transactions, 1 producer", "transactions, 1 x 1", 1.5),
-    ("Transactions, 16 producers", "transactions, 16 x 10", 1.5),
+/// A row of the README, and its load in the benchmark.
+const README_LOADS: &[(&str, &str)] = &[
+    ("Transactions, 1 producer", "transactions, 1 x 1"),
+    ("Transactions, 16 producers", "transactions, 16 x 10"),
     (
         "The same, with offsets",
         "transactions, 16 x 10 with offsets",
-        1.5,
     ),
-    ("Transactions, 64 producers", "transactions, 64 x 1", 1.1),
-    ("Produce, 64 KiB batches", "produce, 64 KiB batches", 0.0),
-    ("Produce, lz4", "produce, 64 KiB lz4 batches", 1.0),
-    ("Fetch, cached", "fetch from the page cache", 0.0),
-    ("Cold read", "cold read of 1 partition in 16", 0.9),
-    ("Offset commits", "offset commits, 64 groups", 0.8),
-    ("Compaction", "compaction, 256 records per batch", 1.0),
+    ("Transactions, 64 producers", "transactions, 64 x 1"),
+    ("Produce, 64 KiB batches", "produce, 64 KiB batches"),
+    ("Produce, lz4", "produce, 64 KiB lz4 batches"),
+    ("Fetch, cached", "fetch from the page cache"),
+    ("Cold read", "cold read of 1 partition in 16"),
+    ("Offset commits", "offset commits, 64 groups"),
+    ("Compaction", "compaction, 256 records per batch"),
     (
         "Compaction, small batches",
         "compaction, 2 records per batch, 50 partitions",
-        1.0,
     ),
 ];
 
@@ -193,7 +191,7 @@ fn split_at_bench_markers(path: &str) -> [String; 3] {
 
 #[test]
 fn readme_figures() {
-    let [_, report, _] = split_at_bench_markers("docs/performance.md");
+    let report = split_at_bench_markers("docs/performance.md")[..2].concat();
     assert!(report.contains("| Load | Fencepost | ÷ Kafka | ÷ Kafka with fsync |"));
     // The first number in a field of the first line that has the prefix.
     let number = |prefix: &str, field: usize| -> f64 {
@@ -202,31 +200,34 @@ fn readme_figures() {
         cell.split(' ').find_map(|word| word.parse().ok()).unwrap()
     };
     let [mut text, _, after] = split_at_bench_markers("README.md");
-    text.push_str("| Load | Fencepost ÷ Kafka |\n|---|---|\n");
+    text.push_str("| With retention and compaction | Fencepost | Kafka |\n|---|---|---|\n");
+    for row in [
+        "| p99 latency",
+        "| Bytes written",
+        "| Broker CPU",
+        "| Peak memory",
+    ] {
+        writeln!(
+            text,
+            "{}",
+            report.lines().find(|it| it.starts_with(row)).expect(row)
+        )
+        .unwrap();
+    }
+    text.push_str("\n| Throughput | Fencepost ÷ Kafka |\n|---|---|\n");
     let (mut least, mut most) = (f64::MAX, f64::MIN);
-    for &(label, load, target) in README_LOADS {
+    for &(label, load) in README_LOADS {
         let row = format!("| {load} |");
         let ratio = number(&row, 1);
-        write!(text, "| {label} | {ratio:.2}").unwrap();
-        if ratio < target {
-            write!(text, " (target {target:.1} missed)").unwrap();
-        }
-        if load == "produce, 64 KiB batches" {
-            let of_disk = number(&format!("{row} MB/s, 8 MiB per fsync |"), 0);
-            let result = if of_disk < 0.9 { "missed" } else { "met" };
-            write!(text, " (÷ disk: {of_disk:.2}, target 0.9 {result})").unwrap();
-        }
-        text.push_str(" |\n");
+        writeln!(text, "| {label} | {ratio:.2} |").unwrap();
         if load.starts_with("transactions") {
             let synced = number(&row, 2);
             (least, most) = (least.min(synced), most.max(synced));
         }
     }
-    let memory = number("Peak resident", 0) / number("Peak resident", 1);
     write!(
         text,
-        "| Peak memory (lower is better; Kafka has a 1 GiB heap) | {memory:.2} |\n\n\
-         When Kafka also fsyncs, Fencepost commits {least:.1} to {most:.1} times as many \
+        "\nWhen Kafka also fsyncs, Fencepost commits {least:.1} to {most:.1} times as many \
          transactions.\n{after}"
     )
     .unwrap();

@@ -93,8 +93,8 @@ fn run(subject: Subject, args: &Args, options: &Options) -> Result<Run> {
     let seconds = load.run(time)?;
     let latencies = Latencies::of(&seconds);
     note("End-to-end latency, median, ms", latencies.ms(0.5));
-    note("p99, ms", latencies.ms(0.99));
-    note("p99.9, ms", latencies.ms(0.999));
+    note("p99 latency, ms", latencies.ms(0.99));
+    note("p99.9 latency, ms", latencies.ms(0.999));
     note(
         "Bytes written per byte produced",
         rate(&seconds, |it| it.written_bytes as f64)
