@@ -298,12 +298,20 @@ impl Ledger {
         known.copied().unwrap_or(-1)
     }
 
-    fn joined(&self, client: &Client, server: u64, group: &str, joined: &JoinGroupResponse) {
+    /// From now on, `server` must reject the commits of earlier generations.
+    fn raise_generation(&self, server: u64, group: &str, generation: i32) {
         let mut inner = self.0.lock();
         let newest = inner.generations.entry((server, group.to_owned()));
         let newest = newest.or_insert(-1);
-        *newest = (*newest).max(joined.generation_id);
-        drop(inner);
+        *newest = (*newest).max(generation);
+    }
+
+    fn joined(&self, client: &Client, server: u64, group: &str, joined: &JoinGroupResponse) {
+        // A generation is durable only after SyncGroup, as in Kafka. A broker that loses the group
+        // before that, and gets it back, resumes the previous generation.
+        if !self.0.lock().moves_live {
+            self.raise_generation(server, group, joined.generation_id);
+        }
         let ids: BTreeSet<_> = joined.members.iter().map(|m| &m.member_id).collect();
         if ids.len() < joined.members.len() {
             client.history.violation("two members have one id");
@@ -631,6 +639,7 @@ async fn run_generation(
         return Some(());
     };
     ledger.assigned(client, group, member, &partitions);
+    ledger.raise_generation(server, group, member.generation);
     let generation = (server, member.generation);
     for partition in partitions
         .iter()
