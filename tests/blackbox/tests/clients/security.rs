@@ -310,7 +310,8 @@ fn certificates_are_checked_and_reloaded() {
     eventually("reloaded", || {
         command(&renewed).output().unwrap().status.success()
     });
-    assert!(!health().body.contains("security"));
+    // Each listener reloads on its own.
+    eventually("healthy", || !health().body.contains("security"));
 
     let keys = "listeners=SSL://localhost:0|ssl.keystore.location=@client.jks|\
                 ssl.keystore.password=secret";
