@@ -11,7 +11,7 @@
 # STAGE: stores wire-stores simulation space soak full-disks power-cuts kafka kafka-tests clients
 #        frameworks cluster cluster-stores upgrade suites share tables inspect rehearsal corpus
 #        install install-source package containers kubernetes nfs hosts fresh-run fresh-lint
-#        fresh-tests fresh-e2e
+#        fresh-tests fresh-e2e debezium
 # TARGET: wire system clients whitebox integration amplification conformance recovery unit
 #
 # Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
@@ -24,12 +24,12 @@ if ((BASH_VERSINFO[0] * 100 + BASH_VERSINFO[1] < 404)) ||
 fi
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-e2e=(exactly-once security servers stateless console wheel container)
+e2e=(exactly-once security servers schemas stateless console wheel container)
 default=(setup scripts build tests "${e2e[@]}" lint)
 full=(stores wire-stores simulation space soak full-disks power-cuts kafka kafka-tests clients
     frameworks cluster cluster-stores upgrade suites share tables table-promises inspect rehearsal
     corpus install install-source package containers kubernetes nfs hosts fresh-run fresh-lint
-    fresh-tests fresh-e2e)
+    fresh-tests fresh-e2e debezium)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
 
 FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")

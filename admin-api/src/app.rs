@@ -31,6 +31,7 @@ pub(crate) struct App {
     /// Permits for open event streams.
     pub(crate) stream_permits: Arc<Semaphore>,
     pub(crate) sessions: Arc<Sessions>,
+    pub(crate) registry: Option<gateway_schemas::Registry>,
     /// Whether a lag has only markers, by topic ID and lag.
     pub(crate) marker_lags: Arc<quick_cache::sync::Cache<(String, Lag), bool>>,
 }

@@ -146,6 +146,7 @@ fn routes_with(deps: Dependencies, options: &Options) -> Router {
         marker_lags: Arc::new(quick_cache::sync::Cache::new(queries::waiting::CACHED_MAX)),
         stream_permits: Arc::new(Semaphore::new(routes::events::STREAMS_MAX)),
         sessions: Arc::default(),
+        registry: options.registry.clone(),
     };
     let forwarding = (app.clone(), peers::responder(&app));
     let api = routes::router().route_layer(from_fn_with_state(forwarding, forward::to_owner));
@@ -220,6 +221,8 @@ pub struct Options {
     pub tls: Option<CurrentTls>,
     /// The audit log, which the broker adds to as well.
     pub audit: Arc<AuditLog>,
+    /// The schema registry by which records are decoded.
+    pub registry: Option<gateway_schemas::Registry>,
 }
 
 impl std::fmt::Debug for Options {

@@ -159,6 +159,18 @@ stage_servers() {
     run_marked servers 2
 }
 
+# Avro, Protobuf and JSON Schema, with a real registry and Confluent's serializers.
+stage_schemas() {
+    scripts/setup-clients.sh packages servers schemas
+    run_marked schemas 1
+}
+
+# Debezium and `fencepost table apply` copy a table of all common types.
+stage_debezium() {
+    scripts/setup-clients.sh packages servers schemas debezium avro-converter
+    run_marked debezium 1
+}
+
 # Three brokers in network namespaces that share only PostgreSQL, for a minute.
 stage_stateless() {
     if ! can_mount || ! unshare --net --pid --fork --mount-proc true 2>/dev/null; then

@@ -29,6 +29,9 @@ pub(crate) struct RecordList {
     /// Number of records that matched, including those that are not listed.
     #[serde(default)]
     pub(crate) matched: usize,
+    /// Records that failed to decode, so that only their bytes were searched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) undecoded: Option<usize>,
     /// Bytes that were examined, after decompression.
     #[serde(default)]
     pub(crate) scanned_bytes: usize,
@@ -62,6 +65,9 @@ pub(crate) struct RecordSearch {
     pub(crate) max_bytes: usize,
     /// True if every partition was read to its end.
     pub(crate) complete: bool,
+    /// Records that failed to decode, so that only their bytes were searched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) undecoded: Option<usize>,
     /// For a topic, pass as `cursor` with the same filters to continue, or to get newer records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cursor: Option<String>,

@@ -147,6 +147,11 @@ impl Responses {
             scanned_bytes: self.scanned_bytes,
             max_bytes: query.max_bytes,
             complete: self.is_complete && self.lists.iter().all(|it| it.1.records.is_empty()),
+            undecoded: self
+                .lists
+                .iter()
+                .filter_map(|it| it.1.undecoded)
+                .reduce(|a, b| a + b),
             cursor: None,
             missing: self.missing,
         };

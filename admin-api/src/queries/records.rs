@@ -1,5 +1,6 @@
 //! Reads and filters the records of one partition, on its leader.
 
+use gateway_schemas::{Decoder, KeyFormat};
 use memchr::memmem::Finder;
 use serde::Serialize;
 
@@ -8,18 +9,21 @@ use crate::app::App;
 use crate::model::{RecordList, Source};
 use crate::params::{Params, encode_segment};
 use crate::problem::Problem;
-use crate::views::{Record, Scan};
+use crate::views::{Decoding, Record, Scan};
 
 const LIMIT: usize = 50;
 const LIMIT_MAX: usize = 500;
+/// How long one read continues to look up schemas.
+const LOOK_UPS_MS: i64 = 2_000;
 const BYTES: usize = 16 << 20;
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 
 /// The parameters that the routes of a partition and of a topic share.
-pub(crate) const FILTERS: [&str; 8] = [
+pub(crate) const FILTERS: [&str; 9] = [
     "limit",
     "isolation",
     "key",
+    "key_format",
     "value",
     "header",
     "producer_id",
@@ -41,6 +45,10 @@ pub(crate) struct RecordQuery {
     markers: bool,
     pub(crate) producer_id: Option<i64>,
     isolation: Option<&'static str>,
+    pub(crate) key_format: Option<KeyFormat>,
+    /// False if the contents are not used.
+    #[serde(skip)]
+    pub(crate) decodes: bool,
     key: Option<String>,
     value: Option<String>,
     header: Option<String>,
@@ -59,6 +67,8 @@ impl Default for RecordQuery {
             markers: false,
             producer_id: None,
             isolation: None,
+            key_format: None,
+            decodes: false,
             key: None,
             value: None,
             header: None,
@@ -92,6 +102,9 @@ impl RecordQuery {
                     return Err(Problem::invalid("isolation", reason));
                 }
             },
+            key_format: (params.single("key_format")?.map(str::parse).transpose())
+                .map_err(|reason: &str| Problem::invalid("key_format", reason))?,
+            decodes: !hides_contents,
             key: text("key")?,
             value: text("value")?,
             header: text("header")?,
@@ -183,9 +196,21 @@ impl RecordQuery {
             header: finder(&self.header),
             limit: if self.count { 0 } else { self.limit + extra },
             keeps_last: self.count || self.last.is_some(),
+            decoding: Decoding::new(Decoder::new(
+                app.registry.clone().filter(|_| self.decodes),
+                self.key_format,
+            )),
             ..Scan::default()
         };
         let mut scan = data.scan(partition, scan).await?;
+        let deadline_ms = app.gateway.now_ms() + LOOK_UPS_MS;
+        while scan
+            .decoding
+            .look_up(app.gateway.now_ms() > deadline_ms)
+            .await
+        {
+            scan = data.scan(partition, scan).await?;
+        }
         if let Some(next) = scan.records.remove(self.limit) {
             (scan.remaining.start, scan.matched) = (next.offset, self.limit);
         }
@@ -198,6 +223,7 @@ impl RecordQuery {
             records: scan.records.into(),
             next_offset: Some(scan.remaining.start).filter(|next| *next < end),
             matched: scan.matched,
+            undecoded: Some(scan.undecoded).filter(|it| *it > 0),
             scanned_bytes: scan.bytes,
         })
     }

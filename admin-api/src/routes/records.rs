@@ -38,9 +38,12 @@ struct Filters {
     /// before the last stable offset.
     #[param(pattern = "^read_(un)?committed$")]
     isolation: Option<String>,
-    /// Text in the key. Case matters.
+    /// Text in the key, or in its JSON if it is decoded. Case matters.
     key: Option<String>,
-    /// Text in the value.
+    /// Decode binary keys that have no schema: `integer` or `uuid`.
+    #[param(pattern = "^(integer|uuid)$")]
+    key_format: Option<String>,
+    /// Text in the value, or in its JSON if it is decoded.
     value: Option<String>,
     /// Text in the name or value of a header, or `NAME=TEXT`.
     header: Option<String>,
@@ -213,6 +216,8 @@ pub(crate) async fn topic_records(
     params(
         ("id" = String, Path, description = "Transactional id, percent-encoded."),
         ("txn_seq" = Option<u64>, Query, description = "The transaction. Default: the latest."),
+        ("key_format" = Option<String>, Query, pattern = "^(integer|uuid)$",
+            description = "Decode binary keys that have no schema: `integer` or `uuid`."),
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 500,
             description = "Maximum records, 1 to 500. Default 50.")
     ),
@@ -227,7 +232,7 @@ pub(crate) async fn transaction_records(
     forwarder_hides: Option<Extension<HidesContents>>,
     uri: Uri,
 ) -> ApiResult<RecordSearch> {
-    let params = Params::read(&uri, &["txn_seq", "limit"])?;
+    let params = Params::read(&uri, &["txn_seq", "limit", "key_format"])?;
     let hides_contents = forwarder_hides.is_some() || app.hides_contents();
     let query = RecordQuery::parse(&params, hides_contents)?;
     let (txn_seq, entry) = (params.number("txn_seq")?, find(&app, &id)?);
@@ -260,7 +265,8 @@ pub(crate) async fn transaction_records(
         timeline.lanes.len() == timeline.lane_count && timeline.lane_count > 0
     };
     for (.., target) in &mut targets {
-        target.limit = query.limit;
+        (target.limit, target.decodes) = (query.limit, query.decodes);
+        target.key_format = query.key_format;
     }
     let responses = Responses::read(&app, targets, query.max_bytes).await;
     let (mut page, _) = responses.into_page(&app, &query, hides_contents).await?;

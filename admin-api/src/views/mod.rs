@@ -5,6 +5,7 @@
 //! state are called through [`TxnViews::work`], off the admin thread.
 
 mod data;
+mod decoding;
 mod external;
 mod record;
 mod scan;
@@ -23,6 +24,7 @@ use coordinator::volume::format::{FencesFile, HistoryLine, IdBlockFile};
 pub use futures_util::future::BoxFuture;
 
 pub use self::data::{ConfigEntry, DataViews, LedPartition, Topic};
+pub(crate) use self::decoding::Decoding;
 pub use self::external::{ExternalGroup, ExternalMember, ExternalViews, OFFSETS_TOPIC, PollStatus};
 pub(crate) use self::record::Payload;
 pub use self::record::Record;

@@ -8,6 +8,8 @@ use utoipa::ToSchema;
 
 /// Bytes that are shown of a key or value.
 const PAYLOAD_MAX: usize = 1024;
+/// Bytes that are shown of its decoded form, which also has the field names.
+const DECODED_MAX: usize = 4096;
 const HEADERS_MAX: usize = 16;
 /// Bytes that are shown of a header's name or value.
 const HEADER_MAX: usize = 128;
@@ -26,6 +28,37 @@ pub(crate) struct Payload {
     /// The bytes in Base64, if they are not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) base64: Option<String>,
+    /// The schema ID or GUID that the bytes seem to have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) schema_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decoded: Option<DecodedJson>,
+    /// Why it was not decoded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decode_error: Option<String>,
+}
+
+/// A key or value, decoded by its schema or by `key_format`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct DecodedJson {
+    /// `AVRO`, `PROTOBUF` or `JSON`. Absent for `key_format`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) format: Option<String>,
+    /// JSON text, whose numbers are exact.
+    pub(crate) json: String,
+    /// True if the text is cut, after 4 KiB.
+    pub(crate) truncated: bool,
+}
+
+impl DecodedJson {
+    pub(super) fn new(format: Option<&str>, json: &[u8]) -> Self {
+        let start = Payload::of(json, DECODED_MAX);
+        Self {
+            format: format.map(str::to_owned),
+            json: start.text.unwrap_or_default(),
+            truncated: start.truncated,
+        }
+    }
 }
 
 /// A record header.
@@ -100,6 +133,9 @@ impl Payload {
             truncated,
             text: text.map(str::to_owned),
             base64: text.is_none().then(|| STANDARD.encode(start)),
+            schema_id: None,
+            decoded: None,
+            decode_error: None,
         }
     }
 }

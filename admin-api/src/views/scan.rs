@@ -4,8 +4,10 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use gateway_schemas::{Field, id_headers};
 use memchr::memmem::Finder;
 
+use super::decoding::Decoding;
 use super::record::Record;
 
 /// A record's key and value.
@@ -31,6 +33,9 @@ pub struct Scan {
     pub(crate) records: VecDeque<Record>,
     pub(crate) matched: usize,
     pub(crate) bytes: usize,
+    pub(crate) decoding: Decoding,
+    /// Records that did not match as bytes, after they failed to decode.
+    pub(crate) undecoded: usize,
 }
 
 fn contains(bytes: Option<&[u8]>, text: &Finder<'_>) -> bool {
@@ -46,11 +51,18 @@ fn matches_header((name, value): (&[u8], Option<&[u8]>), filter: &Finder<'_>) ->
 }
 
 impl Scan {
-    /// Whether the pass has reached the end of its range or a limit.
+    /// Whether the pass has reached the end of its range or a limit, or must wait.
     pub fn is_done(&self) -> bool {
         self.remaining.is_empty()
+            || self.is_waiting()
+            || self.decoding.bytes > self.max_bytes.max(1 << 20).saturating_mul(8)
             || self.bytes >= self.max_bytes
             || (!self.keeps_last && self.matched >= self.limit)
+    }
+
+    /// Whether the last record must be offered again, after its schema has been looked up.
+    pub fn is_waiting(&self) -> bool {
+        self.decoding.is_waiting()
     }
 
     pub(super) fn has_filter(&self) -> bool {
@@ -70,23 +82,56 @@ impl Scan {
         &mut self,
         offset: i64,
         (key, value): KeyValue<'_>,
-        mut headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
         convert: impl FnOnce() -> Record,
     ) {
         if !self.remaining.contains(&offset) {
             return;
         }
+        let mut has_header = self.header.is_none();
+        let id_headers = id_headers(headers.inspect(|one| {
+            has_header |= self.header.iter().any(|it| matches_header(*one, it));
+        }));
+        let fields = Field::pair(key, value, id_headers);
+        let is_match = has_header && self.matches(fields) == Some(true);
+        if self.is_waiting() {
+            return;
+        }
         self.remaining.start = offset + 1;
-        if self.key.as_ref().is_none_or(|it| contains(key, it))
-            && self.value.as_ref().is_none_or(|it| contains(value, it))
-            && (self.header.as_ref()).is_none_or(|it| headers.any(|one| matches_header(one, it)))
-        {
-            self.matched += 1;
+        self.matched += usize::from(is_match);
+        if is_match && self.limit > 0 {
+            let mut record = convert();
+            let payloads = record
+                .contents
+                .iter_mut()
+                .flat_map(|it| [&mut it.key, &mut it.value]);
+            for (field, payload) in fields.into_iter().flatten().zip(payloads.flatten()) {
+                self.decoding.describe(field, payload);
+            }
             if self.records.len() == self.limit {
                 self.records.pop_front();
             }
-            self.records.extend((self.limit > 0).then(convert));
+            self.records.push_back(record);
         }
+    }
+
+    /// Decodes the fields that are searched or kept. `None` if the pass must wait.
+    fn matches(&mut self, fields: [Option<Field<'_>>; 2]) -> Option<bool> {
+        self.decoding.begin_record();
+        for (field, filter) in fields.into_iter().zip([&self.key, &self.value]) {
+            let is_match = match (field, filter) {
+                (Some(field), Some(filter)) => contains(Some(self.decoding.text(field)?), filter),
+                (_, filter) => filter.is_none(),
+            };
+            if !is_match {
+                self.undecoded += usize::from(self.decoding.has_failed());
+                return Some(false);
+            }
+        }
+        for field in fields.into_iter().flatten().filter(|_| self.limit > 0) {
+            self.decoding.text(field)?;
+        }
+        Some(true)
     }
 
     /// Counts the bytes of a batch that was examined.

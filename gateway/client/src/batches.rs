@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use gateway_schemas::{Field, id_headers};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use store_adapter::batch::{Batch, BatchHeader, HEADER_LEN};
 use store_adapter::compression::{DECOMPRESSED_MAX, decompress};
@@ -54,6 +55,15 @@ pub struct FetchedRecord<'a> {
     pub txn_status: TxnStatus,
     /// For a marker, whether it commits.
     pub marker: Option<bool>,
+}
+
+impl<'a> FetchedRecord<'a> {
+    /// The key and the value. A marker has none.
+    pub fn fields(&self) -> [Option<Field<'a>>; 2] {
+        let Record { key, value, .. } = self.record;
+        let fields = Field::pair(key, value, id_headers(self.record.headers()));
+        fields.map(|it| it.filter(|_| self.marker.is_none()))
+    }
 }
 
 /// Selects the records to show.

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
+use gateway_schemas::{Field, id_headers};
 use store_adapter::batch::{Batch, BatchHeader, HEADER_LEN};
 use store_adapter::compression::{DECOMPRESSED_MAX, decompress};
 use store_adapter::records::Records;
@@ -35,6 +36,15 @@ pub struct Entry {
     /// The compression codec of its batch.
     pub codec: u8,
     pub is_aborted: bool,
+    id_headers: [Option<Bytes>; 2],
+}
+
+impl Entry {
+    /// The key and the value.
+    pub fn fields(&self) -> [Option<Field<'_>>; 2] {
+        let id_headers = self.id_headers.each_ref().map(Option::as_deref);
+        Field::pair(self.key.as_deref(), self.value.as_deref(), id_headers)
+    }
 }
 
 /// A hash of several fields that distinguishes null from empty.
@@ -263,6 +273,8 @@ impl<'a> Cursor<'a> {
                     headers: (record.headers().take_while(|_| self.keeps_headers))
                         .map(|(name, value)| (name.to_vec(), value.map(<[u8]>::to_vec)))
                         .collect(),
+                    id_headers: id_headers(record.headers())
+                        .map(|it| it.map(|it| decompressed.slice_ref(it))),
                     codec: header.compression(),
                     is_aborted,
                 });

@@ -13,6 +13,7 @@ pub mod output;
 #[cfg(feature = "postgres")]
 mod postgres;
 pub mod produce;
+pub mod schemas;
 pub mod signals;
 pub mod topic;
 pub mod user;

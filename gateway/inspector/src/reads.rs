@@ -173,7 +173,7 @@ impl Inspector {
             scan = decoded
                 .await
                 .map_err(|_| Problem::internal("failed to decode records".to_owned()))??;
-            if scan.remaining.start == offset {
+            if scan.remaining.start == offset && !scan.is_waiting() {
                 return Err(Problem::retry_later(format!(
                     "the leader returned nothing at offset {offset}; it may be throttling"
                 )));

@@ -22,6 +22,7 @@ use super::portable::portable;
 use super::report::{Level, Report, Reporting};
 use super::select::Selection;
 use super::{TIMEOUT_MS, as_inconclusive, assess_clients, assess_groups, pluralize};
+use crate::assess_schemas::registry_note;
 use crate::broker::Broker;
 use crate::left_out::{Omission, Reason};
 
@@ -375,7 +376,7 @@ async fn check_records(
     let code = source.cluster.topics.get(topic).map_or(0, |it| it.code);
     check(code, || format!("topic {topic}"))?;
     let topic_partitions: Vec<PartitionId> = source.cluster.partition_ids([topic]);
-    let mut findings = Vec::new();
+    let (mut findings, mut registry) = (Vec::new(), None);
     if let Some(bytes) = max_message_bytes.filter(|it| *it > PORTABLE_BATCH_LEN_MAX) {
         let reason = format!("max.message.bytes is {bytes}, so mirror may fail: {BATCH_LIMITS}");
         findings.push((Level::Note, reason));
@@ -391,6 +392,7 @@ async fn check_records(
             findings.push((Level::Note, reason));
         }
         let first = first_batches(source, &topic_partition, bounds).await;
+        registry = registry.or_else(|| registry_note(first.clone().ok()?));
         let is_unreadable = first.is_err();
         let finding = first.map_or_else(
             |reason| Some((Level::Unknown, format!("was not read: {reason}"))),
@@ -408,10 +410,9 @@ async fn check_records(
         format!("with {it} bytes")
     });
     let partitions = pluralize(topic_partitions.len(), "partition");
-    Ok(or_pass(
-        findings,
-        &format!("{partitions} {size} can be mirrored"),
-    ))
+    let mut findings = or_pass(findings, &format!("{partitions} {size} can be mirrored"));
+    findings.extend(registry.map(|it| (Level::Note, it)));
+    Ok(findings)
 }
 
 /// The start of a partition's log; empty only if the log is.

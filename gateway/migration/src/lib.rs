@@ -3,6 +3,7 @@
 mod assess;
 mod assess_clients;
 mod assess_groups;
+mod assess_schemas;
 mod broker;
 mod cut_over;
 mod drill;

@@ -18,7 +18,7 @@ use crate::client::ConnectOptions;
 use crate::client::admin::Admin;
 use crate::client::error::ClientError;
 use crate::client::security::Security;
-use crate::config::admin::{ANONYMOUS_ACCESS, TokenFiles};
+use crate::config::admin::{ANONYMOUS_ACCESS, TokenFiles, schema_registry};
 use crate::config::security::SecurityConfig;
 use crate::config::{Config, Settings};
 
@@ -56,6 +56,7 @@ pub fn console(
     let tokens = TokenFiles::new(config, &security.read_tokens);
     let mut options = admin::options(&security);
     options.tokens = tokens.as_ref().map(|it| it.tokens.clone());
+    options.registry = schema_registry(&settings, connect.security.as_ref())?;
     options.needs_token = lacks_token(connect, config);
     let (listener, address) = admin::bind(config.admin)?;
     let setup = Setup {

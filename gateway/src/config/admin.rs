@@ -4,6 +4,9 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
 use admin_api::{Token, Tokens};
+use gateway_client::ConnectOptions;
+use gateway_client::security::{Security, registry};
+use gateway_schemas::Registry;
 use parking_lot::Mutex;
 
 use super::{Config, ConfigError, Settings, read_text};
@@ -49,6 +52,30 @@ pub(super) fn address(settings: &Settings, has_token: bool) -> Result<SocketAddr
         ));
     }
     Ok(address)
+}
+
+/// The schema registry of the console. `client` is the default of its properties file.
+pub(crate) fn schema_registry(
+    settings: &Settings,
+    client: Option<&Security>,
+) -> Result<Option<Registry>, ConfigError> {
+    const URL: &str = "admin.schema.registry.url";
+    const FILE: &str = "admin.schema.registry.config.file";
+    /// A page waits this long before it shows bytes.
+    const TIMEOUT_MS: u64 = 2_000;
+    let [url, file] =
+        [URL, FILE].map(|key| Some(settings.get(key).value).filter(|it| !it.is_empty()));
+    let file = file.as_deref().map(Security::read).transpose();
+    let file =
+        file.map_err(|it| settings.invalid_value(FILE, format!("a valid properties file; {it}")))?;
+    let connect = ConnectOptions::to("", file.as_ref().or(client), TIMEOUT_MS);
+    registry::open(url.as_deref(), &connect).map_err(|error| ConfigError::Value {
+        key: URL.to_owned(),
+        // It may have a password.
+        value: "[hidden]".to_owned(),
+        origin: settings.get(URL).origin,
+        allowed: format!("a usable registry, or none; {error}"),
+    })
 }
 
 fn has_authorizer(settings: &Settings) -> bool {

@@ -204,6 +204,19 @@ const KEYS: &[Key] = &[
         "Whether the console and the admin API show the keys, values and headers of records.",
     ),
     used(
+        "admin.schema.registry.url",
+        Kind::Text,
+        "",
+        "The schema registry with which the console and the admin API decode records.",
+    ),
+    used(
+        "admin.schema.registry.config.file",
+        Kind::Text,
+        "",
+        "A client properties file with the credentials and TLS settings of that registry, and \
+         optionally its URL.",
+    ),
+    used(
         "admin.partition.metrics.enable",
         Kind::Bool,
         "true",

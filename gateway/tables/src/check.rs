@@ -6,6 +6,7 @@ use gateway_client::Client;
 use gateway_client::remote::ClusterClient;
 use gateway_commands::connect::ConnectArgs;
 use gateway_commands::output::{Columns, Failure, Format, Row, help, print_diagnostic, render};
+use gateway_commands::schemas::DecodeArgs;
 use serde::Serialize;
 
 use crate::database::{DatabaseArgs, ParseUrl, Table};
@@ -24,6 +25,8 @@ pub(super) struct Check {
     /// Its topic [default: the one that it is published to, or else applied from]
     #[arg(long, value_name = "NAME", value_parser = super::topic_name)]
     topic: Option<String>,
+    #[command(flatten)]
+    schemas: DecodeArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -115,7 +118,16 @@ impl Check {
         ))
         .await?
         {
-            Box::pin(apply::compare(&db, remote, &table, topic, &mut ledger)).await?;
+            let decoder = self.schemas.decoder(&connect.options())?;
+            Box::pin(apply::compare(
+                &db,
+                remote,
+                &table,
+                topic,
+                decoder,
+                &mut ledger,
+            ))
+            .await?;
         }
         self.report(ledger)
     }

@@ -6,6 +6,7 @@ use std::ops::Range;
 use base64::display::Base64Display;
 use base64::prelude::BASE64_STANDARD;
 use gateway_client::batches::FetchedRecord;
+use gateway_schemas::{Field, id_headers};
 
 const BYTES_MAX: usize = 4 << 20;
 const RECORDS_MAX: usize = 20_000;
@@ -27,6 +28,15 @@ pub(super) struct Record<'a> {
     pub(super) value: Option<&'a [u8]>,
     /// A JSON array.
     pub(super) headers: &'a [u8],
+    pub(super) id_headers: [Option<&'a [u8]>; 2],
+    /// Whether the value omits columns that have not changed, so that its row must exist.
+    pub(super) is_partial: bool,
+}
+
+impl<'a> Record<'a> {
+    pub(super) fn fields(&self) -> [Option<Field<'a>>; 2] {
+        Field::pair(self.key, self.value, self.id_headers)
+    }
 }
 
 #[derive(Debug)]
@@ -37,6 +47,7 @@ struct Entry {
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
     headers: Range<usize>,
+    id_headers: [Option<Range<usize>>; 2],
 }
 
 #[derive(Debug, Default)]
@@ -59,6 +70,7 @@ impl Chunk {
             out.len() - field.len()..out.len()
         };
         let (key, value) = (record.key.map(&mut store), record.value.map(&mut store));
+        let id_headers = id_headers(record.headers()).map(|it| it.map(&mut store));
         let start = out.len();
         out.push(b'[');
         for (index, (name, value)) in record.headers().enumerate() {
@@ -77,6 +89,7 @@ impl Chunk {
             key,
             value,
             headers,
+            id_headers,
         });
     }
 
@@ -89,6 +102,8 @@ impl Chunk {
             key: it.key.as_ref().map(bytes),
             value: it.value.as_ref().map(bytes),
             headers: bytes(&it.headers),
+            id_headers: it.id_headers.each_ref().map(|it| it.as_ref().map(bytes)),
+            is_partial: false,
         });
         records.collect()
     }

@@ -9,6 +9,7 @@ pub(super) mod groups;
 pub(super) mod hanging;
 pub(super) mod overview;
 pub(super) mod partition;
+mod payload;
 mod records;
 pub(super) mod reset;
 pub(super) mod search;

@@ -2,19 +2,21 @@
 
 use maud::{Markup, html};
 
+use super::payload::payload;
 use crate::console::components::{
     badge, field, partition_link, select_field, table, time, truncated_list, txn_link,
 };
-use crate::console::json;
 use crate::console::page_request::{PageError, PageRequest, url};
 use crate::console::text::{capitalize, number, pluralize};
 use crate::model::{LsoView, RecordList, RecordSearch};
-use crate::views::{Payload, Record};
+use crate::views::Record;
 
 pub(super) const LEVELS: [(&str, &str); 2] = [
     ("", "read_uncommitted"),
     ("read_committed", "read_committed"),
 ];
+pub(super) const KEY_FORMATS: [(&str, &str); 3] =
+    [("", "Automatic"), ("integer", "Integer"), ("uuid", "UUID")];
 const HEADINGS: [&str; 7] = [
     "Partition",
     "#Offset",
@@ -37,7 +39,9 @@ pub(super) struct RecordPage {
 impl RecordPage {
     async fn read_from(request: &PageRequest, partition: &str, offset: &str) -> Self {
         let limit = PAGE_SIZE.to_string();
-        let query = request.query().filter(|it| it.0 == "isolation");
+        let query = request
+            .query()
+            .filter(|it| ["isolation", "key_format"].contains(&it.0));
         let query = query.chain([("offset", offset), ("limit", &limit)]);
         Self {
             offset: offset.parse().unwrap_or(0),
@@ -103,6 +107,7 @@ impl RecordPage {
                 form.filters action="#records" {
                     (field(request, "From offset", "offset"))
                     (select_field(request, "Isolation", "isolation", &LEVELS))
+                    (select_field(request, "Key format", "key_format", &KEY_FORMATS))
                     button { "Show" }
                 }
                 @match &self.records {
@@ -135,7 +140,7 @@ impl RecordPage {
 /// The records of several partitions, after the partitions that could not be read.
 pub(super) fn found_records(found: &RecordSearch, empty: &str) -> Markup {
     let rows = found.records.iter().map(|it| {
-        html! { td { (partition_link(&it.topic, it.partition)) } (record(&it.record)) }
+        html! { td.narrow { (partition_link(&it.topic, it.partition)) } (record(&it.record)) }
     });
     html! {
         @if !found.missing.is_empty() {
@@ -145,24 +150,14 @@ pub(super) fn found_records(found: &RecordSearch, empty: &str) -> Markup {
                 }))
             }
         }
+        @if let Some(count) = found.undecoded {
+            p.notice.warn {
+                "Matches may be missing: " (pluralize(count, "record")) " could not be decoded. "
+                "Clear the filter to see why."
+            }
+        }
         @if found.contents_hidden { p.notice.info { "Record contents are hidden." } }
         (table("Records", &HEADINGS, rows, empty))
-    }
-}
-
-fn payload(payload: Option<&Payload>) -> Markup {
-    let json = payload.and_then(|it| json::indent(it.text.as_ref()?, it.truncated));
-    html! {
-        @if let Some(it) = payload {
-            @if it.base64.is_some() { span.tag { "base64" } " " }
-            span.id {
-                @if let Some(lines) = &json {
-                    @for (index, line) in lines.iter().enumerate() { @if index > 0 { br; } (line) }
-                } @else { (it.text.as_ref().or(it.base64.as_ref()).map_or("", String::as_str)) }
-            }
-            @if it.truncated { "… " span.tag { "cut from " (pluralize(it.size, "byte")) } }
-            @if it.size == 0 { span.muted { "empty" } }
-        } @else { span.muted { "null" } }
     }
 }
 
@@ -174,12 +169,12 @@ fn record(record: &Record) -> Markup {
     html! {
         td.num { (number(record.offset)) }
         td { (badge(status.as_ref().unwrap_or(&record.status))) }
-        td { (time(record.timestamp_ms)) }
-        @if let Some(id) = &record.transactional_id { td { (txn_link(id)) } } @else {
+        td.narrow { (time(record.timestamp_ms)) }
+        @if let Some(id) = &record.transactional_id { td.narrow { (txn_link(id)) } } @else {
             td.mono { (record.producer_id.map_or_else(|| "–".to_owned(), |id| id.to_string())) }
         }
         @if let Some(contents) = &record.contents {
-            td { (payload(contents.key.as_ref())) }
+            td.narrow { (payload(contents.key.as_ref())) }
             td.wide {
                 (payload(contents.value.as_ref()))
                 @for header in &contents.headers {

@@ -4,7 +4,7 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use super::records::{LEVELS, found_records};
+use super::records::{KEY_FORMATS, LEVELS, found_records};
 use crate::console::components::{detail_heading, field, records_path, select_field, topic_link};
 use crate::console::layout::{Page, TOPICS, render};
 use crate::console::page_request::{PageError, PageRequest, parse_time, url};
@@ -13,7 +13,14 @@ use crate::model::RecordSearch;
 use crate::params::encode_segment;
 
 const FILTERS: [&str; 4] = ["key", "value", "header", "producer_id"];
-const OPTIONS: [&str; 5] = ["partition", "isolation", "cursor", "max_bytes", "limit"];
+const OPTIONS: [&str; 6] = [
+    "partition",
+    "key_format",
+    "isolation",
+    "cursor",
+    "max_bytes",
+    "limit",
+];
 
 fn has_filter(request: &PageRequest) -> bool {
     request.query().any(|it| FILTERS.contains(&it.0))
@@ -68,6 +75,7 @@ pub(crate) async fn page(request: PageRequest) -> Response {
                 (field(&request, "From time (UTC)", "from"))
                 (select_field(&request, "Start", "start", &starts))
                 (select_field(&request, "Isolation", "isolation", &LEVELS))
+                (select_field(&request, "Key format", "key_format", &KEY_FORMATS))
                 button.primary { "Search" }
             }
             (results)

@@ -4,12 +4,14 @@ mod aws;
 mod cache;
 mod external;
 mod oauth;
+pub mod registry;
 mod sasl;
 mod tls;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;
+use std::sync::Arc;
 
 use gateway_formats::properties;
 use gateway_formats::text::read_text;
@@ -40,6 +42,8 @@ pub struct Security {
     pub(super) bootstrap: Option<String>,
     pub(super) tls: Option<Tls>,
     pub(super) sasl: Option<Sasl>,
+    /// An error here concerns only the commands that use a registry.
+    registry: Option<Result<Arc<registry::Access>, String>>,
     /// The source of `tls` and `sasl` for new connections.
     source: Option<Reloading<Self>>,
 }
@@ -52,7 +56,7 @@ impl Security {
     }
 
     /// Reads the file, and the key and certificate files that it names. Keys that are not
-    /// about TLS or SASL are ignored.
+    /// about TLS, SASL or a schema registry are ignored.
     pub fn read(path: &str) -> Result<Self, String> {
         let path = path.to_owned();
         let source = Reloading::new("the client config", move |old: Option<&Self>| {
@@ -127,6 +131,7 @@ impl Security {
             bootstrap: bootstrap.map(str::to_owned),
             tls: tls.then(|| Tls::new(&properties)).transpose()?,
             sasl: sasl.map_err(|error| format!("{error:#}"))?,
+            registry: registry::Access::read(&properties),
             source: None,
         })
     }

@@ -55,6 +55,8 @@ const FLOWS: [(&str, &[&str]); 4] = [
 
 pub(super) struct OAuth {
     source: Source,
+    /// The key that errors name for the token endpoint.
+    pub(super) url_key: &'static str,
     /// SASL extensions (KIP-342) in their wire format.
     pub(super) extensions: String,
     pub(super) cache: Cache<String>,
@@ -92,6 +94,7 @@ impl OAuth {
         };
         Ok(Self {
             source,
+            url_key: URL,
             extensions: extensions(properties, jaas)?,
             cache: Cache::new(),
         })
@@ -113,7 +116,7 @@ impl OAuth {
             }
             Source::Endpoint(endpoint) => {
                 let fetch = Box::pin(endpoint.fetch(client));
-                (URL, self.cache.get(client, fetch).await)
+                (self.url_key, self.cache.get(client, fetch).await)
             }
         };
         token.with_context(|| format!("no valid token from {origin}"))

@@ -93,6 +93,14 @@ impl Tls {
         })
     }
 
+    pub(super) fn for_registry(properties: &Properties) -> Result<Self, String> {
+        Ok(Self {
+            trust_advice: "; add its CA to schema.registry.ssl.truststore.location or \
+                           schema.registry.ssl.ca.location",
+            ..Self::new(properties)?
+        })
+    }
+
     /// Trusts the system's certificates, or those of `SSL_CERT_FILE`. A loopback connection is not
     /// verified: it cannot leave the host, and certificates rarely name that address.
     pub(crate) fn for_admin_port(is_local: bool) -> Result<Self, String> {

@@ -12,9 +12,11 @@ use gateway_client::leaders::{Leaders, Scope};
 use gateway_client::list_offsets::{EARLIEST, Isolation, LATEST, offsets_at};
 use gateway_client::topics::{Cluster, PartitionId};
 use gateway_client::{Client, is_retriable};
+use gateway_schemas::{Decoder, Error, SchemaId};
 use kafka_protocol::messages::fetch_response::PartitionData;
 
 use super::check_write;
+use super::decoded::DecodedRecord;
 use super::format::{Printer, RecordSource};
 use super::ranges::{Range, out_of_range_message};
 use crate::output::{Failure, check, print_diagnostic};
@@ -65,6 +67,8 @@ enum Step {
     Retry(Failure),
     /// The fetch offset of this partition is out of range.
     OutOfRange(i32),
+    /// Load this schema, and continue with the same response.
+    Load(SchemaId),
     Ended(StopReason),
 }
 
@@ -131,7 +135,7 @@ impl Reader {
                 flushed => check_write(flushed)?,
             }
             match step {
-                Step::Read => {
+                Step::Read | Step::Load(_) => {
                     retry.restart();
                     has_warned = false;
                 }
@@ -205,8 +209,25 @@ impl Reader {
             };
             let offset = |tp: &PartitionId| self.partitions[&tp.1].next;
             let results = fetch.send(client, cluster, &address, &tps, offset).await?;
+            let mut decoder = printer.decoder.clone();
             for (_, fetched) in results {
-                let step = self.print_partition(&fetched.data, isolation, leader, printer, out)?;
+                let step = loop {
+                    let step = self.print_partition(
+                        &fetched.data,
+                        isolation,
+                        leader,
+                        printer,
+                        decoder.as_mut(),
+                        out,
+                    )?;
+                    let (Step::Load(id), Some(decoder)) = (&step, &mut decoder) else {
+                        break step;
+                    };
+                    if let Some(error) = decoder.load(*id).await.filter(Error::is_registry_failure)
+                    {
+                        return Err(error.into());
+                    }
+                };
                 if !matches!(step, Step::Read) {
                     return Ok(step);
                 }
@@ -222,21 +243,15 @@ impl Reader {
         isolation: Isolation,
         leader: i32,
         printer: &Printer,
+        mut decoder: Option<&mut Decoder>,
         out: &mut impl Write,
     ) -> Result<Step, Failure> {
         let index = data.partition_index;
         let Some(state) = self.partitions.get(&index).copied() else {
             return Ok(Step::Read);
         };
-        if data.error_code == OFFSET_OUT_OF_RANGE {
-            return Ok(Step::OutOfRange(index));
-        }
-        if let Err(failure) = check(data.error_code, || format!("{}-{index}", self.topic)) {
-            return if is_retriable(data.error_code) {
-                Ok(Step::Retry(failure))
-            } else {
-                Err(failure)
-            };
+        if data.error_code != 0 {
+            return self.step_after_error(data);
         }
         let lso = data.last_stable_offset;
         let reached_lso = state.next >= lso;
@@ -254,12 +269,18 @@ impl Reader {
             leader,
         };
         let mut remaining = self.remaining;
-        let mut printed = Ok(());
+        let (mut printed, mut decoded, mut waiting) = (Ok(()), DecodedRecord::default(), None);
         let show = |record: &FetchedRecord<'_>| {
             if remaining == Some(0) {
                 return ControlFlow::Break(());
             }
-            printed = printer.print(out, source, record);
+            if let Some(decoder) = &mut decoder
+                && let Err(id) = decoded.decode(decoder, record, |it| printer.prints(it))
+            {
+                waiting = Some((id, record.offset));
+                return ControlFlow::Break(());
+            }
+            printed = printer.print(out, source, record, &decoded);
             remaining = remaining.map(|remaining| remaining - 1);
             if printed.is_err() || remaining == Some(0) {
                 ControlFlow::Break(())
@@ -278,12 +299,22 @@ impl Reader {
             }
             printed => check_write(printed)?,
         }
+        let next = waiting.map_or(next, |it| it.1);
         let reads_past_lso = self.isolation == Isolation::ReadUncommitted;
         self.set_position(index, next, reads_past_lso && next >= lso);
         if self.remaining == Some(0) {
             return Ok(Step::Ended(StopReason::Done));
         }
-        Ok(Step::Read)
+        Ok(waiting.map_or(Step::Read, |it| Step::Load(it.0)))
+    }
+
+    fn step_after_error(&self, data: &PartitionData) -> Result<Step, Failure> {
+        let (code, index) = (data.error_code, data.partition_index);
+        match check(code, || format!("{}-{index}", self.topic)) {
+            Err(_) if code == OFFSET_OUT_OF_RANGE => Ok(Step::OutOfRange(index)),
+            Err(failure) if is_retriable(code) => Ok(Step::Retry(failure)),
+            result => result.map(|()| Step::Read),
+        }
     }
 
     fn read_options(&self, data: &PartitionData, state: &FetchState) -> ReadOptions {

@@ -4,9 +4,12 @@ use std::io::{self, Write};
 use std::str::FromStr;
 
 use gateway_client::batches::FetchedRecord;
+use gateway_schemas::{Decoder, Role};
 use serde_json::{Map, Value};
 
+use super::decoded::DecodedRecord;
 use crate::output::bytes::{hex, insert_bytes, unescape};
+use crate::output::print_diagnostic;
 use crate::output::terminal::Escaping;
 
 /// Tokens of a format, and what they print.
@@ -128,6 +131,7 @@ pub(super) struct RecordSource<'a> {
 #[derive(Debug, Clone)]
 pub(super) struct Printer {
     pub(super) layout: Layout,
+    pub(super) decoder: Option<Decoder>,
     /// What is printed for a null key or value.
     pub(super) null: &'static [u8],
     /// Whether JSON output includes the transaction status.
@@ -136,12 +140,21 @@ pub(super) struct Printer {
 }
 
 impl Printer {
+    pub(super) fn prints(&self, role: Role) -> bool {
+        match (&self.layout, role) {
+            (Layout::Json, _) => true,
+            (Layout::Template(it), Role::Key) => it.0.contains(&Part::Key),
+            (Layout::Template(it), Role::Value) => it.0.contains(&Part::Value),
+        }
+    }
+
     /// Prints a record.
     pub(super) fn print(
         &self,
         out: &mut impl Write,
         source: RecordSource<'_>,
         fetched: &FetchedRecord<'_>,
+        decoded: &DecodedRecord,
     ) -> io::Result<()> {
         let out = &mut Escaping {
             raw: out,
@@ -149,12 +162,27 @@ impl Printer {
         };
         match &self.layout {
             Layout::Json => {
-                serde_json::to_writer(&mut *out, &self.json(source, fetched))?;
-                out.write_all(b"\n")
+                let object = serde_json::to_vec(&self.json(source, fetched))?;
+                out.write_all(&object[..object.len() - 1])?;
+                decoded.write_members(out)?;
+                out.write_all(b"}\n")
             }
             Layout::Template(Template(parts)) => {
+                for role in [Role::Key, Role::Value] {
+                    if let Some(error) = decoded.error(role) {
+                        let (
+                            RecordSource {
+                                topic, partition, ..
+                            },
+                            offset,
+                        ) = (source, fetched.offset);
+                        print_diagnostic(&format!(
+                            "warning: {topic}-{partition}@{offset}: {role} not decoded: {error}"
+                        ));
+                    }
+                }
                 for part in parts {
-                    self.print_part(out, part, source, fetched)?;
+                    self.print_part(out, part, source, fetched, decoded)?;
                 }
                 Ok(())
             }
@@ -167,12 +195,16 @@ impl Printer {
         part: &Part,
         source: RecordSource<'_>,
         fetched: &FetchedRecord<'_>,
+        decoded: &DecodedRecord,
     ) -> io::Result<()> {
         let record = &fetched.record;
         // A marker's key and value are binary control data, so print its type instead.
         let (key, value) = match fetched.marker {
             Some(is_commit) => (None, Some(marker(is_commit).as_bytes())),
-            None => (record.key, record.value),
+            None => (
+                decoded.json(Role::Key).or(record.key),
+                decoded.json(Role::Value).or(record.value),
+            ),
         };
         match part {
             // The user's own text may set colours.

@@ -3,6 +3,7 @@
 //! Fetched records are printed in full and flushed before exit, even on a signal. Memory use is
 //! bounded by the size of one Fetch response.
 
+mod decoded;
 mod fetch;
 mod format;
 mod ranges;
@@ -20,6 +21,7 @@ use ranges::{Bound, Span};
 use crate::connect::ConnectArgs;
 use crate::output::bytes::Delimiter;
 use crate::output::{Failure, Running};
+use crate::schemas::DecodeArgs;
 use crate::signals::Signals;
 
 /// How a record of a transaction is printed with `--txn`.
@@ -97,6 +99,8 @@ pub struct Consume {
     /// record
     #[arg(long)]
     txn: bool,
+    #[command(flatten)]
+    schemas: DecodeArgs,
 }
 
 impl Consume {
@@ -182,6 +186,7 @@ impl Consume {
         };
         Ok(Printer {
             layout,
+            decoder: self.schemas.decoder(&self.connect.options())?,
             null: if self.null { b"NULL" } else { b"" },
             with_txn_status: self.txn,
             is_terminal: io::stdout().is_terminal(),

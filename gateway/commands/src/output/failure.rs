@@ -119,6 +119,15 @@ impl From<ClientError> for Failure {
     }
 }
 
+impl From<gateway_schemas::Error> for Failure {
+    fn from(error: gateway_schemas::Error) -> Self {
+        match error {
+            gateway_schemas::Error::Unavailable(_) => Self::Unreachable(error.to_string()),
+            _ => Self::Rejected(error.to_string()),
+        }
+    }
+}
+
 /// Converts a Kafka error code to a failure. `context` describes the request.
 pub fn check(code: i16, context: impl FnOnce() -> String) -> Result<(), Failure> {
     Ok(error::check(code, context)?)

@@ -19,6 +19,7 @@ use gateway_client::producer::sender::{AckedRecords, SendError, Sender, await_to
 use gateway_client::producer::session::Session;
 use gateway_client::producer::{BATCH_LEN, PENDING_LEN};
 use gateway_client::topics::Cluster;
+use gateway_schemas::Role;
 use input::Input;
 use serde::Serialize;
 use store_adapter::runtime::Env;
@@ -26,6 +27,7 @@ use store_adapter::runtime::Env;
 use crate::connect::ConnectArgs;
 use crate::output::bytes::Delimiter;
 use crate::output::{Columns, Failure, Format, Row, Running, help, or_dash, render};
+use crate::schemas::{EncodeArgs, Encoders};
 use crate::signals::Signals;
 
 /// Maximum number of queued input chunks to add to one send.
@@ -82,6 +84,8 @@ pub struct Produce {
         value_parser = clap::value_parser!(i32).range(1..)
     )]
     txn_timeout: i32,
+    #[command(flatten)]
+    schemas: EncodeArgs,
 }
 
 #[allow(clippy::unnecessary_wraps, reason = "the form of a value parser")]
@@ -135,6 +139,14 @@ impl Produce {
                 Box::new(file.map_err(open_error)?)
             }
         };
+        let encoders = self
+            .schemas
+            .encoders(
+                &self.connect.options(),
+                &self.topic,
+                self.key.is_some() || self.key_delimiter.is_some(),
+            )
+            .await?;
         let client = &mut self.connect.client();
         let cluster = await_topic(client, &self.topic, true).await?;
         client.add_bootstrap(cluster.brokers.values());
@@ -155,6 +167,7 @@ impl Produce {
             partitions,
             record_count: 0,
             args: &self,
+            encoders,
         };
         let mut input = Input::begin(&env, source, delimiter);
         let outcome = run.send_all(client, &mut input, signals).await;
@@ -197,6 +210,7 @@ enum RunError {
 struct Run<'a> {
     args: &'a Produce,
     sender: Sender,
+    encoders: Encoders,
     pending: BTreeMap<i32, BatchBuilder>,
     partitions: Partitions,
     /// Selects the partition for records without a key, until the next send.
@@ -263,30 +277,54 @@ impl Run<'_> {
                 return Err(RunError::Input(reason));
             }
         };
+        let mut buffers = [Vec::new(), Vec::new()];
         for line in lines {
             if self.reached_count() {
                 break;
             }
-            self.append_record(client, &line).await?;
+            self.append_record(client, &line, &mut buffers).await?;
         }
         Ok(())
     }
 
-    async fn append_record(&mut self, client: &mut Client, line: &Bytes) -> Result<(), RunError> {
-        let args = self.args;
+    async fn append_record(
+        &mut self,
+        client: &mut Client,
+        line: &Bytes,
+        [key_buffer, value_buffer]: &mut [Vec<u8>; 2],
+    ) -> Result<(), RunError> {
+        let (args, mut line) = (self.args, &line[..]);
+        if self.encoders.encodes_values() {
+            line = line.strip_suffix(b"\r").unwrap_or(line);
+            if line.trim_ascii().is_empty() && !args.null {
+                return Ok(());
+            }
+        }
         let (key, value) = match &args.key_delimiter {
             Some(Delimiter(delimiter)) => split(line, delimiter),
-            None => (None, &line[..]),
+            None => (None, line),
         };
         let key = key.or(args.key.as_deref().map(str::as_bytes));
         let is_null = |bytes: &[u8]| args.null && bytes.is_empty();
         let key = key.filter(|key| !is_null(key));
         let value = Some(value).filter(|value| !is_null(value));
+        let (key, value) = match (
+            self.encoders.encode(Role::Key, key, key_buffer),
+            self.encoders.encode(Role::Value, value, value_buffer),
+        ) {
+            (Ok(key), Ok(value)) => (key, value),
+            (Err(reason), _) | (_, Err(reason)) => {
+                self.send(client).await?;
+                let number = self.record_count + 1;
+                return Err(RunError::Input(format!("record {number}: {reason}")));
+            }
+        };
+        let len = key.unwrap_or_default().len() + value.unwrap_or_default().len();
         let partition = self.partition(key);
         let full = self
             .pending
             .get(&partition)
-            .is_some_and(|batch| !batch.is_empty() && batch.len() + line.len() > BATCH_LEN);
+            .is_some_and(|batch| !batch.is_empty() && batch.len() + len > BATCH_LEN);
         let total: usize = self.pending.values().map(BatchBuilder::len).sum();
         if full || total > PENDING_LEN {
             self.send(client).await?;

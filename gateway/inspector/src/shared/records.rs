@@ -50,7 +50,12 @@ fn decode(
             }
             let record = record?;
             let offset = batch.base_offset + i64::from(record.offset_delta);
-            scan.offer(offset, (record.key, record.value), record.headers(), || {
+            let contents = if header.is_control() {
+                (None, None)
+            } else {
+                (record.key, record.value)
+            };
+            scan.offer(offset, contents, record.headers(), || {
                 let mut view = template.clone();
                 view.offset = offset;
                 view.timestamp_ms = record.timestamp;
@@ -66,6 +71,9 @@ fn decode(
                 view
             });
         }
+    }
+    if scan.is_waiting() {
+        return Ok(());
     }
     scan.remaining.start = scan.remaining.start.max(next);
     scan.count_bytes(HEADER_LEN + body.len());

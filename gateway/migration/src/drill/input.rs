@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use gateway_client::ConnectOptions;
 use gateway_client::batch_builder::{BatchBuilder, partition_of};
 use gateway_client::leaders::Scope;
 use gateway_client::producer::sender::Sender;
@@ -11,7 +12,9 @@ use gateway_client::producer::session::Session;
 use gateway_client::remote::ClusterClient;
 use gateway_client::topics::PartitionId;
 use gateway_commands::output::Failure;
+use gateway_commands::schemas::Encoders;
 use gateway_formats::text::read_text;
+use gateway_schemas::{Registry, Role};
 use store_adapter::runtime::Env;
 use twox_hash::XxHash64;
 
@@ -33,6 +36,8 @@ pub(super) struct Input {
     pub(super) tenths: Vec<Slice>,
     /// The same again, for a steady stream.
     pub(super) stream: Vec<Slice>,
+    /// It also decodes the output.
+    pub(super) registry: Option<Registry>,
 }
 
 pub(super) fn topic_and_file(text: &str) -> Result<(String, PathBuf), &'static str> {
@@ -46,48 +51,64 @@ fn read_file<T>(path: &Path, parse: impl Fn(&str) -> Result<T, String>) -> Resul
         .map_err(|reason| Failure::Usage(format!("{}: {reason}", path.display())))
 }
 
-fn text_record(key: Option<&str>, value: &str) -> Record {
-    Record {
-        key: key.map(Into::into),
-        value: Some(value.into()),
-        ..Record::default()
-    }
-}
-
 fn default_records(seed: u64) -> Vec<Record> {
     let record = |id: u64| {
         let random = XxHash64::oneshot(seed, &id.to_be_bytes());
         let (user, amount) = (format!("user-{}", random % 50), (random >> 32) % 1_000);
         let value = format!(r#"{{"id":{id},"user":"{user}","amount":{amount}}}"#);
-        text_record(Some(&user), &value)
+        Record {
+            key: Some(user.into()),
+            value: Some(value.into()),
+            ..Record::default()
+        }
     };
     (0..DEFAULT_RECORDS).map(record).collect()
 }
 
-fn parse(text: &str, delimiter: Option<&str>) -> Result<Vec<Record>, &'static str> {
+fn parse(text: &str, delimiter: Option<&str>, encoders: &Encoders) -> Result<Vec<Record>, String> {
     if text.contains('\0') {
-        return Err("the file contains NUL bytes; save it as UTF-8 text");
+        return Err("the file contains NUL bytes; save it as UTF-8 text".to_owned());
     }
-    let record = |(_, line): (_, &str)| match delimiter.and_then(|it| line.split_once(it)) {
-        Some((key, value)) => text_record(Some(key), value),
-        None => text_record(None, line),
+    let record = |(number, line): (_, &str)| {
+        let encode = |role, text: Option<&str>| {
+            encoders
+                .encode(role, text.map(str::as_bytes), &mut Vec::new())
+                .map(|it| it.map(<[u8]>::to_vec))
+                .map_err(|reason| format!("line {number}: {reason}"))
+        };
+        let (key, value) = delimiter.and_then(|it| line.split_once(it)).unzip();
+        Ok(Record {
+            key: encode(Role::Key, key)?,
+            value: encode(Role::Value, value.or(Some(line)))?,
+            ..Record::default()
+        })
     };
-    let records: Vec<_> = records::lines(text).map(record).collect();
+    let records: Vec<_> = records::lines(text)
+        .map(record)
+        .collect::<Result<_, String>>()?;
     if records.is_empty() {
-        return Err("the file has no records");
+        return Err("the file has no records".to_owned());
     }
     Ok(records)
 }
 
 impl Input {
-    pub(super) fn read(drill: &Drill) -> Result<Self, Failure> {
+    pub(super) async fn read(
+        drill: &Drill,
+        connect: &ConnectOptions,
+        registry: Option<Registry>,
+    ) -> Result<Self, Failure> {
         let mut by_topic: BTreeMap<String, Vec<Record>> = BTreeMap::new();
         let delimiter = drill
             .key_delimiter
             .as_ref()
             .map(|it| it.replace("\\t", "\t"));
         for (topic, path) in &drill.input {
-            let records = read_file(path, |text| Ok(parse(text, delimiter.as_deref())?))?;
+            let encoders = drill
+                .schemas
+                .encoders(connect, topic, delimiter.is_some())
+                .await?;
+            let records = read_file(path, |text| parse(text, delimiter.as_deref(), &encoders))?;
             by_topic.entry(topic.clone()).or_default().extend(records);
         }
         let has_keys = by_topic.values().flatten().any(|it| it.key.is_some());
@@ -109,6 +130,7 @@ impl Input {
             slices: slices(&by_topic, SLICES, partitions, now_ms),
             stream: slices(&by_topic, 200, partitions, now_ms),
             tenths: slices(&by_topic, 10, partitions, now_ms),
+            registry,
             topics: by_topic.into_keys().collect(),
         })
     }

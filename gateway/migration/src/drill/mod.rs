@@ -26,9 +26,11 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use gateway_client::ConnectOptions;
 use gateway_client::retry::Retry;
 use gateway_client::security::Security;
 use gateway_commands::output::{Failure, Running, joined, print_diagnostic};
+use gateway_commands::schemas::EncodeArgs;
 use gateway_commands::signals::SignalsWithHangUp;
 use store_adapter::runtime::Env;
 
@@ -48,8 +50,9 @@ pub struct Drill {
     /// Also run on this test cluster, through a proxy, and compare the two
     #[arg(long, value_name = "HOST:PORT")]
     against: Option<String>,
-    /// Java or librdkafka properties file with TLS and SASL settings for that cluster
-    #[arg(long, value_name = "FILE", value_parser = Security::read, requires = "against")]
+    /// Java or librdkafka properties file with TLS and SASL settings for that cluster, or with the
+    /// settings of a schema registry
+    #[arg(long, value_name = "FILE", value_parser = Security::read)]
     command_config: Option<Security>,
     /// Feed the lines of FILE to TOPIC; can be repeated [default: 1,000 JSON records in the topic
     /// input]
@@ -62,6 +65,8 @@ pub struct Drill {
     /// Text that separates the key from the value in each input line
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     key_delimiter: Option<String>,
+    #[command(flatten)]
+    schemas: EncodeArgs,
     /// Partitions of each topic
     #[arg(long, value_name = "N", default_value_t = 3)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
@@ -126,7 +131,20 @@ impl Drill {
 
     async fn execute(self, fencepost: &dyn Broker) -> Result<String, Failure> {
         self.reporting.clear_output()?;
-        let input = Input::read(&self)?;
+        let connect = ConnectOptions {
+            bootstrap: None,
+            security: self.command_config.clone(),
+            timeout: None,
+        };
+        let registry = self.schemas.registry(&connect)?;
+        if self.command_config.is_some() && self.against.is_none() && registry.is_none() {
+            return Err(Failure::Usage(
+                "--command-config needs --against or a schema registry".to_owned(),
+            ));
+        }
+        let input = Input::read(&self, &connect, registry)
+            .await
+            .map_err(as_inconclusive)?;
         let mut signals =
             SignalsWithHangUp::new().map_err(|it| Failure::Inconclusive(it.to_string()))?;
         let against = Against::open(&self).await.map_err(as_inconclusive)?;

@@ -8,6 +8,7 @@ use clap::ValueEnum;
 use gateway_client::cursor::hash;
 use gateway_commands::output::joined;
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::Drill;
 
@@ -134,16 +135,44 @@ impl Output {
 /// paths. A path has the form `a.b`, `$.a.b` or `/a/b`.
 fn without_fields(value: &[u8], paths: &[String]) -> Option<Vec<u8>> {
     paths.first()?;
-    let mut json: Value = serde_json::from_slice(value).ok()?;
-    for path in paths {
-        let path = path.trim_start_matches('$');
-        let pointer = match path.strip_prefix('/') {
-            Some(_) => path.to_owned(),
-            None => format!("/{}", path.trim_start_matches('.').replace('.', "/")),
-        };
-        json.pointer_mut(&pointer).map(Value::take);
+    let pointers = paths.iter().map(|path| match path.trim_start_matches('$') {
+        pointer if pointer.starts_with('/') => pointer.to_owned(),
+        path => format!("/{}", path.trim_start_matches('.').replace('.', "/")),
+    });
+    // This parser limits the depth.
+    serde_json::from_slice::<Value>(value).ok()?;
+    Some(
+        masked(
+            serde_json::from_slice(value).ok()?,
+            "",
+            &pointers.collect::<Vec<_>>(),
+        )
+        .into(),
+    )
+}
+
+/// The value at `pointer`, with sorted members. Its numbers are not rounded.
+fn masked(json: &RawValue, pointer: &str, ignored: &[String]) -> String {
+    let child = |name: &str, json| {
+        let name = name.replace('~', "~0").replace('/', "~1");
+        masked(json, &format!("{pointer}/{name}"), ignored)
+    };
+    if ignored.iter().any(|it| it == pointer) {
+        "null".to_owned()
+    } else if let Ok(members) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json.get()) {
+        let members = members
+            .iter()
+            .map(|(name, it)| format!("{name:?}:{}", child(name, *it)));
+        format!("{{{}}}", joined(members, ","))
+    } else if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json.get()) {
+        let items = items
+            .iter()
+            .enumerate()
+            .map(|(n, it)| child(&n.to_string(), *it));
+        format!("[{}]", joined(items, ","))
+    } else {
+        json.to_string()
     }
-    serde_json::to_vec(&json).ok()
 }
 
 #[cfg(test)]
@@ -195,5 +224,8 @@ mod tests {
         let three = output(flags, &[("a", r#"{"id":2,"n":6,"meta":{"at":2}}"#)]);
         assert!(one.compare(&two, false).is_none());
         assert!(three.compare(&two, false).is_some());
+        let [low, high] = ["[12345678901234567.01]", "[12345678901234567.02]"]
+            .map(|it| output(flags, &[("a", it)]));
+        assert!(low.compare(&high, false).is_some());
     }
 }

@@ -11,6 +11,7 @@ use gateway_client::remote::{Bounds, all};
 use gateway_client::sandbox::Kind;
 use gateway_client::topics::PartitionId;
 use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_schemas::{Decoded, Decoder, Style};
 
 use super::output::Output;
 use super::run::Run;
@@ -169,6 +170,8 @@ impl Run<'_> {
     /// The committed records of all topics except the input and Kafka Streams' internal topics.
     pub(super) async fn output(&mut self) -> Result<Output, Failure> {
         let mut output = Output::default();
+        let mut decoder = Decoder::new(self.input.registry.clone(), None);
+        let mut buffers = [Vec::new(), Vec::new()];
         for (topic_partition, bounds) in self.state().await?.bounds {
             let topic = &topic_partition.0;
             if self.input.topics.contains(topic) || is_internal(topic) {
@@ -182,12 +185,14 @@ impl Run<'_> {
                 false,
             );
             while let Some(entry) = cursor.next_committed().await? {
-                output.add(
-                    self.drill,
-                    topic,
-                    entry.key.as_deref(),
-                    entry.value.as_deref(),
-                );
+                let mut shown = [None; 2];
+                for (field, json) in entry.fields().into_iter().flatten().zip(&mut buffers) {
+                    json.clear();
+                    let is_json = decoder.decode(field, Style::Json, json).await? == Decoded::Json;
+                    shown[field.role as usize] =
+                        Some(if is_json { &json[..] } else { field.bytes });
+                }
+                output.add(self.drill, topic, shown[0], shown[1]);
             }
         }
         self.read_sink(&mut output).await?;

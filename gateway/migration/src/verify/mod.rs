@@ -5,6 +5,7 @@ mod group_configs;
 mod groups;
 mod partition;
 mod records;
+mod schemas;
 mod table;
 mod topics;
 
@@ -64,6 +65,13 @@ pub struct Verify {
     /// Properties file with the TLS and SASL settings of RIGHT
     #[arg(long, value_name = "FILE", value_parser = Security::read)]
     right_config: Option<Security>,
+    /// Schema registry of LEFT [default: schema.registry.url of --left-config]
+    #[arg(long, value_name = "URL")]
+    left_schema_registry: Option<String>,
+    /// Schema registry of RIGHT, in which every ID of the records must mean the same schema
+    /// [default: schema.registry.url of --right-config]
+    #[arg(long, value_name = "URL")]
+    right_schema_registry: Option<String>,
     /// Time to wait for a response, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS)]
     timeout: u64,
@@ -109,6 +117,7 @@ impl Verify {
     async fn compare(&self) -> Result<Report, Failure> {
         let connect =
             |to, config: &Option<_>| ConnectOptions::to(to, config.as_ref(), self.timeout);
+        let registries = schemas::registries(self)?;
         let clusters = &mut Clusters {
             left: ClusterClient::open(&connect(&self.left, &self.left_config)).await?,
             right: ClusterClient::open(&connect(&self.right, &self.right_config)).await?,
@@ -153,6 +162,13 @@ impl Verify {
             pending.retain(|pair| before.next().as_ref() != Some(&pair.bounds));
             self.compare_all(clusters, &mut pending).await;
         }
+        Box::pin(schemas::compare(
+            registries,
+            &clusters.right,
+            &pairs,
+            &mut report,
+        ))
+        .await;
         add_partitions(&pairs, &mut report);
         groups.refresh(self, clusters, &topics).await?;
         groups.add_aborted(&pairs, &mut report);

@@ -294,6 +294,7 @@ pub(crate) fn serve(
 ) -> BoxFuture<'static, ()> {
     let mut options = options(&security.config);
     options.tokens = security.tokens.as_ref().map(|it| it.tokens.clone());
+    options.registry.clone_from(&security.config.registry);
     options.audit = Arc::clone(&security.audit);
     options.needs_token = needs_token(&config.broker.settings);
     on_thread(env, options.serve(listener, parts, stop.cancelled_owned()))

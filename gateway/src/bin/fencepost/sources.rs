@@ -42,6 +42,9 @@ pub(super) struct Sources {
     /// File containing the token that admin API clients must send (admin.token.file)
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<String>,
+    /// Schema registry with which the console decodes records (admin.schema.registry.url)
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
     /// File of SCRAM users to create if the cluster has never had any (add.scram.file)
     #[arg(long, value_name = "FILE")]
     add_scram_file: Option<String>,
@@ -131,6 +134,11 @@ impl Sources {
                 &self.admin_token_file,
             ),
             ("--add-scram-file", "add.scram.file", &self.add_scram_file),
+            (
+                "--schema-registry",
+                "admin.schema.registry.url",
+                &self.schema_registry,
+            ),
             ("--index-dir", "index.dir", &self.index_dir),
             ("--log-format", "logging.format", &self.log_format),
             ("--log", "logging.filter", &self.log),

@@ -95,6 +95,7 @@ pub(crate) struct SecurityConfig {
     pub(crate) admin_tls: Option<Arc<Tls>>,
     /// Admin API tokens that permit only reads.
     pub(crate) read_tokens: Vec<Token>,
+    pub(crate) registry: Option<gateway_schemas::Registry>,
     /// Keys without effect, each with a reason that completes "ignored because".
     pub(crate) ignored_keys: Vec<(String, &'static str)>,
 }
@@ -156,6 +157,7 @@ impl SecurityConfig {
             selects_peer_protocol: !peer_listener.is_empty() || !peer_protocol.is_empty(),
             admin_tls: admin_scope.map(tls).transpose()?,
             read_tokens: read_tokens(settings)?,
+            registry: super::admin::schema_registry(settings, None)?,
         })
     }
 

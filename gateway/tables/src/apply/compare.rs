@@ -6,11 +6,14 @@ use std::pin::pin;
 use futures_util::TryStreamExt as _;
 use gateway_client::remote::ClusterClient;
 use gateway_commands::output::Failure;
+use gateway_schemas::Decoder;
 use store_adapter::postgres::Session;
 use tokio_postgres::Row;
 
+use super::decode::Converted;
 use super::log;
 use super::positions::{Positions, applied, lag};
+use super::schemas::Schemas;
 use super::sql::{key_and_hashes, run_hashes_sql};
 use super::upsert::{Column, next_run};
 use super::writer::{WriteError, columns, query_run};
@@ -25,6 +28,7 @@ pub(crate) async fn compare(
     mut remote: ClusterClient,
     table: &Table,
     topic: Option<&str>,
+    decoder: Option<Decoder>,
     ledger: &mut Ledger,
 ) -> Result<(), Failure> {
     let (mut sources, name) = (applied(db).await?, &table.name);
@@ -79,8 +83,12 @@ pub(crate) async fn compare(
         began,
         ledger,
     };
+    let schemas = Schemas::new(decoder);
     Tail::read_all(&mut remote, topic, async |chunk| {
-        converter.enter(&chunk.records()).await
+        let records = chunk.records();
+        converter
+            .decode(&schemas.look_up(&records).await?, &records)
+            .await
     })
     .await
 }
@@ -106,6 +114,32 @@ impl Converter<'_> {
             Err(WriteError::Other(failure)) => Err(failure),
             rows => Ok(rows.ok()),
         }
+    }
+
+    /// Enters the records in their decoded form.
+    async fn decode(&mut self, decoder: &Decoder, all: &[Record<'_>]) -> Result<(), Failure> {
+        let mut parts = vec![all];
+        while let Some(records) = parts.pop() {
+            match (
+                Converted::new(decoder, &self.columns, records, true),
+                records,
+            ) {
+                (Ok(converted), _) => self.enter(&converted.records(records)).await?,
+                (_, &[record]) => {
+                    // Its key may be valid. An empty value is not.
+                    let invalid = [Record {
+                        value: Some(b""),
+                        id_headers: [record.id_headers[0], None],
+                        ..record
+                    }];
+                    let converted = Converted::new(decoder, &self.columns, &invalid, true);
+                    self.enter(&converted.unwrap_or_default().records(&invalid))
+                        .await?;
+                }
+                _ => parts.extend(records.chunks(records.len().div_ceil(2)).rev()),
+            }
+        }
+        Ok(())
     }
 
     async fn enter(&mut self, all: &[Record<'_>]) -> Result<(), Failure> {

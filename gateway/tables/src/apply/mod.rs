@@ -1,9 +1,13 @@
 //! `fencepost table apply`: `reader` fetches chunks of committed records, while `writer` commits
-//! the previous one together with its `positions`. `log` and `upsert` build the rows.
+//! the previous one together with its `positions`. `decode` and `envelope` turn records into
+//! JSON, and `log` and `upsert` build the rows.
 
 mod compare;
+mod decode;
+mod envelope;
 mod log;
 mod positions;
+mod schemas;
 mod sql;
 mod status;
 mod tangle;
@@ -19,10 +23,12 @@ use gateway_client::{Client, groups};
 use gateway_commands::connect::ConnectArgs;
 use gateway_commands::monitor::Monitor;
 use gateway_commands::output::{Failure, check, print_diagnostic};
+use gateway_commands::schemas::DecodeArgs;
 use store_adapter::postgres::Session;
 
 pub(super) use self::compare::compare;
 use self::positions::Positions;
+use self::schemas::Schemas;
 pub(super) use self::status::statuses;
 use self::writer::{WriteError, Writer};
 use super::database::{ParseUrl, Table};
@@ -60,6 +66,11 @@ pub(super) struct Apply {
     /// Continue from the earliest record of a partition whose saved offset no longer exists
     #[arg(long)]
     reset: bool,
+    /// If the table has no saved offsets, start at those of this group, such as a stopped sink's
+    #[arg(long, value_name = "ID")]
+    from_group: Option<String>,
+    #[command(flatten)]
+    schemas: DecodeArgs,
 }
 
 impl Apply {
@@ -109,7 +120,16 @@ impl Apply {
         if self.job.once && bounds.iter().any(|it| it.1.stable < it.1.end) {
             print_diagnostic(&"the topic has an open transaction, which --once waits for");
         }
+        // A log of bytes must not depend on a registry that its properties file happens to name.
+        let is_text =
+            |it: &upsert::Column| ["key", "value"].contains(&&*it.name) && it.sql_type != "bytea";
+        let decodes = self.upsert || writer::columns(db, &table).await?.iter().any(is_text);
         Ok(Applier {
+            schemas: Schemas::new(if decodes {
+                self.schemas.decoder(&connect.options())?
+            } else {
+                None
+            }),
             args: self,
             monitor,
             remote,
@@ -120,6 +140,7 @@ impl Apply {
             resets: Cell::new(self.reset),
             applied: RefCell::default(),
             records: Cell::new(0),
+            has_warned: Cell::new(false),
         })
     }
 }
@@ -127,6 +148,7 @@ impl Apply {
 #[derive(Debug)]
 struct Applier<'a> {
     args: &'a Apply,
+    schemas: Schemas,
     monitor: Monitor,
     remote: ClusterClient,
     table: Table,
@@ -139,9 +161,34 @@ struct Applier<'a> {
     /// The offsets that are committed in the database.
     applied: RefCell<Offsets>,
     records: Cell<u64>,
+    has_warned: Cell<bool>,
 }
 
 impl Applier<'_> {
+    /// The offsets of `--from-group`, unless the table has its own.
+    async fn initial_offsets(&self, positions: Positions<'_>) -> Result<Offsets, Failure> {
+        let (Some(group), topic) = (&self.args.from_group, positions.topic) else {
+            return Ok(Offsets::new());
+        };
+        if positions.load().await?.1.is_some() {
+            return Ok(Offsets::new());
+        }
+        let client = &mut self.remote.client.fork();
+        let rejected = |reason: &str| Err(Failure::Rejected(format!("group {group} {reason}")));
+        if !groups::describe(client, group).await?.members.is_empty() {
+            return rejected("has members; stop them, so that its offsets are final");
+        }
+        let committed = groups::committed_offsets(client, group, true).await?;
+        let own = committed
+            .iter()
+            .filter(|(tp, it)| tp.0 == topic && it.offset >= 0);
+        let offsets: Offsets = own.map(|(tp, it)| (tp.1, it.offset)).collect();
+        if offsets.is_empty() {
+            return rejected(&format!("has no offsets for topic {topic}"));
+        }
+        Ok(offsets)
+    }
+
     async fn commit_to_group(&self, client: &mut Client, offsets: &Offsets) -> Result<(), Failure> {
         let tps: Vec<_> = offsets
             .keys()
@@ -193,9 +240,15 @@ impl Job for Applier<'_> {
             return Err(table.loop_error(topic));
         }
         let mut remote = self.remote.fork();
+        let initial = Box::pin(self.initial_offsets(positions)).await?;
         let bounds = bounds(&mut remote, topic).await?;
         let offsets = positions
-            .resume(remote.cluster.topic_id(topic), &bounds, self.resets.get())
+            .resume(
+                remote.cluster.topic_id(topic),
+                &bounds,
+                &initial,
+                self.resets.get(),
+            )
             .await?;
         self.resets.set(false);
         self.applied.replace(offsets);
@@ -207,7 +260,7 @@ impl Job for Applier<'_> {
         };
         writer.check_table().await?;
         print_diagnostic(&format!("applying topic {topic} to {}", table.name));
-        self.monitor.set_failing(false);
+        self.monitor.set_failing(self.schemas.is_unavailable.get());
         let write = async {
             loop {
                 let from = self.applied.borrow().clone();

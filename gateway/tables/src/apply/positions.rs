@@ -102,11 +102,13 @@ impl Positions<'_> {
         Ok(saved_id == Some(topic_id) && has_reached(&saved, ends))
     }
 
-    /// Checks the saved offsets against the topic, and saves those to continue from.
+    /// Checks the saved offsets against the topic, and saves those to continue from. A table
+    /// without any starts at `initial`, or else at the earliest records.
     pub(super) async fn resume(
         self,
         topic_id: Uuid,
         bounds: &[(i32, Bounds)],
+        initial: &Offsets,
         resets: bool,
     ) -> Result<Offsets, Failure> {
         let ((saved, saved_id), mut offsets) = (self.load().await?, Offsets::new());
@@ -114,7 +116,11 @@ impl Positions<'_> {
         for &(partition, bounds) in bounds {
             // A partition that was added later must be read whole.
             let first = if saved.is_empty() { bounds.start } else { 0 };
-            let mut offset = saved.get(&partition).copied().unwrap_or(first);
+            let mut offset = saved
+                .get(&partition)
+                .or(initial.get(&partition))
+                .copied()
+                .unwrap_or(first);
             if let Some(obstacle) = obstacle(is_same_topic, offset, bounds) {
                 let problem = format!("{}-{partition}: {obstacle}", self.topic);
                 offset = bounds.start;

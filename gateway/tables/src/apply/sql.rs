@@ -92,6 +92,40 @@ pub(super) fn upsert_sql(table: &str, columns: &[Column], fields: &[bool]) -> St
     )
 }
 
+/// Updates rows to the last version of each in the JSON array $3. Selects one that is missing.
+pub(super) fn update_sql(table: &str, columns: &[Column], fields: &[bool]) -> String {
+    let key = key_columns(columns);
+    let given = columns
+        .iter()
+        .zip(fields)
+        .filter(|(it, has_field)| **has_field && !it.is_key && !it.is_generated && !it.is_identity);
+    let all: Vec<_> = key.iter().copied().chain(given.map(|it| it.0)).collect();
+    let [key_aliases, aliases] = [&key, &all].map(|it| list(it, |n, _, _| format!("c{n}")));
+    let (row_key, own_key) = (
+        list(&key, |n, _, _| format!("r.c{n}")),
+        list(&key, |_, name, _| format!("t.{name}")),
+    );
+    let changed = all.iter().enumerate().skip(key.len());
+    let update = match joined(
+        changed.map(|(n, it)| format!("{} = r.c{n}", quote(&it.name))),
+        ", ",
+    ) {
+        _ if all.len() == key.len() => "SELECT".to_owned(),
+        set => format!(
+            "UPDATE {table} t SET {set} FROM fencepost_rows r WHERE ({own_key}) = ({row_key})"
+        ),
+    };
+    let (values, rows) = (list(&all, |n, _, it| it.value(n)), record_set(3, &all));
+    format!(
+        "WITH fencepost_rows ({aliases}) AS (
+            SELECT DISTINCT ON ({key_aliases}) {values}
+            FROM ROWS FROM ({rows}, unnest($4)) r ({aliases}, n) ORDER BY {key_aliases}, n DESC
+        ), fencepost_update AS ({update})
+        SELECT FROM fencepost_rows r
+        WHERE NOT EXISTS (SELECT FROM {table} t WHERE ({own_key}) = ({row_key})) LIMIT 1"
+    )
+}
+
 fn key_columns(columns: &[Column]) -> Vec<&Column> {
     columns.iter().filter(|it| it.is_key).collect()
 }

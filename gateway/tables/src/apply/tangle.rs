@@ -74,7 +74,8 @@ impl Writer<'_> {
         read(remote, topic, from, Some(ends), async |chunk| {
             let records = chunk.records();
             *count += records.len() as u64;
-            self.insert(&records, staging).await
+            let decoder = self.applier.schemas.look_up(&records).await?;
+            self.insert(&decoder, &records, staging).await
         })
         .await?;
         if staging.is_some() {

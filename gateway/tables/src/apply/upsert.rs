@@ -48,6 +48,8 @@ impl Objects {
 pub(super) struct Run {
     /// Whether the values have a field, for each column.
     pub(super) fields: Vec<bool>,
+    /// Whether the values are partial. Such a run has no deletes.
+    pub(super) is_partial: bool,
     pub(super) upserts: Objects,
     pub(super) deletes: Objects,
 }
@@ -118,28 +120,10 @@ fn wrong_form(
         all.filter_map(move |(column, it)| (*it == has_field).then_some(column))
     };
     let is_unknown = |name: &str| unknown.iter().any(|it| it == name);
-    let has = |name: &str| is_unknown(name) || columns_with(true).any(|it| it.name == name);
-    let is_envelope =
-        |names: [&str; 2]| names.into_iter().all(has) && names.into_iter().any(is_unknown);
     if is_unknown("__deleted") && is_rewritten_deletion(value) {
         return Some(format!(
             "the value is a deletion, not a row; {DEBEZIUM_ADVICE}"
         ));
-    }
-    // An envelope lacks the key, but a field such as `source` may match a column by chance.
-    if missing_key(columns, fields).is_some() {
-        if is_envelope(["schema", "payload"]) {
-            return Some(
-                "the value is a Kafka Connect envelope of \"schema\" and \"payload\", not a row; \
-                 set schemas.enable=false on the connector's JSON converters"
-                    .to_owned(),
-            );
-        }
-        if is_envelope(["op", "after"]) {
-            return Some(format!(
-                "the value is a Debezium change event, not a row; {DEBEZIUM_ADVICE}"
-            ));
-        }
     }
     for Column { name, .. } in columns_with(false).filter(|it| !it.is_generated && !it.is_key) {
         if let Some(field) = unknown.iter().find(|it| lower(it).eq(lower(name))) {
@@ -167,6 +151,11 @@ fn wrong_form(
 
 /// Decodes UTF-8, without the byte order mark that the first line of a file may have.
 fn text<'a>(bytes: &'a [u8], what: &str) -> Result<&'a str, String> {
+    if bytes.starts_with(&[0]) {
+        return Err(format!(
+            "the {what} is binary; see --schema-registry and --key-format"
+        ));
+    }
     let text = str::from_utf8(bytes).map_err(|_| format!("the {what} is not UTF-8"))?;
     Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
 }
@@ -212,6 +201,10 @@ pub(super) fn next_run(
     let (mut run, mut fields) = (Run::default(), vec![false; columns.len()]);
     let mut unknown = Vec::new();
     for (number, record) in (0..).zip(*records) {
+        if number > 0 && run.is_partial != record.is_partial {
+            break;
+        }
+        run.is_partial = record.is_partial;
         if let Some(value) = record.value {
             let value = text(value, "value")?.trim();
             if value.is_empty() {

@@ -7,11 +7,13 @@ use std::pin::pin;
 use futures_util::SinkExt as _;
 use futures_util::future::join_all;
 use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_schemas::Decoder;
 use serde_json::value::RawValue;
 use store_adapter::postgres::Session;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Error, Row};
 
+use super::decode::Converted;
 use super::positions::Positions;
 use super::upsert::{self, Column, Run};
 use super::{Applier, log, sql};
@@ -140,6 +142,8 @@ impl Writer<'_> {
     /// Stops before a record with a new conflict.
     pub(super) async fn write(&self, chunk: &Chunk) -> Result<(), WriteError> {
         let all = chunk.records();
+        let decoder = &self.applier.schemas.look_up(&all).await?;
+        self.applier.monitor.set_failing(false);
         let mut parts = vec![all.as_slice()];
         while let Some(records) = parts.pop() {
             let ends = if parts.is_empty() {
@@ -151,7 +155,10 @@ impl Writer<'_> {
                     .collect()
             };
             let count = &self.applier.records;
-            match self.transact(&ends, self.insert(records, None)).await {
+            match self
+                .transact(&ends, self.insert(decoder, records, None))
+                .await
+            {
                 Ok(()) => count.set(count.get() + records.len() as u64),
                 Err(error) => {
                     let (WriteError::Record(cause) | WriteError::Conflict(cause)) = &error else {
@@ -169,7 +176,7 @@ impl Writer<'_> {
                             return Err(error);
                         }
                         ([], [record]) => {
-                            let cause = self.name_column(record, cause).await?;
+                            let cause = self.name_column(decoder, record, cause).await?;
                             self.set_aside(record, &cause, &ends).await?;
                         }
                         (first, second) => parts.extend([second, first]),
@@ -203,11 +210,20 @@ impl Writer<'_> {
     /// With `staging`, the rows move to that table, and are changed there.
     pub(super) async fn insert(
         &self,
-        mut records: &[Record<'_>],
+        decoder: &Decoder,
+        records: &[Record<'_>],
         staging: Option<&str>,
     ) -> Result<(), WriteError> {
         let (Positions { db, table, .. }, args) = (self.positions, self.applier.args);
         let columns = columns(db, table).await?;
+        let converted =
+            Converted::new(decoder, &columns, records, args.upsert).map_err(WriteError::Record)?;
+        if let Some(warning) = &converted.warning
+            && !self.applier.has_warned.replace(true)
+        {
+            print_diagnostic(warning);
+        }
+        let mut records = &converted.records(records)[..];
         if !args.upsert {
             let rows = log::encode(&columns, records)?;
             let mut sink = pin!(db.copy_in(&log::copy_sql(&table.name)).await?);
@@ -265,21 +281,36 @@ impl Writer<'_> {
             )
             .await?;
         }
-        if !run.upserts.numbers.is_empty() {
+        if run.is_partial {
+            if !query_run(db, &sql::update_sql(target, columns, &run.fields), run)
+                .await?
+                .is_empty()
+            {
+                let reason = "Debezium omitted an unchanged large value, but the table has no row \
+                              with this key; set REPLICA IDENTITY FULL on the source";
+                return Err(WriteError::Record(reason.to_owned()));
+            }
+        } else if !run.upserts.numbers.is_empty() {
             query_run(db, &sql::upsert_sql(target, columns, &run.fields), run).await?;
         }
         Ok(())
     }
 
     /// PostgreSQL does not say which field it failed to convert, so this tries each alone.
-    async fn name_column(&self, record: &Record<'_>, cause: &str) -> Result<String, Failure> {
+    async fn name_column(
+        &self,
+        decoder: &Decoder,
+        record: &Record<'_>,
+        cause: &str,
+    ) -> Result<String, Failure> {
         let Positions { db, table, .. } = self.positions;
-        let value = record
+        let (columns, records) = (columns(db, table).await?, [*record]);
+        let converted = Converted::new(decoder, &columns, &records, true).unwrap_or_default();
+        let value = converted.records(&records)[0]
             .value
             .filter(|_| self.applier.args.upsert)
             .unwrap_or_default();
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(value).unwrap_or_default();
-        let columns = columns(db, table).await?;
         let tests = columns.iter().map(async |column| {
             let rows =
                 serde_json::to_string(&[BTreeMap::from([fields.get_key_value(&column.name)?])])
@@ -313,6 +344,7 @@ impl Writer<'_> {
             key,
             value,
             headers,
+            ..
         } = record;
         let problem = format!("failed to apply offset {offset} of {topic}-{partition}: {cause}");
         let Some(table) = &self.applier.dead_letters else {

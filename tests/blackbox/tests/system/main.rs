@@ -8,6 +8,7 @@ mod install;
 mod kit_on_kafka;
 mod manual;
 mod released_data;
+mod schemas;
 mod servers;
 mod service_files;
 mod space;

@@ -128,9 +128,13 @@ fn crates_depend_only_on_what_the_graph_allows() {
     let allowed = BTreeMap::from([
         ("store-adapter", vec![]),
         ("coordinator", vec!["store-adapter"]),
-        ("admin-api", vec!["coordinator"]),
+        ("gateway-schemas", vec![]),
+        ("admin-api", vec!["coordinator", "gateway-schemas"]),
         ("gateway-formats", vec!["store-adapter"]),
-        ("gateway-client", vec!["gateway-formats", "store-adapter"]),
+        (
+            "gateway-client",
+            vec!["gateway-formats", "gateway-schemas", "store-adapter"],
+        ),
         ("gateway-commands", vec!["gateway-client", "coordinator"]),
         ("gateway-inspector", vec!["gateway-client", "admin-api"]),
         (

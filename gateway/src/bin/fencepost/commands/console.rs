@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use gateway::config::Config;
+use gateway::config::{Config, Origin};
 use gateway::inspector;
 use gateway_commands::connect::ConnectArgs;
 use gateway_commands::output::Failure;
@@ -18,6 +18,10 @@ pub(crate) struct Console {
     connect: ConnectArgs,
     #[command(flatten)]
     service: ServiceArgs,
+    /// Decode records with this schema registry; none turns that off [default:
+    /// schema.registry.url of --command-config]
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
     /// Allow aborting and committing transactions and resetting offsets
     #[arg(long)]
     allow_actions: bool,
@@ -34,7 +38,12 @@ impl Console {
     pub(crate) fn run(self) -> Result<String, Failure> {
         let config = self
             .service
-            .configure(|_| {})
+            .configure(|settings| {
+                if let Some(url) = &self.schema_registry {
+                    let origin = Origin::Flag("--schema-registry");
+                    settings.set("admin.schema.registry.url", url, origin);
+                }
+            })
             .map_err(|it| Failure::Usage(it.to_string()))?;
         if inspector::lacks_token(&self.connect.options(), &config) {
             let advice =

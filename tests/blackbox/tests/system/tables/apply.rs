@@ -222,7 +222,7 @@ fn hstore_and_json_null_round_trip_and_no_date_is_guessed() {
 #[ignore = "stage servers: needs PostgreSQL"]
 fn a_value_that_is_not_a_row_is_never_applied_as_nulls() {
     let (it, _broker) = start();
-    let debezium = r#"{"before":null,"after":{"id":1,"v":"a"},"source":{},"op":"c"}"#;
+    let debezium = r#"{"before":null,"after":{"id":1,"v":"a"},"source":{},"op":"t"}"#;
     let forms = [
         (debezium, "Debezium"),
         (r#"{"id":1,"data":{"v":"a"}}"#, "an envelope with the row"),

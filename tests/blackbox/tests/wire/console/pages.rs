@@ -92,7 +92,11 @@ async fn hostile_names_are_escaped_on_every_linked_page() {
         );
     }
     let records = site.get("/ui/topics/t/partitions/0").body;
-    assert!(records.contains("&lt;evil&gt;&quot;") && records.contains(r"\u{202e}\u{0}\u{d}"));
+    assert!(records.contains("&lt;evil&gt;&quot;") && records.contains("e2 80 ae 00 0d"));
+    assert!(
+        records.contains(r"\u{202e}\u{0}\u{d}"),
+        "the transactional ID"
+    );
 }
 
 #[tokio::test]

@@ -1,0 +1,31 @@
+//! Converts Avro, Protobuf and JSON Schema records to JSON and back. **Internal.**
+//!
+//! `frame` finds a record's schema ID, `registry` fetches and caches the `schema`, and `formats`
+//! converts. `decoder` and `encoder` join these. All I/O goes through a [`Transport`].
+
+#![allow(missing_docs, missing_debug_implementations, reason = "internal")]
+#![cfg_attr(not(feature = "formats"), allow(dead_code))]
+
+mod decoder;
+mod encoder;
+mod error;
+#[cfg_attr(not(feature = "formats"), path = "no_formats.rs")]
+mod formats;
+mod frame;
+mod registry;
+mod schema;
+
+pub use decoder::{Decoded, Decoder, KeyFormat, Style};
+pub use encoder::Encoder;
+pub use error::Error;
+pub use formats::ConnectSchemas;
+pub use frame::{Field, Role, SchemaId, id_headers};
+pub use registry::{Registry, Response, Transport};
+pub use schema::Schema;
+
+/// Whether this build can convert records.
+pub const HAS_FORMATS: bool = cfg!(feature = "formats");
+
+#[cfg(test)]
+#[cfg(feature = "formats")]
+mod tests;

@@ -1,0 +1,59 @@
+//! Looks up the schemas of records before they are written, and waits for a lagging registry.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use gateway_client::retry::Retry;
+use gateway_commands::output::Failure;
+use gateway_schemas::{Decoder, Error, Role, SchemaId};
+use store_adapter::runtime::Env;
+
+use crate::chunk::Record;
+
+/// How long a replica of the registry may take to learn of a new schema.
+const LAG_MAX: Duration = Duration::from_secs(11);
+
+#[derive(Debug, Default)]
+pub(super) struct Schemas {
+    decoder: Decoder,
+    /// These were waited for in vain.
+    missing: RefCell<BTreeSet<SchemaId>>,
+    pub(super) is_unavailable: Cell<bool>,
+}
+
+impl Schemas {
+    pub(super) fn new(decoder: Option<Decoder>) -> Self {
+        Self {
+            decoder: decoder.unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
+    /// A decoder that needs no further look-up for these records.
+    pub(super) async fn look_up(&self, records: &[Record<'_>]) -> Result<Decoder, Failure> {
+        let mut retry = Retry::new(&Env::real().clock, LAG_MAX);
+        loop {
+            let (mut decoder, mut awaited) = (self.decoder.clone(), BTreeSet::new());
+            for field in records.iter().flat_map(Record::fields).flatten() {
+                match decoder.prepare(field).await {
+                    Some(error) if error.is_registry_failure() => {
+                        self.is_unavailable.set(true);
+                        return Err(error.into());
+                    }
+                    Some(Error::NotFound(_))
+                        if field.role == Role::Value || !field.is_ambiguous() =>
+                    {
+                        awaited.extend(field.schema_id());
+                    }
+                    _ => {}
+                }
+            }
+            if awaited.is_subset(&self.missing.borrow()) || !retry.again().await {
+                self.missing.borrow_mut().extend(awaited);
+                self.is_unavailable.set(false);
+                return Ok(decoder);
+            }
+        }
+    }
+}

@@ -1,0 +1,93 @@
+"""`table apply` with schemas and envelopes."""
+
+import json
+import subprocess
+
+import kit
+import pytest
+from kit import database, eventually, framed, record, register, sql
+
+
+def apply(topic, flags=""):
+    return f"table apply --db {database()} --topic {topic} --table {topic} --once {flags}"
+
+
+@pytest.mark.parametrize(
+    ("kind", "schema"),
+    [
+        ("AVRO", record("R", id="int", n="long", note=["null", "string"])),
+        ("PROTOBUF", 'syntax="proto3"; message R {int32 id=1; int64 n=2; optional string note=3;}'),
+        ("JSON", {"title": "R", "type": "object", "properties": {}}),
+    ],
+    ids=["avro", "protobuf", "json"],
+)
+def test_zero_null_and_tombstone_are_applied(broker, registry, topic, kind, schema):
+    register(registry, f"{topic}-value", schema, kind)
+    register(registry, f"{topic}-key", record("K", id="int"))
+    sql(f"CREATE TABLE {topic} (id int PRIMARY KEY, n bigint, note text)")
+    flag, large = f"--schema-registry {registry}", 2**63 - 1
+    for rows in [[(1, 5, "a"), (2, large, "b"), (3, 1, "c")], [(1, 0, None), (3,)]]:
+        values = [json.dumps(dict(zip(["id", "n", "note"], it))) * (len(it) > 1) for it in rows]
+        lines = "\n".join(f'{{"id":{it[0]}}}={value}' for it, value in zip(rows, values))
+        broker.run(f"produce {topic} -Z --key-delimiter== {flag}", stdin=lines)
+        broker.run(apply(topic, f"--upsert {flag}"))
+    assert sql(f"TABLE {topic} ORDER BY id") == f"1|0|\n2|{large}|b"
+    check = f"table check --db {database()} --table {topic} {flag}"
+    broker.run(check)
+    sql(f"UPDATE {topic} SET n = 1 WHERE id = 2")
+    assert '{"id":2}' in broker.run(check, code=1)
+
+
+@pytest.mark.parametrize("status", [503, 404, 200, "lag"])
+def test_an_outage_makes_no_dead_letter(broker, mock, topic, status):
+    number = register(mock.url, "s", record("R", n="int"))
+    broker.send(topic, [framed(number, b"\2"), framed(number, b"\2\2")])
+    flags = f"--schema-registry {mock.url} --value-type jsonb --dead-letter {topic}_dead"
+    command = [kit.BINARY, *apply(topic, f"{flags} -b {broker.address}").split()]
+    documents, mock.documents = mock.documents, {}
+    mock.outage = None if status == "lag" else status
+    with kit.running(command, stdout=subprocess.DEVNULL) as process:
+        eventually(lambda: mock.requests)
+        mock.documents, mock.outage = documents, None
+        assert process.wait(60) == 0
+    assert sql(f"SELECT value FROM {topic}") == '{"n": 1}'
+    assert sql(f"SELECT value FROM {topic}_dead ORDER BY 1") == "\\x00000000010202"
+
+
+def test_change_events_without_a_schema(broker, topic):
+    sql(f"CREATE TABLE {topic} (id int PRIMARY KEY, n int, big text NOT NULL, span interval)")
+    unchanged = "__debezium_unavailable_value"
+
+    def send(op, **row):
+        event = {"before": row, "after": None if op == "d" else row, "op": op}
+        broker.send(topic, [json.dumps(event)])
+
+    send("c", id=1, n=1, big="kept")
+    send("r", id=2, n=1, big="")
+    send("u", id=1, n=2, big=unchanged)
+    send("d", id=2)
+    for row, reason in [({"big": unchanged}, "has no row"), ({"span": 5}, "how Debezium encoded")]:
+        send("c", id=3, **row)
+        assert reason in broker.run(apply(topic, "--upsert"), code=1)
+        broker.run(apply(topic, "--upsert --dead-letter dead"))
+    assert sql(f"TABLE {topic}") == "1|2|kept|"
+
+
+def test_flattened_placeholders_and_doubtful_nulls(broker, topic):
+    sql(f"CREATE TABLE {topic} (id int PRIMARY KEY, big text, many real[])")
+    event = {"op": "u", "before": None, "after": {"id": 1, "big": "kept", "many": None}}
+    flat = '{"id": %d, "big": "__debezium_unavailable_value"}'
+    broker.send(topic, [json.dumps(event), flat % 1], headers={"__debezium.context.taskId": "0"})
+    broker.send(topic, [flat % 2, "stop"])
+    assert 'sets "many" to NULL' in broker.run(apply(topic, "--upsert"), code=1)
+    assert sql(f"SELECT big FROM {topic} ORDER BY id") == "kept\n__debezium_unavailable_value"
+
+
+def test_it_starts_at_the_offsets_of_a_group_once(broker, topic):
+    broker.send(topic, ["a", "b", "c"])
+    command = apply(topic, "--from-group sink --value-type text")
+    assert "sink" in broker.run(command, code=1)
+    for offset in (2, 0):
+        broker.run(f"group reset-offsets sink --topic {topic} --to-offset {offset} --execute")
+        broker.run(command)
+        assert sql(f"SELECT value FROM {topic}") == "c"
