@@ -32,7 +32,7 @@ pub(crate) struct RecordList {
     /// Records that failed to decode, so that only their bytes were searched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) undecoded: Option<usize>,
-    /// Bytes that were examined, after decompression.
+    /// Bytes that were examined, after decompression or decoding.
     #[serde(default)]
     pub(crate) scanned_bytes: usize,
 }
@@ -59,7 +59,7 @@ pub(crate) struct RecordSearch {
     pub(crate) contents_hidden: bool,
     /// The records. Partitions are merged by timestamp, and each keeps its own order.
     pub(crate) records: Vec<FoundRecord>,
-    /// Bytes that were examined, after decompression.
+    /// Bytes that were examined, after decompression or decoding.
     pub(crate) scanned_bytes: usize,
     /// The search starts no further batch after this many bytes.
     pub(crate) max_bytes: usize,

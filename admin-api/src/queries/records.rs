@@ -224,7 +224,7 @@ impl RecordQuery {
             next_offset: Some(scan.remaining.start).filter(|next| *next < end),
             matched: scan.matched,
             undecoded: Some(scan.undecoded).filter(|it| *it > 0),
-            scanned_bytes: scan.bytes,
+            scanned_bytes: scan.bytes.max(scan.decoding.bytes),
         })
     }
 

@@ -20,7 +20,7 @@ pub(crate) struct Decoding {
     outcomes: [Option<Decoded>; 2],
     json: [Vec<u8>; 2],
     /// The size of all JSON so far.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl Decoding {

@@ -55,7 +55,7 @@ impl Scan {
     pub fn is_done(&self) -> bool {
         self.remaining.is_empty()
             || self.is_waiting()
-            || self.decoding.bytes > self.max_bytes.max(1 << 20).saturating_mul(8)
+            || self.decoding.bytes > self.max_bytes.max(1 << 20)
             || self.bytes >= self.max_bytes
             || (!self.keeps_last && self.matched >= self.limit)
     }
