@@ -107,6 +107,8 @@ stage_setup() {
 check_licenses() {
     local crates known='MIT|Apache-2.0|LLVM-exception|BSD-[23]-Clause|0BSD|ISC|Zlib|BSL-1.0'
     known+='|Unicode-3.0|Unlicense'
+    # We use such a crate under Apache 2.0.
+    known+='|Apache-2.0 OR GPL-2.0-only'
     crates=$(cargo tree --locked -p gateway --edges normal --prefix none --format '{l}: {p}')
     if grep -vE "^($known|AND|OR|WITH|[ /()])+: " <<<"$crates"; then
         echo "review the licenses above, and add acceptable ones to check_licenses" >&2
