@@ -83,6 +83,13 @@ def test_flattened_placeholders_and_doubtful_nulls(broker, topic):
     assert sql(f"SELECT big FROM {topic} ORDER BY id") == "kept\n__debezium_unavailable_value"
 
 
+def test_an_envelope_after_a_byte_order_mark_is_opened(broker, topic):
+    sql(f"CREATE TABLE {topic} (id int PRIMARY KEY, v text, source text)")
+    broker.send(topic, ['\ufeff{"op":"c","after":{"id":1,"v":"a"},"source":{}}'], key="1")
+    broker.run(apply(topic, "--upsert --ignore-unknown-fields"))
+    assert sql(f"TABLE {topic}") == "1|a|"
+
+
 def test_it_starts_at_the_offsets_of_a_group_once(broker, topic):
     broker.send(topic, ["a", "b", "c"])
     command = apply(topic, "--from-group sink --value-type text")

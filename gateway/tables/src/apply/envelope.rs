@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::upsert::Column;
+use super::upsert::{self, Column};
 use crate::chunk::put_json;
 
 /// What Debezium sends for a large value that an update has not changed, in each type.
@@ -47,7 +47,8 @@ struct Object<'a>(BTreeMap<Name<'a>, &'a RawValue>);
 
 impl<'a> Object<'a> {
     fn parse(json: &'a [u8]) -> Option<Self> {
-        serde_json::from_slice(json).ok().map(Self)
+        let json = upsert::text(json, "value").ok()?;
+        serde_json::from_str(json.trim()).ok().map(Self)
     }
 
     fn get(&self, name: &str) -> Option<&'a str> {

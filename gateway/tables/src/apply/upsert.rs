@@ -150,7 +150,7 @@ fn wrong_form(
 }
 
 /// Decodes UTF-8, without the byte order mark that the first line of a file may have.
-fn text<'a>(bytes: &'a [u8], what: &str) -> Result<&'a str, String> {
+pub(super) fn text<'a>(bytes: &'a [u8], what: &str) -> Result<&'a str, String> {
     if bytes.starts_with(&[0]) {
         return Err(format!(
             "the {what} is binary; see --schema-registry and --key-format"
