@@ -159,6 +159,7 @@ impl Registry {
             .await
             .map_err(|error| match error {
                 error if error.is_registry_failure() => error,
+                Error::NotFound(it) => Error::NotFound(format!("{it}, which schema {id} needs")),
                 error => Error::Invalid(format!("schema {id}: {error}")),
             })?;
         Ok(Arc::new(Schema::new(id, sources)))

@@ -13,15 +13,18 @@ const MEMORY_MAX: usize = 128 << 20;
 const MESSAGE_BYTES: usize = 1024;
 const VALUE_BYTES: usize = 64;
 
+/// The content of an `Any` gets less at each `depth`, because what surrounds it is in memory too.
 pub(super) fn decode(
     descriptor: MessageDescriptor,
     bytes: impl Buf + AsRef<[u8]>,
+    depth: usize,
 ) -> Result<DynamicMessage> {
+    let memory_max = MEMORY_MAX / depth.max(1);
     // A nested message takes at least two bytes.
-    if bytes.remaining() > 2 * MEMORY_MAX / MESSAGE_BYTES {
+    if bytes.remaining() > 2 * memory_max / MESSAGE_BYTES {
         let memory = estimate(&descriptor, &mut bytes.as_ref(), 0)?;
         ensure(
-            memory <= MEMORY_MAX,
+            memory <= memory_max,
             "it has too many values for 128 MiB of memory",
         )?;
     }

@@ -9,6 +9,7 @@ use prost_reflect::prost_types::{
 };
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
+use super::direct::Layouts;
 use super::{Protobuf, bundled};
 use crate::error::{Result, ensure};
 use crate::schema::Source;
@@ -52,7 +53,11 @@ pub(super) fn compile(sources: &[Source]) -> Result<Protobuf> {
         file.messages().collect(),
         is_text,
     );
-    Ok(Protobuf { pool, messages })
+    Ok(Protobuf {
+        layouts: Layouts::new(&pool),
+        pool,
+        messages,
+    })
 }
 
 /// Numbers the messages as the schema lists them. Text does not list the entry types of its maps.

@@ -2,6 +2,7 @@
 
 mod budget;
 mod bundled;
+mod direct;
 mod files;
 mod from_json;
 mod to_json;
@@ -22,6 +23,7 @@ const INDEXES_MAX: usize = 32;
 
 pub(crate) struct Protobuf {
     pool: DescriptorPool,
+    layouts: direct::Layouts,
     /// By their indexes.
     messages: BTreeMap<Vec<usize>, MessageDescriptor>,
 }
@@ -100,7 +102,16 @@ impl Protobuf {
         let descriptor = self
             .read_indexes(frame.header.as_mut().unwrap_or(&mut frame.payload))
             .ok_or("its message indexes are missing, or name no message")?;
-        let message = budget::decode(descriptor.clone(), frame.payload)?;
+        let start = out.buffer.len();
+        if self
+            .layouts
+            .write(descriptor, frame.payload, 0, out)
+            .is_some()
+        {
+            return Ok(());
+        }
+        out.buffer.truncate(start);
+        let message = budget::decode(descriptor.clone(), frame.payload, 0)?;
         to_json::write(&self.pool, &message, 0, out)
     }
 

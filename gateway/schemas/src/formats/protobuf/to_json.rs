@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost_reflect::bytes::Bytes;
 use prost_reflect::{
-    DescriptorPool, DynamicMessage, Kind, MapKey, ReflectMessage as _, UnknownField, Value,
+    DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor,
+    ReflectMessage as _, UnknownField, Value,
 };
 
 use super::{DECIMAL, budget, is_well_known};
@@ -13,6 +14,11 @@ use crate::error::Result;
 use crate::formats::descend;
 use crate::formats::json::Output;
 use crate::formats::logical::write_decimal;
+
+/// Whether it is written as an object of its fields in every style.
+pub(super) fn is_plain(message: &MessageDescriptor) -> bool {
+    !["google.protobuf", "google.type", "confluent.type"].contains(&message.package_name())
+}
 
 pub(super) fn write(
     pool: &DescriptorPool,
@@ -96,7 +102,7 @@ fn write_any(
     out.raw("{")?;
     out.member("@type", |out| out.value(url))?;
     match known
-        .map(|it| budget::decode(it, bytes.clone()))
+        .map(|it| budget::decode(it, bytes.clone(), depth))
         .transpose()?
     {
         None => out.member("value", |out| out.bytes(bytes))?,
@@ -115,17 +121,7 @@ fn write_fields(
     out: &mut Output<'_>,
 ) -> Result {
     for field in message.descriptor().fields() {
-        let has_default = || field.field_descriptor_proto().default_value.is_some();
-        if !field.supports_presence() || message.has_field(&field) || (out.is_sql && has_default())
-        {
-            let value = message.get_field(&field);
-            out.member(field.name(), |out| {
-                write_value(pool, &field.kind(), &value, depth, out)
-            })?;
-        } else if out.is_sql {
-            // A column without a field would keep its old value.
-            out.member(field.name(), |out| out.raw("null"))?;
-        }
+        write_field(pool, message, &field, depth, out)?;
     }
     for (field, value) in message.extensions() {
         out.member(field.json_name(), |out| {
@@ -137,6 +133,27 @@ fn write_fields(
         out.member("@unknownFields", |out| out.value(unknown))?;
     }
     Ok(())
+}
+
+pub(super) fn write_field(
+    pool: &DescriptorPool,
+    message: &DynamicMessage,
+    field: &FieldDescriptor,
+    depth: usize,
+    out: &mut Output<'_>,
+) -> Result {
+    let has_default = || field.field_descriptor_proto().default_value.is_some();
+    if !field.supports_presence() || message.has_field(field) || (out.is_sql && has_default()) {
+        let value = message.get_field(field);
+        out.member(field.name(), |out| {
+            write_value(pool, &field.kind(), &value, depth, out)
+        })
+    } else if out.is_sql {
+        // A column without a field would keep its old value.
+        out.member(field.name(), |out| out.raw("null"))
+    } else {
+        Ok(())
+    }
 }
 
 fn write_value(
