@@ -1,5 +1,7 @@
 //! The flags that select a schema registry and schemas.
 
+use std::sync::OnceLock;
+
 use clap::Args;
 use gateway_client::ConnectOptions;
 use gateway_client::security::registry;
@@ -40,6 +42,8 @@ pub struct EncodeArgs {
     /// The same for the keys [default: TOPIC-key, if that subject exists]
     #[arg(long, value_name = "SCHEMA")]
     key_schema: Option<String>,
+    #[arg(skip)]
+    opened: OnceLock<Result<Option<Registry>, Failure>>,
 }
 
 /// The encoders of a topic's keys and values.
@@ -48,7 +52,8 @@ pub struct Encoders([Option<Encoder>; 2]);
 
 impl EncodeArgs {
     pub fn registry(&self, connect: &ConnectOptions) -> Result<Option<Registry>, Failure> {
-        Ok(registry::open(self.schema_registry.as_deref(), connect)?)
+        let open = || Ok(registry::open(self.schema_registry.as_deref(), connect)?);
+        self.opened.get_or_init(open).clone()
     }
 
     /// A registry in a shared properties file does not by itself change what is written.

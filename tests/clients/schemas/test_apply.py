@@ -73,6 +73,26 @@ def test_change_events_without_a_schema(broker, topic):
     assert sql(f"TABLE {topic}") == "1|2|kept|"
 
 
+@pytest.mark.parametrize(("kind", "reason"), [("varbit", "its length"), ("bytea", "how Debezium")])
+def test_a_value_that_would_be_misread_stops_it(broker, topic, kind, reason):
+    sql(f"CREATE TABLE {topic} (id int PRIMARY KEY, v {kind})")
+    broker.send(topic, ['{"op":"c","after":{"id":1,"v":"1010"}}'])
+    assert reason in broker.run(apply(topic, "--upsert"), code=1)
+
+
+def test_the_short_key_of_a_tombstone_waits_for_its_schema(broker, mock, topic):
+    sql(f"CREATE TABLE {topic} (id text PRIMARY KEY); INSERT INTO {topic} VALUES ('ab'), ('c')")
+    number = register(mock.url, "k", record("K", id="string"))
+    broker.send(topic, [None], key=framed(number, b"\4ab"))
+    flags = f"--upsert --schema-registry {mock.url} -b {broker.address}"
+    documents, mock.documents = mock.documents, {}
+    with kit.running([kit.BINARY, *apply(topic, flags).split()]) as process:
+        eventually(lambda: len(mock.requests) > 1)
+        mock.documents = documents
+        assert process.wait(60) == 0
+    assert sql(f"TABLE {topic}") == "c"
+
+
 def test_flattened_placeholders_and_doubtful_nulls(broker, topic):
     sql(f"CREATE TABLE {topic} (id int PRIMARY KEY, big text, many real[])")
     event = {"op": "u", "before": None, "after": {"id": 1, "big": "kept", "many": None}}

@@ -171,7 +171,17 @@ fn masked(json: &RawValue, pointer: &str, ignored: &[String]) -> String {
             .map(|(n, it)| child(&n.to_string(), *it));
         format!("[{}]", joined(items, ","))
     } else {
-        json.to_string()
+        normalized(json.get())
+    }
+}
+
+/// One spelling of a string or number. A number that a float would round keeps its digits.
+fn normalized(json: &str) -> String {
+    let is_decimal = json.contains('.') && !json.contains(['e', 'E']);
+    let digits = json.trim_end_matches(|it| is_decimal && it == '0');
+    match serde_json::from_str::<Value>(json) {
+        Ok(value) if !value.is_f64() || digits.len() <= 16 => value.to_string(),
+        _ => digits.to_owned(),
     }
 }
 
@@ -227,5 +237,8 @@ mod tests {
         let [low, high] = ["[12345678901234567.01]", "[12345678901234567.02]"]
             .map(|it| output(flags, &[("a", it)]));
         assert!(low.compare(&high, false).is_some());
+        let [short, long] =
+            [r#"[1.0,1e2,"/"]"#, r#"[1.00,100.0,"\/"]"#].map(|it| output(flags, &[("a", it)]));
+        assert!(short.compare(&long, false).is_none());
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gateway_client::retry::Retry;
 use gateway_commands::output::Failure;
-use gateway_schemas::{Decoder, Error, Role, SchemaId};
+use gateway_schemas::{Decoder, Error, Field, SchemaId};
 use store_adapter::runtime::Env;
 
 use crate::chunk::Record;
@@ -22,6 +22,14 @@ pub(super) struct Schemas {
     pub(super) is_unavailable: Cell<bool>,
 }
 
+/// Each field, and whether to wait for its schema. A key that may be an integer is worth that only
+/// in a tombstone.
+fn fields<'a>(record: &'a Record<'_>) -> impl Iterator<Item = (Field<'a>, bool)> {
+    let [key, value] = record.fields();
+    let key = key.map(|it| (it, value.is_none() || !it.is_ambiguous()));
+    key.into_iter().chain(value.map(|it| (it, true)))
+}
+
 impl Schemas {
     pub(super) fn new(decoder: Option<Decoder>) -> Self {
         Self {
@@ -35,17 +43,13 @@ impl Schemas {
         let mut retry = Retry::new(&Env::real().clock, LAG_MAX);
         loop {
             let (mut decoder, mut awaited) = (self.decoder.clone(), BTreeSet::new());
-            for field in records.iter().flat_map(Record::fields).flatten() {
+            for (field, is_needed) in records.iter().flat_map(fields) {
                 match decoder.prepare(field).await {
                     Some(error) if error.is_registry_failure() => {
                         self.is_unavailable.set(true);
                         return Err(error.into());
                     }
-                    Some(Error::NotFound(_))
-                        if field.role == Role::Value || !field.is_ambiguous() =>
-                    {
-                        awaited.extend(field.schema_id());
-                    }
+                    Some(Error::NotFound(_)) if is_needed => awaited.extend(field.schema_id()),
                     _ => {}
                 }
             }
