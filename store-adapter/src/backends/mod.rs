@@ -2,6 +2,8 @@
 //! and must pass the conformance suite. `embedded` holds the parts that the in-process stores
 //! share. `guard` catches a storage engine's panics during drop.
 
+#[cfg(all(feature = "postgres", feature = "s3"))]
+mod archive;
 pub(crate) mod embedded;
 pub mod guard;
 pub mod journal;

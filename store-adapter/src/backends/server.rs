@@ -23,6 +23,9 @@ pub enum Server {
     /// A prefix of an S3 bucket.
     #[cfg(feature = "s3")]
     S3(Box<S3Config>),
+    /// A schema of a PostgreSQL database, whose older records move to a prefix of an S3 bucket.
+    #[cfg(all(feature = "postgres", feature = "s3"))]
+    Archived(Box<PostgresConfig>, Box<S3Config>),
 }
 
 impl Server {
@@ -33,7 +36,18 @@ impl Server {
             Self::Postgres(_) => "postgres",
             #[cfg(feature = "s3")]
             Self::S3(_) => "s3",
+            #[cfg(all(feature = "postgres", feature = "s3"))]
+            Self::Archived(..) => "postgres",
         }
+    }
+
+    /// The location of its archive, if it has one.
+    pub fn archive(&self) -> Option<String> {
+        #[cfg(all(feature = "postgres", feature = "s3"))]
+        if let Self::Archived(_, bucket) = self {
+            return Some(bucket.to_string());
+        }
+        None
     }
 
     /// Creates the store without connecting. With `must_exist`, attaching fails if the server holds
@@ -51,6 +65,10 @@ impl Server {
                 env.clone(),
                 S3::new(env, config, must_exist)?,
             )),
+            #[cfg(all(feature = "postgres", feature = "s3"))]
+            Self::Archived(ref database, ref bucket) => {
+                super::archive::store(env, database, bucket, must_exist)
+            }
         }
     }
 
@@ -69,6 +87,8 @@ impl Server {
             }
             #[cfg(feature = "s3")]
             Self::S3(_) => Err(StoreError::Unsupported("a volume in S3")),
+            #[cfg(all(feature = "postgres", feature = "s3"))]
+            Self::Archived(..) => Err(StoreError::Unsupported("a volume with an archive")),
         }
     }
 }
@@ -81,6 +101,8 @@ impl fmt::Display for Server {
             Self::Postgres(ref config) => config.fmt(f),
             #[cfg(feature = "s3")]
             Self::S3(ref config) => config.fmt(f),
+            #[cfg(all(feature = "postgres", feature = "s3"))]
+            Self::Archived(ref config, _) => config.fmt(f),
         }
     }
 }

@@ -14,6 +14,8 @@
 //! 7. Bytes read are exactly the bytes appended.
 //! 8. Dropping a [`Commit`] does not cancel its write.
 
+#[doc(hidden)]
+pub mod archive;
 mod commit;
 #[doc(hidden)]
 pub mod distance;
@@ -31,7 +33,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 pub use commit::Commit;
 pub use error::StoreError;
-pub use requests::{RequestTotals, Requests};
+pub use requests::{Probe, RequestTotals, Requests};
 pub use rewrite::{CompactionFilter, Retained, Rewrite, RewriteReport};
 use tokio::sync::{mpsc, watch};
 use uuid::Uuid;
@@ -476,6 +478,12 @@ pub trait LogStore: Send + Sync + Debug + 'static {
         Vec::new()
     }
 
+    /// The store's archive, if it has one.
+    #[doc(hidden)]
+    fn archive(&self) -> Option<&dyn archive::Archive> {
+        None
+    }
+
     /// Request metrics, if the store is on a server.
     fn requests(&self) -> Option<&Requests> {
         None
@@ -483,14 +491,4 @@ pub trait LogStore: Send + Sync + Debug + 'static {
 
     /// Commits what is queued, then closes every shard in order.
     fn close(&self) -> StoreFuture<'_, ()>;
-}
-
-/// What [`LogStore::probe`] checks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Probe {
-    /// The server lets this broker read.
-    Read,
-    /// The server lets this broker read and write.
-    Write,
 }

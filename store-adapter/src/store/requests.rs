@@ -40,3 +40,13 @@ impl Requests {
         self.0.lock().clone()
     }
 }
+
+/// What [`super::LogStore::probe`] checks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Probe {
+    /// The server lets this broker read.
+    Read,
+    /// The server lets this broker read and write.
+    Write,
+}

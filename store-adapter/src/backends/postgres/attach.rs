@@ -10,6 +10,8 @@ use crate::store::StoreError;
 
 /// The version of `schema.sql`.
 const FORMAT: i32 = 1;
+/// The version of a store that has started to archive.
+const ARCHIVE_FORMAT: i32 = 2;
 /// Keeps a broker that is paused or cut off within a transaction from blocking the others.
 pub(super) const IDLE_TIMEOUT: &str = "SET LOCAL idle_in_transaction_session_timeout = 10000";
 
@@ -103,6 +105,16 @@ pub(super) async fn attach(
             .map_err(store_error)?;
     }
     check_format(&txn, config, cluster_id).await?;
+    if config.archive.is_some() && !has_table(&txn, config, "archive").await? {
+        // The functions of an earlier release would skip archived records silently.
+        let sql = [
+            include_str!("archive/schema.sql"),
+            include_str!("records.sql"),
+        ];
+        txn.batch_execute(&sql.concat())
+            .await
+            .map_err(store_error)?;
+    }
     create_functions(&txn).await.map_err(store_error)?;
     txn.commit().await.map_err(store_error)
 }
@@ -133,12 +145,20 @@ async fn check_format(
         .query_one("SELECT version, cluster_id FROM format", &[])
         .await;
     let format = format.map_err(store_error)?;
-    let (version, stored_cluster) = (format.try_get(0), format.try_get(1));
+    let (version, stored_cluster) = (format.try_get(0).map_err(store_error)?, format.try_get(1));
     check_identity(
         config,
-        (version.map_err(store_error)?, FORMAT),
+        (version, ARCHIVE_FORMAT),
         (stored_cluster.map_err(store_error)?, cluster_id),
-    )
+    )?;
+    if version == ARCHIVE_FORMAT && config.archive.is_none() {
+        let row = client.query_one("SELECT location FROM archive", &[]).await;
+        let location: String = row.map_err(store_error)?.get(0);
+        return Err(StoreError::Offline(format!(
+            "{config} keeps its older records in {location}; pass --archive"
+        )));
+    }
+    Ok(())
 }
 
 /// Reads the metadata of all logs, grouped by shard, from one snapshot. For read-only tools.

@@ -16,7 +16,9 @@ use super::connection::{Session, commit_error, store_error};
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::BatchHeader;
 use crate::record::control::EndTxnMarker;
-use crate::remote::{Change, Claim, GroupCommit, LogMetadata, Logs, RECOVERY_ADVICE, Row};
+use crate::remote::{
+    ArchivedRun, Change, Claim, GroupCommit, LogMetadata, Logs, RECOVERY_ADVICE, Row,
+};
 use crate::store::{BatchRange, Bounds, StoreError};
 
 /// The shard and the two parts of the owner epoch, as SQL parameters.
@@ -202,7 +204,28 @@ fn parameters(group_commit: &GroupCommit) -> Vec<Parameter<'_>> {
             Box::new(*keys.end()),
         ]);
     }
+    let runs = items_by_log(group_commit, |it| &it.archived);
+    if !runs.is_empty() {
+        params.extend(run_parameters(&runs));
+    }
     params
+}
+
+/// The further parameters of `archive/round.sql`. A compaction never shares their commit.
+fn run_parameters<'a>(runs: &[(i64, &ArchivedRun)]) -> [Parameter<'a>; 11] {
+    [
+        column(runs, |it| it.0),
+        column(runs, |it| it.1.range.base),
+        column(runs, |it| it.1.range.last),
+        column(runs, |it| it.1.range.bytes.cast_signed()),
+        column(runs, |it| it.1.range.max_timestamp),
+        column(runs, |it| it.1.object.created_ms),
+        column(runs, |it| it.1.object.nonce),
+        column(runs, |it| it.1.at),
+        column(runs, |it| it.1.len),
+        column(runs, |it| it.1.crc.cast_signed()),
+        column(runs, |it| it.1.last_epoch),
+    ]
 }
 
 pub(super) async fn commit(client: &Session, group_commit: &GroupCommit) -> Result<(), StoreError> {
@@ -215,12 +238,22 @@ pub(super) async fn commit(client: &Session, group_commit: &GroupCommit) -> Resu
 }
 
 async fn apply(client: &Session, group_commit: &GroupCommit) -> Result<(), StoreError> {
-    const END: &str = "SELECT shard FROM fence";
-    static PLAIN: LazyLock<String> = LazyLock::new(|| [include_str!("round.sql"), END].concat());
-    static CLEARING: LazyLock<String> =
-        LazyLock::new(|| [include_str!("round.sql"), include_str!("clear.sql"), END].concat());
-    let clears = group_commit.changes.iter().any(|it| it.cleared.is_some());
-    let statement = client.prepare_cached(if clears { &CLEARING } else { &PLAIN });
+    static STATEMENTS: LazyLock<[String; 3]> = LazyLock::new(|| {
+        [
+            "",
+            include_str!("clear.sql"),
+            include_str!("archive/round.sql"),
+        ]
+        .map(|more| [include_str!("round.sql"), more, "SELECT shard FROM fence"].concat())
+    });
+    let ([plain, clearing, archiving], changes) = (&*STATEMENTS, &group_commit.changes);
+    let statement = client.prepare_cached(if changes.iter().any(|it| it.cleared.is_some()) {
+        clearing
+    } else if changes.iter().any(|it| !it.archived.is_empty()) {
+        archiving
+    } else {
+        plain
+    });
     let statement = statement.await.map_err(store_error)?;
     let params = parameters(group_commit);
     let values: Vec<_> = params

@@ -44,6 +44,8 @@ pub struct PostgresConfig {
     pub(super) pool_size: usize,
     /// The minimum time between group commits.
     pub(super) interval: Duration,
+    /// The location of the archive that this process has.
+    pub(crate) archive: Option<String>,
     /// The URL without its password and parameters.
     location: String,
     /// The source of `hosts` and `tls` for new connections, if they follow their files.
@@ -219,6 +221,7 @@ impl PostgresConfig {
             needs_writes: target.is_some(),
             allows_fsync_off: parameters.one_of("allow_fsync_off", &["true", "false"])?
                 == Some("true"),
+            archive: None,
             pool_size: parameters.number("pool_size", 3..=100, 17)?.into(),
             interval: Duration::from_millis(parameters.number("interval_ms", 0..=5000, 0)?.into()),
             location,

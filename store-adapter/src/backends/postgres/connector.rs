@@ -234,6 +234,14 @@ impl Connector {
         if !session.is_true(&are_applied).await? {
             return Err(shared_session_error());
         }
+        if let Some(archive) = &self.config.archive {
+            // The trigger of `archive/start.sql` checks it.
+            let sql = "SELECT set_config('fencepost.archive', $1, false)";
+            session
+                .execute(sql, &[archive])
+                .await
+                .map_err(store_error)?;
+        }
         if !self.is_broker.load(Ordering::SeqCst) {
             return Ok(session);
         }

@@ -3,6 +3,8 @@
 //! commit. `schema.sql` defines the tables, and `records.sql` the functions for querying
 //! records. `state` keeps the volume in PostgreSQL too.
 
+#[cfg(feature = "s3")]
+pub(super) mod archive;
 mod attach;
 mod ceilings;
 mod commits;
@@ -162,7 +164,7 @@ impl Engine for Postgres {
     fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {
         let work = async move |session: &mut Session| {
             self.sweeper
-                .sweep(session, shard.0.into())
+                .sweep(session, shard.0.into(), self.config().archive.is_some())
                 .await
                 .map_err(store_error)
         };

@@ -28,8 +28,21 @@ const SPAN: &str = "FROM (
     ) candidates
 ) span WHERE total <= $5 OR (total = size AND NOT $6) ORDER BY last_offset";
 
+/// The archived runs of a span, until those that begin within it fill the byte limit. Each may take
+/// a request, so their number is limited unless the bytes are not.
+const RUNS: &str = "SELECT * FROM (
+    SELECT *, sum(size) FILTER (WHERE first_offset >= $3 OR $5::bigint = 1) OVER (
+        ORDER BY last_offset ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before FROM (
+        SELECT * FROM archive_runs WHERE shard = $1 AND log = $2 AND last_offset BETWEEN $3 AND (
+            SELECT coalesce(min(last_offset), $4) FROM archive_runs
+            WHERE shard = $1 AND log = $2 AND last_offset >= $4::bigint)
+        ORDER BY last_offset LIMIT CASE WHEN $5 < 9223372036854775807 THEN 64 END
+    ) candidates
+) span WHERE before IS NULL OR before < $5 ORDER BY last_offset";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
+    Runs,
     Ranges,
     Batches,
     Epoch(i32),
@@ -68,6 +81,15 @@ impl Query {
         }
     }
 
+    /// Returns rows of `archive_runs`.
+    #[allow(dead_code, reason = "it depends on the features")]
+    pub(super) fn runs(span: &RowSpan) -> Self {
+        Self {
+            kind: Kind::Runs,
+            ..Self::ranges(span)
+        }
+    }
+
     pub(super) fn epoch(span: &RowSpan, epoch: i32) -> Self {
         Self {
             kind: Kind::Epoch(epoch),
@@ -78,6 +100,7 @@ impl Query {
     fn sql(&self) -> String {
         let select = "SELECT first_offset, last_offset, size, max_timestamp";
         match self.kind {
+            Kind::Runs => RUNS.to_owned(),
             Kind::Ranges => format!("{select} {SPAN}"),
             Kind::Batches => format!("{select}, append_ms, bytes {SPAN}"),
             Kind::Epoch(_) => include_str!("epoch.sql").to_owned(),
@@ -89,6 +112,7 @@ impl Query {
             vec![&self.shard, &self.log, &self.from, &self.to];
         match &self.kind {
             Kind::Epoch(epoch) => params.push(epoch),
+            Kind::Runs => params.push(&self.max_bytes),
             _ => params.extend_from_slice(&[&self.max_bytes, &self.is_hard_limit]),
         }
         client.query(statement, &params).await.map_err(store_error)

@@ -76,6 +76,28 @@ BEGIN
 END
 $$;
 
+-- Returns from_offset, unless records from there on are archived. Then it fails or, if the session
+-- asks for that, returns the first offset in the database.
+CREATE OR REPLACE FUNCTION first_local_offset(topic text, partition bigint, from_offset bigint)
+RETURNS bigint LANGUAGE plpgsql STABLE STRICT SECURITY DEFINER AS $$
+DECLARE
+    local_start bigint;
+BEGIN
+    IF (SELECT version FROM format) > 1 THEN
+        SELECT max(a.local_start_offset) INTO local_start FROM archived_partitions a
+            WHERE a.topic = $1 AND a.partition = $2;
+    END IF;
+    IF from_offset < local_start
+        AND nullif(current_setting('fencepost.skip_archived', true), '')::boolean IS NOT TRUE
+    THEN
+        RAISE EXCEPTION 'the records of %-% before offset % are archived', $1, $2, local_start
+            USING HINT = 'SET fencepost.skip_archived = on to read only the later ones, or copy '
+                'the topic into a table with `fencepost table apply`.';
+    END IF;
+    RETURN greatest(from_offset, local_start);
+END
+$$;
+
 -- The committed records of a partition, in order.
 CREATE OR REPLACE FUNCTION records(topic text, partition bigint, from_offset bigint DEFAULT 0)
 RETURNS TABLE ("offset" bigint, "timestamp" timestamptz, key bytea, value bytea)
@@ -84,6 +106,7 @@ DECLARE
     batch record;
 BEGIN
     PERFORM topic_partitions(topic);
+    from_offset := first_local_offset(topic, partition, from_offset);
     FOR batch IN
         SELECT b.bytes, b.log_start_offset FROM committed_batches b
         WHERE b.topic = records.topic AND b.partition = records.partition
@@ -100,6 +123,7 @@ $$;
 DO $do$ BEGIN EXECUTE format($sql$
     -- Otherwise a caller's temporary table could take the place of `logs`.
     ALTER FUNCTION topic_partitions SET search_path = %1$I, pg_temp;
+    ALTER FUNCTION first_local_offset SET search_path = %1$I, pg_temp;
 
     -- The committed records of a topic, by partition and offset. LIMIT stops the decoding only if
     -- PostgreSQL inlines this function, so it must be plain SQL, without SET or STRICT.
@@ -110,9 +134,10 @@ DO $do$ BEGIN EXECUTE format($sql$
     ) LANGUAGE sql STABLE AS $$
         SELECT p.partition, r.*
         FROM %1$I.topic_partitions($1) p (partition),
+            %1$I.first_local_offset($1, p.partition, $2) f (start),
             LATERAL (
                 SELECT b.bytes, b.log_start_offset FROM %1$I.committed_batches b
-                WHERE b.topic = $1 AND b.partition = p.partition AND b.last_offset >= $2
+                WHERE b.topic = $1 AND b.partition = p.partition AND b.last_offset >= f.start
                 ORDER BY b.last_offset
             ) batch,
             %1$I.batch_records(batch.bytes, true) r
@@ -121,4 +146,5 @@ DO $do$ BEGIN EXECUTE format($sql$
 $sql$, current_schema()); END $do$;
 
 -- A role that may call `records` needs these, whatever the default privileges are.
-GRANT EXECUTE ON FUNCTION bytes_at, header_field, batch_records, topic_partitions TO PUBLIC;
+GRANT EXECUTE ON FUNCTION bytes_at, header_field, batch_records, topic_partitions,
+    first_local_offset TO PUBLIC;

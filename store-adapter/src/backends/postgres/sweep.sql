@@ -1,6 +1,7 @@
 -- Deletes about $5 bytes of a log's batches, from offset $3 and below $4. A row counts as at least
 -- 4 KiB. The next statement continues from swept_offset, because dead rows stay in the index while
 -- an older snapshot is open. A commit changes none of the deleted rows, so the two cannot deadlock.
+-- The parts below $7 go too: those of archived batches stay.
 WITH RECURSIVE walk (next_offset, size) AS (
     SELECT $3::bigint, 0::bigint
     UNION ALL
@@ -18,7 +19,7 @@ WITH RECURSIVE walk (next_offset, size) AS (
     RETURNING 1
 ), delete_parts AS (
     DELETE FROM parts
-    WHERE shard = $1 AND log = $2 AND first_offset < $4 AND last_offset < $4 AND $4 = (TABLE step)
+    WHERE shard = $1 AND log = $2 AND first_offset < $7 AND last_offset < $7 AND $4 = (TABLE step)
     RETURNING 1
 ), done AS (
     -- The counts make the deletions finish before the log's row is locked, which delays commits.

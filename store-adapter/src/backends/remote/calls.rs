@@ -50,26 +50,27 @@ pub(super) struct Core {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) logs: Registry<Log>,
     pub(super) cache: Cache,
-    pub(super) call_metrics: Requests,
+    pub(super) call_metrics: Arc<Requests>,
     pub(super) counts: OnceLock<CommitCounts>,
     pub(super) downloads: Mutex<Downloads>,
     pub(super) ceilings: Mutex<Ceilings>,
     pub(super) sweepers: AtomicUsize,
-    read_permits: Semaphore,
+    /// Reads of an archive have their own, so that its outage delays no others.
+    read_permits: [Semaphore; 2],
     /// After this time a claim is tried only once, because a running broker retries it itself.
     startup_deadline: Mutex<Duration>,
 }
 
 impl Core {
-    pub(super) fn new(env: Env, engine: Arc<dyn Engine>) -> Self {
+    pub(super) fn new(env: Env, engine: Arc<dyn Engine>, call_metrics: Arc<Requests>) -> Self {
         Self {
             env,
             engine,
             logs: Registry::default(),
             cache: Cache::default(),
-            call_metrics: Requests::default(),
+            call_metrics,
             counts: OnceLock::new(),
-            read_permits: Semaphore::new(READING_BYTES_MAX as usize),
+            read_permits: [READING_BYTES_MAX as usize; 2].map(Semaphore::new),
             downloads: Mutex::default(),
             ceilings: Mutex::default(),
             sweepers: AtomicUsize::new(0),
@@ -99,7 +100,7 @@ impl Core {
         let is_download = matches!(name, "fetch" | "locate")
             && self.engine.limits_requests()
             && self.engine.combines_reads();
-        let limit = if is_download {
+        let limit = if is_download || name == "fetch_archived" {
             DOWNLOAD_TIMEOUT
         } else {
             CALL_TIMEOUT
@@ -270,7 +271,10 @@ impl Core {
         let bytes = u32::try_from(bytes)
             .unwrap_or(u32::MAX)
             .clamp(READING_BYTES_MAX / reads_max, READING_BYTES_MAX / 4);
-        self.read_permits.acquire_many(bytes).await.ok()
+        self.read_permits[usize::from(span.is_archived)]
+            .acquire_many(bytes)
+            .await
+            .ok()
     }
 
     pub(super) async fn find_epoch(
@@ -301,7 +305,12 @@ impl Core {
 
     pub(super) async fn fetch(&self, span: RowSpan) -> Result<Vec<Row>, StoreError> {
         let _permit = self.admit(&span).await;
-        let metric = ("fetch", |rows: &Vec<Row>| bytes(rows));
+        let name = if span.is_archived {
+            "fetch_archived"
+        } else {
+            "fetch"
+        };
+        let metric = (name, |rows: &Vec<Row>| bytes(rows));
         self.call_idempotent(metric, |engine| async move { engine.fetch(span).await })
             .await
     }

@@ -44,6 +44,8 @@ pub struct LogMetadata {
     pub bounds: Bounds,
     /// Whether the log is deleted, and waits for [`Engine::sweep`] to remove it.
     pub is_deleted: bool,
+    /// The rows below this offset have moved to an archive.
+    pub(crate) archived_offset: i64,
 }
 
 impl LogMetadata {
@@ -57,7 +59,13 @@ impl LogMetadata {
             last_epoch: None,
             bounds: Bounds::default(),
             is_deleted: false,
+            archived_offset: 0,
         }
+    }
+
+    /// The first offset that is neither deleted nor archived.
+    pub(crate) fn local_start(&self) -> i64 {
+        self.bounds.start.max(self.archived_offset)
     }
 }
 
@@ -97,6 +105,31 @@ pub struct Change {
     pub rows: Vec<Row>,
     /// The *parts* to insert or replace. A part summarizes consecutive rows; its key is its `base`.
     pub parts: Vec<BatchRange>,
+    /// The rows that move to an archive.
+    pub(crate) archived: Vec<ArchivedRun>,
+}
+
+/// Names an object of an archive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ObjectName {
+    pub(crate) shard: ShardId,
+    pub(crate) created_ms: i64,
+    /// Random and positive, so that no name is used twice, even after a restore.
+    pub(crate) nonce: i64,
+}
+
+/// Consecutive rows of one part, within an object.
+#[derive(Debug, Clone, Copy)]
+#[allow(dead_code, reason = "it depends on the features")]
+pub(crate) struct ArchivedRun {
+    pub(crate) range: BatchRange,
+    /// The leader epoch of its last batch.
+    pub(crate) last_epoch: i32,
+    pub(crate) object: ObjectName,
+    /// Its position, length and checksum in the object.
+    pub(crate) at: i64,
+    pub(crate) len: i64,
+    pub(crate) crc: u32,
 }
 
 /// A range of one log's rows to read.
@@ -113,6 +146,8 @@ pub struct RowSpan {
     pub max_bytes: u64,
     /// Whether `max_bytes` also applies to the first row. Otherwise that row is always returned.
     pub within: bool,
+    /// Whether the first row was in an archive when the span was chosen.
+    pub(crate) is_archived: bool,
 }
 
 /// Rows that an engine can download without any others.

@@ -28,6 +28,8 @@ struct State {
     parts: VecDeque<BatchRange>,
     /// The last rows of the log. A row's `piece` is its offset range and size.
     cached_rows: VecDeque<Row>,
+    /// How often compaction has replaced rows under this claim.
+    compactions: u64,
 }
 
 #[derive(Debug)]
@@ -66,6 +68,7 @@ impl Log {
                 metadata,
                 parts: parts.into(),
                 cached_rows: VecDeque::new(),
+                compactions: 0,
             }),
         })
     }
@@ -76,6 +79,24 @@ impl Log {
 
     pub(super) fn bounds(&self) -> Bounds {
         self.state.lock().metadata.bounds
+    }
+
+    pub(super) fn local_start(&self) -> i64 {
+        self.state.lock().metadata.local_start()
+    }
+
+    pub(super) fn compactions(&self) -> u64 {
+        self.state.lock().compactions
+    }
+
+    /// If `from` is archived, a span of whole parts. No archived run crosses the end of a part.
+    pub(super) fn archived_span(&self, from: i64, max_bytes: u64) -> Option<RowSpan> {
+        let end = Some(self.state.lock().metadata.archived_offset).filter(|it| from < *it)?;
+        let parts = self.parts(from, |taken, next| {
+            taken + next.bytes <= max_bytes && next.base < end
+        });
+        let bytes = parts.iter().map(|it| it.bytes).sum();
+        Some(self.span(from..=parts.last()?.last.min(end - 1), bytes))
     }
 
     /// The bounds, if a read may begin at `from`.
@@ -95,6 +116,7 @@ impl Log {
         RowSpan {
             shard: self.shard_id(),
             log: self.number,
+            is_archived: *keys.start() < self.state.lock().metadata.archived_offset,
             keys,
             max_bytes,
             // The first row may exceed `max_bytes`.
@@ -212,6 +234,7 @@ impl Log {
         }
         // A compaction has replaced the rows at these offsets.
         if let Some(cleared) = &change.cleared {
+            state.compactions += 1;
             state.cached_rows = VecDeque::new();
             state.parts.retain(|it| !cleared.contains(&it.base));
         }

@@ -7,6 +7,8 @@
 //! Memory holds each log's bounds, its newest batches, and its *parts*: summaries of consecutive
 //! rows (`log`).
 
+#[cfg(all(feature = "postgres", feature = "s3"))]
+pub(crate) mod archiving;
 mod calls;
 mod ceilings;
 #[cfg(any(feature = "postgres", feature = "s3"))]
@@ -34,6 +36,8 @@ use uuid::Uuid;
 use self::calls::Core;
 use self::counts::CommitCounts;
 pub use self::counts::{RECOVERY_ADVICE, forget_commit_counts};
+#[allow(unused_imports, reason = "it depends on the features")]
+pub(crate) use self::engine::{ArchivedRun, ObjectName};
 pub use self::engine::{
     Change, Claim, Engine, Extent, GroupCommit, LogMetadata, Logs, Row, RowSpan,
 };
@@ -47,6 +51,7 @@ use self::shard::Shard;
 pub use self::{GroupCommit as Round, LogMetadata as Head, RowSpan as Span};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::{BoxFuture, Env};
+use crate::store::archive::Archive;
 use crate::store::distance::{Ceiling, EpochBoundary, Prefetch, Residence};
 use crate::store::{
     AtomicScope, BatchRange, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op,
@@ -62,7 +67,8 @@ const MAX_APPEND: usize = 16 << 20;
 pub struct RemoteStore {
     /// The engine and the open logs, shared with the writer tasks.
     core: Arc<Core>,
-    shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
+    shards: Arc<Mutex<BTreeMap<ShardId, Arc<Shard>>>>,
+    archive: Option<Box<dyn Archive>>,
     /// Why these shards failed to open.
     failures: Mutex<BTreeMap<ShardId, StoreError>>,
     /// Held while a shard is opened or closed.
@@ -74,9 +80,14 @@ pub struct RemoteStore {
 impl RemoteStore {
     /// A store with no shard open.
     pub fn new(env: Env, engine: impl Engine) -> Self {
+        Self::with_core(Core::new(env, Arc::new(engine), Arc::default()))
+    }
+
+    fn with_core(core: Core) -> Self {
         Self {
-            core: Arc::new(Core::new(env, Arc::new(engine))),
-            shards: Mutex::default(),
+            core: Arc::new(core),
+            shards: Arc::default(),
+            archive: None,
             failures: Mutex::default(),
             shard_locks: Mutex::default(),
             compaction_lock: tokio::sync::Mutex::default(),
@@ -415,6 +426,10 @@ impl LogStore for RemoteStore {
 
     fn allow_upgrade(&self, is_allowed: bool) {
         self.core.engine.allow_upgrade(is_allowed);
+    }
+
+    fn archive(&self) -> Option<&dyn Archive> {
+        self.archive.as_deref()
     }
 
     fn ceilings(&self) -> Vec<Ceiling> {

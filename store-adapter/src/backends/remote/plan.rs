@@ -10,7 +10,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::log::Log;
-use super::{Change, Claim, GroupCommit, LogMetadata, MAX_APPEND, Row};
+use super::{ArchivedRun, Change, Claim, GroupCommit, LogMetadata, MAX_APPEND, Row};
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::BatchHeader;
 use crate::store::registry::{Registry, RegistryEntry as _};
@@ -43,8 +43,31 @@ pub(super) struct Replace {
     pub(super) bytes_after: u64,
 }
 
+/// Identifies the rows of a log as they were at some moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Revision {
+    pub(crate) id: LogId,
+    pub(crate) claim: Claim,
+    pub(crate) number: i64,
+    compactions: u64,
+}
+
+impl Revision {
+    pub(super) fn of(log: &Log) -> Self {
+        Self {
+            id: log.id(),
+            claim: log.shard.claim,
+            number: log.number,
+            compactions: log.compactions(),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) enum Command {
+    /// Replaces the oldest rows of logs with their copies in one object, and verifies the claim.
+    #[allow(dead_code, reason = "it depends on the features")]
+    Archive(Vec<(Revision, ArchivedRun)>),
     Write(Vec<Op>),
     /// Creates a log with this topic name.
     Create(LogId, String),
@@ -104,6 +127,7 @@ impl Change {
             cleared: None,
             rows: Vec::new(),
             parts: Vec::new(),
+            archived: Vec::new(),
         }
     }
 
@@ -173,6 +197,7 @@ impl<'a> Plan<'a> {
         match command {
             Command::Write(ops) => return self.atomic_write(&ops),
             Command::Replace(replace) => return self.replace(*replace),
+            Command::Archive(runs) => self.archive(runs),
             Command::Create(id, name) => {
                 let index = i64::try_from(self.changes.len()).unwrap_or(i64::MAX);
                 if index >= LOGS_PER_COMMIT {
@@ -205,6 +230,25 @@ impl<'a> Plan<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Skips a run that would leave a gap, or whose rows have changed since they were copied.
+    fn archive(&mut self, runs: Vec<(Revision, ArchivedRun)>) {
+        self.must_check_claim = true;
+        for (revision, run) in runs {
+            if self
+                .logs
+                .get(revision.id)
+                .is_some_and(|it| Revision::of(&it) == revision)
+                && let Ok(metadata) = self.metadata(revision.id)
+                && run.range.base >= metadata.archived_offset
+                && (run.range.base..=run.range.last).contains(&metadata.local_start())
+            {
+                let change = self.change(metadata);
+                change.head.archived_offset = run.range.last + 1;
+                change.archived.push(run);
+            }
+        }
     }
 
     /// Validates all operations before it plans any.
@@ -254,6 +298,9 @@ impl<'a> Plan<'a> {
         }
         // Fails if the log was deleted, or trimmed past `from`, since the rows were read.
         log.bounds_for(from)?;
+        if metadata.archived_offset > metadata.bounds.start {
+            return Err(StoreError::Unsupported("compaction of archived records"));
+        }
         let parts = log.parts(from, |_, next| next.base <= last);
         let mut part = parts
             .iter()
@@ -264,10 +311,10 @@ impl<'a> Plan<'a> {
         let times = replace.rows.iter().map(|it| it.piece.max_timestamp);
         part.max_timestamp = times.fold(part.max_timestamp, i64::max);
         let change = Change {
-            head: metadata,
             cleared: Some(from..=last),
             rows: replace.rows,
             parts: vec![part],
+            ..Change::with_metadata(metadata)
         };
         self.changes.insert(replace.id, change);
         Ok(())

@@ -94,6 +94,9 @@ impl Core {
 
     /// The span of the engine's [`Extent`](super::Extent) at `from`, if it has extents.
     pub(super) fn aligned_span(&self, log: &Log, from: i64, max_bytes: u64) -> Option<RowSpan> {
+        if let Some(span) = log.archived_span(from, max_bytes) {
+            return Some(span);
+        }
         let last = log.bounds().end - 1;
         let extent = self.engine.extent(&log.span(from..=last, max_bytes))?;
         Some(log.span(from..=last.min(extent.last), extent.bytes))

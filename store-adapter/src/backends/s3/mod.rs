@@ -6,6 +6,8 @@
 //! `shard` commits and reads, and `sweep` deletes the objects that `garbage` selects. `objects`
 //! makes the requests, and `Sender` adds timeouts and retries.
 
+#[cfg(feature = "postgres")]
+pub(super) mod archive;
 mod chain;
 mod claim;
 mod config;
@@ -119,16 +121,28 @@ impl S3 {
             .ok_or(StoreError::Fenced)
     }
 
-    /// Loads a shard, read-only if there is no `claim`. Returns its last commit number (stored as
-    /// `round`) and its logs.
-    async fn load(&self, shard: ShardId, claim: Option<Claim>) -> Result<(i64, Logs), StoreError> {
-        let dir = ShardDir {
+    fn dir(&self, shard: ShardId) -> ShardDir {
+        ShardDir {
             objects: Arc::clone(&self.objects),
             downloads: Arc::clone(&self.downloads),
             runtime: Arc::clone(&self.env.runtime),
             shard,
             index_len_max: u32::MAX,
-        };
+        }
+    }
+
+    async fn stored_shards(&self) -> Result<Vec<ShardId>, StoreError> {
+        let dirs = self.objects.dirs().await?;
+        let ids = dirs
+            .iter()
+            .filter_map(|it| it.strip_prefix("shard-")?.parse().ok());
+        Ok(ids.map(ShardId).collect())
+    }
+
+    /// Loads a shard, read-only if there is no `claim`. Returns its last commit number (stored as
+    /// `round`) and its logs.
+    async fn load(&self, shard: ShardId, claim: Option<Claim>) -> Result<(i64, Logs), StoreError> {
+        let dir = self.dir(shard);
         let state = dir.load(claim).await?;
         let loaded = (state.position.round, state.logs());
         self.shards
@@ -240,10 +254,8 @@ impl Engine for S3 {
         Box::pin(async move {
             self.check(self.identity().await?, cluster_id)?;
             let mut shards = BTreeMap::new();
-            for dir in self.objects.dirs().await? {
-                if let Some(Ok(id)) = dir.strip_prefix("shard-").map(str::parse) {
-                    shards.insert(ShardId(id), self.load(ShardId(id), None).await?.1);
-                }
+            for id in self.stored_shards().await? {
+                shards.insert(id, self.load(id, None).await?.1);
             }
             Ok(shards.into_iter().collect())
         })

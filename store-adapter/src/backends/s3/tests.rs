@@ -196,6 +196,7 @@ async fn next_change(engine: &S3, head: &LogMetadata, writer: u64, dice: u8) -> 
         cleared,
         rows,
         parts: Vec::new(),
+        archived: Vec::new(),
     }
 }
 
@@ -206,6 +207,7 @@ fn span(from: i64, to: i64) -> RowSpan {
         keys: from..=to,
         max_bytes: u64::MAX,
         within: false,
+        is_archived: false,
     }
 }
 
@@ -445,6 +447,7 @@ async fn oversized_checkpoint_is_not_written_and_nothing_is_deleted_for_it() {
             cleared: None,
             rows: (0..9).map(|offset| row(offset, 1)).collect(),
             parts: Vec::new(),
+            archived: Vec::new(),
         }];
         let group_commit = GroupCommit {
             claim,

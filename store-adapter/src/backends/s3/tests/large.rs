@@ -207,6 +207,7 @@ async fn restarts_and_frees_space(live: usize, loaded: impl FnOnce()) {
         cleared: None,
         rows: Vec::new(),
         parts: Vec::new(),
+        archived: Vec::new(),
     }];
     let trim = GroupCommit {
         claim,
