@@ -88,7 +88,7 @@ services:
     stop_grace_period: 30s
   postgres:
     image: postgres:15
-    profiles: [postgres, stateless, tables]
+    profiles: [postgres, archive, stateless, tables]
     environment:
       POSTGRES_USER: fencepost
       POSTGRES_PASSWORD: *password
@@ -116,7 +116,7 @@ services:
     stop_grace_period: 30s
   minio:
     image: quay.io/minio/minio:RELEASE.2025-01-20T14-49-07Z
-    profiles: [s3]
+    profiles: [s3, archive]
     # MinIO takes a directory for a bucket.
     entrypoint: [sh, -c, "mkdir -p /data/records && exec minio server /data"]
     environment:
@@ -128,6 +128,28 @@ services:
       start_period: 60s
     volumes:
       - minio:/data
+
+  # A broker on PostgreSQL whose older records move to the S3 server: see docs/archive.md.
+  with-archive:
+    build: .
+    profiles: [archive]
+    command: [serve, --data-dir, /var/lib/fencepost,
+      --store, "postgres://fencepost@postgres/fencepost?schema=archived",
+      --archive, "s3://records/archive?endpoint=http://minio:9000",
+      --default, "listeners=PLAINTEXT://0.0.0.0:9092",
+      --default, "advertised.listeners=PLAINTEXT://localhost:9101"]
+    environment:
+      PGPASSWORD: *password
+      AWS_ACCESS_KEY_ID: fencepost
+      AWS_SECRET_ACCESS_KEY: *password
+    depends_on:
+      postgres: {condition: service_healthy}
+      minio: {condition: service_healthy}
+    ports:
+      - "127.0.0.1:9101:9092"
+    volumes:
+      - with-archive:/var/lib/fencepost
+    stop_grace_period: 30s
 
   # Three brokers that keep everything in PostgreSQL: see docs/cluster.md.
   stateless-0:
@@ -270,6 +292,7 @@ volumes:
   postgres: {}
   on-s3: {}
   minio: {}
+  with-archive: {}
   tables: {}
 secrets:
   admin-token:

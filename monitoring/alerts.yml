@@ -103,6 +103,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A broker fails to use PostgreSQL or S3. Its /readyz has the cause.
+      - alert: FencepostArchiveBacklog
+        expr: fencepost_archive_lag_seconds > 900
+        labels: {severity: warning}
+        annotations:
+          summary: Records do not move to the archive. See the console's Cluster page.
       - alert: FencepostOwnerlessSlot
         expr: fencepost_ownerless_slots > 0
         for: 1m

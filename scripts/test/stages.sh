@@ -197,7 +197,7 @@ stage_wire-stores() {
         --skip transactions::crashes --skip the_newest_record_of_every_key \
         --skip fetch_lists_the_aborted_transactions || status=1
     # The two tests that are skipped replace or restore the embedded store's files.
-    for store in postgres: s3:; do
+    for store in postgres: s3: archive:; do
         FENCEPOST_WIRE_STORE=$store wire compaction:: retention:: trimming:: idempotence:: kill:: \
             order:: records:: pipeline:: transactions:: reading:: topics:: brokers:: share:: \
             migration::mirror --skip an_incompatible_broker --skip a_source_that_was_truncated ||

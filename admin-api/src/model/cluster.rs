@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use super::Source;
 use crate::fault::Fault;
-use crate::views::{ClusterViews, ConfigEntry, PollStatus};
+use crate::views::{ArchiveUsage, ClusterViews, ConfigEntry, PollStatus};
 
 /// A broker that has registered on the volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -250,6 +250,9 @@ pub(crate) struct BrokerHealth {
     pub(crate) problems: Vec<CheckResult>,
     /// Its active injected faults.
     pub(crate) faults: Vec<Fault>,
+    /// Present if the broker has an archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) archive: Option<ArchiveUsage>,
 }
 
 /// The health of all live brokers.

@@ -17,5 +17,6 @@ pub(crate) fn local(app: &App) -> BrokerHealth {
         broker: app.gateway.broker(),
         problems: problems.collect(),
         faults: faults::active(app),
+        archive: app.gateway.data().archive_usage(),
     }
 }

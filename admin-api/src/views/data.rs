@@ -141,6 +141,12 @@ pub trait DataViews: Send + Sync {
         Vec::new()
     }
 
+    /// The size of each part of a store that has an archive.
+    #[doc(hidden)]
+    fn archive_usage(&self) -> Option<ArchiveUsage> {
+        None
+    }
+
     /// The value of a broker config at startup.
     fn setting(&self, key: &str) -> Option<String> {
         None
@@ -233,4 +239,19 @@ pub struct ConfigEntry {
     pub ignored: bool,
     /// What the config does, or why it is ignored.
     pub description: String,
+}
+
+/// Where the records of a broker's partitions are. The sizes are estimates.
+#[doc(hidden)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ArchiveUsage {
+    /// The records in the database.
+    pub local_bytes: u64,
+    /// The records in the archive.
+    pub remote_bytes: u64,
+    /// The records in the database that are due for the archive.
+    pub backlog_bytes: u64,
+    /// For how long a partition has had a backlog.
+    pub lag_ms: u64,
 }

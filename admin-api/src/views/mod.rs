@@ -23,7 +23,7 @@ use coordinator::service::txns::SlotGap;
 use coordinator::volume::format::{FencesFile, HistoryLine, IdBlockFile};
 pub use futures_util::future::BoxFuture;
 
-pub use self::data::{ConfigEntry, DataViews, LedPartition, Topic};
+pub use self::data::{ArchiveUsage, ConfigEntry, DataViews, LedPartition, Topic};
 pub(crate) use self::decoding::Decoding;
 pub use self::external::{ExternalGroup, ExternalMember, ExternalViews, OFFSETS_TOPIC, PollStatus};
 pub(crate) use self::record::Payload;

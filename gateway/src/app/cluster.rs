@@ -89,6 +89,9 @@ impl ClusterParams {
         membership.session_timeout = cluster.session_timeout;
         membership.rebalance = cluster.rebalance;
         membership.polls_sparingly = !config.broker.settings.get("state").value.is_empty();
+        if let StoreKind::Remote(server) = &config.store {
+            membership.archive = server.archive();
+        }
         membership.lacks_tls = security.peer_tls.is_none();
         let encryption = match (security.encrypts_peers, security.selects_peer_protocol) {
             (false, _) => Encryption::Never,

@@ -116,6 +116,9 @@ impl Broker {
         // Only errors that this change introduces are rejected.
         topic_config::check_change(&resolve(&current.configs), &resolve(&configs))
             .map_err(TopicError::InvalidConfig)?;
+        if resolve(&configs).rules.compact && !current.rules.compact {
+            self.check_not_archived(id).await?;
+        }
         if validate_only || configs == current.configs {
             return Ok(());
         }
@@ -247,7 +250,12 @@ impl Broker {
     /// Logs each topic config without effect once, with the first topic that has it.
     pub(super) fn warn_of_no_effect(&self, topic: &CatalogueTopic) {
         for (config, value) in &topic.configs {
-            let key = find(config).filter(|key| topic_config::has_no_effect(key, value));
+            let key = find(config).filter(|key| {
+                topic_config::has_no_effect(key, value)
+                    || (key.needs_archive()
+                        && self.store.archive().is_none()
+                        && value != key.default)
+            });
             if key.is_some_and(|key| self.registry.warned_configs.lock().insert(key.name)) {
                 let topic = topic.name.as_str();
                 tracing::warn!(topic, config, "topic config is stored but has no effect");

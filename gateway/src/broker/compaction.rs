@@ -126,7 +126,13 @@ impl Broker {
     /// A partition's compaction settings, from its topic's current configs; `None` to skip it.
     fn compaction_pass(&self, log: LogId, may_seal: bool) -> Option<CompactionPass> {
         let topic = self.topic_by_id(log.topic)?;
-        let compacted = topic.rules.compact && topic.may_delete_records();
+        let compacted = topic.rules.compact
+            && topic.may_delete_records()
+            && topic
+                .partitions
+                .get(log.partition as usize)?
+                .archived_end()
+                .is_none();
         compacted.then_some(CompactionPass {
             rules: topic.rules.compaction,
             retention: topic.rules.retention,

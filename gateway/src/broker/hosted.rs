@@ -126,6 +126,8 @@ pub(super) struct TopicRegistry {
     pub(super) completion_queues: parking_lot::Mutex<BTreeMap<ShardId, CompletionQueue>>,
     /// Topic configs that were logged as having no effect.
     pub(super) warned_configs: parking_lot::Mutex<BTreeSet<&'static str>>,
+    /// Why archiving does not work as configured.
+    pub(super) archive_problem: parking_lot::Mutex<Option<String>>,
     /// Serializes changes to topics, configs and shard ownership.
     pub(super) change_lock: tokio::sync::Mutex<()>,
 }

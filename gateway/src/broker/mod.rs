@@ -3,6 +3,7 @@
 //! outlives a request belongs here.
 
 mod alter;
+mod archive;
 mod catalogue;
 mod compaction;
 mod disk_usage;

@@ -113,7 +113,12 @@ fn log_change(old: &StoreReport, new: &StoreReport, wait: Duration) {
 
 impl Broker {
     pub(crate) async fn watch_store(&self, node: &ClusterNode) {
-        futures_util::future::join(self.watch_store_access(node), self.follow_members(node)).await;
+        futures_util::future::join3(
+            self.watch_store_access(node),
+            self.follow_members(node),
+            self.run_archive(node),
+        )
+        .await;
     }
 
     /// Runs until it is dropped, unless the store has no probe.

@@ -27,8 +27,7 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("log.preallocate", KAFKA_FORMAT_ONLY),
     ("log.segment.delete.", KAFKA_FORMAT_ONLY),
     ("log.dir.failure.", KAFKA_FORMAT_ONLY),
-    ("log.local.retention.", "tiered storage is not supported"),
-    ("log.remote.", "tiered storage is not supported"),
+    ("log.remote.", "`archive` takes the place of tiered storage"),
     (
         "max.decompressed.",
         "a batch is limited to 64 MiB after decompression",
@@ -95,7 +94,7 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("quota.", "quotas are set with AlterClientQuotas"),
     ("client.quota.", NO_CLASSES),
     ("metrics.", "metrics are served on the admin port"),
-    ("remote.", "tiered storage is not supported"),
+    ("remote.", "`archive` takes the place of tiered storage"),
     ("telemetry.", "client telemetry is not collected"),
     ("kafka.metrics.", "metrics are served on the admin port"),
     (

@@ -215,7 +215,7 @@ impl Settings {
             self.warn(name, &origin, UnusedReason::Ignored(NEAREST_APPLIES));
         }
         let mut value = nearest.unwrap_or_else(|| value.to_owned());
-        if matches!(key.name, "store" | "state") {
+        if matches!(key.name, "store" | "state" | "archive") {
             (value, *self.passwords.entry(key.name).or_default()) = hide_password(&value);
             self.url_sources.remove(key.name);
         }

@@ -1,10 +1,12 @@
-//! Parses the URLs in `store` and `state`, which select where records and the volume are kept, and
+//! Parses the URLs in `store`, `archive` and `state`, which select where data is kept, and
 //! keeps their secrets out of logs and error messages.
 
 use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+#[cfg(feature = "s3")]
+use store_adapter::s3::S3Config;
 use store_adapter::server::Server;
 #[cfg(feature = "postgres")]
 use store_adapter::{postgres::PostgresConfig, runtime::reload::Reloading};
@@ -125,13 +127,20 @@ impl Settings {
 }
 
 #[cfg(feature = "s3")]
-fn s3(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
+fn s3(settings: &Settings, key: &str) -> Result<Box<S3Config>, ConfigError> {
     let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-    let config = store_adapter::s3::S3Config::parse(url, variables);
-    let config = config
-        .map_err(|reason| settings.invalid_value("store", format!("a URL for which {reason}")))?;
-    Ok(StoreKind::Remote(Server::S3(Box::new(config))))
+    S3Config::parse(&settings.get(key).value, variables)
+        .map(Box::new)
+        .map_err(|reason| settings.invalid_value(key, format!("a URL for which {reason}")))
+}
+
+fn with_archive(settings: &Settings) -> Result<Server, ConfigError> {
+    #[cfg(all(feature = "postgres", feature = "s3"))]
+    if let Some(Server::Postgres(database)) = postgres(settings, "store")? {
+        return Ok(Server::Archived(database, s3(settings, "archive")?));
+    }
+    Err(settings.invalid_value("archive", "empty, unless store is a postgres:// URL"))
 }
 
 /// The store and the data directory.
@@ -141,13 +150,19 @@ pub(super) fn parse(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigE
         return Err(settings.invalid_value("log.dirs", "a directory path"));
     }
     let (url, state) = (settings.get("store").value, settings.state()?);
+    if !settings.get("archive").value.is_empty() {
+        return Ok((StoreKind::Remote(with_archive(settings)?), dirs.into()));
+    }
     #[cfg(feature = "postgres")]
     if let Some(server) = postgres(settings, "store")? {
         return Ok((StoreKind::Remote(server), dirs.into()));
     }
     #[cfg(feature = "s3")]
     if url.starts_with("s3://") {
-        return Ok((s3(settings, &url)?, dirs.into()));
+        return Ok((
+            StoreKind::Remote(Server::S3(s3(settings, "store")?)),
+            dirs.into(),
+        ));
     }
     if state.is_some() {
         let allowed =

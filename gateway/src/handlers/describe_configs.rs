@@ -236,7 +236,9 @@ fn topic_config(broker: &Broker, configs: &BTreeMap<String, String>, key: &Topic
         values.extend(explicit_values(broker, name));
     }
     let default = key.broker.unwrap_or(key.name);
-    values.push((default.into(), key.default.to_owned(), Source::Default));
+    let is_archived = key.name == "remote.storage.enable" && broker.archives_by_default(configs);
+    let value = if is_archived { "true" } else { key.default };
+    values.push((default.into(), value.to_owned(), Source::Default));
     ConfigInfo {
         name: key.name.into(),
         config_type: key.config_type,

@@ -1,8 +1,8 @@
 //! ListOffsets (key 2), versions 1 to 10.
 //!
 //! v2 adds the isolation level, v4 leader epochs, v5 `OFFSET_NOT_AVAILABLE (78)`, v7 the max
-//! timestamp query, v8 the earliest local offset, and v9 the latest tiered offset, which is always
-//! -1 because there is no tiered storage.
+//! timestamp query, v8 the earliest local offset, and v9 the latest tiered offset, which is -1
+//! unless records are archived.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -115,8 +115,17 @@ async fn offset_for_timestamp(
         LATEST => Ok(partition.latest(isolation)),
         EARLIEST => partition.earliest().await.map_err(to_code),
         MAX_TIMESTAMP if version >= 7 => partition.max_timestamp(isolation).await.map_err(to_code),
-        EARLIEST_LOCAL if version >= 8 => partition.earliest().await.map_err(to_code),
-        LATEST_TIERED if version >= 9 => Ok(ListedOffset::NONE),
+        EARLIEST_LOCAL if version >= 8 => match partition.archived_end() {
+            Some(offset) => Ok(ListedOffset {
+                offset,
+                ..ListedOffset::NONE
+            }),
+            None => partition.earliest().await.map_err(to_code),
+        },
+        LATEST_TIERED if version >= 9 => Ok(ListedOffset {
+            offset: partition.archived_end().unwrap_or(0) - 1,
+            ..ListedOffset::NONE
+        }),
         at if at >= 0 => partition
             .offset_for_timestamp(at, isolation)
             .await

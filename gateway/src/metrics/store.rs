@@ -9,6 +9,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, EncodeM
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use store_adapter::store::archive::{Archive, Usage};
 use store_adapter::store::{LogStore, RequestTotals};
 
 #[derive(Debug)]
@@ -16,6 +17,7 @@ pub(super) struct StoreRequests(pub(super) Arc<dyn LogStore>);
 
 impl Collector for StoreRequests {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        encode_archive(&mut encoder, self.0.archive().map(Archive::usage))?;
         let Some(requests) = self.0.requests() else {
             return Ok(());
         };
@@ -38,6 +40,27 @@ impl Collector for StoreRequests {
         let help = "Bytes written or read by requests to the store's server";
         family(to, all, ("store_request_bytes", help), |it| it.bytes)
     }
+}
+
+fn encode_archive(encoder: &mut DescriptorEncoder<'_>, usage: Option<Usage>) -> fmt::Result {
+    let mut gauge = |name, help, value: u64| {
+        ConstGauge::new(value).encode(encoder.encode_descriptor(
+            name,
+            help,
+            None,
+            MetricType::Gauge,
+        )?)
+    };
+    if let Some(it) = usage {
+        gauge("archive_local_bytes", "In the database", it.local_bytes)?;
+        gauge("archive_remote_bytes", "In the archive", it.archived_bytes)?;
+        gauge("archive_backlog_bytes", "Due to move", it.backlog_bytes)?;
+    }
+    let (help, ms) = (
+        "For how long a partition has had a backlog",
+        usage.map_or(0, |it| it.lag_ms),
+    );
+    gauge("archive_lag_seconds", help, ms / 1000)
 }
 
 fn family<N: EncodeCounterValue>(

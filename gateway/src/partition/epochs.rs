@@ -70,6 +70,13 @@ impl Partition {
         }
     }
 
+    /// The offset after the last archived record, if there is one.
+    pub(crate) fn archived_end(&self) -> Option<i64> {
+        let store = &self.deps.store;
+        let end = store.archive()?.local_start(self.id)?;
+        (end > store.bounds(self.id)?.start).then_some(end)
+    }
+
     /// Handles an out-of-range read. Returns `Ok` if a concurrent deletion moved the log start
     /// offset since `before`, in which case the caller retries.
     fn check_log_start_moved(&self, before: VisibleOffsets) -> Result<(), ReadError> {

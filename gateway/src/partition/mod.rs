@@ -180,8 +180,9 @@ pub struct Partition {
     deps: PartitionDeps,
     state: Mutex<State>,
     visible: watch::Sender<VisibleOffsets>,
-    /// Held while a snapshot is written, so that an older one never replaces a newer one.
-    snapshot_lock: tokio::sync::Mutex<()>,
+    /// Held while a snapshot is written, so that an older one never replaces a newer one. It has
+    /// the log end offset of the last one written.
+    snapshot_lock: tokio::sync::Mutex<i64>,
     /// Compaction progress. Never locked together with another lock.
     cleaner: Mutex<compaction::CleanerState>,
     /// Retention's cached timestamp for the start of the log. Never locked with another lock.

@@ -353,8 +353,7 @@ impl Partition {
 }
 
 /// Whether the batches that a snapshot names (its `proofs`) are in the log with the same CRCs
-/// (`INV-P4`). Batches below the log start offset are skipped: their deletion wrote a snapshot
-/// first.
+/// (`INV-P4`). Deleted and archived batches are skipped: both steps write a snapshot first.
 async fn snapshot_matches_log(
     store: &dyn LogStore,
     id: LogId,
@@ -368,8 +367,9 @@ async fn snapshot_matches_log(
     if snapshot_end > bounds.end || (restored.proofs.is_empty() && snapshot_end > 0) {
         return Ok(false);
     }
+    let local_start = store.archive().and_then(|it| it.local_start(id));
     for proof in &restored.proofs {
-        if proof.base_offset < bounds.start {
+        if proof.base_offset < local_start.unwrap_or(bounds.start) {
             continue;
         }
         if proof.base_offset >= bounds.end {

@@ -185,8 +185,25 @@ impl Partition {
 
     /// Writes a snapshot and waits until it is durable.
     pub async fn write_snapshot(&self) -> Result<(), String> {
-        let _one_at_a_time = self.snapshot_lock.lock().await;
-        self.deps.snapshots.write(self.snapshot()).await
+        let mut saved_end = self.snapshot_lock.lock().await;
+        let snapshot = self.snapshot();
+        let end = snapshot.image.log_end_offset;
+        self.deps
+            .snapshots
+            .write(snapshot)
+            .await
+            .map(|()| *saved_end = end)
+    }
+
+    /// Returns how far below `end` batches may be archived. They are stable and in a snapshot, so
+    /// the partition opens without them.
+    pub(crate) async fn prepare_archiving(&self, end: i64) -> Result<i64, String> {
+        let _permit = self.deps.snapshot_pace.write_permits.acquire().await;
+        let end = end.min(self.visible().last_stable);
+        if *self.snapshot_lock.lock().await < end && !self.is_closed() {
+            self.write_snapshot().await?;
+        }
+        Ok(end.min(*self.snapshot_lock.lock().await))
     }
 
     /// Durable bytes that no snapshot covers.

@@ -8,6 +8,8 @@ replicas: 1
 state: ""
 # A postgres:// or s3:// URL for the records. By default they are stored with the state.
 store: ""
+# An s3:// URL to which older records move from PostgreSQL. Its keys belong in `envSecret`.
+archive: ""
 # Used only without `state`. Kubernetes rejects later changes.
 disk:
   size: 10Gi

@@ -301,6 +301,11 @@ fn launch(
         let setting = setting.replace("{listeners}", &format!("PLAINTEXT://{listen}"));
         command.args(["--override", &setting]);
     }
+    if let Some(archive) = options.server.as_ref().and_then(|it| it.archive.get()) {
+        command.args(["--archive", &archive.url(&Server::name_for(data_dir))]);
+        command.args(["--default", "log.local.retention.ms=1000"]);
+        command.args(["--default", "archive.delete.delay.ms=0"]);
+    }
     for (flag, server) in [("--store", &options.server), ("--state", &options.state)] {
         if let Some(server) = server {
             command.args([flag, &server.url(&Server::name_for(data_dir))]);

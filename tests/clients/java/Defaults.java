@@ -13,8 +13,8 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /**
  * The Java clients with default settings.
  *
- * <p>{@code produce BOOTSTRAP TOPIC RATE SECONDS} sends keyed records of 100 bytes. It prints the
- * 99th percentile and the maximum of the milliseconds from a record's scheduled time to its
+ * <p>{@code produce BOOTSTRAP TOPIC RATE SECONDS BYTES} sends keyed records. It prints the median,
+ * the 99th percentile and the maximum of the milliseconds from a record's scheduled time to its
  * acknowledgement. {@code consume BOOTSTRAP TOPIC PARTITIONS RECORDS} reads from offset 0, and
  * prints the bytes and the seconds.
  */
@@ -24,14 +24,15 @@ public final class Defaults {
     public static void main(String[] args) throws InterruptedException {
         Map<String, Object> config = Map.of("bootstrap.servers", args[1]);
         if (args[0].equals("produce")) {
-            produce(config, args[2], Integer.parseInt(args[3]), Integer.parseInt(args[4]));
+            produce(config, args[2], Integer.parseInt(args[3]), Integer.parseInt(args[4]),
+                    new byte[Integer.parseInt(args[5])]);
         } else {
             consume(config, args[2], Integer.parseInt(args[3]), Integer.parseInt(args[4]));
         }
     }
 
-    private static void produce(Map<String, Object> config, String topic, int rate, int seconds)
-            throws InterruptedException {
+    private static void produce(Map<String, Object> config, String topic, int rate, int seconds,
+            byte[] value) throws InterruptedException {
         var all = new double[rate * (WARM_UP_SECONDS + seconds)];
         var values = new ByteArraySerializer();
         try (var producer = new KafkaProducer<>(config, new StringSerializer(), values)) {
@@ -42,7 +43,7 @@ public final class Defaults {
                 while (System.nanoTime() < due) {
                     Thread.sleep(1);
                 }
-                var record = new ProducerRecord<>(topic, Integer.toString(number), new byte[100]);
+                var record = new ProducerRecord<>(topic, Integer.toString(number), value);
                 producer.send(record, (metadata, error) -> {
                     if (error != null) {
                         error.printStackTrace();
@@ -53,6 +54,7 @@ public final class Defaults {
             }
         }
         var sorted = Arrays.stream(all).skip((long) rate * WARM_UP_SECONDS).sorted().toArray();
+        System.out.print(sorted[sorted.length / 2] + " ");
         System.out.println(sorted[sorted.length / 100 * 99] + " " + sorted[sorted.length - 1]);
     }
 

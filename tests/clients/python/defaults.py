@@ -8,7 +8,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 WARM_UP_SECONDS = 10
 
 
-def produce(config, topic, rate, seconds):
+def produce(config, topic, rate, seconds, size):
     producer, latencies = Producer(config), []
     begin = time.monotonic()
 
@@ -23,10 +23,10 @@ def produce(config, topic, rate, seconds):
         while time.monotonic() < begin + number / rate:
             time.sleep(0.001)
             producer.poll(0)
-        producer.produce(topic, bytes(100), str(number), on_delivery=delivered)
+        producer.produce(topic, bytes(size), str(number), on_delivery=delivered)
     producer.flush()
     latencies.sort()
-    print(1000 * latencies[len(latencies) * 99 // 100], 1000 * latencies[-1])
+    print(*(1000 * latencies[(len(latencies) - 1) * it // 100] for it in (50, 99, 100)))
 
 
 def consume(config, topic, partitions, records):

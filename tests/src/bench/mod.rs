@@ -113,7 +113,7 @@ pub enum Tool {
     Security,
     /// Measures the PostgreSQL and S3 stores beside plain requests to the same server.
     Stores {
-        /// Only this one: postgres or s3.
+        /// Only these, separated by commas: postgres, archive or s3.
         #[arg(long)]
         only: Option<String>,
         /// Leave out what needs a broker.

@@ -1,5 +1,6 @@
 //! The stores on real servers: the conformance suite, and lost or delayed requests.
 
+mod archive;
 mod lookups;
 
 use std::sync::Arc;
@@ -26,6 +27,7 @@ const TOPIC: &str = "orders";
 #[derive(Debug)]
 struct OnServer {
     url: String,
+    archives: bool,
     brokers: Mutex<Vec<Arc<dyn LogStore>>>,
 }
 
@@ -33,7 +35,11 @@ impl OnServer {
     async fn new(url: String) -> Self {
         store_at(&url).attach("cluster").await.unwrap();
         let brokers = Mutex::default();
-        Self { url, brokers }
+        Self {
+            url,
+            archives: false,
+            brokers,
+        }
     }
 }
 
@@ -44,6 +50,9 @@ impl Harness for OnServer {
 
     fn broker(&self) -> Arc<dyn LogStore> {
         let store = store_at(&self.url);
+        if self.archives {
+            archive::move_constantly(&store);
+        }
         self.brokers.lock().push(Arc::clone(&store));
         store
     }

@@ -11,7 +11,7 @@ use crate::console::components::{
 };
 use crate::console::layout::{CLUSTER, Page, TRANSACTIONS, render};
 use crate::console::page_request::{PageRequest, optional, url};
-use crate::console::text::{duration, number, or_dash, pluralize, ranges};
+use crate::console::text::{duration, number, or_dash, pluralize, ranges, size};
 use crate::model::{Cluster, ClusterHealth, ClusterMember, Fences, MarkerQueue, ProducerIds};
 
 pub(crate) async fn page(request: PageRequest) -> Response {
@@ -38,6 +38,7 @@ pub(crate) async fn page(request: PageRequest) -> Response {
         let body = html! {
             (heading("Cluster", &id.unwrap_or_default()))
             @if let Some(cluster) = &cluster { (brokers(cluster, &health)) (ownership(cluster)) }
+            @if health.brokers.iter().any(|it| it.archive.is_some()) { (archive(&health)) }
             #faults { (faults(&health)) }
             (marker_queue(&queue))
             (fences(&request, &fence_page))
@@ -109,6 +110,31 @@ fn ownership(cluster: &Cluster) -> Markup {
         @for note in &cluster.notes { p.notice.info { (note) } }
     };
     card("Ownership", &body)
+}
+
+fn archive(health: &ClusterHealth) -> Markup {
+    let rows = health.brokers.iter().filter_map(|broker| {
+        let usage = broker.archive.as_ref()?;
+        let problem = broker.problems.iter().find(|it| it.name == "archive");
+        Some(html! {
+            td.nowrap { "Broker " (broker.broker) }
+            @for bytes in [usage.local_bytes, usage.remote_bytes, usage.backlog_bytes] {
+                td.num { (size(bytes)) }
+            }
+            td {
+                @if let Some(it) = problem { (badge("degraded")) " " (it.reason) }
+                @else { (badge("healthy")) }
+            }
+        })
+    });
+    let headings = [
+        "Broker",
+        "#In the database",
+        "#In the archive",
+        "#Backlog",
+        "Status",
+    ];
+    table_card("Archive", &headings, rows, "")
 }
 
 pub(super) fn faults(health: &ClusterHealth) -> Markup {

@@ -187,6 +187,7 @@ pub(super) mod tests {
             listeners: Vec::new(),
             peer: None,
             version: String::new(),
+            archive: None,
             lacks_tls: false,
             store: crate::volume::format::StoreReport::default(),
             peer_version: 1,

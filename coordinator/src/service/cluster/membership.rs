@@ -20,6 +20,10 @@ pub(super) const STORE_REPORTS: u16 = 3;
 /// The first version whose brokers accept a member with other listener names.
 const UNEQUAL_LISTENERS: u16 = 3;
 
+/// The store that a broker publishes once archiving has started. Every release that lacks the
+/// archive then finds itself incompatible.
+pub(super) const ARCHIVED_STORE: &str = "postgres with --archive";
+
 /// The key with which the brokers of a cluster authenticate each other.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub(super) [u8; 32]);
@@ -64,6 +68,9 @@ pub struct Membership {
     pub polls_sparingly: bool,
     /// Becomes the cluster's secret if this broker is the one to create it.
     pub new_secret: Secret,
+    /// Internal: the location of its archive.
+    #[doc(hidden)]
+    pub archive: Option<String>,
     /// Internal: this broker has no certificate for its peer port.
     #[doc(hidden)]
     pub lacks_tls: bool,
@@ -81,6 +88,7 @@ impl Membership {
             rebalance: true,
             polls_sparingly: false,
             new_secret,
+            archive: None,
             lacks_tls: false,
         }
     }
@@ -98,6 +106,7 @@ impl Membership {
             peer_versions: (PEER_VERSION..=PEER_VERSION_MAX).collect(),
             peer: None,
             draining: false,
+            archive: self.archive.clone(),
             lacks_tls: self.lacks_tls,
             store_report: StoreReport::default(),
         }
@@ -120,6 +129,9 @@ pub struct Member {
     pub peer: Option<String>,
     /// The version of its software.
     pub version: String,
+    /// Internal: the location of its archive.
+    #[doc(hidden)]
+    pub archive: Option<String>,
     /// Internal: it has no certificate for its peer port.
     #[doc(hidden)]
     pub lacks_tls: bool,
@@ -173,7 +185,7 @@ pub(super) fn incompatibility(
         format!("this broker uses {setting}, which allows only one broker on a data directory")
     } else if let Some(setting) = &theirs.exclusive {
         format!("it uses {setting}, which allows only one broker on a data directory")
-    } else if own.store != theirs.store {
+    } else if own.store != theirs.store && (own.archive.is_none() || theirs.archive.is_none()) {
         let (own, theirs) = (&own.store, &theirs.store);
         format!("its store is {theirs}, but this broker's is {own}; use the same --store")
     } else if own.retention != theirs.retention {

@@ -42,6 +42,8 @@ pub(super) enum WatcherCommand {
     SetPeerAddress(String),
     /// Publish whether this broker can use the store.
     ReportStore(StoreReport),
+    /// Publish that archiving has started.
+    RequireArchive,
     /// Publish that this broker is about to stop.
     Drain,
     Stop(oneshot::Sender<Result<(), OwnedError>>),
@@ -128,6 +130,10 @@ impl Watcher {
                     }
                     WatcherCommand::ReportStore(report) => {
                         self.heartbeat.edit(|own| own.store_report = report);
+                    }
+                    WatcherCommand::RequireArchive => {
+                        self.heartbeat
+                            .edit(|own| own.store = membership::ARCHIVED_STORE.into());
                     }
                     WatcherCommand::Drain if self.is_clustered() => {
                         self.heartbeat.edit(|own| own.draining = true);
@@ -356,6 +362,7 @@ impl Watcher {
                 version: registration.version.clone(),
                 peer_version: peer_versions.copied().max().unwrap_or(0),
                 shards: theirs.as_ref().map_or(context.config.shards, |m| m.shards),
+                archive: theirs.as_ref().and_then(|it| it.archive.clone()),
                 lacks_tls: theirs.as_ref().is_some_and(|it| it.lacks_tls),
                 store: (theirs.as_ref().map(|it| it.store_report.clone())).unwrap_or_default(),
                 peer: theirs.and_then(|theirs| theirs.peer),

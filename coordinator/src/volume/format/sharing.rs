@@ -23,6 +23,9 @@ const INSTANCE: &str = "instance";
 pub(crate) struct MemberInfo {
     /// The log store, which must be the same on all brokers.
     pub(crate) store: String,
+    /// The location of its archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) archive: Option<String>,
     /// The setting that keeps this broker from sharing the volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) exclusive: Option<String>,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::Problem;
-use admin_api::views::{BoxFuture, ConfigEntry, DataViews, LedPartition, NoPartition, Scan, Topic};
+use admin_api::views::{
+    ArchiveUsage, BoxFuture, ConfigEntry, DataViews, LedPartition, NoPartition, Scan, Topic,
+};
 use coordinator::machine::producer::ProducerEntry;
 use coordinator::machine::txn::Trace;
 use coordinator::service::groups::Groups;
@@ -249,6 +251,15 @@ impl DataViews for BrokerData {
             self.broker.dynamic_configs(),
         );
         config::entries(settings, &dynamic)
+    }
+
+    fn archive_usage(&self) -> Option<ArchiveUsage> {
+        self.broker.archive_usage().map(|it| ArchiveUsage {
+            local_bytes: it.local_bytes,
+            remote_bytes: it.archived_bytes,
+            backlog_bytes: it.backlog_bytes,
+            lag_ms: it.lag_ms,
+        })
     }
 
     fn setting(&self, key: &str) -> Option<String> {

@@ -250,6 +250,8 @@ impl Views for Health {
         checks.extend(self.deps.broker.cluster_link().map(check_cluster));
         let problem = self.deps.broker.security().and_then(|it| it.reload_error());
         checks.extend(problem.map(|reason| Check::degraded("security", Some(reason))));
+        let problem = self.deps.broker.archive_problem();
+        checks.extend(problem.map(|reason| Check::degraded("archive", Some(reason))));
         checks
     }
 

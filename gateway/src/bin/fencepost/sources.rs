@@ -31,6 +31,9 @@ pub(super) struct Sources {
     /// [default: sled:]
     #[arg(long, value_name = "URL")]
     store: Option<String>,
+    /// Move the older records of a PostgreSQL store to a bucket (archive): s3://BUCKET/PREFIX
+    #[arg(long, value_name = "URL")]
+    archive: Option<String>,
     /// Keep the cluster's state in PostgreSQL instead of the data directory (state):
     /// postgres://USER@HOST/DB
     #[arg(long, value_name = "URL")]
@@ -126,6 +129,7 @@ impl Sources {
             ("--data-dir", "log.dirs", &self.data_dir),
             ("--broker-id", "node.id", &self.broker_id),
             ("--store", "store", &self.store),
+            ("--archive", "archive", &self.archive),
             ("--state", "state", &self.state),
             ("--admin-listen", "admin.listen", &self.admin_listen),
             (

@@ -3,8 +3,44 @@
 
 use super::{COUNT, Key, Kind, MILLIS, used};
 
+const LOCAL_RETENTION: Kind = Kind::Int {
+    min: -2,
+    max: i64::MAX,
+};
+
 /// `used` declares a key that takes effect: its name, type, default and documentation.
 pub(super) const KEYS: &[Key] = &[
+    used(
+        "archive",
+        Kind::Text,
+        "",
+        "The bucket to which a PostgreSQL store moves its older records: `s3://BUCKET/PREFIX`. See \
+         [the archive](archive.md). Specific to Fencepost.",
+    ),
+    used(
+        "archive.delete.delay.ms",
+        Kind::Int {
+            min: 0,
+            max: 1 << 40,
+        },
+        "86400000",
+        "How long an object stays in the archive after its records were deleted. A backup must \
+         finish within this time. Specific to Fencepost.",
+    ),
+    used(
+        "log.local.retention.ms",
+        LOCAL_RETENTION,
+        "-2",
+        "With an archive, how long records stay in the database after they were appended. -2 means \
+         ten minutes, and -1 no limit.",
+    ),
+    used(
+        "log.local.retention.bytes",
+        LOCAL_RETENTION,
+        "-2",
+        "With an archive, the bytes of a partition that stay in the database. -2 and -1 mean no \
+         limit.",
+    ),
     used(
         "journal.reserved.bytes",
         Kind::Int {

@@ -2,6 +2,7 @@
 
 use super::setters;
 use crate::config::TopicRules;
+use crate::config::keys::ranges;
 use crate::protocol::import::{COPIED_CONFIG, PROMOTED_CONFIG, SOURCE_CONFIG};
 
 /// The types of configs, by their codes in DescribeConfigs.
@@ -81,6 +82,14 @@ pub struct TopicKey {
     pub usage: Use,
 }
 
+impl TopicKey {
+    /// Whether it takes effect only with an archive, where Kafka's default means something else.
+    #[doc(hidden)]
+    pub fn needs_archive(&self) -> bool {
+        self.name.starts_with("local.retention.") || self.name == "remote.storage.enable"
+    }
+}
+
 const NO_EFFECT: Use = Use::Fixed(None);
 
 macro_rules! keys {
@@ -132,10 +141,13 @@ keys! {
         "The number of bytes of records between offset index entries.";
     "leader.replication.throttled.replicas" List "" None, NO_EFFECT,
         "The replicas whose replication is throttled on the leader side.";
-    "local.retention.bytes" Long "-2" Some("log.local.retention.bytes"), NO_EFFECT,
-        "The maximum size of the local log when tiered storage is enabled.";
-    "local.retention.ms" Long "-2" Some("log.local.retention.ms"), NO_EFFECT,
-        "How long records stay in the local log when tiered storage is enabled.";
+    "local.retention.bytes" Long "-2" Some("log.local.retention.bytes"),
+        Use::Rules(|_, value| ranges::check("local.retention.bytes", ConfigType::Long, value)),
+        "With an archive, the bytes of a partition that stay in the database; -1 means no limit.";
+    "local.retention.ms" Long "-2" Some("log.local.retention.ms"),
+        Use::Rules(|_, value| ranges::check("local.retention.ms", ConfigType::Long, value)),
+        "With an archive, how long records stay in the database; -1 means no limit. -2 takes the \
+         broker's value, which is ten minutes by default.";
     "max.compaction.lag.ms" Long "9223372036854775807" Some("log.cleaner.max.compaction.lag.ms"),
         Use::Rules(setters::max_compaction_lag_ms),
         "The age at which an uncompacted record triggers compaction, regardless of \
@@ -175,8 +187,9 @@ keys! {
         "Whether copying to tiered storage is disabled.";
     "remote.log.delete.on.disable" Boolean "false" None, NO_EFFECT,
         "Whether records in tiered storage are deleted when tiered storage is disabled.";
-    "remote.storage.enable" Boolean "false" None, NO_EFFECT,
-        "Whether tiered storage is enabled for the topic.";
+    "remote.storage.enable" Boolean "false" None,
+        Use::Rules(|_, value| ranges::check("remote.storage.enable", ConfigType::Boolean, value)),
+        "With an archive, whether the topic's older records move to it. The default is then true.";
     "retention.bytes" Long "-1" Some("log.retention.bytes"), Use::Rules(setters::retention_bytes),
         "The size of a partition above which its oldest segments are deleted; -1 means no limit.";
     "retention.ms" Long "604800000" Some("log.retention.ms"), Use::Rules(setters::retention_ms),

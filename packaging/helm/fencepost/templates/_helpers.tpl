@@ -42,6 +42,7 @@ node.id: $(POD_INDEX)
 log.dirs: {{ if not .Values.state }}/var/lib/fencepost{{ end }}
 state: {{ .Values.state | quote }}
 store: {{ .Values.store | default .Values.state | quote }}
+archive: {{ .Values.archive | default "" | quote }}
 peer.listen: ":9093"
 # An address, because a cached DNS record can outlive its pod.
 peer.advertised: "[$(POD_IP)]:9093"

@@ -15,6 +15,9 @@
 {{- if not (regexMatch "^$|^(postgres(ql)?|s3)://" .store) }}
 {{- fail "store must be a postgres:// or s3:// URL; omit it to store records with the state" }}
 {{- end }}
+{{- if and .archive (not (regexMatch "^postgres.* s3://" (cat (.store | default .state) .archive))) }}
+{{- fail "archive must be an s3:// URL, and needs the records in PostgreSQL" }}
+{{- end }}
 {{- range $name, $url := pick . "state" "store" }}
 {{- if regexMatch "://[^?]*:[^?]*@|[?&]password=" $url }}
 {{- fail (print $name " contains a password; put it into envSecret, as PGPASSWORD") }}

@@ -52,6 +52,8 @@ pub struct Deployment {
     pub store: Option<Product>,
     /// Whether the volume is in PostgreSQL. On [`Hosts::Stateless`] it always is.
     pub has_state: bool,
+    /// Whether records move from PostgreSQL to MinIO.
+    pub has_archive: bool,
     /// The binary that a cluster starts with. Each of its first outages then upgrades one broker to
     /// the binary under test.
     pub binary: Option<PathBuf>,
@@ -65,7 +67,7 @@ pub struct Broker {
     node: Node,
     address: SocketAddr,
     /// The store's server, and the number of outages so far. It is killed and restarted before
-    /// every other one.
+    /// every other one, and its archive before the rest.
     server: Option<(Arc<Server>, usize)>,
 }
 
@@ -100,6 +102,7 @@ impl Broker {
         Deployment {
             store,
             has_state,
+            has_archive,
             binary,
             hosts,
         }: Deployment,
@@ -113,6 +116,10 @@ impl Broker {
             _ => Server::start(product),
         };
         let server = store.map(start_server).transpose()?;
+        server
+            .as_deref()
+            .filter(|_| has_archive)
+            .map(Server::add_archive);
         let is_stateless = matches!(hosts, Some(Hosts::Stateless(_)));
         let state = match (has_state || is_stateless, store) {
             (true, Some(Product::Postgres)) => server.clone(),
@@ -210,7 +217,12 @@ impl Broker {
         }
         if let Some((server, outages)) = &mut self.server {
             *outages += 1;
-            if *outages % 2 == 1 {
+            let victim = if *outages % 2 == 1 {
+                Some(&*server)
+            } else {
+                server.archive.get()
+            };
+            if let Some(server) = victim {
                 server.kill()?;
                 pause(SERVER_OUTAGE);
                 server.restart()?;

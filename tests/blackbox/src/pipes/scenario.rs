@@ -38,6 +38,7 @@ const KILL_DELAY_US_MAX: u64 = 20_000;
 
 /// The workload and its faults.
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "independent choices")]
 pub struct Scenario {
     /// The clients that copy the records.
     pub clients: &'static [Client],
@@ -57,6 +58,8 @@ pub struct Scenario {
     pub store: Option<Product>,
     /// Whether the volume is in PostgreSQL.
     pub has_state: bool,
+    /// Whether records move from PostgreSQL to MinIO.
+    pub has_archive: bool,
     /// The clients share one group with the consumer protocol, and one output.
     pub is_shared: bool,
     /// The commit of the release that the brokers start with, and are upgraded from.
@@ -128,6 +131,7 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
     let deployment = Deployment {
         store: scenario.store,
         has_state: scenario.has_state,
+        has_archive: scenario.has_archive,
         binary: scenario.release.map(released),
         hosts: scenario.hosts,
     };

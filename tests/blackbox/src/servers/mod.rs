@@ -50,9 +50,12 @@ pub struct Server {
     dir: TempDir,
     /// The other server of a synchronous pair. Either may be the primary.
     partner: OnceLock<Arc<Self>>,
+    /// The MinIO to which this database's brokers move their records after a second.
+    pub archive: OnceLock<Arc<Self>>,
 }
 
-/// The server that concurrent tests share, if `FENCEPOST_WIRE_STORE` is `postgres:` or `s3:`.
+/// The server that concurrent tests share, if `FENCEPOST_WIRE_STORE` is `postgres:`, `s3:` or
+/// `archive:`.
 pub fn from_env() -> Option<Arc<Server>> {
     shared("FENCEPOST_WIRE_STORE")
 }
@@ -64,8 +67,9 @@ pub fn state_from_env() -> Option<Arc<Server>> {
 
 fn shared(variable: &str) -> Option<Arc<Server>> {
     static SHARED: [Mutex<Weak<Server>>; 2] = [const { Mutex::new(Weak::new()) }; 2];
-    let product = match std::env::var(variable).ok()?.as_str() {
-        "postgres:" => Product::Postgres,
+    let kind = std::env::var(variable).ok()?;
+    let product = match &*kind {
+        "postgres:" | "archive:" => Product::Postgres,
         "s3:" => Product::Minio,
         _ => return None,
     };
@@ -73,6 +77,9 @@ fn shared(variable: &str) -> Option<Arc<Server>> {
     let server = shared
         .upgrade()
         .unwrap_or_else(|| Server::start(product).unwrap());
+    if kind == "archive:" {
+        server.add_archive();
+    }
     *shared = Arc::downgrade(&server);
     Some(server)
 }
@@ -102,6 +109,7 @@ impl Server {
             port,
             dir: tempfile::tempdir()?,
             partner: OnceLock::new(),
+            archive: OnceLock::new(),
         })
     }
 
@@ -119,6 +127,32 @@ impl Server {
         }
         server.restart()?;
         Ok(Arc::new(server))
+    }
+
+    /// Starts its [`Self::archive`], once.
+    pub fn add_archive(&self) -> &Arc<Self> {
+        self.archive
+            .get_or_init(|| Self::start(Product::Minio).unwrap())
+    }
+
+    /// The keys of MinIO's objects under a prefix.
+    pub fn objects(&self, prefix: &str) -> Result<Vec<String>> {
+        let listing = self.curl(&format!("?list-type=2&prefix={prefix}%2F"), &[])?;
+        ensure!(listing.contains("<IsTruncated>false"), "too many objects");
+        let keys = listing
+            .split("<Key>")
+            .skip(1)
+            .filter_map(|it| it.split('<').next());
+        Ok(keys.map(str::to_owned).collect())
+    }
+
+    /// Copies MinIO's objects to another prefix.
+    pub fn copy_prefix(&self, from: &str, to: &str) -> Result<()> {
+        self.objects(from)?.iter().try_for_each(|key| {
+            let source = format!("x-amz-copy-source: /{BUCKET}/{key}");
+            self.curl(&key.replacen(from, to, 1), &["-X", "PUT", "-H", &source])
+                .map(drop)
+        })
     }
 
     /// Its port.

@@ -36,6 +36,7 @@ fn run_all_clients(version: u8) -> anyhow::Result<()> {
         input_duration: Duration::ZERO,
         store: None,
         has_state: false,
+        has_archive: false,
         is_shared: false,
         release: None,
         hosts: None,
@@ -79,6 +80,7 @@ fn librdkafka_and_java_through_a_kill() -> anyhow::Result<()> {
         input_duration: Duration::ZERO,
         store: None,
         has_state: false,
+        has_archive: false,
         is_shared: false,
         release: None,
         hosts: None,
@@ -104,6 +106,7 @@ fn outages(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Res
         input_duration: Duration::from_secs(seconds.into()),
         store: None,
         has_state: false,
+        has_archive: false,
         is_shared: false,
         release: None,
         hosts: None,
@@ -188,6 +191,19 @@ fn librdkafka_on_s3() -> anyhow::Result<()> {
 #[ignore = "stage cluster-stores: takes ten minutes"]
 fn three_brokers_on_s3_for_ten_minutes() -> anyhow::Result<()> {
     three_brokers_on(Product::Minio)
+}
+
+#[test]
+#[ignore = "stage cluster-stores: takes ten minutes"]
+fn three_brokers_with_an_archive_for_ten_minutes() -> anyhow::Result<()> {
+    let seconds = env_number("FENCEPOST_PIPES_SECONDS", 600)?.try_into()?;
+    let scenario = Scenario {
+        store: Some(Product::Postgres),
+        has_archive: true,
+        has_cleanup: true,
+        ..outages(THREE, 2, seconds)?
+    };
+    run_scenario(Kind::Cluster, scenario)
 }
 
 /// Three outages upgrade the brokers one by one, and the fourth kills an upgraded one.

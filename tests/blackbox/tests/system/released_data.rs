@@ -1,6 +1,8 @@
 //! Data directories written by released versions open without data loss. `tests/fixtures/write.py`
 //! defines their contents.
 
+mod archive;
+
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -29,6 +31,11 @@ fn open(archive: &str, store: &str) -> (Gateway, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     unpack(archive, &data);
+    (start(&data, store), dir)
+}
+
+/// Further flags may follow the URL in `store`.
+fn start(data: &Path, store: &str) -> Gateway {
     // The archives age, and nothing in them may expire.
     let keys = [
         "offsets.retention.minutes",
@@ -36,11 +43,14 @@ fn open(archive: &str, store: &str) -> (Gateway, TempDir) {
     ];
     let options = GatewayOptions {
         overrides: keys.map(|key| format!("{key}={}", i32::MAX)).into(),
-        args: vec!["--store".to_owned(), store.to_owned()],
+        args: format!("--store {store}")
+            .split(' ')
+            .map(str::to_owned)
+            .collect(),
         env: credentials(),
         ..GatewayOptions::default()
     };
-    (Gateway::start(&data, &options).unwrap(), dir)
+    Gateway::start(data, &options).unwrap()
 }
 
 fn read(gateway: &Gateway, arguments: &str) -> String {
@@ -260,15 +270,20 @@ async fn a_trash_directory_of_a_killed_controller_is_removed() {
     assert_intact(gateway).await;
 }
 
-#[tokio::test]
-#[ignore = "stage servers: needs PostgreSQL"]
-async fn postgres_format_1() {
+fn postgres_with(archive: &str) -> Arc<Server> {
     let server = Server::start(Product::Postgres).unwrap();
-    unpack("postgres-1/store.tar.gz", &server.path("dump"));
+    unpack(archive, &server.path("dump"));
     let mut restore = server.client("psql");
     restore.args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"]);
     let restored = restore.arg(server.path("dump/store.sql")).output().unwrap();
     assert!(restored.status.success(), "{restored:?}");
+    server
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs PostgreSQL"]
+async fn postgres_format_1() {
+    let server = postgres_with("postgres-1/store.tar.gz");
     let reader = "CREATE ROLE reader; GRANT USAGE ON SCHEMA fixture TO reader; \
         GRANT SELECT ON fixture.committed_batches TO reader; \
         ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC";
@@ -311,13 +326,19 @@ async fn s3_format_1() {
     );
 }
 
-fn objects(server: &Server) -> Vec<String> {
-    let listing = server.curl("?list-type=2", &[]).unwrap();
-    listing
-        .split("<Key>")
-        .skip(1)
-        .map(|it| it.split('<').next().unwrap().to_owned())
-        .collect()
+fn pack(dir: &Path, archive: &str) {
+    let mut tar = Command::new("tar");
+    tar.arg("-czf")
+        .arg(repository().join("tests/fixtures").join(archive));
+    assert!(tar.arg(".").current_dir(dir).status().unwrap().success());
+}
+
+fn pack_objects(server: &Server, archive: &str) {
+    for name in server.objects("fixture").unwrap() {
+        let file = server.path(&name).display().to_string();
+        server.curl(&name, &["--create-dirs", "-o", &file]).unwrap();
+    }
+    pack(&server.path("fixture"), archive);
 }
 
 /// Its long name makes the index large.
@@ -348,7 +369,9 @@ async fn s3_format_1_is_upgraded_when_its_index_grows() {
         .command(&format!("topic create {} -p 750", wide_topic()), "")
         .unwrap();
     let newest = || {
-        objects(&server)
+        server
+            .objects("fixture")
+            .unwrap()
             .into_iter()
             .rfind(|it| it.contains("/checkpoint/"))
     };
@@ -377,31 +400,8 @@ async fn s3_format_1_is_upgraded_when_its_index_grows() {
             .contains("increment")
     );
     if std::env::var_os("UPDATE_FIXTURE").is_some() {
-        for name in objects(&server) {
-            server
-                .curl(
-                    &name,
-                    &[
-                        "--create-dirs",
-                        "-o",
-                        dir.path().join(&name).to_str().unwrap(),
-                    ],
-                )
-                .unwrap();
-        }
-        for (from, archive) in [("fixture", "store"), ("data", "volume")] {
-            let archive = repository().join(format!("tests/fixtures/s3-2/{archive}.tar.gz"));
-            let mut tar = Command::new("tar");
-            assert!(
-                tar.arg("-czf")
-                    .arg(archive)
-                    .arg(".")
-                    .current_dir(dir.path().join(from))
-                    .status()
-                    .unwrap()
-                    .success()
-            );
-        }
+        pack_objects(&server, "s3-2/store.tar.gz");
+        pack(&dir.path().join("data"), "s3-2/volume.tar.gz");
     }
     gateway.restart().unwrap();
     assert_format_2_intact(&server, gateway).await;

@@ -142,15 +142,12 @@ fn the_compose_cluster_forms() {
 #[test]
 #[ignore = "stage servers: needs PostgreSQL and MinIO"]
 fn the_compose_commands_for_stores_serve() {
-    for (name, product) in [
-        ("on-postgres", Product::Postgres),
-        ("on-s3", Product::Minio),
-    ] {
-        let (server, service) = (Server::start(product).unwrap(), compose_service(name));
-        let address = format!("127.0.0.1:{}", server.port());
-        let text = service["command"]
-            .to_string()
-            .replace("minio:9000", &address);
+    let servers = [Product::Postgres, Product::Minio].map(|it| Server::start(it).unwrap());
+    let [address, minio] = servers
+        .each_ref()
+        .map(|it| format!("127.0.0.1:{}", it.port()));
+    for service in ["on-postgres", "on-s3", "with-archive"].map(compose_service) {
+        let text = service["command"].to_string().replace("minio:9000", &minio);
         let text = text.replace(
             "fencepost@postgres/fencepost",
             &format!("{USER}@{address}/postgres"),

@@ -69,7 +69,7 @@ pub(crate) fn txn_version() -> u8 {
 /// The `--store` argument, if `FENCEPOST_WIRE_STORE` selects an embedded store.
 fn store_arguments() -> Vec<String> {
     let store = std::env::var("FENCEPOST_WIRE_STORE").ok();
-    let store = store.filter(|store| store != "postgres:" && store != "s3:");
+    let store = store.filter(|store| !["postgres:", "s3:", "archive:"].contains(&&**store));
     let store = store.map(|store| ["--store".to_owned(), store]);
     store.into_iter().flatten().collect()
 }

@@ -16,11 +16,11 @@ use crate::cluster::Cluster;
 use crate::gatewayproc::{Gateway, GatewayOptions};
 use crate::raw::RawClient;
 
-const CLIENTS: [&str; 2] = ["Java", "librdkafka"];
+pub(super) const CLIENTS: [&str; 2] = ["Java", "librdkafka"];
 const BACKLOG_BYTES: u64 = 1 << 30;
 
-/// Returns the two numbers that `Defaults.java` describes.
-fn run(client: &str, arguments: &str) -> Result<(f64, f64)> {
+/// Returns the numbers that `Defaults.java` describes.
+pub(super) fn run<const N: usize>(client: &str, arguments: &str) -> Result<[f64; N]> {
     let clients = cache_dir().join("clients");
     let mut command = if client == "Java" {
         blackbox::flights::child::java_from(&clients.join("java"), "Defaults")?
@@ -30,11 +30,11 @@ fn run(client: &str, arguments: &str) -> Result<(f64, f64)> {
         python
     };
     let line = output(command.args(arguments.split(' ')))?;
-    let (first, second) = line
-        .trim()
-        .split_once(' ')
-        .context("the client printed no result")?;
-    Ok((first.parse()?, second.parse()?))
+    let numbers: Vec<_> = line.split_whitespace().flat_map(str::parse).collect();
+    numbers
+        .try_into()
+        .ok()
+        .context("the client printed no result")
 }
 
 impl Brokers<'_> {
@@ -45,11 +45,11 @@ impl Brokers<'_> {
             &self.options("keyed")?,
         )?;
         broker.command("topic create t -p 100", "")?;
-        let arguments = format!("produce {} t 10000 {}", broker.address(), 4 * seconds);
+        let arguments = format!("produce {} t 10000 {} 100", broker.address(), 4 * seconds);
         for client in CLIENTS {
             let label = format!("{name}: {client}, 10,000 keyed records a second, p99, ms");
             self.table
-                .measure(&label, self.runs, || Ok(run(client, &arguments)?.0))?;
+                .measure(&label, self.runs, || Ok(run::<3>(client, &arguments)?[1]))?;
         }
         Ok(())
     }
@@ -78,14 +78,21 @@ impl Brokers<'_> {
             "consume {address} t {partitions} {}",
             ends.iter().sum::<i64>()
         );
+        while broker
+            .counter("fencepost_archive_local_bytes")
+            .is_ok_and(|it| it > 0)
+        {
+            pause(Duration::from_secs(1));
+        }
         self.await_repacking();
+        let source = self.server.archive.get().unwrap_or(&self.server);
         for client in CLIENTS {
             let mut runs = Vec::new();
             for _ in 0..self.runs {
                 broker.stop().and_then(|_| broker.restart())?;
-                let plain = runtime.block_on(ratios::concurrent_read_rate(&self.server))?;
-                let meter = self.server.relay.meter();
-                let (bytes, seconds) = run(client, &arguments)?;
+                let plain = runtime.block_on(ratios::concurrent_read_rate(source))?;
+                let meter = source.relay.meter();
+                let [bytes, seconds] = run(client, &arguments)?;
                 let (rate, peak) = (
                     bytes / 1e6 / seconds,
                     broker.process().rss_peak_bytes()? as f64 / MIB_BYTES,
@@ -134,11 +141,11 @@ impl Brokers<'_> {
             self.name
         );
         self.table.measure(&label, self.runs, || {
-            let arguments = format!("produce {} t 1000 20", cluster.bootstrap());
+            let arguments = format!("produce {} t 1000 20 100", cluster.bootstrap());
             let producer = std::thread::spawn(move || run("Java", &arguments));
             pause(Duration::from_secs(20));
             cluster.kill(cluster.controller()?)?;
-            let (_, slowest) = producer
+            let [_, _, slowest] = producer
                 .join()
                 .map_err(|_| anyhow!("the producer panicked"))??;
             cluster.heal()?;

@@ -5,6 +5,7 @@
 mod clients;
 mod ratios;
 mod raw;
+mod steady;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,6 +32,10 @@ const REQUESTS: &str = "fencepost_store_requests_total";
 pub enum Part {
     Ratios,
     Broker,
+    Transactions,
+    Latency,
+    Puts,
+    Size,
     Producers,
     Consumers,
     Takeover,
@@ -44,11 +49,18 @@ pub(super) fn measure(args: &Args, only: Option<&str>, parts: &[Part]) -> Result
         parts
     };
     let (dir, mut table) = (tempfile::tempdir()?, Table::default());
-    for (product, name) in [(Product::Postgres, "postgres"), (Product::Minio, "s3")] {
-        if only.is_some_and(|only| only != name) {
+    for (product, name) in [
+        (Product::Postgres, "postgres"),
+        (Product::Postgres, "archive"),
+        (Product::Minio, "s3"),
+    ] {
+        if only.is_some_and(|only| only.split(',').all(|it| it != name)) {
             continue;
         }
         let (server, runs) = (Server::start(product)?, args.runs.max(1));
+        if name == "archive" {
+            server.add_archive();
+        }
         let mut brokers = Brokers {
             server,
             name,
@@ -71,6 +83,14 @@ fn url(server: &Arc<Server>, name: &str) -> String {
     }
 }
 
+fn load(broker: &Gateway, words: &str) -> Result<loadgen::Report> {
+    let words = format!(
+        "loadgen {words} --bootstrap {} --partitions 16",
+        broker.address()
+    );
+    loadgen::run(&loadgen::Args::try_parse_from(words.split(' '))?)
+}
+
 struct Brokers<'a> {
     server: Arc<Server>,
     name: &'a str,
@@ -82,6 +102,7 @@ struct Brokers<'a> {
 impl Brokers<'_> {
     fn measure(&mut self, part: Part, seconds: u64) -> Result<()> {
         match part {
+            Part::Ratios if self.name == "archive" => Ok(()),
             Part::Ratios => {
                 let rows = tokio::runtime::Runtime::new()?
                     .block_on(ratios::measure(&self.server, self.runs))?;
@@ -89,7 +110,11 @@ impl Brokers<'_> {
                     self.table.add(&format!("{}: {label}", self.name), values)
                 })
             }
-            Part::Broker => self.single_broker(seconds),
+            Part::Broker => self.single_broker(),
+            Part::Transactions => self.transactions(seconds),
+            Part::Latency => self.latency(seconds),
+            Part::Puts => self.puts(),
+            Part::Size => self.database_size(),
             Part::Producers => self.default_producers(seconds),
             Part::Consumers => [(1, 16), (48, 16), (300, 600)]
                 .into_iter()
@@ -100,7 +125,16 @@ impl Brokers<'_> {
     }
 
     fn options(&self, store: &str) -> Result<GatewayOptions> {
+        let archive = self.server.archive.get().into_iter();
         Ok(GatewayOptions {
+            overrides: archive
+                .flat_map(|it| {
+                    [
+                        format!("archive={}", it.url(store)),
+                        "log.local.retention.ms=5000".to_owned(),
+                    ]
+                })
+                .collect(),
             binary: Some(gatewayproc::build("release")?),
             args: vec!["--store".to_owned(), url(&self.server, store)],
             env: credentials(),
@@ -117,33 +151,40 @@ impl Brokers<'_> {
         Ok(())
     }
 
-    fn single_broker(&mut self, seconds: u64) -> Result<()> {
-        let (name, runs) = (self.name, self.runs);
-        let mut broker = Gateway::start(&self.dir.join(name), &self.options("lone")?)?;
-        let address = broker.address();
-        let load = |words: &str| {
-            let words = format!("loadgen {words} --bootstrap {address} --partitions 16");
-            loadgen::run(&loadgen::Args::try_parse_from(words.split(' '))?)
-        };
+    fn start(&self, store: &str) -> Result<Gateway> {
+        Gateway::start(
+            &self.dir.join(format!("{}-{store}", self.name)),
+            &self.options(store)?,
+        )
+    }
+
+    fn transactions(&mut self, seconds: u64) -> Result<()> {
+        let (name, runs, broker) = (self.name, self.runs, self.start("transactions")?);
         for (ids, records) in [(1, 1), (16, 10), (64, 1)] {
             let words = format!(
                 "transact --ids {ids} --connections {ids} --transaction-records {records} \
                  --seconds {seconds} --warmup-seconds 1"
             );
             let label = format!("{name}: transactions per second, {ids} x {records}");
-            self.table
-                .measure(&label, runs, || Ok(load(&words)?.requests_per_second()))?;
+            self.table.measure(&label, runs, || {
+                Ok(load(&broker, &words)?.requests_per_second())
+            })?;
         }
+        Ok(())
+    }
+
+    fn single_broker(&mut self) -> Result<()> {
+        let (name, mut broker) = (self.name, self.start("lone")?);
         let (runtime, bytes) = (tokio::runtime::Runtime::new()?, 10 * DATA_BYTES);
         self.settle()?;
         let plain = runtime.block_on(ratios::plain_rate(&self.server, bytes))?;
         self.settle()?;
         let before = broker.counter(REQUESTS)?;
         let produce = "produce --topic large --connections 4 --batches-per-request 16";
-        let produced = load(&format!("{produce} --bytes {bytes}"))?;
+        let produced = load(&broker, &format!("{produce} --bytes {bytes}"))?;
         pause(Duration::from_secs(10));
         let after = broker.counter(REQUESTS)?;
-        let fetched = load("fetch --topic large --verify")?;
+        let fetched = load(&broker, "fetch --topic large --verify")?;
         let peak = broker.process().rss_peak_bytes()? as f64 / MIB_BYTES;
         let idle = broker.counter(REQUESTS)?;
         pause(Duration::from_mins(1));

@@ -14,10 +14,10 @@ use store_adapter::store::{
 };
 use tests::servers::store_at;
 
-use super::LOG;
+use super::{LOG, TOPIC};
 
 #[derive(Debug)]
-struct DropEvery(i64);
+pub(super) struct DropEvery(pub(super) i64);
 
 impl CompactionFilter for DropEvery {
     fn sift(&self, batch: &StoredBatch) -> Retained {
@@ -33,19 +33,23 @@ fn header(batch: &StoredBatch) -> BatchHeader {
     BatchHeader::read(&batch.bytes).unwrap()
 }
 
-async fn open(url: &str, epoch: LeaderEpoch) -> Arc<dyn LogStore> {
+pub(super) async fn open(url: &str, epoch: LeaderEpoch) -> Arc<dyn LogStore> {
     let store = store_at(url);
     store.attach("cluster").await.unwrap();
     store
         .open_shard(ShardId(0), OwnerEpoch::single(epoch.0.into()))
         .await
         .unwrap();
-    store.create(LOG, "t", ShardId(0)).await.unwrap();
+    store.create(LOG, TOPIC, ShardId(0)).await.unwrap();
     store.acquire(LOG, epoch).await.unwrap();
     store
 }
 
-async fn scan(store: &dyn LogStore, max_bytes: usize, prefetches: bool) -> Vec<StoredBatch> {
+pub(super) async fn scan(
+    store: &dyn LogStore,
+    max_bytes: usize,
+    prefetches: bool,
+) -> Vec<StoredBatch> {
     let (bounds, mut all) = (store.bounds(LOG).unwrap(), Vec::<StoredBatch>::new());
     loop {
         let from = all.last().map_or(bounds.start, |it| it.last_offset + 1);
@@ -111,7 +115,7 @@ async fn check_lookups(store: &dyn LogStore, all: &[StoredBatch]) {
     assert_eq!(next, bounds.end);
 }
 
-async fn play(url: &str, mut random: fastrand::Rng) {
+pub(super) async fn play(url: &str, mut random: fastrand::Rng, swept: impl AsyncFn()) {
     let mut epoch = LeaderEpoch(1);
     let mut store = open(url, epoch).await;
     for _ in 0..8 {
@@ -136,7 +140,8 @@ async fn play(url: &str, mut random: fastrand::Rng) {
             start: offset,
         }));
         store.submit(ops).await.unwrap();
-        if random.u8(..4) == 0 {
+        let local_start = store.archive().and_then(|it| it.local_start(LOG));
+        if random.u8(..4) == 0 && local_start <= store.bounds(LOG).map(|it| it.start) {
             // The compaction outdates these downloads.
             scan(&*store, 1 << 20, true).await;
             let sieve = Arc::new(DropEvery(random.i64(2..5)));
@@ -153,6 +158,17 @@ async fn play(url: &str, mut random: fastrand::Rng) {
                 .unwrap();
         }
         let prefetched = scan(&*store, 50_000 << random.u8(..6), true).await;
+        if let Some(archive) = store.archive().filter(|_| random.bool()) {
+            let moving =
+                archive.move_records([(LOG, random.i64(offset..=bounds.end + 500))].into());
+            tokio::join!(moving, check_lookups(&*store, &prefetched))
+                .0
+                .unwrap();
+            archive.delete_unused(Duration::ZERO).await.unwrap();
+            if random.bool() {
+                swept().await;
+            }
+        }
         check_lookups(&*store, &prefetched).await;
         if random.bool() {
             store.close().await.unwrap();
@@ -173,6 +189,7 @@ pub(super) async fn search(product: Product) {
         play(
             &server.url(&format!("s{seed}")),
             fastrand::Rng::with_seed(seed),
+            async || (),
         )
         .await;
     }

@@ -65,6 +65,27 @@ impl ClusterNode {
             .unwrap_or_default();
     }
 
+    /// Internal: a broker that may be running, and lacks this broker's archive.
+    #[doc(hidden)]
+    pub fn broker_without_archive(&self) -> Option<BrokerId> {
+        let controller = self.view.borrow().assignment.controller;
+        let members = &self.roster.borrow().members;
+        let own = &members.iter().find(|it| it.id == self.broker)?.archive;
+        // A controller that resumes would expel the others.
+        let mut running = members
+            .iter()
+            .filter(|it| it.is_live() || it.health.is_none() || it.id == controller);
+        running.find(|it| it.archive != *own).map(|it| it.id)
+    }
+
+    /// Internal: expels the brokers that have no archive.
+    #[doc(hidden)]
+    pub fn require_archive(&self) {
+        self.watcher_commands
+            .send(WatcherCommand::RequireArchive)
+            .unwrap_or_default();
+    }
+
     /// Reads the registrations and the assignment now. Returns whether the view is up to date.
     /// Concurrent calls share one read.
     pub async fn refresh(&self) -> bool {

@@ -27,11 +27,13 @@ impl Broker for ThisBroker {
     }
 
     fn applies_topic_config(&self, key: &str) -> bool {
-        keys::find(key).is_some_and(|it| matches!(it.usage, Use::Rules(_)))
+        keys::find(key).is_some_and(|it| matches!(it.usage, Use::Rules(_)) && !it.needs_archive())
     }
 
     fn ignores_topic_config(&self, key: &str, value: &str) -> bool {
-        keys::find(key).is_some_and(|it| matches!(it.usage, Use::Fixed(_)) && it.default != value)
+        keys::find(key).is_some_and(|it| {
+            (matches!(it.usage, Use::Fixed(_)) || it.needs_archive()) && it.default != value
+        })
     }
 
     fn check_topic_config(&self, key: &str, value: &str) -> Result<(), String> {

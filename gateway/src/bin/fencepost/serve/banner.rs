@@ -55,6 +55,11 @@ fn text(config: &Config, addresses: &Addresses) -> String {
         "\nfencepost {VERSION}, broker {}\n  store       {store}\n  durability  {durability}\n",
         config.broker_id.0
     );
+    if let StoreKind::Remote(server) = &config.store
+        && let Some(archive) = server.archive()
+    {
+        writeln!(text, "  archive     {archive}").unwrap_or_default();
+    }
     if let Ok(Some(state)) = config.broker.settings.state() {
         writeln!(text, "  state       {state}").unwrap_or_default();
     }

@@ -1,5 +1,6 @@
 //! A broker on PostgreSQL and on S3, as its operator sees it.
 
+mod archive;
 mod budgets;
 mod postgres;
 mod recovery;

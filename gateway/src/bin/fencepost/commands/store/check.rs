@@ -16,7 +16,7 @@ use store_adapter::volume::VolumeStatus;
 
 use super::location::host_for;
 use super::shard::Shard;
-use super::{OpenedStore, partition_files, to_failure};
+use super::{OpenedStore, archive, partition_files, to_failure};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct Check {
@@ -71,6 +71,9 @@ impl Check {
             .map(|finding| finding.path.clone())
             .collect();
         findings.extend(unusable_shards(store));
+        if let Some(server) = &store.server {
+            findings.extend(archive::findings(env, server).await?);
+        }
         let mut outcome = Outcome {
             shards: store.shards.len() + store.failed_shards.len(),
             deep: self.deep,

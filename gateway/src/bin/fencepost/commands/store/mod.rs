@@ -3,6 +3,7 @@
 //! The store is divided into shards, each with the logs of many partitions. They are either in the
 //! data directory (the volume) or on a PostgreSQL or S3 server.
 
+mod archive;
 mod check;
 mod dump;
 mod export;
@@ -37,6 +38,7 @@ use store_adapter::ids::{LogId, ShardId};
 use store_adapter::local::{Host, ProcHost};
 use store_adapter::offline::{Layout, OfflineLog, StoredShard, layouts};
 use store_adapter::runtime::Env;
+use store_adapter::server::Server;
 use store_adapter::volume::{Volume, VolumeError, VolumeStatus, block_on};
 use tokio::sync::oneshot;
 
@@ -59,6 +61,14 @@ pub(crate) struct Store {
     /// URL of the store, if it is on a server: postgres://... or s3://...
     #[arg(id = "store-url", long = "store", value_name = "URL", global = true)]
     url: Option<String>,
+    /// URL of the archive, if the store has one: s3://...
+    #[arg(
+        id = "archive-url",
+        long = "archive",
+        value_name = "URL",
+        global = true
+    )]
+    archive: Option<String>,
     /// Read the store even if its broker is running. Results may be inconsistent, and files may be
     /// deleted during the read. Not supported with layout=kv, or by recover
     #[arg(long, global = true)]
@@ -157,7 +167,9 @@ impl Store {
             (Verb::Dump(dump), _) => dump.run(&store.await?).await,
             (Verb::Export(export), _) => export.run(&store.await?).await,
             (Verb::Recover(recover), Some(url)) if !self.live => {
-                recover.run(env, &location, url).await
+                recover
+                    .run(env, &location, url, self.archive.as_deref())
+                    .await
             }
             (Verb::Recover(_), _) => Err(Failure::Usage(
                 "recover needs --store URL, and does not take --live".to_owned(),
@@ -205,7 +217,10 @@ impl Store {
             let cluster = shard::cluster_id(&*store.volume).await?;
             let cluster = cluster.ok_or_else(no_cluster)?;
             let volume = Some(&store.volume).filter(|_| !self.live);
-            let remote = Shard::remote(env, &cluster, url, volume).await?;
+            let server = store
+                .server
+                .insert(shard::parse_server(url, self.archive.as_deref())?);
+            let remote = Shard::remote(env, &cluster, server, volume).await?;
             (store.shards, store.mismatched_shards) = remote;
         }
         Ok(store)
@@ -216,6 +231,7 @@ impl Store {
 struct OpenedStore {
     volume: Arc<dyn Volume>,
     status: VolumeStatus,
+    server: Option<Server>,
     shards: Vec<Shard>,
     /// Shards that can't be opened, by path, with the reason.
     failed_shards: Vec<(String, String)>,
@@ -253,6 +269,7 @@ impl OpenedStore {
         Ok(Self {
             volume,
             status: VolumeStatus::Usable,
+            server: None,
             shards,
             failed_shards,
             mismatched_shards: Vec::new(),

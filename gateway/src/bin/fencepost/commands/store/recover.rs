@@ -14,13 +14,14 @@ use store_adapter::ids::{LogId, OwnerEpoch, ProducerEpoch, ShardId};
 use store_adapter::offline::layouts;
 use store_adapter::remote::forget_commit_counts;
 use store_adapter::runtime::Env;
+use store_adapter::server::Server;
 use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::{MemoryVolume, Overlay, Volume, VolumeStatus};
 
 use super::location::{Location, host_for};
 use super::producers::{Scan, scan};
 use super::shard::{Shard, cluster_id, parse_server};
-use super::{ensure_stopped, to_failure};
+use super::{archive, ensure_stopped, to_failure};
 
 #[derive(Debug, Clone, Args)]
 #[group(skip)]
@@ -31,6 +32,13 @@ pub(crate) struct Recover {
     /// Make the changes, and accept any loss. Without it, they are only listed
     #[arg(long)]
     execute: bool,
+    /// Allow --archive to name a prefix that a cluster has used, instead of a copy of it. That
+    /// cluster must never run again, unless it is the one being recovered
+    #[arg(long)]
+    original_is_gone: bool,
+    /// Recover although the archive lacks objects. Their records stay unreadable
+    #[arg(long)]
+    accept_missing_objects: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -61,6 +69,7 @@ impl Recover {
         env: &Env,
         location: &Location,
         url: &str,
+        archive_url: Option<&str>,
     ) -> Result<String, Failure> {
         let existing = match location {
             Location::Dir(dir) if !dir.exists() => None,
@@ -83,7 +92,9 @@ impl Recover {
         // Fail on a running broker or a corrupt file now, before the long scan or any change.
         run(overlay(), &StoreContents::default()).await?;
         ensure_store_unused(env, url, location).await?;
-        let (shards, mismatches) = Shard::remote(env, &cluster, url, Some(&existing)).await?;
+        let server = &parse_server(url, archive_url)?;
+        let (shards, mismatches) = Shard::remote(env, &cluster, server, Some(&existing)).await?;
+        let mut rows = self.check_archive(env, server).await?;
         let (mut contents, mut open_txns) = (StoreContents::default(), Vec::new());
         contents.is_rollback = matches!(location, Location::Server(_));
         // If the store matches a state that was rolled back, the coordinators know every outcome.
@@ -94,9 +105,10 @@ impl Recover {
         }
         let changes = if self.execute {
             let (volume, locked) = location.write(env, true).await?;
-            fence_owners(env, (url, &*volume), &shards, &mut contents).await?;
+            archive::call(env, server, |it| it.adopt()).await?;
+            fence_owners(env, (server, &*volume), &shards, &mut contents).await?;
             // A broker may have started or resumed during the scan.
-            if log_ends(&Shard::remote(env, &cluster, url, None).await?.0) != log_ends(&shards) {
+            if log_ends(&Shard::remote(env, &cluster, server, None).await?.0) != log_ends(&shards) {
                 return Err(to_failure(
                     &"the store has changed; stop all brokers, and repeat this",
                 ));
@@ -123,8 +135,46 @@ impl Recover {
             name: shard.0.to_string(),
             what,
         });
-        let rows: Vec<_> = mismatches.chain(changes).chain(open_txns).collect();
+        rows.extend(mismatches.chain(changes).chain(open_txns));
         self.report(&rows, contents.is_rollback)
+    }
+
+    /// Fails before any change, unless the operator has accepted what it finds.
+    async fn check_archive(&self, env: &Env, server: &Server) -> Result<Vec<Change>, Failure> {
+        let Some(name) = server.archive() else {
+            return Ok(Vec::new());
+        };
+        if archive::call(env, server, |it| it.is_original()).await? && !self.original_is_gone {
+            return Err(to_failure(&format!(
+                "a cluster has used {name}, and this recovery would take it away from that \
+                 cluster; name a copy under another bucket or prefix, or pass --original-is-gone"
+            )));
+        }
+        let missing = archive::missing_objects(env, server).await?;
+        if let Some(first) = missing
+            .first()
+            .filter(|_| self.execute && !self.accept_missing_objects)
+        {
+            return Err(to_failure(&format!(
+                "the archive lacks objects, {} in all, such as {}; copy the prefix after the dump, \
+                 or pass --accept-missing-objects",
+                missing.len(),
+                first.path
+            )));
+        }
+        let missing = missing.into_iter().map(|it| Change {
+            kind: "object",
+            name: it.path,
+            what: it.what,
+        });
+        let what = "given to this database; objects that it does not know will be deleted".into();
+        Ok(missing
+            .chain([Change {
+                kind: "archive",
+                name,
+                what,
+            }])
+            .collect())
     }
 
     fn report(&self, rows: &[Change], is_rollback: bool) -> Result<String, Failure> {
@@ -162,7 +212,7 @@ impl Recover {
 /// Fails if brokers run on another state in the store's own schema. Recovering a copy of that state
 /// would fence them.
 async fn ensure_store_unused(env: &Env, url: &str, state: &Location) -> Result<(), Failure> {
-    let beside_store = Location::Server(parse_server(url)?);
+    let beside_store = Location::Server(parse_server(url, None)?);
     if beside_store != *state
         && let Ok((volume, VolumeStatus::Usable)) = beside_store.read(env).await
     {
@@ -179,12 +229,12 @@ fn log_ends(shards: &[Shard]) -> Vec<(LogId, i64)> {
 
 async fn fence_owners(
     env: &Env,
-    (url, volume): (&str, &dyn Volume),
+    (server, volume): (&Server, &dyn Volume),
     shards: &[Shard],
     contents: &mut StoreContents,
 ) -> Result<(), Failure> {
     // `true`: the store must already exist on the server.
-    let store = parse_server(url)?.store(env.clone(), true);
+    let store = server.store(env.clone(), true);
     let store = store.map_err(|error| to_failure(&error))?;
     let known = highest_shard_epoch(volume).await.unwrap_or(0);
     for shard in shards.iter().map(Shard::id) {

@@ -45,9 +45,14 @@ fn to_offline_log((head, ranges): (LogMetadata, Vec<BatchRange>)) -> OfflineLog 
     }
 }
 
-pub(super) fn parse_server(url: &str) -> Result<Server, Failure> {
+pub(super) fn parse_server(url: &str, archive: Option<&str>) -> Result<Server, Failure> {
     let mut settings = Settings::default();
     settings.set("store", url, Origin::Flag("--store"));
+    settings.set(
+        "archive",
+        archive.unwrap_or_default(),
+        Origin::Flag("--archive"),
+    );
     let config = Config::new(&settings).map_err(|error| Failure::Usage(error.to_string()))?;
     match config.store {
         StoreKind::Remote(server) => Ok(server),
@@ -63,15 +68,14 @@ pub(super) async fn cluster_id(volume: &dyn Volume) -> Result<Option<String>, Fa
 }
 
 impl Shard {
-    /// The shards of the store at `url`, which must belong to `cluster`. Given the volume of
+    /// The shards of the store on `server`, which must belong to `cluster`. Given the volume of
     /// stopped brokers, also returns the shards that are older or newer than it, with the reason.
     pub(super) async fn remote(
         env: &Env,
         cluster: &str,
-        url: &str,
+        server: &Server,
         volume: Option<&Arc<dyn Volume>>,
     ) -> Result<(Vec<Self>, Vec<(ShardId, String)>), Failure> {
-        let server = parse_server(url)?;
         // `true` means that the store must already exist on the server.
         let store = Arc::new(
             server

@@ -43,6 +43,9 @@ enum Verb {
         /// URL of the store: postgres://... or s3://...
         #[arg(long, value_name = "URL")]
         store: String,
+        /// URL of the archive, if the store has one: s3://...
+        #[arg(long, value_name = "URL")]
+        archive: Option<String>,
         #[command(flatten)]
         recover: Recover,
     },
@@ -70,13 +73,17 @@ impl VolumeCommand {
             Verb::Recover {
                 state,
                 store,
+                archive,
                 recover,
             } => {
                 if let Some(help) = recover.help() {
                     return help;
                 }
                 let state = Location::server("--state", &state)?;
-                run_blocking(async move |env| recover.run(env, &state, &store).await).await
+                run_blocking(async move |env| {
+                    recover.run(env, &state, &store, archive.as_deref()).await
+                })
+                .await
             }
         }
     }

@@ -32,6 +32,7 @@ struct Stateless {
     setup: Setup,
     state: String,
     store: String,
+    archive: Option<String>,
 }
 
 impl Stateless {
@@ -43,6 +44,7 @@ impl Stateless {
             setup,
             state: url.clone(),
             store: url,
+            archive: None,
         }
     }
 
@@ -55,7 +57,8 @@ impl Stateless {
     }
 
     fn flags(&self) -> String {
-        format!("--state {} --store {}", self.state, self.store)
+        let archive = self.archive.as_ref().map(|it| format!(" --archive {it}"));
+        format!("--state {} --store {}", self.state, self.store) + &archive.unwrap_or_default()
     }
 
     fn start(&self) -> Gateway {

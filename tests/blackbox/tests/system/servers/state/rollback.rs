@@ -172,17 +172,40 @@ async fn await_stable(broker: &Gateway, topic: &str, id: &str) {
     }
 }
 
+fn dump_once_archived(it: &Stateless) -> String {
+    let swept = "SELECT count(*) FROM fencepost.logs WHERE swept_offset > 0";
+    eventually("rows move", || it.archive.is_none() || it.sql(swept) == "3");
+    it.dump()
+}
+
+/// The original deletes the records that the dump needs, before its prefix is copied.
+fn rehearse(old: &Stateless, cluster: &Cluster, new: &mut Stateless, archive: &Server) {
+    cluster.brokers[0].command("topic delete t", "").unwrap();
+    let runs = "SELECT count(*) FROM fencepost.archive_runs";
+    eventually("the objects are unused", || old.sql(runs) == "0");
+    archive.copy_prefix("original", "copy").unwrap();
+    new.archive.clone_from(&old.archive);
+    new.writes_nothing(|| new.expect(1, "volume recover --execute", "--original-is-gone"));
+    old.expect(0, "store check --live", "no problems found");
+    new.archive = Some(archive.url("copy"));
+}
+
 /// Dumps the database under load, continues, and restores the dump to a new server.
-async fn restores_a_dump(bucket: Option<&Server>) {
+#[allow(clippy::too_many_lines, reason = "one scenario")]
+async fn restores_a_dump(bucket: Option<&Server>, archive: Option<&Server>) {
     let [mut old, mut new] = [Stateless::new(), Stateless::new()];
     if let Some(bucket) = bucket {
         (old.store, new.store) = (bucket.url("records"), bucket.url("records"));
     }
+    old.archive = archive.map(|it| it.url("original"));
     let mut cluster = old.cluster();
     let first = &cluster.brokers[0];
     for topic in ["t", "u"] {
         first
-            .command(&format!("topic create {topic} -p 3"), "")
+            .command(
+                &format!("topic create {topic} -p 3 -c local.retention.ms=1"),
+                "",
+            )
             .unwrap();
     }
     let leaders = partitions(first).await;
@@ -195,7 +218,7 @@ async fn restores_a_dump(bucket: Option<&Server>) {
         workers.push(Worker::start(producer, Arc::clone(&stop)));
     }
     let acknowledged = advance(&workers);
-    let dump = old.dump();
+    let dump = dump_once_archived(&old);
     advance(&workers);
     stop.store(true, SeqCst);
     let (mut producers, mut finals) = (Vec::new(), Vec::new());
@@ -211,9 +234,12 @@ async fn restores_a_dump(bucket: Option<&Server>) {
     cluster.heal().unwrap();
     producers.extend([open, late]);
     let earlier = Earlier::of(&cluster, producers).await;
+    new.restore(&dump);
+    if let Some(archive) = archive {
+        rehearse(&old, &cluster, &mut new, archive);
+    }
     drop((cluster, old));
 
-    new.restore(&dump);
     if bucket.is_some() {
         assert_commands_report_the_rollback(&new);
     }
@@ -255,13 +281,19 @@ async fn restores_a_dump(bucket: Option<&Server>) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "stage servers: needs PostgreSQL"]
 async fn a_dump_under_load_restores_whole_transactions_with_their_offsets() {
-    restores_a_dump(None).await;
+    restores_a_dump(None, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "stage stores: needs PostgreSQL and MinIO"]
 async fn a_restored_dump_keeps_newer_records_in_s3() {
-    restores_a_dump(Some(&Server::start(Product::Minio).unwrap())).await;
+    restores_a_dump(Some(&Server::start(Product::Minio).unwrap()), None).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "stage stores: needs PostgreSQL and MinIO"]
+async fn a_dump_and_a_later_copy_of_the_archive_restore_whole_transactions() {
+    restores_a_dump(None, Some(&Server::start(Product::Minio).unwrap())).await;
 }
 
 #[tokio::test]

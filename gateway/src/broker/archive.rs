@@ -1,0 +1,223 @@
+//! The task that moves older records to the store's archive, according to each topic's configs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinator::service::cluster::{ClusterNode, Configs};
+use futures_util::StreamExt as _;
+use store_adapter::ids::LogId;
+use store_adapter::store::StoreError;
+use store_adapter::store::archive::{Archive, LocalRetention, Usage};
+use uuid::Uuid;
+
+use super::{Broker, HostedTopic, TopicError};
+use crate::config::topic_config;
+
+const LOCAL_RETENTION_MS: i64 = 600_000;
+/// The value of `local.retention.*` that defers to the next default.
+const UNSET: i64 = -2;
+const PASS_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between probes of the bucket, between deletions, and between failing passes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const VERIFY_INTERVAL: Duration = Duration::from_mins(1);
+
+/// When the less frequent steps are next due. A failure resets it.
+#[derive(Default)]
+struct Timers {
+    verify: Duration,
+    delete: Duration,
+}
+
+impl Broker {
+    pub(crate) fn archive_usage(&self) -> Option<Usage> {
+        Some(self.store.archive()?.usage())
+    }
+
+    pub(crate) fn archive_problem(&self) -> Option<String> {
+        self.registry.archive_problem.lock().clone()
+    }
+
+    pub(crate) fn archives_by_default(&self, configs: &Configs) -> bool {
+        self.store.archive().is_some()
+            && !topic_config::resolve(&self.topic_defaults().rules, configs)
+                .rules
+                .compact
+    }
+
+    /// Fails if a topic cannot become compacted.
+    pub(super) async fn check_not_archived(&self, topic: Uuid) -> Result<(), TopicError> {
+        let Some(archive) = self.store.archive() else {
+            return Ok(());
+        };
+        Err(TopicError::InvalidConfig(match archive.topics().await {
+            Ok(topics) if !topics.contains(&topic) => return Ok(()),
+            Ok(_) => "A topic that has archived records cannot be compacted. Set \
+                      remote.storage.enable=false and delete those records, or copy the topic."
+                .to_owned(),
+            Err(error) => format!("Failed to check for archived records: {error}"),
+        }))
+    }
+
+    /// `None` if the topic stays in the database. An invalid config may have been meant for that.
+    fn local_retention(&self, topic: &HostedTopic) -> Option<LocalRetention> {
+        let enable = topic.configs.get("remote.storage.enable");
+        let is_disabled = enable.is_some_and(|it| it.trim().eq_ignore_ascii_case("false"));
+        if is_disabled || topic.rules.compact || !topic.config_errors.is_empty() {
+            return None;
+        }
+        let defaults = self.topic_defaults();
+        let limit = |key: &str, default: i64| {
+            let dynamic = [
+                topic.configs.get(&key["log.".len()..]),
+                defaults.local_configs.get(key),
+            ];
+            let values = dynamic.into_iter().flatten().map(String::as_str);
+            let mut values = values
+                .chain(self.config.settings.configured(key))
+                .flat_map(|it| it.trim().parse());
+            u64::try_from(values.find(|it| *it != UNSET).unwrap_or(default)).ok()
+        };
+        Some(LocalRetention {
+            ms: limit("log.local.retention.ms", LOCAL_RETENTION_MS),
+            bytes: limit("log.local.retention.bytes", -1),
+        })
+    }
+
+    /// Runs until it is dropped, unless the store has no archive.
+    pub(super) async fn run_archive(&self, node: &ClusterNode) {
+        let (Some(archive), clock) = (self.store.archive(), &self.env.clock) else {
+            return;
+        };
+        let probes = async {
+            loop {
+                let is_up = archive.probe().await.is_ok();
+                clock
+                    .sleep(if is_up { CHECK_INTERVAL } else { PASS_INTERVAL })
+                    .await;
+            }
+        };
+        let passes = async {
+            let mut timers = Timers::default();
+            loop {
+                let has_more = self.archive_once(archive, node, &mut timers).await;
+                let error = has_more.clone().err().map(StoreError::into_reason);
+                self.report_archive(error.or_else(|| self.uncompactable_topic()));
+                match has_more {
+                    Ok(true) => {}
+                    Ok(false) => clock.sleep(PASS_INTERVAL).await,
+                    Err(_) => {
+                        timers = Timers::default();
+                        clock.sleep(CHECK_INTERVAL).await;
+                    }
+                }
+            }
+        };
+        Box::pin(futures_util::future::join(probes, passes)).await;
+    }
+
+    fn report_archive(&self, problem: Option<String>) {
+        let before = std::mem::replace(&mut *self.registry.archive_problem.lock(), problem.clone());
+        match problem {
+            _ if problem == before => {}
+            Some(reason) => tracing::warn!(reason, "the archive needs attention"),
+            None => tracing::info!("the archive works"),
+        }
+    }
+
+    /// A change of the default policy, or one during a topic's first move, is not rejected.
+    fn uncompactable_topic(&self) -> Option<String> {
+        let mut compacted = self.topics().into_iter().filter(|it| it.rules.compact);
+        let topic =
+            compacted.find(|it| it.partitions.iter().any(|it| it.archived_end().is_some()))?;
+        Some(format!(
+            "topic {} is not compacted while it has archived records",
+            topic.name
+        ))
+    }
+
+    async fn start_archiving(
+        &self,
+        archive: &dyn Archive,
+        node: &ClusterNode,
+    ) -> Result<(), StoreError> {
+        let obstacle = if !self.config.settings.is_true("store.format.upgrade.enable") {
+            "store.format.upgrade.enable is false".to_owned()
+        } else if !node.refresh().await {
+            "the other brokers are unknown".to_owned()
+        } else if let Some(broker) = node.broker_without_archive() {
+            format!("broker {} does not have the same archive", broker.0)
+        } else {
+            archive.start().await?;
+            tracing::info!("archiving has started; every broker now needs this archive");
+            return archive.verify().await.map(drop);
+        };
+        Err(StoreError::Unavailable(format!(
+            "archiving has not started: {obstacle}"
+        )))
+    }
+
+    /// Returns whether more records are due.
+    async fn archive_once(
+        &self,
+        archive: &dyn Archive,
+        node: &ClusterNode,
+        timers: &mut Timers,
+    ) -> Result<bool, StoreError> {
+        let mut logs = Vec::new();
+        for topic in self.topics() {
+            let rule = self.local_retention(&topic);
+            logs.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .map_while(|it| Some((it.id(), rule?))),
+            );
+        }
+        // This comes first, because it also measures the backlog.
+        let (due, now) = (archive.due(logs).await?, self.env.clock.monotonic());
+        archive.check_outage()?;
+        if now >= timers.verify {
+            if !archive.verify().await? {
+                self.start_archiving(archive, node).await?;
+            }
+            node.require_archive();
+            timers.verify = now + VERIFY_INTERVAL;
+        }
+        // Neither a deletion nor a snapshot that fails keeps other records from moving.
+        let mut outcome = Ok(());
+        if now >= timers.delete {
+            let ms = self
+                .config
+                .settings
+                .get("archive.delete.delay.ms")
+                .value
+                .trim()
+                .parse();
+            outcome = archive
+                .delete_unused(ms.map_or(Duration::MAX, Duration::from_millis))
+                .await;
+            timers.delete = now + CHECK_INTERVAL;
+        }
+        let prepare = |(log, end): (LogId, i64)| async move {
+            let topic = self.topic_by_id(log.topic)?;
+            let end = topic
+                .partitions
+                .get(log.partition as usize)?
+                .prepare_archiving(end)
+                .await;
+            Some(end.map(|end| (log, end)))
+        };
+        let (mut prepared, mut ends) = (
+            self.concurrently(due.into_iter().map(prepare)),
+            BTreeMap::new(),
+        );
+        while let Some(end) = prepared.next().await {
+            match end.transpose() {
+                Ok(end) => ends.extend(end),
+                Err(reason) => outcome = Err(StoreError::Unavailable(reason)),
+            }
+        }
+        let has_more = archive.move_records(ends).await?;
+        outcome.map(|()| has_more)
+    }
+}
