@@ -60,9 +60,17 @@ impl Overlay {
         Ok(names)
     }
 
+    /// Spares a listing, which for each partition of a topic would read all the others.
+    async fn has_upper_dir(&self, dir: &VolumePath) -> bool {
+        self.upper.sync_dir(dir).await.is_ok()
+    }
+
     /// Creates the parent of `path` in memory, if it exists in the underlying volume.
     async fn make_parent(&self, path: &VolumePath) -> Result<(), VolumeError> {
         let dir = path.parent();
+        if self.has_upper_dir(&dir).await {
+            return Ok(());
+        }
         match self.list_lower(&dir).await {
             Ok(_) => self.upper.create_dir_all(&dir).await,
             Err(VolumeError::NotFound { .. }) => Ok(()),
@@ -197,7 +205,12 @@ impl Volume for Overlay {
     }
 
     fn sync_dir<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()> {
-        Box::pin(async move { self.list(dir).await.map(|_| ()) })
+        Box::pin(async move {
+            if !self.has_upper_dir(dir).await {
+                self.list_lower(dir).await?;
+            }
+            Ok(())
+        })
     }
 
     fn space(&self) -> VolumeFuture<'_, Space> {

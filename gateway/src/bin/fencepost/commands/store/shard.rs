@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use coordinator::service::cluster::read_cluster_id;
+use futures_util::{StreamExt as _, stream};
 use gateway::config::{Config, Origin, Settings, StoreKind};
 use gateway_commands::output::Failure;
 use store_adapter::ids::{LogId, ShardId};
@@ -17,6 +18,7 @@ use store_adapter::volume::Volume;
 use super::{log_name, to_failure};
 
 const READ_BYTES: usize = 1 << 20;
+const CONCURRENT_CHECKS: usize = 32;
 
 pub(super) enum Shard {
     Local(Box<StoredShard>),
@@ -165,6 +167,10 @@ impl Shard {
         }
     }
 
+    pub(super) fn is_archived(&self, id: LogId, offset: i64) -> bool {
+        matches!(self, Self::Remote { store, .. } if store.archive().and_then(|it| it.local_start(id)) > Some(offset))
+    }
+
     /// Where reading may resume after an unreadable batch.
     pub(super) async fn resume_offset(&self, id: LogId, offset: i64) -> Option<i64> {
         match self {
@@ -183,22 +189,28 @@ impl Shard {
         if let Some(shard) = self.local() {
             return shard.check(deep).await;
         }
+        let checks = self.logs().into_iter().map(|log| self.check_log(log, deep));
+        stream::iter(checks)
+            .buffered(CONCURRENT_CHECKS)
+            .concat()
+            .await
+    }
+
+    async fn check_log(&self, log: &OfflineLog, deep: bool) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for log in self.logs() {
-            let (mut next, end) = (log.bounds.start, log.bounds.end);
-            while next < end {
-                let after = match self.batches(log.id, next).await {
-                    Ok(batches) => batches.last().map(|last| last.last_offset + 1),
-                    Err(error) => {
-                        let (path, what) = (log_name(log), format!("offset {next}: {error}"));
-                        findings.push(Finding { path, what });
-                        self.resume_offset(log.id, next).await
-                    }
-                };
-                next = after
-                    .unwrap_or(end)
-                    .max(if deep { next + 1 } else { end - 1 });
-            }
+        let (mut next, end) = (log.bounds.start, log.bounds.end);
+        while next < end {
+            let after = match self.batches(log.id, next).await {
+                Ok(batches) => batches.last().map(|last| last.last_offset + 1),
+                Err(error) => {
+                    let (path, what) = (log_name(log), format!("offset {next}: {error}"));
+                    findings.push(Finding { path, what });
+                    self.resume_offset(log.id, next).await
+                }
+            };
+            next = after
+                .unwrap_or(end)
+                .max(if deep { next + 1 } else { end - 1 });
         }
         findings
     }
