@@ -19,13 +19,15 @@ const UNSET: i64 = -2;
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between probes of the bucket, between deletions, and between failing passes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-const VERIFY_INTERVAL: Duration = Duration::from_mins(1);
+const VERIFY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// When the less frequent steps are next due. A failure resets it.
 #[derive(Default)]
 struct Timers {
     verify: Duration,
     delete: Duration,
+    /// Why the last deletion failed. That does not hold up any move.
+    delete_error: Option<StoreError>,
 }
 
 impl Broker {
@@ -34,7 +36,10 @@ impl Broker {
     }
 
     pub(crate) fn archive_problem(&self) -> Option<String> {
-        self.registry.archive_problem.lock().clone()
+        let outage = self.store.archive()?.check_outage().err();
+        outage
+            .map(StoreError::into_reason)
+            .or_else(|| self.registry.archive_problem.lock().clone())
     }
 
     pub(crate) fn archives_by_default(&self, configs: &Configs) -> bool {
@@ -100,7 +105,11 @@ impl Broker {
             let mut timers = Timers::default();
             loop {
                 let has_more = self.archive_once(archive, node, &mut timers).await;
-                let error = has_more.clone().err().map(StoreError::into_reason);
+                let error = has_more
+                    .clone()
+                    .err()
+                    .or(timers.delete_error.clone())
+                    .map(StoreError::into_reason);
                 self.report_archive(error.or_else(|| self.uncompactable_topic()));
                 match has_more {
                     Ok(true) => {}
@@ -177,14 +186,8 @@ impl Broker {
         let (due, now) = (archive.due(logs).await?, self.env.clock.monotonic());
         archive.check_outage()?;
         if now >= timers.verify {
-            if !archive.verify().await? {
-                self.start_archiving(archive, node).await?;
-            }
-            node.require_archive();
-            timers.verify = now + VERIFY_INTERVAL;
+            timers.verify = self.verify_archive(archive, node).await?;
         }
-        // Neither a deletion nor a snapshot that fails keeps other records from moving.
-        let mut outcome = Ok(());
         if now >= timers.delete {
             let ms = self
                 .config
@@ -193,17 +196,55 @@ impl Broker {
                 .value
                 .trim()
                 .parse();
-            outcome = archive
+            timers.delete_error = archive
                 .delete_unused(ms.map_or(Duration::MAX, Duration::from_millis))
-                .await;
+                .await
+                .err();
             timers.delete = now + CHECK_INTERVAL;
         }
+        // A large backlog takes long, and must stop moving if the bucket turns out to be wrong.
+        let checks = async {
+            loop {
+                self.env
+                    .clock
+                    .sleep(timers.verify.saturating_sub(self.env.clock.monotonic()))
+                    .await;
+                timers.verify = self.verify_archive(archive, node).await?;
+            }
+        };
+        tokio::select! {
+            biased;
+            has_more = self.move_to_archive(archive, due) => has_more,
+            error = checks => error,
+        }
+    }
+
+    /// Returns when that is next due.
+    async fn verify_archive(
+        &self,
+        archive: &dyn Archive,
+        node: &ClusterNode,
+    ) -> Result<Duration, StoreError> {
+        if !archive.verify().await? {
+            self.start_archiving(archive, node).await?;
+        }
+        node.require_archive();
+        Ok(self.env.clock.monotonic() + VERIFY_INTERVAL)
+    }
+
+    /// A snapshot that fails does not keep other partitions from moving.
+    async fn move_to_archive(
+        &self,
+        archive: &dyn Archive,
+        due: BTreeMap<LogId, i64>,
+    ) -> Result<bool, StoreError> {
+        let mut outcome = Ok(());
         let prepare = |(log, end): (LogId, i64)| async move {
             let topic = self.topic_by_id(log.topic)?;
             let end = topic
                 .partitions
                 .get(log.partition as usize)?
-                .prepare_archiving(end)
+                .prepare_archiving(end, self.has_disk())
                 .await;
             Some(end.map(|end| (log, end)))
         };

@@ -196,9 +196,10 @@ impl Partition {
     }
 
     /// Returns how far below `end` batches may be archived. They are stable and in a snapshot, so
-    /// the partition opens without them.
-    pub(crate) async fn prepare_archiving(&self, end: i64) -> Result<i64, String> {
-        let _permit = self.deps.snapshot_pace.write_permits.acquire().await;
+    /// the partition opens without them. Snapshots on a disk are paced; a database batches them.
+    pub(crate) async fn prepare_archiving(&self, end: i64, is_paced: bool) -> Result<i64, String> {
+        let permits = &self.deps.snapshot_pace.write_permits;
+        let _permit = permits.acquire_many(is_paced.into()).await;
         let end = end.min(self.visible().last_stable);
         if *self.snapshot_lock.lock().await < end && !self.is_closed() {
             self.write_snapshot().await?;

@@ -1,6 +1,7 @@
 //! Ties a prefix to one database. A copy of the database must not use the original's prefix: it
 //! would delete objects that the original needs.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -128,7 +129,9 @@ impl Tiers {
         let generation = self.bucket.read_json(&generation_name(marker.id)).await?;
         // The database's is raised first, so it is read last.
         let binding = self.binding().await?;
-        if marker.location != self.bucket.location
+        if binding.is_none() && generation.is_some() {
+            self.mismatch("is in use, but not by this database; choose an empty prefix")
+        } else if marker.location != self.bucket.location
             || binding.as_ref().is_some_and(|it| it.id != marker.id)
         {
             self.mismatch(&format!(
@@ -151,22 +154,35 @@ impl Tiers {
     }
 
     pub(super) async fn verify(&self) -> Result<bool, StoreError> {
-        let Some(Binding { id, generation, .. }) = self.check_owner().await? else {
+        let Some(Binding {
+            id,
+            generation,
+            recovered_ms,
+            ..
+        }) = self.check_owner().await?
+        else {
             return Ok(false);
         };
         self.database.raise_generation(id, generation + 1).await?;
         self.bucket
             .write_json(&generation_name(id), generation + 1, true)
             .await?;
-        if let Some(&newest) = self.database.newest_objects().await?.first()
-            && !self.bucket.contains(newest).await?
-            && let Some(MissingObject { name, contents }) = self.describe(&[newest]).await?.pop()
-        {
-            return self.mismatch(&format!(
-                "lacks its newest object, {name}, so it may have been rolled back; restore the \
-                 object, or delete its records: {contents}"
-            ));
+        let newest = self.database.newest_objects().await?.first().copied();
+        let recent = BTreeSet::from([*self.last_seen.lock(), newest])
+            .into_iter()
+            .flatten();
+        for object in recent.filter(|it| it.created_ms > recovered_ms) {
+            if !self.bucket.contains(object).await?
+                && let Some(MissingObject { name, contents }) =
+                    self.describe(&[object]).await?.pop()
+            {
+                return self.mismatch(&format!(
+                    "lacks the recent object {name} ({contents}), so it may have been rolled back; \
+                     restore the object, or recover with --accept-missing-objects"
+                ));
+            }
         }
+        *self.last_seen.lock() = newest;
         Ok(true)
     }
 
@@ -209,7 +225,10 @@ impl Tiers {
     }
 
     pub(super) async fn is_original(&self) -> Result<bool, StoreError> {
-        Ok(self.used_marker().await?.location == self.bucket.location)
+        let marker = self.used_marker().await?;
+        // No broker has used a prefix that an interrupted recovery gave to this database.
+        let is_unused = matches!(self.check_owner().await, Ok(Some(it)) if it.generation == 0);
+        Ok(marker.location == self.bucket.location && !is_unused)
     }
 
     /// The marker changes last, so that a copy still counts as one if this is interrupted.

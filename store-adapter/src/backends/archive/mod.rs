@@ -1,5 +1,6 @@
 //! A PostgreSQL store whose older rows move to S3. The database holds the whole index, and the
-//! bucket only immutable objects. See `docs/decisions/0045-the-archive-is-indexed-in-postgresql.md`.
+//! bucket only immutable objects. See
+//! `docs/decisions/0045-the-archive-is-indexed-in-postgresql.md`.
 //!
 //! A move records the object's name, uploads it, and commits its runs under the shard's claim. The
 //! database's sweeper then deletes the rows. `plan` chooses what moves, `tiers` reads both parts,
@@ -50,6 +51,7 @@ pub(super) fn store(
         database: Postgres::new(database, must_exist)?,
         bucket,
         outage: watch::Sender::default(),
+        last_seen: Mutex::default(),
     });
     Ok(RemoteStore::with_archive(
         env,

@@ -6,12 +6,13 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::ids::ShardId;
 use crate::postgres::Postgres;
 use crate::record::batch::BatchHeader;
-use crate::remote::{ArchivedRun, Claim, Engine, GroupCommit, Logs, Row, RowSpan};
+use crate::remote::{ArchivedRun, Claim, Engine, GroupCommit, Logs, ObjectName, Row, RowSpan};
 use crate::runtime::Env;
 use crate::s3::archive::ArchiveBucket;
 use crate::store::distance::{Ceiling, EpochBoundary};
@@ -27,6 +28,8 @@ pub(super) struct Tiers {
     pub(super) bucket: ArchiveBucket,
     /// Why the last probe of the bucket failed.
     pub(super) outage: watch::Sender<Option<String>>,
+    /// The newest object that was found in the bucket. A later upload would hide its loss.
+    pub(super) last_seen: Mutex<Option<ObjectName>>,
 }
 
 impl Tiers {

@@ -33,9 +33,9 @@ const SPAN: &str = "FROM (
 const RUNS: &str = "SELECT * FROM (
     SELECT *, sum(size) FILTER (WHERE first_offset >= $3 OR $5::bigint = 1) OVER (
         ORDER BY last_offset ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before FROM (
-        SELECT * FROM archive_runs WHERE shard = $1 AND log = $2 AND last_offset BETWEEN $3 AND (
-            SELECT coalesce(min(last_offset), $4) FROM archive_runs
-            WHERE shard = $1 AND log = $2 AND last_offset >= $4::bigint)
+        SELECT * FROM archive_runs WHERE shard = $1 AND log = $2 AND last_offset BETWEEN $3 AND
+            coalesce((SELECT last_offset FROM archive_runs WHERE shard = $1 AND log = $2
+                AND last_offset >= $4::bigint ORDER BY last_offset LIMIT 1), $4)
         ORDER BY last_offset LIMIT CASE WHEN $5 < 9223372036854775807 THEN 64 END
     ) candidates
 ) span WHERE before IS NULL OR before < $5 ORDER BY last_offset";

@@ -13,14 +13,16 @@ const GARBAGE: &str = "SELECT log, swept_offset, below, below, deleted FROM logs
     LATERAL (SELECT CASE WHEN deleted THEN end_offset ELSE start_offset END AS below) it \
     WHERE shard = $1 AND (deleted OR swept_offset < below) LIMIT 64";
 /// Archived batches are garbage too. The order is random, because busy logs always have some.
-const GARBAGE_WITH_ARCHIVE: &str = "SELECT log, l.swept_offset, greatest(below, archived_offset), \
-    below, deleted FROM logs l LEFT JOIN archive_logs USING (shard, log), \
+const GARBAGE_WITH_ARCHIVE: &str = "SELECT log, swept_offset, greatest(below, archived_offset), \
+    below, deleted FROM logs l LEFT JOIN LATERAL (SELECT archived_offset FROM archive_logs \
+        WHERE shard = l.shard AND log = l.log LIMIT 1) a ON true, \
     LATERAL (SELECT CASE WHEN deleted THEN end_offset ELSE start_offset END AS below) it \
-    WHERE shard = $1 AND (deleted OR l.swept_offset < greatest(below, archived_offset)) \
+    WHERE shard = $1 AND (deleted OR swept_offset < greatest(below, archived_offset)) \
     ORDER BY random() LIMIT 64";
 const DELETED_RUNS: &str = "SELECT log, a.swept_offset, least(start_offset, archived_offset), \
     start_offset IS NULL FROM archive_logs a \
-    LEFT JOIN (SELECT * FROM logs WHERE NOT deleted) l USING (shard, log) WHERE shard = $1 \
+    LEFT JOIN LATERAL (SELECT start_offset FROM logs \
+        WHERE shard = a.shard AND log = a.log AND NOT deleted LIMIT 1) l ON true WHERE shard = $1 \
     AND (start_offset IS NULL OR a.swept_offset < least(start_offset, archived_offset)) LIMIT 64";
 /// The bytes that one statement deletes, and those of one call.
 const STATEMENT_BYTES: u64 = 8 << 20;

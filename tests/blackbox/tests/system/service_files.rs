@@ -24,7 +24,7 @@ fn compose_service(name: &str) -> serde_json::Value {
     let mut file: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
     let services = file["services"].as_object_mut().unwrap();
     let ours = services.values().filter(|it| it["image"].is_null());
-    assert_eq!(ours.count(), 12, "each has a command line to be run");
+    assert_eq!(ours.count(), 13, "each has a command line to be run");
     services.remove(name).unwrap()
 }
 

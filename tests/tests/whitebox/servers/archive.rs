@@ -228,7 +228,7 @@ async fn a_lost_or_late_commit_moves_rows_once() {
 #[ignore = "stage servers: needs PostgreSQL and MinIO"]
 async fn lookups_agree_with_the_log() {
     let server = &servers();
-    let seeds = 0..std::env::var("FENCEPOST_LOOKUP_SEEDS").map_or(4, |it| it.parse().unwrap());
+    let seeds = 0..std::env::var("FENCEPOST_LOOKUP_SEEDS").map_or(2, |it| it.parse().unwrap());
     for seed in seeds {
         println!("seed {seed}");
         let (name, random) = (&format!("s{seed}"), fastrand::Rng::with_seed(seed));

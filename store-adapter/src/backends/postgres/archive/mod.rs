@@ -28,6 +28,7 @@ pub(crate) struct Binding {
     pub(crate) id: Uuid,
     pub(crate) location: String,
     pub(crate) generation: i64,
+    pub(crate) recovered_ms: i64,
     /// Whether the database has been restored from a dump since.
     pub(crate) is_restored: bool,
 }
@@ -78,7 +79,14 @@ impl Postgres {
     async fn query(&self, sql: &'static str, params: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>> {
         let work = async move |session: &mut Session| {
             let statement = session.prepare_cached(sql).await.map_err(store_error)?;
-            session.query(&statement, params).await.map_err(store_error)
+            let rows = session
+                .query(&statement, params)
+                .await
+                .map_err(store_error)?;
+            let unsure = || StoreError::Unavailable("the standby may lack a commit".to_owned());
+            (!session.take_unreplicated())
+                .then_some(rows)
+                .ok_or_else(unsure)
         };
         self.in_time(Box::pin(self.pool.with_session(Purpose::Read, work)))
             .await
@@ -123,12 +131,14 @@ impl Postgres {
         {
             return Ok(None);
         }
-        let sql = "SELECT id, location, generation, origin <> (TABLE archive_origin) FROM archive";
+        let sql = "SELECT id, location, generation, origin <> (TABLE archive_origin), \
+                   recovered_ms FROM archive";
         Ok(self.query(sql, &[]).await?.first().map(|it| Binding {
             id: it.get(0),
             location: it.get(1),
             generation: it.get(2),
             is_restored: it.get(3),
+            recovered_ms: it.get(4),
         }))
     }
 
@@ -142,7 +152,8 @@ impl Postgres {
             txn.execute("DELETE FROM archive WHERE $1", &[&replaces])
                 .await?;
             let insert = "INSERT INTO archive SELECT $1, current_setting('fencepost.archive'), \
-                          origin, 0 FROM archive_origin WHERE NOT EXISTS (TABLE archive)";
+                          origin, 0, (SELECT coalesce(max(created_ms), 0) FROM archive_objects) \
+                          FROM archive_origin WHERE NOT EXISTS (TABLE archive)";
             if txn.execute(insert, &[&id]).await? > 0 {
                 txn.batch_execute(include_str!("start.sql")).await?;
             }

@@ -9,7 +9,9 @@ CREATE TABLE archive (
     location text NOT NULL,
     origin uuid NOT NULL,
     -- Raised here and then in the bucket, so a copy of this database falls behind the bucket.
-    generation bigint NOT NULL
+    generation bigint NOT NULL,
+    -- The last recovery has checked the objects up to this time, or accepted their loss.
+    recovered_ms bigint NOT NULL
 );
 
 CREATE TABLE archive_logs (

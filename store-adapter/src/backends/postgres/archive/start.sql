@@ -1,6 +1,8 @@
 -- Locks out the brokers that lack the archive. One that starts reads the version. One that was
 -- paused meets the trigger, because every claim and commit updates `shards`.
 DO $$ BEGIN
+    -- Otherwise a publication of all tables would forbid the update.
+    ALTER TABLE format REPLICA IDENTITY FULL;
     UPDATE format SET version = 2;
     DROP TRIGGER IF EXISTS require_archive ON shards;
     EXECUTE format($sql$

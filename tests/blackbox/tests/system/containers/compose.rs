@@ -110,6 +110,13 @@ fn the_postgres_profile_keeps_its_records() {
 
 #[test]
 #[ignore = "stage containers: needs root and Podman"]
+fn the_archive_profile_keeps_its_records() {
+    let up = quoted("docs/archive.md", "docker compose up with-archive");
+    records_outlive_the_containers(up, 9101);
+}
+
+#[test]
+#[ignore = "stage containers: needs root and Podman"]
 fn the_s3_profile_keeps_its_records() {
     records_outlive_the_containers(quoted("docs/s3.md", "docker compose up on-s3"), 9098);
 }

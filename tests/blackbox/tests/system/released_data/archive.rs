@@ -66,6 +66,8 @@ fn archive_format_1() {
         assert!(error.contains(reason), "{error}");
     }
     run("store recover --execute --original-is-gone").unwrap();
+    // As after an interruption.
+    run("store recover --execute").unwrap();
     run("store check --deep").unwrap();
     let gateway = start(&data, &urls);
     assert_eq!(read(&gateway, "orders -p 0"), "0:a=plain,1:b=committed,");

@@ -46,6 +46,8 @@ impl Archived {
 
     /// A broker whose topic `t` has the archived records `a` and `b`, each with a marker.
     fn start(&self) -> Gateway {
+        self.sql("CREATE PUBLICATION everything FOR ALL TABLES")
+            .unwrap();
         let broker = Gateway::start(
             &self.setup.dir.path().join("data"),
             &self.options(Some("a")),
@@ -231,6 +233,15 @@ fn a_missing_object_is_named_and_never_skipped() {
     await_degraded(&broker, &object);
     let consume = format!("consume t -e --timeout 3000 -b {}", broker.address());
     it.setup.expect(1, &consume, &[], "KAFKA_STORAGE_ERROR");
+    broker.stop().unwrap();
+    it.store(
+        0,
+        "recover --execute --original-is-gone --accept-missing-objects",
+        "a",
+        &object,
+    );
+    broker.restart().unwrap();
+    it.await_rows("batches", 0);
     broker
         .command("topic delete-records t --partition 0 --before 4", "")
         .unwrap();

@@ -116,6 +116,15 @@ impl Scan<'_> {
         let last = image
             .last_batch
             .filter(|_| image.log_end_offset <= bounds.end)?;
+        // Archiving wrote a snapshot first, and the object may be missing.
+        if self.shard.is_archived(*id, last.base_offset)
+            && image
+                .entries
+                .values()
+                .all(|it| it.current_txn_first_offset.is_none())
+        {
+            return Some(image);
+        }
         let batches = self.shard.batches(*id, last.base_offset).await.ok()?;
         let header = BatchHeader::read(&batches.first()?.bytes).ok()?;
         self.last_append_ms = batches.first()?.append_ms;

@@ -87,14 +87,14 @@ impl Recover {
             let changes = recover(env, (&volume, host_for(&*existing)), &cluster, contents);
             changes.await.map_err(|error| to_failure(&error))
         };
+        let server = &parse_server(url, archive_url)?;
+        let mut rows = self.check_archive(env, server).await?;
         // An overlay keeps all writes in memory, which gives a dry run.
         let overlay = || -> Arc<dyn Volume> { Arc::new(Overlay::new(Arc::clone(&existing))) };
         // Fail on a running broker or a corrupt file now, before the long scan or any change.
         run(overlay(), &StoreContents::default()).await?;
         ensure_store_unused(env, url, location).await?;
-        let server = &parse_server(url, archive_url)?;
         let (shards, mismatches) = Shard::remote(env, &cluster, server, Some(&existing)).await?;
-        let mut rows = self.check_archive(env, server).await?;
         let (mut contents, mut open_txns) = (StoreContents::default(), Vec::new());
         contents.is_rollback = matches!(location, Location::Server(_));
         // If the store matches a state that was rolled back, the coordinators know every outcome.
