@@ -31,6 +31,10 @@ struct Timers {
 }
 
 impl Broker {
+    pub(crate) fn has_archive(&self) -> bool {
+        self.store.archive().is_some()
+    }
+
     pub(crate) fn archive_usage(&self) -> Option<Usage> {
         Some(self.store.archive()?.usage())
     }
@@ -43,7 +47,7 @@ impl Broker {
     }
 
     pub(crate) fn archives_by_default(&self, configs: &Configs) -> bool {
-        self.store.archive().is_some()
+        self.has_archive()
             && !topic_config::resolve(&self.topic_defaults().rules, configs)
                 .rules
                 .compact

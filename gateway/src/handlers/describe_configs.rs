@@ -243,6 +243,9 @@ fn topic_config(broker: &Broker, configs: &BTreeMap<String, String>, key: &Topic
         name: key.name.into(),
         config_type: key.config_type,
         documentation: match key.usage {
+            Use::Rules(_) if key.needs_archive() && !broker.has_archive() => {
+                format!("Has no effect without an archive. {}", key.doc).into()
+            }
             Use::Rules(_) => key.doc.into(),
             Use::Fixed(_) => format!("{NO_EFFECT} {}", key.doc).into(),
         },

@@ -427,7 +427,7 @@ async fn invalid_alter_requests_are_rejected() {
 }
 
 /// Every topic config that has an effect, and the test that sets it and checks that effect.
-const EFFECTS: [(&str, &str); 17] = [
+const EFFECTS: [(&str, &str); 20] = [
     (
         "cleanup.policy",
         "the_newest_record_of_every_key_keeps_its_offset",
@@ -439,6 +439,14 @@ const EFFECTS: [(&str, &str); 17] = [
     (
         "delete.retention.ms",
         "tombstone_is_removed_after_delete_retention_ms",
+    ),
+    (
+        "local.retention.bytes",
+        "topic_configs_decide_what_moves_and_sql_says_so",
+    ),
+    (
+        "local.retention.ms",
+        "topic_configs_decide_what_moves_and_sql_says_so",
     ),
     (
         "max.compaction.lag.ms",
@@ -464,6 +472,10 @@ const EFFECTS: [(&str, &str); 17] = [
     (
         "min.compaction.lag.ms",
         "compaction_respects_lags_and_dirty_ratio",
+    ),
+    (
+        "remote.storage.enable",
+        "topic_configs_decide_what_moves_and_sql_says_so",
     ),
     (
         "retention.bytes",
@@ -498,13 +510,15 @@ fn every_config_that_is_accepted_has_a_test_of_its_effect() {
         include_str!("compression.rs"),
         include_str!("configs.rs"),
         include_str!("retention.rs"),
+        include_str!("../system/servers/archive.rs"),
     ];
     let sources = sources.concat();
     for (key, test) in EFFECTS {
         let (_, body) = sources
-            .split_once(&format!("async fn {test}("))
+            .split_once(&format!("fn {test}("))
             .unwrap_or_else(|| panic!("no test {test}"));
         let body = body.split("\n}").next().unwrap();
-        assert!(body.contains(&format!("\"{key}\"")), "{test} of {key}");
+        let forms = [format!("\"{key}\""), format!("{key}=")];
+        assert!(forms.iter().any(|it| body.contains(it)), "{test} of {key}");
     }
 }

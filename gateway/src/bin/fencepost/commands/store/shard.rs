@@ -168,7 +168,10 @@ impl Shard {
     }
 
     pub(super) fn is_archived(&self, id: LogId, offset: i64) -> bool {
-        matches!(self, Self::Remote { store, .. } if store.archive().and_then(|it| it.local_start(id)) > Some(offset))
+        let Self::Remote { store, .. } = self else {
+            return false;
+        };
+        store.archive().and_then(|it| it.local_start(id)) > Some(offset)
     }
 
     /// Where reading may resume after an unreadable batch.
