@@ -191,3 +191,13 @@ class Handler(BaseHTTPRequestHandler):
         for path in [*paths, f"{versions}/1", f"{versions}/latest"]:
             self.server.documents[path] = document
         self.respond(200, document)
+
+
+def polled(url):
+    """Nothing while a console still waits for its first poll."""
+    try:
+        return http(url)
+    except urllib.request.HTTPError as error:
+        if error.code != 503:
+            raise
+        return ""

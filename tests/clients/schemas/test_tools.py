@@ -66,7 +66,7 @@ def test_console(broker, mock, topic, tmp_path, is_external):
         for it in {broker, broker if is_external else site}:
             it.send(topic, [framed(n, b"\x0c<evil>") for n in [*ids, 77]], key=b"\0\0\1\0")
         records = f"topics/{topic}/records"
-        eventually(lambda: topic in http(f"{site.admin}/api/v1/topics"))
+        eventually(lambda: topic in kit.polled(f"{site.admin}/api/v1/topics"))
         eventually(lambda: len(site.api(records)["records"]) == 4)
         found = site.api(f"{records}?value=%22c%22:&key=256&key_format=integer")
         assert [it["offset"] for it in found["records"]] == [2] and found["undecoded"] == 1

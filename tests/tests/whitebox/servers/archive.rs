@@ -104,7 +104,7 @@ async fn advance(future: &mut (impl Future + Unpin), mut waits: u32) -> bool {
 
 /// The old owner is stopped at each of its waits. It has crashed, or resumes after the takeover.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "stage servers: needs PostgreSQL and MinIO"]
+#[ignore = "stage stores: needs PostgreSQL and MinIO"]
 async fn a_takeover_at_each_step_loses_and_leaks_nothing() {
     let (server, mut epoch) = (servers(), LeaderEpoch(1));
     let url = create(&server, "s").await;
