@@ -15,7 +15,7 @@ use super::placement;
 use super::topic_limits::{NewTopic, check_added_partitions, check_configs, check_new};
 use crate::service::metadata::topic_name;
 use crate::service::metadata::view::Topic;
-use crate::volume::format::MOVES_VERSION;
+use crate::volume::format::{Locations, MOVES_VERSION};
 
 impl Controller {
     /// Creates topics concurrently. They are not visible before [`Controller::commit`].
@@ -24,7 +24,8 @@ impl Controller {
         new: Vec<NewTopic>,
     ) -> Vec<Result<Arc<Topic>, TopicError>> {
         let mut outcomes: Vec<_> = new.into_iter().map(|it| self.reserve(it)).collect();
-        let writes = outcomes.iter().flatten().map(|it| self.files.create(it));
+        let (reserved, unmoved) = (outcomes.iter().flatten(), Locations::new());
+        let writes = reserved.map(|it| self.files.create(it, &unmoved));
         let mut written = join_all(writes).await.into_iter();
         for outcome in &mut outcomes {
             let Ok(topic) = outcome.clone() else { continue };

@@ -325,6 +325,7 @@ impl TopicFiles {
     pub(in crate::service::cluster) async fn create(
         &self,
         topic: &Topic,
+        locations: &Locations,
     ) -> Result<(), OwnedError> {
         let dir = self.dir(&topic.name);
         let created = self
@@ -336,7 +337,7 @@ impl TopicFiles {
         let config = TopicConfigFile::from_configs(&topic.configs);
         let path = StateFile::TopicConfig(dir.clone()).path();
         self.files.replace(&self.claim, &path, &config).await?;
-        let file = TopicIdFile {
+        let mut file = TopicIdFile {
             topic_id: topic.id,
             name: Some(topic.name.to_string()),
             partitions: Some(topic.partitions()),
@@ -344,6 +345,7 @@ impl TopicFiles {
             deleted: false,
             extra: Extra::new(),
         };
+        file.set_locations(locations);
         let path = StateFile::TopicId(dir).path();
         self.files.replace(&self.claim, &path, &file).await
     }

@@ -267,35 +267,7 @@ impl Recovery<'_> {
         let claim = (self.owned_files).claim_next(Area::Controller, broker, Some(instance));
         let mut files = TopicFiles::new(self.files.clone(), claim.await?);
         files.find_dirs().await?;
-        let mut topics = (*self.topics).clone();
-        for topic in self.store.missing_topics(&self.topics) {
-            let count = topic.partitions();
-            let detail = if self.topics.by_id(topic.id).is_some() {
-                files
-                    .replace_shards(&topic.name, &topic.shards, &topics.locations_of(topic.id))
-                    .await?;
-                format!("grown to {count} partitions")
-            } else {
-                files.dirs.reserve(&topic.name);
-                files.create(&topic).await?;
-                format!("added with retention off (partitions: {count})")
-            };
-            self.note("topic", &topic.name, detail);
-            topics.insert(Arc::new(topic));
-        }
-        for topic in topics.iter() {
-            let (shards, locations) = self.store.locate(topic, &topics);
-            if shards != topic.shards || locations != topics.locations_of(topic.id) {
-                files
-                    .replace_shards(&topic.name, &shards, &locations)
-                    .await?;
-                self.note(
-                    "topic",
-                    &topic.name,
-                    "follows the moves that the store has completed".to_owned(),
-                );
-            }
-        }
+        // First, so that no earlier release opens a topic that has moved.
         if self.store.is_rollback || self.store.has_moves() {
             let path = StateFile::Cluster.path();
             let mut cluster: ClusterFile =
@@ -305,6 +277,32 @@ impl Recovery<'_> {
                 cluster.version = MOVES_VERSION;
             }
             files.replace(&path, &cluster).await?;
+        }
+        let (known, mut topics) = (Arc::clone(&self.topics), (*self.topics).clone());
+        for topic in self.store.missing_topics(&known) {
+            topics.insert(Arc::new(topic));
+        }
+        for topic in topics.iter() {
+            let ((shards, locations), count) =
+                (self.store.locate(topic, &known), topic.partitions());
+            let Some(old) = known.by_id(topic.id) else {
+                files.dirs.reserve(&topic.name);
+                files.create(topic, &locations).await?;
+                let detail = format!("added with retention off (partitions: {count})");
+                self.note("topic", &topic.name, detail);
+                continue;
+            };
+            let detail = if old.partitions() < count {
+                format!("grown to {count} partitions")
+            } else if shards != old.shards || locations != known.locations_of(topic.id) {
+                "follows the moves that the store has completed".to_owned()
+            } else {
+                continue;
+            };
+            files
+                .replace_shards(&topic.name, &shards, &locations)
+                .await?;
+            self.note("topic", &topic.name, detail);
         }
         self.raise_epochs(&files, &topics).await
     }

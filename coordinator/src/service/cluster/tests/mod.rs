@@ -14,6 +14,7 @@ mod group_members;
 mod groups;
 mod queues;
 mod real_volume;
+mod recovery;
 mod rerouting;
 mod topic_changes;
 mod topics;
