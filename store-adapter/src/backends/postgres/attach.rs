@@ -107,11 +107,13 @@ pub(super) async fn attach(
     check_format(&txn, config, cluster_id).await?;
     if config.archive.is_some() && !has_table(&txn, config, "archive").await? {
         // The functions of an earlier release would skip archived records silently.
-        let sql = [
+        let mut sql = vec![
             include_str!("archive/schema.sql"),
             include_str!("records.sql"),
-            include_str!("moves.sql"),
         ];
+        if has_moves(&txn).await.map_err(store_error)? {
+            sql.push(include_str!("moves.sql"));
+        }
         txn.batch_execute(&sql.concat())
             .await
             .map_err(store_error)?;
@@ -120,13 +122,15 @@ pub(super) async fn attach(
     txn.commit().await.map_err(store_error)
 }
 
+/// Whether `moves.sql` has run. Its views are slower, so that waits for the first move.
+async fn has_moves(client: &impl GenericClient) -> Result<bool, tokio_postgres::Error> {
+    let sql = "SELECT WHERE to_regclass('current_logs') IS NOT NULL";
+    Ok(client.execute(sql, &[]).await? > 0)
+}
+
 /// Runs `moves.sql`, unless that has been done.
 pub(super) async fn prepare_moves(client: &mut Session) -> Result<(), tokio_postgres::Error> {
-    if client
-        .execute("SELECT WHERE to_regclass('current_logs') IS NULL", &[])
-        .await?
-        == 0
-    {
+    if has_moves(&**client).await? {
         return Ok(());
     }
     let txn = client.transaction().await?;
