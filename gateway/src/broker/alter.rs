@@ -252,9 +252,7 @@ impl Broker {
         for (config, value) in &topic.configs {
             let key = find(config).filter(|key| {
                 topic_config::has_no_effect(key, value)
-                    || (key.needs_archive()
-                        && !self.has_archive()
-                        && !value.trim().eq_ignore_ascii_case(key.default))
+                    || (key.needs_archive() && !self.has_archive() && !key.is_default(value))
             });
             if key.is_some_and(|key| self.registry.warned_configs.lock().insert(key.name)) {
                 let topic = topic.name.as_str();

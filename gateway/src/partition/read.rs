@@ -231,10 +231,7 @@ impl Partition {
         // Retries an empty result once, because the store may read from a lagging replica.
         let read = lagging_read::read_for_fetch(&*self.deps.store, self.log, params);
         let batches = read.await.inspect_err(|error| self.on_read_error(error))?;
-        let sizes = batches.iter().map(|it| match it {
-            FetchedBatch::Read(batch) => batch.bytes.len() as u64,
-            FetchedBatch::File { range, .. } => range.len() as u64,
-        });
+        let sizes = batches.iter().map(|it| it.size() as u64);
         self.traffic.count(sizes.sum());
         Ok(batches)
     }

@@ -45,6 +45,15 @@ impl FetchedBatch {
         }
     }
 
+    /// Internal: its size in bytes.
+    #[doc(hidden)]
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Read(batch) => batch.bytes.len(),
+            Self::File { range, .. } => range.len(),
+        }
+    }
+
     /// The batch, if it was read.
     pub fn read(self) -> Option<StoredBatch> {
         match self {

@@ -242,12 +242,8 @@ async fn with_timeout(
     timeout: Duration,
     query: impl Future<Output = Result<VerifyResult, TxnError>>,
 ) -> Result<VerifyResult, VerifyError> {
-    let deadline = broker.env().clock.sleep(timeout);
-    tokio::select! {
-        biased;
-        response = query => response.map_err(VerifyError::Rejected),
-        () = deadline => Err(VerifyError::TimedOut),
-    }
+    let response = broker.env().within(timeout, query).await;
+    (response.ok_or(VerifyError::TimedOut)?).map_err(VerifyError::Rejected)
 }
 
 /// The client's identity, as the admin API shows it.

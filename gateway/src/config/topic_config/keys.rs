@@ -88,6 +88,10 @@ impl TopicKey {
     pub fn needs_archive(&self) -> bool {
         self.name.starts_with("local.retention.") || self.name == "remote.storage.enable"
     }
+
+    pub(crate) fn is_default(&self, value: &str) -> bool {
+        is_same_value(self.config_type, value.trim(), self.default)
+    }
 }
 
 const NO_EFFECT: Use = Use::Fixed(None);

@@ -133,8 +133,7 @@ pub(crate) fn hide_unknown(configs: &mut BTreeMap<String, String>) {
 
 /// Whether an ignored topic config is set to a value other than its default.
 pub(crate) fn has_no_effect(key: &TopicKey, value: &str) -> bool {
-    matches!(key.usage, Use::Fixed(_))
-        && !keys::is_same_value(key.config_type, value.trim(), key.default)
+    matches!(key.usage, Use::Fixed(_)) && !key.is_default(value)
 }
 
 /// Whether a dynamic value of a broker config takes effect.

@@ -355,10 +355,7 @@ async fn read_one(
     // One must not take the place of a first batch that exceeds the limit.
     if has_fillers
         && !has_records
-        && outcome
-            .batches
-            .iter()
-            .all(|it| Segment::from(it.clone()).len() == HEADER_LEN)
+        && outcome.batches.iter().all(|it| it.size() == HEADER_LEN)
         && let Some(next) = outcome.batches.last().map(|it| it.last_offset() + 1)
         && next < partition.readable_end(isolation)
     {

@@ -70,10 +70,7 @@ pub(crate) fn range_to_verify(
     batches: &[FetchedBatch],
 ) -> Option<ReadRange> {
     range.zero_copy?;
-    let lens = batches.iter().map(|batch| match batch {
-        FetchedBatch::Read(batch) => batch.bytes.len(),
-        FetchedBatch::File { range, .. } => range.len(),
-    });
+    let lens = batches.iter().map(FetchedBatch::size);
     let bytes: Option<usize> = lens
         .map(|len| (len >= ZERO_COPY_BATCH_MIN).then_some(len))
         .sum();
