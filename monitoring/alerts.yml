@@ -108,6 +108,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Records do not move to the archive. See the console's Cluster page.
+      - alert: FencepostMoveBlocked
+        expr: avg_over_time(fencepost_partition_moves_blocked[5m]) > 0.5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A partition fails to move. See the console's Cluster page.
       - alert: FencepostOwnerlessSlot
         expr: fencepost_ownerless_slots > 0
         for: 1m

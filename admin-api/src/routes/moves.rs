@@ -44,7 +44,7 @@ fn cluster(app: &App) -> Result<&dyn ClusterViews, Problem> {
 async fn send(app: &App, order: Order, request: AuditedRequest) -> Result<Plan, Problem> {
     let task_app = app.clone();
     let task = async move {
-        let dry_run = matches!(order, Order::Rebalance(it) if !it.execute);
+        let dry_run = order.is_dry_run();
         let plan = cluster(&task_app)?
             .order(order)
             .await
@@ -97,7 +97,7 @@ pub(crate) async fn balance(State(app): State<App>, uri: Uri) -> ApiResult<Balan
         let pinned = view
             .topics
             .locations()
-            .filter(|it| it.1.replicas.first() == Some(&broker.id));
+            .filter(|it| it.1.pin() == Some(broker.id));
         BrokerLoad {
             broker: broker.id.0,
             bytes_per_second: load.bytes as u64,

@@ -31,7 +31,8 @@ struct Wanted {
     log: LogId,
     /// Empty for a cancellation.
     replicas: Vec<BrokerId>,
-    includes_leader: bool,
+    /// The first replica is the leader already.
+    stays: bool,
 }
 
 pub(crate) fn handle(
@@ -113,9 +114,9 @@ async fn reassign(broker: &Broker, wanted: BTreeMap<LogId, &Wanted>) -> BTreeMap
                 .await;
             plan.errors.into_iter().collect()
         }
-        // During an upgrade, all brokers respond as the older ones do.
+        // During an upgrade, only a reassignment that moves nothing succeeds.
         Err(error @ MoveError::OlderBroker(_)) => {
-            let moving = wanted.values().filter(|it| !it.includes_leader);
+            let moving = wanted.values().filter(|it| !it.stays);
             moving
                 .map(|it| (it.log, error.clone()))
                 .chain(not_moving())
@@ -164,7 +165,7 @@ fn check(
         ids => Ok(Wanted {
             log,
             replicas: ids.into_iter().flatten().map(|it| BrokerId(it.0)).collect(),
-            includes_leader: ids.is_some_and(|it| it.contains(&leader)),
+            stays: ids.is_some_and(|it| it.first() == Some(&leader)),
         }),
     }
 }

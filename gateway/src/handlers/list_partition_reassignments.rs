@@ -69,7 +69,7 @@ fn describe(
     let (to, named) = match &location.moving {
         Some(moving) => (moving.broker, &moving.replicas),
         None => (
-            *location.replicas.first().filter(|it| **it != leader)?,
+            location.pin().filter(|it| *it != leader)?,
             &location.replicas,
         ),
     };

@@ -78,6 +78,8 @@ pub struct Metrics {
     /// Storage health.
     pub condition: StorageGauges,
     pub(crate) store_impaired: Gauge,
+    pub(crate) moves: Gauge,
+    pub(crate) moves_blocked: Gauge,
     journal: Option<JournalMetrics>,
     offsets: OffsetMetrics,
     history: HistoryMetrics,
@@ -286,6 +288,13 @@ impl Metrics {
                 Some(Unit::Bytes),
             ),
             condition: StorageGauges::new(r),
+            moves: gauge(r, "partition_moves", "Partitions being copied", None),
+            moves_blocked: gauge(
+                r,
+                "partition_moves_blocked",
+                "Those that wait or fail",
+                None,
+            ),
             store_impaired: gauge(
                 r,
                 "store_access_impaired",

@@ -435,7 +435,7 @@ impl Plan {
     }
 }
 
-fn retention(rng: &mut fastrand::Rng) -> RetentionRules {
+pub(super) fn retention(rng: &mut fastrand::Rng) -> RetentionRules {
     RetentionRules {
         retention_ms: [-1, 100, 1_000][rng.usize(0..3)],
         retention_bytes: [500, 2_000, 8_000][rng.usize(0..3)],

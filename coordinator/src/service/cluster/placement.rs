@@ -52,6 +52,13 @@ pub(super) struct Inputs<'a> {
 
 /// The next assignment.
 pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> AssignmentFile {
+    let mut next = next_owners(old, inputs);
+    next.partitions = partitions(old, &next.shards, inputs);
+    next
+}
+
+/// The same without its partitions, which take most of the time.
+pub(super) fn next_owners(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> AssignmentFile {
     let timestamp = rfc3339(inputs.now_ms);
     let brokers = brokers(old.map_or(&[], |old| &old.brokers), inputs, &timestamp);
     let candidates = Candidates::new(&brokers, inputs.members);
@@ -80,7 +87,7 @@ pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> Assignm
         assignment_version: old.map_or(0, |old| old.assignment_version) + 1,
         generated_at: timestamp,
         controller: inputs.controller,
-        partitions: partitions(old, &shards, inputs),
+        partitions: Vec::new(),
         txn_slots: slots(old.map(|old| &old.txn_slots), inputs.txn_slots),
         group_slots: slots(old.map(|old| &old.group_slots), inputs.group_slots),
         brokers,

@@ -72,7 +72,7 @@ impl Controller {
                 [&file.txn_slots, &file.group_slots, &file.shards].map(Clone::clone)
             };
             // The cluster is balanced if one more rebalancing step (`true`) would move nothing.
-            let next = owners(&self.next_assignment(true));
+            let next = owners(&self.next_owners(true));
             self.is_balanced = self.last_assignment.as_ref().map(owners) == Some(next);
             self.rebalance_due = !self.is_balanced;
             self.dirty |= self.rebalance_due;

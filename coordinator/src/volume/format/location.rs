@@ -65,7 +65,8 @@ impl Location {
                 || (generation == self.attempts && self.moving.is_none()))
     }
 
-    pub(crate) fn pin(&self) -> Option<BrokerId> {
+    /// The broker that a reassignment has chosen for it.
+    pub fn pin(&self) -> Option<BrokerId> {
         self.replicas.first().copied()
     }
 }

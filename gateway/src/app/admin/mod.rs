@@ -273,6 +273,10 @@ impl Views for Health {
         gauges.disk_full.set(i64::from(self.deps.space.is_full()));
         let is_impaired = !self.deps.broker.store_report().takes_work();
         metrics.store_impaired.set(i64::from(is_impaired));
+        let moves = self.deps.broker.own_progress();
+        let blocked = moves.iter().filter(|it| it.1.problem.is_some());
+        metrics.moves.set(gauge(moves.len()));
+        metrics.moves_blocked.set(gauge(blocked.count()));
         metrics.encode().map_err(|error| error.to_string())
     }
 }

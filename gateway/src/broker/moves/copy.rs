@@ -29,6 +29,8 @@ const SPARE_BYTES: u64 = 32 << 20;
 /// The most archived records that a copy brings back into the database.
 const UNARCHIVED_BYTES_MAX: u64 = 64 << 20;
 
+const OUTRUN: &str = "a higher throttle or fewer writes; the partition grows faster than its copy";
+
 /// The copies that are open, each with its source's count of bytes at its last step.
 type Opened = BTreeMap<LogId, u64>;
 
@@ -125,20 +127,23 @@ impl Broker {
             // A step includes the bytes that have arrived since the last, so the copy catches up.
             let appended = job.partition.visible().bytes;
             let before = opened.insert(job.copy, appended);
-            let max_bytes = limit.min(step + before.map_or(0, |it| appended.saturating_sub(it)));
-            copies.push(async move { (job, self.copy(job, before.is_none(), max_bytes).await) });
+            let arrived = before.map_or(0, |it| appended.saturating_sub(it));
+            let copy = self.copy(job, before.is_none(), limit.min(step + arrived));
+            copies.push(async move { (job, arrived, copy.await) });
             planned += self.remaining_bytes(job);
             if planned >= step {
                 break;
             }
         }
         let mut level = BTreeSet::new();
-        for (job, outcome) in join_all(copies).await {
+        for (job, arrived, outcome) in join_all(copies).await {
             match outcome {
                 Ok(copied) => {
                     bytes += copied.bytes;
                     if copied.is_level && copied.bytes <= limit {
                         level.insert(job.copy);
+                    } else if arrived >= copied.bytes.max(limit) {
+                        self.postpone(job, &Obstacle::Waiting(OUTRUN));
                     } else {
                         self.moves.setbacks.lock().remove(&job.copy);
                     }

@@ -21,6 +21,12 @@ const SPAN: u32 = 12;
 /// Requests per second below which a partition counts as idle.
 const IDLE_RATE: f64 = 0.001;
 
+/// The weight of a controller's measurement with this number, from 1. The second replaces the first,
+/// in which the partitions that were just taken over from its predecessor look idle.
+fn gain(count: u32) -> f64 {
+    1.0 / f64::from((count - 1).clamp(1, SPAN))
+}
+
 /// Moves the averages of the `measured` partitions towards `sample` by the part `gain`.
 fn blend(loads: &mut Loads, sample: &Loads, gain: f64, measured: impl Fn(LogId) -> bool) {
     for log in sample.keys() {
@@ -87,7 +93,7 @@ impl Broker {
         }
         let view = link.node().view();
         // A change of leader loses some counts, and that dip must not cause the next change.
-        blend(loads, &sample, 1.0 / f64::from(count.min(SPAN)), |log| {
+        blend(loads, &sample, gain(count), |log| {
             view.leader(log)
                 .is_some_and(|it| brokers.contains(&it.broker) && before.leader(log) == Some(it))
         });
@@ -123,5 +129,23 @@ impl Broker {
                 "a rebalance would help; see `fencepost cluster rebalance`"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_controller_learns_the_load_of_its_predecessor_from_one_sample() {
+        let log = LogId {
+            topic: uuid::Uuid::nil(),
+            partition: 0,
+        };
+        let (bytes, requests, mut loads) = (1e6, 8.0, Loads::new());
+        let busy = Loads::from([(log, Load { bytes, requests })]);
+        blend(&mut loads, &Loads::new(), gain(1), |_| true);
+        blend(&mut loads, &busy, gain(2), |_| true);
+        assert_eq!(loads, busy);
     }
 }

@@ -57,7 +57,8 @@ impl Broker {
     /// Executes an order as the controller. An operator's returns once the brokers know of it.
     pub(crate) async fn obey(&self, order: Order) -> Result<Plan, MoveError> {
         let node = self.node().ok_or(MoveError::NotController)?;
-        let (mut facts, is_report) = (self.facts(), matches!(order, Order::End(_)));
+        let mut facts = self.facts();
+        let must_announce = !order.is_dry_run() && !matches!(order, Order::End(_));
         if let (Order::Rebalance(_), Some(link)) = (&order, self.cluster_link()) {
             facts.sizes.extend(self.sizes());
             for (broker, response) in link.call_all(&Request::Sizes).await {
@@ -71,7 +72,7 @@ impl Broker {
             }
         }
         let plan = node.obey(order, facts).await?;
-        if let Some(link) = self.cluster_link().filter(|_| !is_report) {
+        if let Some(link) = self.cluster_link().filter(|_| must_announce) {
             link.call_all(&Request::CatchUp).await;
         }
         Ok(plan)

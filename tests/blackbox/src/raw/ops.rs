@@ -341,19 +341,19 @@ pub fn trim_request(topic: &str, offsets: &[(i32, i64)]) -> DeleteRecordsRequest
         .with_timeout_ms(30_000)
 }
 
-/// Reassigns a partition to a broker, or cancels that, and returns the error code.
+/// Reassigns a partition, and returns the error code.
 pub async fn reassign(
     client: &mut RawClient,
     topic: &str,
     partition: i32,
-    to: Option<i32>,
+    replicas: &[i32],
 ) -> Result<i16> {
     use kafka_protocol::messages::alter_partition_reassignments_request::{
         AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
     };
     let partition = ReassignablePartition::default()
         .with_partition_index(partition)
-        .with_replicas(to.map(|it| vec![it.into()]));
+        .with_replicas(Some(replicas.iter().map(|&it| it.into()).collect()));
     let topic = ReassignableTopic::default()
         .with_name(topic_name(topic))
         .with_partitions(vec![partition]);

@@ -10,6 +10,7 @@ use blackbox::http;
 use blackbox::migration::command;
 use blackbox::process::{cache_dir, output};
 use blackbox::raw::route::{self, Role};
+use blackbox::raw::{RawClient, ops};
 use blackbox::servers::{Product, Server, credentials};
 use blackbox::wallclock::eventually;
 use serde_json::{Value, json};
@@ -87,6 +88,13 @@ impl Grown {
             .await
             .unwrap()
             .0
+    }
+
+    /// Reassigns partition 0, and returns the error code.
+    #[tokio::main(flavor = "current_thread")]
+    async fn reassign(&self, replicas: &[i32]) -> i16 {
+        let client = &mut RawClient::connect(&self.cluster.bootstrap()).await.unwrap();
+        ops::reassign(client, "t", 0, replicas).await.unwrap()
     }
 
     fn assert_spread(&self) {
@@ -204,6 +212,26 @@ fn a_move_waits_while_writes_are_not_synced() {
 }
 
 #[test]
+#[ignore = "stage growth: waits for a cluster to grow"]
+fn a_throttle_below_the_write_rate_is_reported() {
+    let it = Grown::new(None, None);
+    let admin = it.cluster.brokers[0].admin_address();
+    let write = |line: &str| {
+        (0..3).for_each(|n| drop(it.run(&format!("produce t -p {n}"), &line.repeat(20))));
+    };
+    (0..5).for_each(|_| write("x\n"));
+    let body = Some(r#"{"throttle": 200}"#);
+    http::call(&admin, "POST", "/api/v1/cluster/rebalance", body, &[]).unwrap();
+    eventually("it says why", || {
+        write("x\n");
+        let metrics = http::get(&admin, "/metrics").unwrap().body;
+        it.moves().to_string().contains("a higher throttle")
+            && metrics.contains("fencepost_partition_moves 2\n")
+            && !metrics.contains("fencepost_partition_moves_blocked 0\n")
+    });
+}
+
+#[test]
 #[ignore = "stage growth: needs PostgreSQL"]
 fn on_postgres() {
     moves_survive_a_kill_and_a_deletion(Some(&Server::start(Product::Postgres).unwrap()), true);
@@ -236,6 +264,7 @@ fn a_broker_of_e6f2165a_prevents_moves_until_it_is_paused_and_then_exits() {
         error.contains("broker 2 is of an earlier release"),
         "{error}"
     );
+    assert_eq!((it.reassign(&[0, 1, 2]), it.reassign(&[1, 0, 2])), (0, 39));
     it.cluster
         .pause(2)
         .and_then(|()| it.cluster.await_takeover())

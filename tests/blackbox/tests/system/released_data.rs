@@ -166,7 +166,7 @@ async fn the_partitions_of_a_released_volume_move() {
     for topic in ["orders", "moved"] {
         // A broker that was slow to start takes no partitions for a moment.
         await_eq(
-            async || ops::reassign(client, topic, 0, Some(1)).await.unwrap(),
+            async || ops::reassign(client, topic, 0, &[1]).await.unwrap(),
             0,
         )
         .await;

@@ -678,7 +678,7 @@ async fn a_move_that_does_not_fit_leaves_the_space_to_producers() {
     cluster.resize(2, &data, options).unwrap();
     let broker = &cluster.brokers[0];
     let client = &mut RawClient::connect(broker.address()).await.unwrap();
-    assert_eq!(ops::reassign(client, "t", 0, Some(1)).await.unwrap(), 0);
+    assert_eq!(ops::reassign(client, "t", 0, &[1]).await.unwrap(), 0);
     eventually("the move is reported", || {
         get(&broker.admin_address(), "/readyz?verbose")
             .body

@@ -12,7 +12,7 @@ use super::super::admin;
 use super::super::clients::Client;
 use super::super::disk::{StepPattern, Trap};
 use super::super::instance::Instance;
-use super::super::plan::Plan;
+use super::super::plan::{Plan, retention};
 use super::super::script::{Move, Selector};
 use super::Director;
 
@@ -31,6 +31,9 @@ impl Plan {
             script
                 .moves
                 .extend((0..3).flat_map(|_| failure_near_the_seal(&mut rng)));
+        }
+        if seed % 5 == 2 {
+            plan.retention = Some(retention(&mut rng));
         }
         // The operator creates and deletes topics too.
         Self { churn: 0, ..plan }

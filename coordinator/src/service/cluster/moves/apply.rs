@@ -32,14 +32,20 @@ impl From<NodeError> for MoveError {
 }
 
 fn check_gone(assignment: &AssignmentFile, broker: BrokerId) -> Result<(), MoveError> {
-    match assignment.brokers.iter().find(|it| it.id == broker) {
-        None => Err(MoveError::UnknownBroker(broker.0)),
-        Some(entry) if entry.health == Health::Dead => Ok(()),
-        Some(_) => Err(MoveError::Rejected(format!(
-            "broker {} is running; stop it first",
-            broker.0
-        ))),
+    let entry = assignment.brokers.iter().find(|it| it.id == broker);
+    if entry.ok_or(MoveError::UnknownBroker(broker.0))?.health != Health::Dead {
+        let reason = format!("broker {} is running; stop it first", broker.0);
+        return Err(MoveError::Rejected(reason));
     }
+    let areas = assignment.shards.iter().chain(&assignment.txn_slots);
+    if areas
+        .chain(&assignment.group_slots)
+        .any(|it| it.broker == broker)
+    {
+        let reason = format!("no broker has taken over from broker {} yet", broker.0);
+        return Err(MoveError::Unavailable(reason));
+    }
+    Ok(())
 }
 
 impl Controller {
@@ -50,7 +56,7 @@ impl Controller {
         facts: &Facts,
     ) -> Result<Plan, MoveError> {
         self.check_may_change()?;
-        let next = self.dirty.then(|| self.next_assignment(false));
+        let next = self.dirty.then(|| self.next_owners(false));
         let assignment = next
             .as_ref()
             .or(self.last_assignment.as_ref())
@@ -89,7 +95,7 @@ impl Controller {
         locations.retain(|log, it| it != self.topics.location(*log));
         plan.raises_format =
             self.cluster.version < MOVES_VERSION && locations.values().any(|it| it.attempts > 0);
-        if matches!(order, Order::Rebalance(it) if !it.execute) {
+        if order.is_dry_run() {
             return Ok(plan);
         }
         if plan.raises_format {

@@ -38,6 +38,8 @@ pub(super) struct Draft<'a> {
     /// The new shards of the partitions whose moves have completed.
     pub(super) arrivals: BTreeMap<LogId, ShardId>,
     pub(super) handovers: BTreeMap<usize, BrokerId>,
+    /// For each shard to empty, the one of the same broker that takes its partitions.
+    pub(super) merges: BTreeMap<usize, usize>,
     /// The target shard for each pair of source and destination broker.
     targets: BTreeMap<[BrokerId; 2], usize>,
 }
@@ -69,6 +71,7 @@ impl<'a> Draft<'a> {
             locations: BTreeMap::new(),
             arrivals: BTreeMap::new(),
             handovers: BTreeMap::new(),
+            merges: BTreeMap::new(),
             targets: BTreeMap::new(),
         }
     }
@@ -100,7 +103,7 @@ impl<'a> Draft<'a> {
         *self.targets.entry([from, to]).or_insert_with(|| {
             let (empty, mut used): (Vec<_>, Vec<_>) =
                 (0..shards.len()).partition(|it| shards[*it].partitions == 0);
-            used.retain(|it| shards[*it].stays_on(to));
+            used.retain(|it| shards[*it].stays_on(to) && !self.merges.contains_key(it));
             let found = if used.len() < SHARDS_PER_BROKER_MAX {
                 empty
                     .into_iter()

@@ -37,6 +37,13 @@ pub enum Order {
     End(Vec<Ending>),
 }
 
+impl Order {
+    /// Whether it only requests a plan.
+    pub fn is_dry_run(&self) -> bool {
+        matches!(self, Self::Rebalance(it) if !it.execute)
+    }
+}
+
 /// The options of a rebalance.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Rebalance {

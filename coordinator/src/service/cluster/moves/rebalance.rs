@@ -2,7 +2,6 @@
 //! even out the rest, and surplus shards are emptied.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use store_adapter::ids::BrokerId;
 
@@ -46,18 +45,16 @@ impl Draft<'_> {
         }
         let partitions = weigh(topics, &demand.loads);
         let destinations = self.spread(&partitions);
-        let mut bytes = vec![0; self.shards.len()];
-        for it in &partitions {
-            bytes[it.shard] += size(it.log);
+        if facts.is_remote {
+            let mut bytes = vec![0; self.shards.len()];
+            for it in &partitions {
+                bytes[it.shard] += size(it.log);
+            }
+            self.plan_merges(&bytes, quota);
         }
-        let merges = if facts.is_remote {
-            self.merges(&bytes, quota)
-        } else {
-            BTreeMap::new()
-        };
         for (it, to) in partitions.iter().zip(destinations) {
             let target = if to == self.shards[it.shard].broker {
-                merges.get(&it.shard).copied()
+                self.merges.get(&it.shard).copied()
             } else {
                 Some(self.target(it.shard, to))
             };
@@ -112,15 +109,15 @@ impl Draft<'_> {
         brokers
     }
 
-    /// For each shard to empty, the larger one of the same broker that takes its partitions.
-    fn merges(&self, bytes: &[u64], quota: usize) -> BTreeMap<usize, usize> {
-        let (brokers, mut merges) = (&self.candidates.receivers, BTreeMap::new());
+    /// Each broker keeps its `quota` largest shards.
+    fn plan_merges(&mut self, bytes: &[u64], quota: usize) {
+        let brokers = &self.candidates.receivers;
         let mut used: Vec<_> = (0..bytes.len())
             .filter(|it| self.shards[*it].partitions > 0)
             .collect();
         // A rebalance adds shards itself, which should not call for the next.
         if used.len() <= (quota + 1) * brokers.len() {
-            return merges;
+            return;
         }
         used.sort_by_key(|it| Reverse(bytes[*it]));
         for broker in brokers {
@@ -128,9 +125,9 @@ impl Draft<'_> {
                 .iter()
                 .copied()
                 .filter(|it| self.shards[*it].stays_on(*broker));
-            merges.extend(own.clone().skip(quota).zip(own.take(quota).cycle()));
+            let surplus = own.clone().skip(quota);
+            self.merges.extend(surplus.zip(own.take(quota).cycle()));
         }
-        merges
     }
 }
 

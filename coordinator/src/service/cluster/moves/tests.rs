@@ -209,3 +209,62 @@ fn a_pin_holds_while_its_broker_lives() {
         }
     }
 }
+
+#[test]
+fn balancing_ends_and_leaves_nothing_with_a_dead_broker() {
+    for seed in 0..300 {
+        let (mut rng, mut cluster) = (fastrand::Rng::with_seed(seed), Cluster::default());
+        for _ in 0..rng.u8(1..4) {
+            let shards: Vec<_> = (0..rng.u8(1..40)).map(|_| rng.u32(..16)).collect();
+            let rate = [0.0, 1e4, 1e7][rng.usize(..3)];
+            cluster.add_topic(shards.into_iter(), || rate * rng.f64());
+        }
+        cluster.owners.fill_with(|| BrokerId(rng.i32(0..4)));
+        cluster.candidates.receivers = (0..3).map(BrokerId).collect();
+        let before = cluster.owners.clone();
+        cluster.assign(0);
+        for (old, new) in before.iter().zip(&cluster.owners) {
+            assert_eq!(old == new, old.0 != 3, "seed {seed}");
+        }
+        cluster.resize(3);
+        assert!(!cluster.assign(usize::MAX), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_heaviest_shard_of_a_dead_broker_goes_to_the_lightest_broker() {
+    let (mut cluster, mut loads) = (Cluster::default(), [9e6, 1e6, 5e6, 1e6].into_iter());
+    cluster.add_topic(0..4, || loads.next().unwrap());
+    cluster.owners = [0, 1, 2, 2].map(BrokerId).into();
+    cluster.resize(2);
+    assert_eq!(cluster.owners, [0, 1, 1, 1].map(BrokerId));
+}
+
+#[test]
+fn no_partition_moves_into_a_shard_that_is_being_emptied() {
+    let mut cluster = Cluster::default();
+    // Broker 1 has 20 idle shards, and broker 0 a busy one.
+    cluster.add_topic(1..21, || 0.0);
+    cluster.add_topic([0; 8].into_iter(), || 1e7);
+    cluster.owners[1..].fill(BrokerId(1));
+    cluster.candidates.receivers = vec![BrokerId(0), BrokerId(1)];
+    let pins = (0..20).map(|partition| {
+        let topic = Uuid::nil();
+        (LogId { topic, partition }, vec![BrokerId(1)])
+    });
+    cluster.change(|draft, _| draft.reassign(&pins.collect()));
+    let facts = Facts {
+        is_remote: true,
+        ..Facts::default()
+    };
+    cluster
+        .change(|draft, demand| draft.rebalance(Rebalance::default(), demand, &facts, 4))
+        .unwrap();
+    let links = shard_owners::links(&cluster.topics);
+    assert!(links.iter().any(|[source, _]| *source == 0));
+    assert!(
+        links
+            .iter()
+            .all(|[_, to]| links.iter().all(|it| it[0] != *to))
+    );
+}

@@ -1,6 +1,6 @@
 //! `fencepost cluster`: spreads partitions over the brokers, and removes dead brokers.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
@@ -203,12 +203,6 @@ async fn follow(admin: &Admin) -> Result<(), Failure> {
 async fn check_arrivals(admin: &Admin, planned: &[Move]) -> Result<(), Failure> {
     let path = "cluster/rebalance?dry_run=true";
     let rest: Moves = admin.parse(admin.call(Method::POST, path, String::new()).await?)?;
-    let rest: BTreeSet<_> = rest
-        .moves
-        .iter()
-        .filter(|it| it.bytes > 0)
-        .map(|it| (&it.topic, it.partition, it.from))
-        .collect();
     let status = admin.get("cluster/moves").await?;
     let live: Vec<_> = status["brokers"].as_array().into_iter().flatten().collect();
     let reason = if let Some(it) = planned
@@ -219,10 +213,7 @@ async fn check_arrivals(admin: &Admin, planned: &[Move]) -> Result<(), Failure> 
             "broker {} is down, so its partitions are on other brokers",
             it.to
         )
-    } else if let Some(it) = planned
-        .iter()
-        .find(|it| rest.contains(&(&it.topic, it.partition, it.from)))
-    {
+    } else if let Some(it) = find_unmoved(planned, &rest.moves) {
         format!(
             "{}-{} still needs to move; it was cancelled, or the load has changed",
             it.topic, it.partition
@@ -233,4 +224,40 @@ async fn check_arrivals(admin: &Admin, planned: &[Move]) -> Result<(), Failure> 
     Err(Failure::Rejected(format!(
         "the moves have ended, but {reason}"
     )))
+}
+
+/// A planned move that the next plan still needs.
+fn find_unmoved<'a>(planned: &'a [Move], next: &[Move]) -> Option<&'a Move> {
+    let next = next.iter().map(|it| ((&it.topic, it.partition), it));
+    let next: BTreeMap<_, _> = next.collect();
+    planned.iter().find(|it| {
+        // After a merge of two of its shards, a broker may have to hand the result to another.
+        next.get(&(&it.topic, it.partition))
+            .is_some_and(|next| next.from == it.from && (it.to != it.from || next.to == it.to))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cancelled_move_is_found_even_if_its_partition_is_empty() {
+        let plan = |[from, to]: [i32; 2]| {
+            [Move {
+                from,
+                to,
+                ..Move::default()
+            }]
+        };
+        for (planned, next, is_unmoved) in [
+            ([0, 1], [0, 2], true),
+            ([0, 0], [0, 0], true),
+            ([0, 1], [1, 2], false),
+            ([0, 0], [0, 1], false),
+        ] {
+            let found = find_unmoved(&plan(planned), &plan(next)).is_some();
+            assert_eq!(found, is_unmoved, "{planned:?} {next:?}");
+        }
+    }
 }
