@@ -65,6 +65,7 @@ claim_build_directory() {
     for profile in dev soak release dist; do
         cargo clean --quiet --locked --workspace --profile "$profile"
     done
+    cargo clean --quiet --locked --workspace --target-dir "$CARGO_TARGET_DIR/lint"
     echo "$PWD" >"$stamp"
 }
 
@@ -145,6 +146,7 @@ for stage in "${stages[@]}"; do
     run_stage "$stage"
     # Nothing can run without these.
     [[ $failed == "$before" || ($stage != setup && $stage != build) ]] || break
+    if [[ $stage == build && ${stages[-1]} == lint ]]; then start_lint; fi
 done
 # Listing the tests needs a build.
 if $count_skipped && [[ $stage == "${stages[-1]}" ]]; then count_left_out; fi

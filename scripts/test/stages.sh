@@ -116,13 +116,25 @@ check_licenses() {
     fi
 }
 
-stage_lint() {
+lint() {
+    # With a build directory of its own, it does not lock out the tests.
+    export CARGO_TARGET_DIR=$CARGO_TARGET_DIR/lint
     check_licenses
     cargo fmt --all --check
     cargo clippy "${workspace[@]}" --all-targets -- -D warnings
     # The gateway as users build it, without the features of tests.
     cargo check --locked -p gateway
     echo "PASSED lint"
+}
+
+# Lets the lint use the CPU time that the tests leave while they wait.
+start_lint() {
+    exec {lint_output}< <(exec 2>&1 8>&-; renice 19 "$BASHPID" >/dev/null; lint)
+}
+
+stage_lint() {
+    [[ -n ${lint_output:-} ]] || start_lint
+    awk '{ print; fflush() } END { exit $0 != "PASSED lint" }' <&"$lint_output"
 }
 
 stage_scripts() {
