@@ -1,7 +1,10 @@
-"""Measures moves of partitions with librdkafka. Usage: bench_moves.py BINARY [pause] [growth]"""
+"""Measures moves of partitions with librdkafka.
+
+Usage: bench_moves.py BROKER [pause] [growth]
+BROKER is Fencepost's binary, or a directory with Apache Kafka's jars.
+"""
 
 import contextlib
-import json
 import os
 import socket
 import statistics
@@ -10,13 +13,16 @@ import sys
 import tempfile
 import threading
 import time
-import urllib.request
+from pathlib import Path
 
-from confluent_kafka import Producer
+from confluent_kafka import OFFSET_END, Consumer, Producer
+from confluent_kafka import TopicPartition as Position
+from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaAdminClient, TopicPartition
 
-BINARY = sys.argv[1]
+BROKER = sys.argv[1]
 VALUE = os.urandom(1000)
+QUIET = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
 
 
 def free_address():
@@ -28,52 +34,90 @@ class Cluster(contextlib.ExitStack):
     def __init__(self):
         super().__init__()
         self.dir, self.size = self.enter_context(tempfile.TemporaryDirectory()), 0
+        # The clients stop before any broker does.
+        self.brokers, self.controller = self.enter_context(contextlib.ExitStack()), free_address()
         self.grow(1)
+
+    def fencepost(self, n):
+        flags = f"--data-dir {self.dir} --broker-id {n} --admin-listen {self.admin}"
+        flags += f" --override listeners=PLAINTEXT://{self.address}"
+        return [BROKER, "serve", *flags.split()]
+
+    def kafka(self, n):
+        file = Path(self.dir, f"{n}.properties")
+        roles, extra = ("", "") if n else (",controller", f",CONTROLLER://{self.controller}")
+        file.write_text(f"""node.id={n}
+            process.roles=broker{roles}
+            listeners=PLAINTEXT://{self.address}{extra}
+            controller.listener.names=CONTROLLER
+            controller.quorum.voters=0@{self.controller}
+            offsets.topic.replication.factor=1
+            log.dirs={self.dir}/{n}""")
+        java = ["java", "-Xmx1g", "-cp", f"{BROKER}/*"]
+        storage = ["kafka.tools.StorageTool", "format", "-t", "moves-benchmark-000001", "-c", file]
+        subprocess.run([*java, *storage], check=True, **QUIET)
+        return [*java, "kafka.Kafka", file]
 
     def grow(self, size):
         for n in range(self.size, size):
             self.address, self.admin = free_address(), free_address()
-            flags = f"--data-dir {self.dir} --broker-id {n} --admin-listen {self.admin}"
-            flags += f" --override listeners=PLAINTEXT://{self.address}"
-            quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-            broker = subprocess.Popen([BINARY, "serve", *flags.split()], **quiet)
-            self.callback(self.enter_context(broker).kill)
-            time.sleep(3)
+            command = self.kafka(n) if Path(BROKER).is_dir() else self.fencepost(n)
+            broker = self.brokers.enter_context(subprocess.Popen(command, **QUIET))
+            self.brokers.callback(broker.kill)
+            client = AdminClient({"bootstrap.servers": self.address, "log_level": 0})
+            while n not in client.list_topics(timeout=60).brokers:
+                time.sleep(0.1)
         self.size = size
 
-    def run(self, command):
-        subprocess.run([BINARY, *command.split()], check=True, capture_output=True)
-
     def create(self, topic, partitions):
-        self.run(f"topic create {topic} -p {partitions} -b {self.address}")
+        client = AdminClient({"bootstrap.servers": self.address})
+        client.create_topics([NewTopic(topic, partitions, 1)])[topic].result()
 
-    def is_moving(self):
-        with urllib.request.urlopen(f"http://{self.admin}/api/v1/cluster/moves") as response:
-            return bool(json.load(response)["moves"])
+    def repeat(self, step):
+        stop = threading.Event()
+
+        def run():
+            while not stop.is_set():
+                step()
+
+        thread = threading.Thread(target=run)
+        thread.start()
+        self.callback(lambda: (stop.set(), thread.join()))
 
     def producer(self):
         return Producer({"bootstrap.servers": self.address, "enable.idempotence": True})
 
     def load(self, records):
         """Sends (topic, partition, value) every 10 ms. Returns the growing list of latencies."""
-        producer, stop, latencies = self.producer(), threading.Event(), []
+        producer, latencies = self.producer(), []
 
         def delivered(error, message):
             latencies.append(float("inf") if error else message.latency() * 1000)
 
         def send():
-            while not stop.is_set():
-                due = time.monotonic() + 0.01
-                for topic, partition, value in records:
-                    producer.produce(topic, value, partition=partition, on_delivery=delivered)
-                while (rest := due - time.monotonic()) > 0:
-                    producer.poll(max(rest, 0.001))
-            producer.flush()
+            due = time.monotonic() + 0.01
+            for topic, partition, value in records:
+                producer.produce(topic, value, partition=partition, on_delivery=delivered)
+            while (rest := due - time.monotonic()) > 0:
+                producer.poll(max(rest, 0.001))
 
-        thread = threading.Thread(target=send)
-        thread.start()
-        self.callback(lambda: (stop.set(), thread.join()))
+        self.callback(producer.flush)
+        self.repeat(send)
         return latencies
+
+    def follow(self, topic, partitions):
+        """Returns the growing list of the ages at which new records are read."""
+        consumer, ages = Consumer({"bootstrap.servers": self.address, "group.id": "moves"}), []
+        consumer.assign([Position(topic, it, OFFSET_END) for it in range(partitions)])
+
+        def read():
+            if (record := consumer.poll(0.1)) is not None:
+                age = time.time() * 1000 - record.timestamp()[1]
+                ages.append(float("inf") if record.error() else age)
+
+        self.callback(consumer.close)
+        self.repeat(read)
+        return ages
 
 
 def p99(latencies):
@@ -93,23 +137,25 @@ def pause(cluster, megabytes):
     cluster.grow(2)
     moved = cluster.load([("moved", it, VALUE) for it in range(3)])
     other = cluster.load([("other", 0, VALUE)])
+    ages = cluster.follow("moved", 3)
     admin, calm, during = KafkaAdminClient(bootstrap_servers=cluster.address), [], []
-    time.sleep(10)
+    time.sleep(30)
     other.clear()
     time.sleep(15)
     calm += other
     for partition in range(3):
-        moved.clear()
-        other.clear()
+        for it in (moved, ages, other):
+            it.clear()
         began = time.monotonic()
         errors = admin.alter_partition_reassignments({TopicPartition("moved", partition): [1]})
         assert not any(errors.values()), errors
-        while cluster.is_moving():
+        while admin.list_partition_reassignments():
             time.sleep(0.1)
         seconds = time.monotonic() - began
         during += other
         time.sleep(3)
-        print(f"{megabytes} MB: {seconds:.1f} s, slowest write {max(moved):.0f} ms")
+        slowest = f"slowest write {max(moved):.0f} ms, oldest read {max(ages):.0f} ms"
+        print(f"{megabytes} MB: {seconds:.1f} s, {slowest}")
     print(f"p99 of the other partition: {p99(calm):.1f} ms, and {p99(during):.1f} during the moves")
     admin.close()
 
@@ -122,7 +168,8 @@ def growth(cluster):
     cluster.load([it for it in records if it[2]])
     cluster.grow(6)
     time.sleep(20)
-    cluster.run(f"cluster rebalance --execute --admin {cluster.admin}")
+    rebalance = [BROKER, "cluster", "rebalance", "--execute", "--admin", cluster.admin]
+    subprocess.run(rebalance, check=True, capture_output=True)
     time.sleep(20)
     topics, totals = cluster.producer().list_topics().topics, [0] * 6
     for topic, partition, value in records:

@@ -62,8 +62,7 @@ pub(super) const LEFT_OUT: &[Cause] = &[
         ],
     },
     Cause {
-        reason: "They reassign a partition, so the result depends on which broker happens to \
-                 lead it.",
+        reason: "Their result depends on which broker happens to lead a new partition.",
         tests: &[(
             "ReassignPartitionsCommandTest",
             "testExecuteAssignmentWithOneBootstrapServerShutdownWontTimeout \
@@ -95,6 +94,10 @@ pub(super) const FAILING: &[Cause] = &[
         tests: &[
             ("ConnectInternalTopicsTest", "testCreateMissingTopics"),
             (
+                "ReassignPartitionsCommandTest",
+                "testReassignment testThrottledReassignment",
+            ),
+            (
                 "TopicCommandTest",
                 "testAlterAssignment testCreateAlterTopicWithRackAware \
                  testCreateWithDefaultPartitions testCreateWithDefaultReplication \
@@ -105,8 +108,8 @@ pub(super) const FAILING: &[Cause] = &[
         ],
     },
     Cause {
-        reason: "**Placement.** A partition moves only with its shard, so it cannot be \
-                 reassigned, and no request elects its leader. There is one log directory.",
+        reason: "**Placement.** A reassignment has no followers that must catch up, and no \
+                 request elects a leader. There is one log directory.",
         tests: &[
             (
                 "LeaderElectionCommandTest",
@@ -115,12 +118,10 @@ pub(super) const FAILING: &[Cause] = &[
             ),
             (
                 "ReassignPartitionsCommandTest",
-                "testAlterLogDirReassignmentThrottle testAlterReassignmentThrottle \
+                "testAlterLogDirReassignmentThrottle \
                  testCancellationWithAddingAndRemovingReplicaInIsr \
                  testCancellationWithAddingReplicaInIsr testCancellationWithBootstrapController \
-                 testCancellationWithBootstrapServer testHighWaterMarkAfterPartitionReassignment \
-                 testLogDirReassignment testProduceAndConsumeWithReassignmentInProgress \
-                 testReassignment testThrottledReassignment",
+                 testCancellationWithBootstrapServer testLogDirReassignment",
             ),
             (
                 "TopicCommandTest",
