@@ -205,11 +205,8 @@ mod planted {
     #[test]
     #[ignore = "stage simulation: takes minutes"]
     fn source_not_sealed() {
-        assert_causes(
-            Flaw::SourceNotSealed,
-            "",
-            scenario::MOVE_SEEDS.take(super::MOVE_SEEDS),
-        );
+        let seeds = scenario::MOVE_SEEDS.take(super::MOVE_SEEDS);
+        assert_causes(Flaw::SourceNotSealed, "their leftovers remain", seeds);
     }
 
     #[test]

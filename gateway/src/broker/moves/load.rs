@@ -21,8 +21,8 @@ const SPAN: u32 = 12;
 /// Requests per second below which a partition counts as idle.
 const IDLE_RATE: f64 = 0.001;
 
-/// The weight of a controller's measurement with this number, from 1. The second replaces the first,
-/// in which the partitions that were just taken over from its predecessor look idle.
+/// The weight of a controller's measurement with this number, from 1. The second replaces the
+/// first, in which the partitions that were just taken over from its predecessor look idle.
 fn gain(count: u32) -> f64 {
     1.0 / f64::from((count - 1).clamp(1, SPAN))
 }
