@@ -131,8 +131,9 @@ fn an_assignment_lost_to_a_power_cut_gives_no_epoch_two_owners() {
 #[test]
 #[ignore = "stage simulation: is slow"]
 fn late_verification_opens_no_transaction() {
+    // Most verifications cross brokers while all three have work.
     let moves = [
-        Work(500),
+        Work(6_000),
         Drain(Any),
         Work(500),
         Heal,
@@ -141,7 +142,7 @@ fn late_verification_opens_no_transaction() {
         Heal,
     ];
     let log = run_script_with(&moves, |plan, script| {
-        (plan.txns, plan.txn_timeout_ms, script.verify_delay_ms) = (40, 200, 950);
+        (plan.txns, plan.txn_timeout_ms, script.verify_delay_ms) = (100, 200, 950);
     });
     assert!(log.matches("ms late").count() > 5);
 }
