@@ -78,8 +78,7 @@ pub struct Metrics {
     /// Storage health.
     pub condition: StorageGauges,
     pub(crate) store_impaired: Gauge,
-    pub(crate) moves: Gauge,
-    pub(crate) moves_blocked: Gauge,
+    pub(crate) moves: MoveGauges,
     journal: Option<JournalMetrics>,
     offsets: OffsetMetrics,
     history: HistoryMetrics,
@@ -113,6 +112,23 @@ impl StorageGauges {
             shards_offline: gauge("shards_offline", "Store shards that are offline"),
             damaged_files: gauge("damaged_files", "Files found to be corrupt"),
             disk_full: gauge("disk_full", "1 while the disk is full, otherwise 0"),
+        }
+    }
+}
+
+/// The partitions that this broker copies to another shard, updated on each scrape.
+#[derive(Debug)]
+pub(crate) struct MoveGauges {
+    pub(crate) all: Gauge,
+    pub(crate) blocked: Gauge,
+}
+
+impl MoveGauges {
+    fn new(r: &mut Registry) -> Self {
+        let mut gauge = |name, help| gauge(r, name, help, None);
+        Self {
+            all: gauge("partition_moves", "Partitions being copied"),
+            blocked: gauge("partition_moves_blocked", "Moves that wait or fail"),
         }
     }
 }
@@ -288,13 +304,7 @@ impl Metrics {
                 Some(Unit::Bytes),
             ),
             condition: StorageGauges::new(r),
-            moves: gauge(r, "partition_moves", "Partitions being copied", None),
-            moves_blocked: gauge(
-                r,
-                "partition_moves_blocked",
-                "Those that wait or fail",
-                None,
-            ),
+            moves: MoveGauges::new(r),
             store_impaired: gauge(
                 r,
                 "store_access_impaired",

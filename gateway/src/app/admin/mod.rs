@@ -275,8 +275,8 @@ impl Views for Health {
         metrics.store_impaired.set(i64::from(is_impaired));
         let moves = self.deps.broker.own_progress();
         let blocked = moves.iter().filter(|it| it.1.problem.is_some());
-        metrics.moves.set(gauge(moves.len()));
-        metrics.moves_blocked.set(gauge(blocked.count()));
+        metrics.moves.all.set(gauge(moves.len()));
+        metrics.moves.blocked.set(gauge(blocked.count()));
         metrics.encode().map_err(|error| error.to_string())
     }
 }
