@@ -188,8 +188,7 @@ pub async fn dropped_commit_commits(harness: &dyn Harness) {
     assert_eq!(fixture.read_all(main_log(), 0).await.len(), 21);
 }
 
-/// Concurrent appends to 256 logs need less than one sync per 20 appends. The best of eight rounds
-/// counts, because appends only queue up while the store is slower than the submitting thread.
+/// Concurrent appends to 256 logs need less than one sync per 20 appends.
 pub async fn group_commit(harness: &dyn Harness) {
     let fixture = Fixture::open(harness, 1).await;
     for partition in 0..256 {
@@ -204,18 +203,17 @@ pub async fn group_commit(harness: &dyn Harness) {
             .await
             .unwrap();
     }
-    let mut syncs = Vec::new();
+    let Some(before) = harness.syncs() else {
+        return;
+    };
     for end in 0..8 {
-        let Some(before) = harness.syncs() else {
-            return;
-        };
         let commits: Vec<Commit> = (0..256)
             .map(|partition| fixture.submit(log(1, partition), end, &batch(1)))
             .collect();
         for commit in commits {
             commit.await.unwrap();
         }
-        syncs.push(harness.syncs().unwrap() - before);
     }
-    assert!(syncs.iter().any(|it| *it < 256 / 20), "{syncs:?} syncs");
+    let syncs = harness.syncs().unwrap() - before;
+    assert!(syncs < 8 * 256 / 20, "{syncs} syncs");
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use store_adapter::conformance::Harness;
@@ -172,8 +173,20 @@ impl Harness for Journal {
         true
     }
     fn syncs(&self) -> Option<u64> {
+        for (_, gate) in self.brokers.lock().iter() {
+            delay_syncs(gate, self.env.clone());
+        }
         Some(self.syncs.load(Ordering::SeqCst))
     }
+}
+
+/// Makes every later sync as slow as a disk's. Without that, no appends queue up behind a sync.
+fn delay_syncs(gate: &GateVolume, env: Env) {
+    let next = gate.clone();
+    gate.after_sync(Box::pin(async move {
+        env.clock.sleep(Duration::from_millis(5)).await;
+        delay_syncs(&next, env);
+    }));
 }
 
 /// The kv layout in a directory. A broker cannot be killed in process, because sled's threads keep
