@@ -253,9 +253,13 @@ const OWN_KEYS: &[&str] = &[
     "admin.partition.metrics.enable",
     "admin.read.token.file",
     "admin.record.contents.enable",
+    "admin.schema.registry.config.file",
+    "admin.schema.registry.url",
     "admin.tls.enable",
     "admin.token.file",
     "allow.everyone.if.no.acl.found",
+    "archive",
+    "archive.delete.delay.ms",
     "cluster.id",
     "connections.write.stall.ms",
     "enable.faults",
@@ -277,6 +281,7 @@ const OWN_KEYS: &[&str] = &[
     "shutdown.drain.ms",
     "state",
     "store",
+    "store.format.upgrade.enable",
     "store.shards",
     "super.users",
     "transaction.poll.interval.ms",
@@ -285,7 +290,6 @@ const OWN_KEYS: &[&str] = &[
     "validate",
     "virtual.replicas",
     "volume.allow.unsafe.mount",
-    // Kafka has these five too, but does not show them.
 ];
 
 /// Which keys a broker shows, and of which types.
