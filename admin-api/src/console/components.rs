@@ -11,6 +11,15 @@ use super::text::{duration, ranges, truncate};
 use crate::model::{ClientView, SlotGapView, TopicPartitions, age};
 use crate::params::encode_segment;
 
+/// A text that marks code with backticks.
+pub(super) fn prose(text: &str) -> Markup {
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
+}
+
 /// Characters of an id that a table shows.
 const ID_CHARS_MAX: usize = 120;
 

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use crate::console::components::{
     ago, badge, card, group_link, heading, or_unavailable, pager, partition_link, partitions,
-    producer, table, table_card, truncated_list, txn_link,
+    producer, prose, table, table_card, truncated_list, txn_link,
 };
 use crate::console::layout::{CLUSTER, Page, TRANSACTIONS, render};
 use crate::console::page_request::{PageRequest, optional, url};
@@ -111,7 +111,7 @@ fn ownership(cluster: &Cluster) -> Markup {
         @if !cluster.pending_moves.is_empty() {
             p.notice.warn { "Waiting for a new owner: " (cluster.pending_moves.join(", ")) }
         }
-        @for note in &cluster.notes { p.notice.info { (note) } }
+        @for note in &cluster.notes { p.notice.info { (prose(note)) } }
     };
     card("Ownership", &body)
 }

@@ -3,7 +3,7 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use crate::console::components::{badge, heading, search, table_card};
+use crate::console::components::{badge, heading, prose, search, table_card};
 use crate::console::layout::{CONFIG, Page, render};
 use crate::console::page_request::PageRequest;
 use crate::model::Config;
@@ -50,12 +50,7 @@ fn row(config: &ConfigEntry, has_description: bool) -> Markup {
             @if config.origin != "default" { .muted { (config.origin) } }
         }
         @if has_description {
-            td.wide.muted {
-                // Descriptions mark code with backticks.
-                @for (index, part) in config.description.split('`').enumerate() {
-                    @if index % 2 == 1 { code { (part) } } @else { (part) }
-                }
-            }
+            td.wide.muted { (prose(&config.description)) }
         }
     }
 }
