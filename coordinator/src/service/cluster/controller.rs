@@ -255,14 +255,6 @@ impl Controller {
 
     /// The next assignment without its partitions. `balance` adds one rebalancing step.
     pub(super) fn next_owners(&self, balance: bool) -> AssignmentFile {
-        self.place(placement::next_owners, balance)
-    }
-
-    fn place(
-        &self,
-        next: fn(Option<&AssignmentFile>, &Inputs<'_>) -> AssignmentFile,
-        balance: bool,
-    ) -> AssignmentFile {
         let mut members = self.members.clone();
         for member in members.iter_mut().filter(|one| one.id == self.broker) {
             if self.health != Health::Alive {
@@ -281,7 +273,7 @@ impl Controller {
             group_slots: self.cluster.group_slots,
             topics: &self.topics,
         };
-        next(self.last_assignment.as_ref(), &inputs)
+        placement::next_owners(self.last_assignment.as_ref(), &inputs)
     }
 
     async fn write_assignment(&mut self) -> Result<(), OwnedError> {
@@ -292,7 +284,9 @@ impl Controller {
         self.prepare_decoy().await;
         let balance = std::mem::take(&mut self.rebalance_due);
         self.is_balanced = false;
-        let mut next = self.place(placement::next, balance);
+        let mut next = self.next_owners(balance);
+        let old = self.last_assignment.as_ref();
+        next.partitions = placement::partitions(old, &next.shards, &self.topics);
         // Followers read the topic metadata from the assignment. The cached copy does not need it.
         next.set_catalog(self.is_shared().then(|| self.catalog()).as_ref());
         let outcome = self.files.write_assignment(&next).await;

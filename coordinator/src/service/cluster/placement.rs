@@ -50,14 +50,7 @@ pub(super) struct Inputs<'a> {
     pub(super) demand: &'a Demand,
 }
 
-/// The next assignment.
-pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> AssignmentFile {
-    let mut next = next_owners(old, inputs);
-    next.partitions = partitions(old, &next.shards, inputs);
-    next
-}
-
-/// The same without its partitions, which take most of the time.
+/// The next assignment without its [`partitions`], which take most of the time.
 pub(super) fn next_owners(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> AssignmentFile {
     let timestamp = rfc3339(inputs.now_ms);
     let brokers = brokers(old.map_or(&[], |old| &old.brokers), inputs, &timestamp);
@@ -178,10 +171,10 @@ fn next_slots(
     (0..).zip(owners).map(slot).collect()
 }
 
-fn partitions(
+pub(super) fn partitions(
     old: Option<&AssignmentFile>,
     shards: &[SlotEntry],
-    inputs: &Inputs<'_>,
+    topics: &TopicIndex,
 ) -> Vec<PartitionEntry> {
     let old = old.map_or(&[][..], |old| &old.partitions);
     let previous: BTreeMap<(&str, u32), &PartitionEntry> = old
@@ -190,10 +183,7 @@ fn partitions(
         .collect();
     let entry = |topic: &Topic, partition: u32, shard: ShardId| {
         let (name, topic) = (&*topic.name, topic.id);
-        let generation = inputs
-            .topics
-            .location(LogId { topic, partition })
-            .generation;
+        let generation = topics.location(LogId { topic, partition }).generation;
         let previous = previous.get(&(name, partition));
         let owner = shards.get(usize::try_from(shard.0).ok()?)?.broker;
         let epoch = previous.map_or(FIRST_LEADER_EPOCH, |old| {
@@ -210,15 +200,13 @@ fn partitions(
         };
         Some(entry.with_generation(generation))
     };
-    let mut entries: Vec<PartitionEntry> = Vec::with_capacity(inputs.topics.partitions());
-    for topic in inputs.topics.iter() {
+    let mut entries: Vec<PartitionEntry> = Vec::with_capacity(topics.partitions());
+    for topic in topics.iter() {
         let numbered = (0..).zip(&topic.shards);
         entries.extend(numbered.filter_map(|(n, shard)| entry(topic, n, *shard)));
     }
     // A corrupt topic's partitions are unknown, so keep its entries until it is repaired.
-    let corrupt = old
-        .iter()
-        .filter(|old| inputs.topics.is_corrupt(&old.topic));
+    let corrupt = old.iter().filter(|old| topics.is_corrupt(&old.topic));
     entries.extend(corrupt.cloned());
     entries.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     entries
@@ -259,6 +247,12 @@ mod tests {
             demand: Box::leak(Box::default()),
             topics,
         }
+    }
+
+    fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> AssignmentFile {
+        let mut next = next_owners(old, inputs);
+        next.partitions = partitions(old, &next.shards, inputs.topics);
+        next
     }
 
     fn owners(slots: &[SlotEntry]) -> Vec<(i32, u32)> {

@@ -273,8 +273,8 @@ impl Views for Health {
         gauges.disk_full.set(i64::from(self.deps.space.is_full()));
         let is_impaired = !self.deps.broker.store_report().takes_work();
         metrics.store_impaired.set(i64::from(is_impaired));
-        let moves = self.deps.broker.own_progress();
-        let blocked = moves.iter().filter(|it| it.1.problem.is_some());
+        let moves = self.deps.broker.delayed_moves();
+        let blocked = moves.iter().filter(|is_delayed| **is_delayed);
         metrics.moves.all.set(gauge(moves.len()));
         metrics.moves.blocked.set(gauge(blocked.count()));
         metrics.encode().map_err(|error| error.to_string())

@@ -8,7 +8,7 @@ use coordinator::service::cluster::moves::{
 };
 use store_adapter::ids::LogId;
 
-use super::Broker;
+use super::{Broker, Job};
 use crate::broker::PeerError;
 use crate::broker::link::message::{Request, Response};
 
@@ -98,23 +98,29 @@ impl Broker {
     pub(crate) fn own_progress(&self) -> Vec<(LogId, Progress)> {
         let jobs = self.jobs().into_iter().map(|job| {
             let total = self.stored_bytes(job.partition.stored_log());
-            let problem = self
-                .moves
-                .setbacks
-                .lock()
-                .get(&job.copy)
-                .map(|it| it.reason.clone());
-            let problem = problem.or_else(|| self.archive_problem());
             (
                 job.partition.id(),
                 Progress {
                     copied: self.stored_bytes(job.copy).min(total),
                     total,
-                    problem,
+                    problem: self.delay_of(&job),
                 },
             )
         });
         jobs.collect()
+    }
+
+    /// For each of this broker's moves, whether something delays it.
+    pub(crate) fn delayed_moves(&self) -> Vec<bool> {
+        let jobs = self.jobs();
+        jobs.iter().map(|it| self.delay_of(it).is_some()).collect()
+    }
+
+    fn delay_of(&self, job: &Job) -> Option<String> {
+        let setbacks = self.moves.setbacks.lock();
+        let reason = setbacks.get(&job.copy).map(|it| it.reason.clone());
+        drop(setbacks);
+        reason.or_else(|| self.archive_problem())
     }
 
     /// The copies of the brokers that respond.

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::calls::Core;
 use super::plan::Command;
 pub(crate) use super::plan::Revision;
+use super::read::check_contiguous;
 use super::shard::Shard;
 use super::{ArchivedRun, Claim, Engine, RemoteStore, Row};
 use crate::ids::{LogId, ShardId};
@@ -104,10 +105,7 @@ impl OpenLogs {
         // The first batch may only end after `keys`.
         let first = || log.span(from..=log.bounds().end - 1, 1);
         if rows.is_empty() && self.core.rows(&log, first()).await?.is_empty() {
-            log.bounds_for(from)?;
-            return Err(StoreError::Unavailable(format!(
-                "the database has no batch at offset {from} of log {id}"
-            )));
+            check_contiguous(&log, from, std::iter::empty())?;
         }
         Ok(rows)
     }

@@ -17,7 +17,7 @@ const SCAN_BYTES_MIN: u64 = 1 << 20;
 
 /// Checks that batch ranges cover a log contiguously from `from` on. A gap means that the log was
 /// trimmed concurrently, possibly by a newer owner, or that the server has lost rows.
-fn check_contiguous(
+pub(super) fn check_contiguous(
     log: &Log,
     from: i64,
     ranges: impl Iterator<Item = BatchRange>,
