@@ -19,7 +19,7 @@ scripts/notices.sh >THIRD-PARTY-NOTICES
 # maturin has no option for a finished binary. It runs $CARGO and packages the artifact that this
 # reports, so it gets a script that reports a copy of ours.
 install "$binary" "$scratch/fencepost"
-install /dev/stdin "$scratch/cargo" <<EOF
+cat >"$scratch/cargo" <<EOF
 #!/bin/sh
 tr -d '\n' <<'JSON'
 {"reason": "compiler-artifact", "package_id": "$(cargo pkgid --locked gateway)",
@@ -28,6 +28,7 @@ tr -d '\n' <<'JSON'
  "features": [], "filenames": ["$scratch/fencepost"], "fresh": true}
 JSON
 EOF
+chmod +x "$scratch/cargo"
 CARGO=$scratch/cargo "${FENCEPOST_CACHE:-.cache}/maturin/bin/maturin" build \
     --target-dir "$scratch/target" --out "$scratch" >&2
 wheel=$(basename "$scratch"/*.whl)

@@ -84,3 +84,16 @@ jobs:
       - run: rustup default 1.95
       - run: cargo check --locked -p gateway --no-default-features
       - run: cargo test --locked --workspace --no-fail-fast
+
+  # A new advisory needs no change of the code, so it must not fail a pull request.
+  advisories:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup default 1.95
+      - run: cargo install --locked cargo-audit@0.22.1
+      - run: cargo audit
