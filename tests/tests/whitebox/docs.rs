@@ -159,27 +159,6 @@ fn unsupported_apis_are_listed() {
     assert_eq!(unsupported, listed);
 }
 
-/// A row of the README, and its load in the benchmark.
-const README_LOADS: &[(&str, &str)] = &[
-    ("Transactions, 1 producer", "transactions, 1 x 1"),
-    ("Transactions, 16 producers", "transactions, 16 x 10"),
-    (
-        "The same, with offsets",
-        "transactions, 16 x 10 with offsets",
-    ),
-    ("Transactions, 64 producers", "transactions, 64 x 1"),
-    ("Produce, 64 KiB batches", "produce, 64 KiB batches"),
-    ("Produce, lz4", "produce, 64 KiB lz4 batches"),
-    ("Fetch, cached", "fetch from the page cache"),
-    ("Cold read", "cold read of 1 partition in 16"),
-    ("Offset commits", "offset commits, 64 groups"),
-    ("Compaction", "compaction, 256 records per batch"),
-    (
-        "Compaction, small batches",
-        "compaction, 2 records per batch, 50 partitions",
-    ),
-];
-
 /// The text before, between and after the benchmark's markers in a page.
 fn split_at_bench_markers(path: &str) -> [String; 3] {
     let page = fs::read_to_string(tests::process::repository().join(path)).unwrap();
@@ -192,15 +171,8 @@ fn split_at_bench_markers(path: &str) -> [String; 3] {
 #[test]
 fn readme_figures() {
     let report = split_at_bench_markers("docs/performance.md")[..2].concat();
-    assert!(report.contains("| Load | Fencepost | ÷ Kafka | ÷ Kafka with fsync |"));
-    // The first number in a field of the first line that has the prefix.
-    let number = |prefix: &str, field: usize| -> f64 {
-        let line = report.lines().find_map(|line| line.strip_prefix(prefix));
-        let cell = line.expect(prefix).split(['|', ',']).nth(field).unwrap();
-        cell.split(' ').find_map(|word| word.parse().ok()).unwrap()
-    };
     let [mut text, _, after] = split_at_bench_markers("README.md");
-    text.push_str("| With retention and compaction | Fencepost | Kafka |\n|---|---|---|\n");
+    text.push_str("| Measure | Fencepost | Kafka |\n|---|---|---|\n");
     for row in [
         "| p99 latency",
         "| Bytes written",
@@ -214,21 +186,25 @@ fn readme_figures() {
         )
         .unwrap();
     }
-    text.push_str("\n| Throughput | Fencepost ÷ Kafka |\n|---|---|\n");
-    let (mut least, mut most) = (f64::MAX, f64::MIN);
-    for &(label, load) in README_LOADS {
-        let row = format!("| {load} |");
-        let ratio = number(&row, 1);
-        writeln!(text, "| {label} | {ratio:.2} |").unwrap();
-        if load.starts_with("transactions") {
-            let synced = number(&row, 2);
-            (least, most) = (least.min(synced), most.max(synced));
-        }
-    }
+    let heading = "| Load | Fencepost | ÷ Kafka | ÷ Kafka with fsync |";
+    let rows = report.lines().skip_while(|it| *it != heading).skip(2);
+    let rows = rows.take_while(|it| !it.is_empty());
+    // The least and the greatest ratio to Kafka.
+    let range = |of_transactions: bool| {
+        let rows = rows
+            .clone()
+            .filter(|it| it.starts_with("| transactions") == of_transactions);
+        let cells = rows.filter_map(|row| row.split("| ").nth(3)?.split(' ').next());
+        let mut ratios: Vec<f64> = cells.map(|it| it.parse().unwrap()).collect();
+        ratios.sort_by(f64::total_cmp);
+        format!("{:.1} to {:.1}", ratios[0], ratios[ratios.len() - 1])
+    };
     write!(
         text,
-        "\nWhen Kafka also fsyncs, Fencepost commits {least:.1} to {most:.1} times as many \
-         transactions.\n{after}"
+        "\nAt [full speed](docs/performance.md#results), it commits {} times as many transactions \
+         as Kafka.\nIn the other loads, it has {} times Kafka's throughput.\n{after}",
+        range(true),
+        range(false)
     )
     .unwrap();
     assert_golden("README.md", &text);

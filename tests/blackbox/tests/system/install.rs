@@ -2,7 +2,6 @@
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 
-/// The commands of docs/install.md.
 #[test]
 fn a_transaction_is_committed_and_read_outside_the_checkout() {
     let dir = tempfile::tempdir().unwrap();

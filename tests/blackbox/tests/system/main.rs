@@ -15,3 +15,4 @@ mod service_files;
 mod space;
 mod tables;
 mod tidy;
+mod tutorials;

@@ -1,13 +1,15 @@
 //! The manual's examples that need no other client, and the limits on its pages.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
-use blackbox::manual;
-use blackbox::process::repository;
-use blackbox::servers::{PASSWORD, Product, Server, USER};
+use blackbox::migration::expect;
+use blackbox::process::{Process, free_port, repository};
+use blackbox::wallclock::eventually;
+use blackbox::{http, manual};
 
 fn page(path: &str) -> String {
     fs::read_to_string(repository().join(path)).unwrap()
@@ -40,22 +42,70 @@ fn the_quick_start_commits_a_transaction() {
     assert!(printed[2].lines().any(is_committed), "{}", printed[2]);
 }
 
+/// The topics of the README's other steps must not be among those of an ordinary source.
 #[test]
-#[ignore = "stage servers: needs PostgreSQL"]
-fn the_readme_copies_a_table_through_a_topic() {
+fn the_readme_migrates_after_its_quick_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = |name| Gateway::start(&dir.path().join(name), &GatewayOptions::default()).unwrap();
+    let (source, target) = (start("source"), start("target"));
+    let steps = |heading| {
+        let commands = manual::commands("README.md", heading).unwrap().into_iter();
+        commands.filter_map(|it| Some(it.split_once("fencepost ")?.1.to_owned()))
+    };
+    for step in steps("Commit a transaction") {
+        target.command(&step, "hello\n").unwrap();
+    }
+    for topic in ["orders", "greetings"] {
+        source.command(&format!("produce {topic}"), "1\n").unwrap();
+    }
+    for step in steps("Test a migration") {
+        let step = manual::addressed_to(&target, &step);
+        expect(0, &step.replace("kafka:9092", &source.address()));
+    }
+    assert_eq!(
+        target
+            .command("consume orders -o beginning -e", "")
+            .unwrap(),
+        "1\n"
+    );
+}
+
+#[test]
+fn the_readmes_console_aborts_a_transaction() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = Gateway::start(&dir.path().join("data"), &GatewayOptions::default()).unwrap();
-    let server = Server::start(Product::Postgres).unwrap();
-    let create = "CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (7)";
-    server.sql(create).unwrap();
-    let heading = "Put Kafka clients in front of PostgreSQL or S3";
-    let database = format!("{USER}:{PASSWORD}@127.0.0.1:{}/postgres", server.port());
-    let script = manual::blocks("README.md", heading, "sh").unwrap()[0]
-        .replace("user@localhost/db", &database)
-        .replace("--db", &format!("-b {} --db", gateway.address()));
-    shell(dir.path(), &script);
-    let values = server.sql("SELECT convert_from(value, 'UTF8') FROM orders_log");
-    assert_eq!(values.unwrap(), r#"{"id":7}"#);
+    let spawn = |command: &str| {
+        let mut program = Command::new(binary().unwrap());
+        program
+            .args(command.split(' ').skip(1))
+            .stdin(Stdio::piped());
+        Process::new(program.spawn().unwrap())
+    };
+    let address = gateway.address();
+    let mut producer = spawn(&format!("fencepost produce orders --txn open -b {address}"));
+    writeln!(producer.child().stdin.as_ref().unwrap(), "unfinished").unwrap();
+    let port = free_port().unwrap();
+    let admin = format!("127.0.0.1:{}", port.number());
+    let commands = manual::commands("README.md", "Find and abort a stuck transaction").unwrap();
+    let _console = spawn(
+        &commands[0]
+            .replace("kafka:9092", &address)
+            .replace("127.0.0.1:9645", &admin),
+    );
+    eventually("the console to list the transaction", || {
+        let stuck = http::get(&admin, "/api/v1/stuck?min_age_ms=0");
+        stuck.is_ok_and(|it| it.body.contains(r#""transactionalId":"open""#))
+    });
+    let (path, body) = ("/api/v1/transactions/open/abort", r#"{"reason":"test"}"#);
+    let abort = http::call(&admin, "POST", path, Some(body), &[]).unwrap();
+    assert_eq!(abort.status, 200, "{}", abort.body);
+    gateway.command("produce orders", "later\n").unwrap();
+    assert_eq!(
+        gateway
+            .command("consume orders -o beginning -c 1", "")
+            .unwrap(),
+        "later\n"
+    );
 }
 
 #[test]
@@ -79,7 +129,7 @@ fn the_metrics_page_lists_every_metric() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = Gateway::start(&dir.path().join("data"), &GatewayOptions::default()).unwrap();
     gateway.command("produce orders --txn t", "a\n").unwrap();
-    let metrics = blackbox::http::get(&gateway.admin_address(), "/metrics").unwrap();
+    let metrics = http::get(&gateway.admin_address(), "/metrics").unwrap();
     let types = metrics
         .body
         .lines()
@@ -108,4 +158,20 @@ fn the_mechanisms_page_names_tests_that_exist() {
 fn the_readme_and_the_changelog_stay_short() {
     assert!(page("README.md").split_whitespace().count() <= 1_100);
     assert!(page("CHANGELOG.md").lines().count() <= 80);
+}
+
+#[test]
+fn every_page_is_in_a_table_of_contents() {
+    for (dir, contents) in [("docs", "SUMMARY.md"), ("docs/decisions", "README.md")] {
+        let listed = page(&format!("{dir}/{contents}"));
+        for entry in fs::read_dir(repository().join(dir)).unwrap() {
+            let path = entry.unwrap().path();
+            let name = path.file_name().unwrap().to_str().unwrap();
+            let is_page = path.extension().is_some_and(|it| it == "md") && name != contents;
+            assert!(
+                !is_page || listed.contains(&format!("]({name})")),
+                "{dir}/{name}"
+            );
+        }
+    }
 }
