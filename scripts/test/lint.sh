@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Lints workflows, the C of the test hosts, and shell, Python, Go and JavaScript files except those
 # in lint-exempt.txt. A linter is installed only when there is a file for it. Also checks that
-# the generated schemas are current.
+# the generated schemas are current, and that the book builds with working links.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 cache=${FENCEPOST_CACHE:-$PWD/.cache}
@@ -34,6 +34,12 @@ has() {
 
 if has actionlint actionlint; then
     PATH=$linters/bin:$PATH actionlint .github/workflows/*.yml
+fi
+if has book mdbook; then
+    book=$(mktemp -d)
+    trap 'rm -rf "$book"' EXIT
+    scripts/book.sh "$book"
+    scripts/test/book-links.py "$book"
 fi
 if has shellcheck shellcheck; then
     shellcheck --external-sources "${shell[@]}"
