@@ -3,6 +3,8 @@ name: Release
 on:
   push:
     tags: ["v*"]
+  # A manual run on a branch builds everything, but drafts no release.
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -15,16 +17,21 @@ jobs:
   # Also rejects a tag that does not name the workspace's version.
   book:
     runs-on: ubuntu-24.04
+    outputs:
+      version: ${{ steps.build.outputs.version }}
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: |
-          name=fencepost-${GITHUB_REF_NAME#v}-manual
+      - id: build
+        run: |
+          version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+          [[ $GITHUB_REF_TYPE != tag ]] || test "$GITHUB_REF_NAME" = "v$version"
+          echo "version=$version" >>"$GITHUB_OUTPUT"
+          name=fencepost-$version-manual
           scripts/book.sh "$name"
           tar -czf "$name.tar.gz" "$name"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: book
           path: "*-manual.tar.gz"
@@ -34,13 +41,13 @@ jobs:
     needs: book
     name: ${{ matrix.runner }}
     strategy:
+      fail-fast: false
       matrix:
         # The Linux binaries need this container's glibc, 2.36, or a later one.
         include:
           - { runner: ubuntu-24.04, container: "rust:1.95-bookworm" }
           - { runner: ubuntu-24.04-arm, container: "rust:1.95-bookworm" }
           - { runner: macos-15, container: "" }
-          - { runner: macos-15-intel, container: "" }
     runs-on: ${{ matrix.runner }}
     container: ${{ matrix.container }}
     timeout-minutes: 120
@@ -59,7 +66,7 @@ jobs:
       - run: scripts/setup-clients.sh maturin
       - run: scripts/release.sh dist
       - run: scripts/test/wheel.sh dist/*.whl
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: binaries-${{ matrix.runner }}
           path: dist
@@ -69,6 +76,7 @@ jobs:
     needs: book
     name: image for ${{ matrix.arch }}
     strategy:
+      fail-fast: false
       matrix:
         include:
           - { runner: ubuntu-24.04, arch: amd64 }
@@ -77,20 +85,20 @@ jobs:
     timeout-minutes: 120
     env:
       ARCH: ${{ matrix.arch }}
+      VERSION: ${{ needs.book.outputs.version }}
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - name: Build the image, and commit a transaction in it
         run: |
-          version=${GITHUB_REF_NAME#v}
-          docker build -t "fencepost:$version" .
-          docker run -d --name broker "fencepost:$version"
+          docker build -t "fencepost:$VERSION" .
+          docker run -d --name broker "fencepost:$VERSION"
           timeout 60 sh -c 'until docker exec broker fencepost health --ready; do sleep 1; done'
           echo hello | docker exec -i broker fencepost produce greetings --txn first
           test "$(docker exec broker fencepost consume greetings -o beginning -e)" = hello
-          docker save "fencepost:$version" | gzip >"fencepost-$version-image-$ARCH.tar.gz"
-      - uses: actions/upload-artifact@v4
+          docker save "fencepost:$VERSION" | gzip >"fencepost-$VERSION-image-$ARCH.tar.gz"
+      - uses: actions/upload-artifact@v7
         with:
           name: image-${{ matrix.arch }}
           path: "*-image-*.tar.gz"
@@ -98,6 +106,7 @@ jobs:
 
   # A maintainer publishes the draft.
   draft:
+    if: github.ref_type == 'tag'
     needs: [binaries, image]
     runs-on: ubuntu-24.04
     permissions:
@@ -108,7 +117,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           path: dist
           merge-multiple: true

@@ -5,7 +5,6 @@ import re
 import subprocess
 import sys
 import time
-from contextlib import suppress
 from importlib.metadata import distribution, version
 from pathlib import Path
 
@@ -24,12 +23,8 @@ def command(*arguments, stdin=""):
 
 def leftovers(directory):
     """The files in a directory, and the command lines that name it."""
-    found = list(directory.iterdir())
-    for file in Path("/proc").glob("[0-9]*/cmdline"):
-        with suppress(OSError):
-            if bytes(directory) in (line := file.read_bytes()):
-                found.append(line)
-    return found
+    lines = subprocess.check_output(["ps", "-Aww", "-o", "command="]).splitlines()
+    return [*directory.iterdir(), *(it for it in lines if bytes(directory) in it)]
 
 
 @pytest.fixture
