@@ -25,8 +25,9 @@ done | xargs realpath --relative-to . | sort -u | xargs cp --parents -t "$scratc
     sed 's|](|](docs/|; s|docs/\.\./||' docs/SUMMARY.md
     sed -n 's|^- \(.*\)](|  - \1](docs/decisions/|p' docs/decisions/README.md
 } >"$scratch/src/SUMMARY.md"
-sed -i 's|](SUMMARY.md)|](../toc.html)|' "$scratch/src/docs/README.md"
-cp book.toml "$scratch"
+sed -i 's|](docs/SUMMARY.md)|](toc.html)|' "$scratch"/src/*.md
+sed -i 's|](SUMMARY.md)|](../toc.html)|' "$scratch"/src/docs/*.md
+cp book.toml docs/book.css "$scratch"
 PATH=${FENCEPOST_CACHE:-$PWD/.cache}/book:$PATH mdbook build "$scratch" >&2
 
 # mdBook empties its destination, so it does not get the caller's directory.
