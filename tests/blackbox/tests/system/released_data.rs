@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http;
-use blackbox::process::repository;
+use blackbox::process::{cache_dir, repository};
 use blackbox::raw::{RawClient, fetch, group, ops, txn};
 use blackbox::servers::{Product, Server, credentials};
 use blackbox::wallclock::{await_eq, eventually, poll_until};
@@ -250,6 +250,24 @@ async fn the_new_format_can_be_postponed() {
             .join("data/__store/shard-0/compacted.json")
             .exists()
     );
+}
+
+#[tokio::test]
+#[ignore = "stage upgrade: needs the last release"]
+async fn postponing_the_new_format_allows_a_downgrade() {
+    let (mut gateway, _dir) = compact_beside_another_topic(false).await;
+    gateway.command("topic delete beside", "").unwrap();
+    gateway.process().kill().unwrap();
+    gateway.options().binary = Some(cache_dir().join("released/fencepost-e6f2165a"));
+    gateway.restart().unwrap();
+    assert_eq!(read(&gateway, "moved"), MOVED);
+    assert!(
+        !gateway
+            .command("topic list", "")
+            .unwrap()
+            .contains("beside")
+    );
+    assert_intact(gateway).await;
 }
 
 #[tokio::test]
