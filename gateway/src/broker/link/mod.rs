@@ -117,7 +117,15 @@ impl PeerLink {
         &self,
         request: &Request,
     ) -> Vec<(BrokerId, Result<Response, PeerError>)> {
-        let call = async |to| (to, self.call(to, request, PEER_TIMEOUT).await);
+        self.call_all_within(request, PEER_TIMEOUT).await
+    }
+
+    pub(crate) async fn call_all_within(
+        &self,
+        request: &Request,
+        timeout: Duration,
+    ) -> Vec<(BrokerId, Result<Response, PeerError>)> {
+        let call = async |to| (to, self.call(to, request, timeout).await);
         join_all(self.live_peers().into_iter().map(call)).await
     }
 

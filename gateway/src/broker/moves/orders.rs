@@ -14,6 +14,8 @@ use crate::broker::link::message::{Request, Response};
 
 /// Longer than an election takes.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(15);
+/// A busy broker with many partitions takes a while to measure them.
+const SIZES_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 impl Broker {
@@ -61,7 +63,7 @@ impl Broker {
         let must_announce = !order.is_dry_run() && !matches!(order, Order::End(_));
         if let (Order::Rebalance(_), Some(link)) = (&order, self.cluster_link()) {
             facts.sizes.extend(self.sizes());
-            for (broker, response) in link.call_all(&Request::Sizes).await {
+            for (broker, response) in link.call_all_within(&Request::Sizes, SIZES_TIMEOUT).await {
                 let Ok(Response::Sizes(sizes)) = response else {
                     return Err(MoveError::Unavailable(format!(
                         "broker {} did not report its partitions' sizes",

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use blackbox::cluster::Cluster;
 use blackbox::flights::child::java;
@@ -12,7 +13,7 @@ use blackbox::process::{cache_dir, output};
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, ops};
 use blackbox::servers::{Product, Server, credentials};
-use blackbox::wallclock::eventually;
+use blackbox::wallclock::{eventually, pause};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -313,4 +314,18 @@ fn kafka_reassign_partitions_executes_lists_cancels_and_verifies() {
     it.cluster.roll().unwrap();
     eventually("it returns to its broker", || it.leader(1) == 2);
     assert_eq!(it.read(), [ALL; 3]);
+}
+
+#[test]
+fn a_plan_waits_for_a_slow_broker() {
+    let mut it = Grown::new(None, None);
+    let admin = it.cluster.brokers[0].admin_address();
+    it.cluster.pause(2).unwrap();
+    let path = "/api/v1/cluster/rebalance?dry_run=true";
+    let plan = std::thread::spawn(move || http::call(&admin, "POST", path, Some("{}"), &[]));
+    // Longer than other requests between brokers may take, and shorter than a session.
+    pause(Duration::from_secs(2));
+    it.cluster.heal().unwrap();
+    let plan = plan.join().unwrap().unwrap();
+    assert_eq!(plan.status, 200, "{}", plan.body);
 }
