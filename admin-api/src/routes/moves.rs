@@ -27,7 +27,7 @@ use crate::views::ClusterViews;
 pub(crate) struct RebalanceRequest {
     /// The most bytes per second that each broker copies.
     #[schema(value_type = Option<u64>, minimum = 1)]
-    throttle: Option<NonZeroU64>,
+    throttle: Option<serde_json::Number>,
     /// Release the partitions that a reassignment has pinned to a broker.
     #[serde(default)]
     unpin: bool,
@@ -134,6 +134,14 @@ pub(crate) async fn balance(State(app): State<App>, uri: Uri) -> ApiResult<Balan
     }))
 }
 
+/// In JSON Schema, `5e7` and `1.0` are integers too.
+fn parse_throttle(number: &serde_json::Number) -> Result<NonZeroU64, Problem> {
+    let whole = || number.as_f64()?.to_string().parse::<i64>().ok();
+    let rate = number.as_i64().or_else(whole);
+    rate.and_then(|it| NonZeroU64::new(it.try_into().ok()?))
+        .ok_or_else(|| Problem::invalid("throttle", "must be a positive 64-bit integer"))
+}
+
 /// Start the moves that even out the load.
 ///
 /// While partitions move, it starts no others, but can change their throttle.
@@ -162,9 +170,7 @@ pub(crate) async fn rebalance(
         unpin,
         reason,
     } = body.content;
-    if throttle.is_some_and(|it| i64::try_from(it.get()).is_err()) {
-        return Err(Problem::invalid("throttle", "is too large"));
-    }
+    let throttle = throttle.as_ref().map(parse_throttle).transpose()?;
     let request = AuditedRequest {
         caller: body.caller,
         action: if execute {

@@ -74,7 +74,7 @@ impl Grown {
     fn start_slowly(&self) {
         let (admin, body) = (
             self.cluster.brokers[1].admin_address(),
-            Some(r#"{"throttle": 1}"#),
+            Some(r#"{"throttle": 1.0}"#),
         );
         let plan = http::call(&admin, "POST", "/api/v1/cluster/rebalance", body, &[]).unwrap();
         assert_eq!(plan.status, 200, "{}", plan.body);
