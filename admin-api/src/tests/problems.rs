@@ -256,7 +256,7 @@ const BAD_REQUESTS: &[(&str, &str, &str, u16, &str)] = &[
         "/api/v1/cluster/rebalance",
         r#"{"throttle":0}"#,
         400,
-        "",
+        "throttle",
     ),
     (
         "DELETE",
