@@ -116,9 +116,13 @@ impl Db {
         self.has_panicked.load(Ordering::SeqCst)
     }
 
-    /// Applies `changes`. They are visible immediately, but not yet durable.
+    /// Applies and flushes `changes`. They are visible immediately, but not yet durable.
+    ///
+    /// Unflushed batches would pile up on a slow disk, occupy all of sled's I/O threads, and
+    /// deadlock it.
     pub(super) fn apply(&self, changes: Changes) -> Result<(), StoreError> {
-        self.catching_panics(|db| db.apply_batch(changes.batch))
+        self.catching_panics(|db| db.apply_batch(changes.batch))?;
+        self.flush()
     }
 
     /// Writes the applied changes to the operating system; does not make them durable.

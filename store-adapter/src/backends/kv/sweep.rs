@@ -49,10 +49,6 @@ impl Sweep {
         if changes.len() > 0 {
             db.apply(changes)?;
         }
-        if self.is_done() {
-            // sled can reuse the space only after the removals are flushed.
-            db.flush()?;
-        }
         Ok(())
     }
 }

@@ -116,7 +116,6 @@ async fn batches_with_old_chunk_size_are_read_and_removed() {
             }
         }
         db.apply(changes).unwrap();
-        db.flush().unwrap();
         (now.len(), chunks(db).len())
     });
     assert_eq!(

@@ -237,7 +237,6 @@ impl Writer {
     async fn write(&mut self, changes: Changes) -> Result<(), StoreError> {
         let number = self.last_commit + 1;
         self.db.apply(changes)?;
-        self.db.flush()?;
         self.last_commit = number;
         if self.config.flush == FlushPolicy::Fsync {
             self.sync().await?;

@@ -63,7 +63,8 @@ pub trait IndexStore: Send + Sync + Debug + 'static {
     /// If the index failed. Its entries may be lost.
     fn scan(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, IndexError>;
 
-    /// Applies `changes` atomically, but not necessarily durably.
+    /// Applies `changes` in order. A scan sees all or none of them, but a crash may keep only the
+    /// first ones, and a part of the next value.
     ///
     /// # Errors
     /// If the index failed. Its entries may be lost.
@@ -271,7 +272,9 @@ impl Checkpointer {
         }
         // Stays set if any step below fails.
         self.out_of_sync = true;
-        let mut batch = Vec::new();
+        // A crash during the update must leave no checkpoint.
+        let key = shard_key(b'k', self.shard);
+        let mut batch = vec![IndexChange::Remove(key.clone())];
         if changes.has_all_logs {
             self.entries.clear();
             remove_prefix(store, &shard_key(b'p', self.shard), &mut batch)?;
@@ -288,7 +291,6 @@ impl Checkpointer {
         for (log, change) in changes.logs {
             self.write_log(changes.file, log, change, &mut batch);
         }
-        let key = shard_key(b'k', self.shard);
         let mut value = BytesMut::new();
         value.put_u32(changes.file.epoch.assignment);
         value.put_u64(changes.file.epoch.instance);

@@ -3,8 +3,6 @@
 //!
 //! The first chunk has the value's key. Version 0.2.0 reads only that, and rejects its checksum.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::local_index::IndexChange;
@@ -13,6 +11,10 @@ use super::local_index::IndexChange;
 const CHUNK_BYTES: usize = 2048;
 /// The start of the keys of later chunks.
 const PREFIX: &[u8] = b"\xffchunk";
+/// The bytes per flush. sled writes several times as many, in buffers of 512 KiB.
+const STEP_BYTES: usize = 128 << 10;
+/// Even a small change can rewrite its page, so it counts as this many bytes.
+const CHANGE_BYTES: usize = 256;
 
 fn later_keys(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     (1..u32::MAX).map(move |number| [PREFIX, key, &number.to_be_bytes()].concat())
@@ -36,30 +38,39 @@ pub(super) fn scan(db: &sled::Db, prefix: &[u8]) -> sled::Result<Vec<(Bytes, Byt
     Ok(entries)
 }
 
+/// Applies `changes` in small steps, and flushes each. With seven buffers in flight, sled can
+/// deadlock: its I/O threads wait for a lock whose holder waits for a queued file truncation.
 pub(super) fn apply(db: &sled::Db, changes: &[IndexChange]) -> sled::Result<()> {
-    let mut latest = BTreeMap::new();
-    for change in changes {
-        match change {
-            IndexChange::Put(key, value) => latest.insert(&key[..], Some(&value[..])),
-            IndexChange::Remove(key) => latest.insert(&key[..], None),
+    let mut unflushed = 0;
+    let mut set = |key: &[u8], chunk: Option<&[u8]>| -> sled::Result<()> {
+        let old = match chunk {
+            Some(chunk) => db.insert(key, chunk)?,
+            None => db.remove(key)?,
         };
-    }
-    let mut batch = sled::Batch::default();
-    for (key, value) in latest {
+        let changed = chunk.or(old.as_deref()).unwrap_or_default();
+        unflushed += changed.len().max(CHANGE_BYTES);
+        if unflushed >= STEP_BYTES {
+            unflushed = 0;
+            db.flush()?;
+        }
+        Ok(())
+    };
+    for change in changes {
+        let (key, value) = match change {
+            IndexChange::Put(key, value) => (key, Some(&value[..])),
+            IndexChange::Remove(key) => (key, None),
+        };
         let mut chunks = value.unwrap_or_default().chunks(CHUNK_BYTES);
-        match value {
-            Some(_) => batch.insert(key, chunks.next().unwrap_or_default()),
-            None => batch.remove(key),
-        }
+        set(key, value.map(|_| chunks.next().unwrap_or_default()))?;
         for key in later_keys(key) {
-            match chunks.next() {
-                Some(chunk) => batch.insert(key, chunk),
-                None if db.contains_key(&key)? => batch.remove(key),
-                None => break,
+            let chunk = chunks.next();
+            if chunk.is_none() && !db.contains_key(&key)? {
+                break;
             }
+            set(&key, chunk)?;
         }
     }
-    db.apply_batch(batch)
+    db.flush().map(drop)
 }
 
 #[cfg(test)]
@@ -70,7 +81,8 @@ mod tests {
     #[test]
     fn values_of_any_size_read_back_and_leave_nothing_behind() {
         let (dir, model) = (tempfile::tempdir().unwrap(), MemoryIndex::new());
-        let (db, mut random) = (sled::open(dir.path()).unwrap(), fastrand::Rng::with_seed(1));
+        let config = sled::Config::new().path(dir.path()).flush_every_ms(None);
+        let (db, mut random) = (config.open().unwrap(), fastrand::Rng::with_seed(1));
         // As version 0.2.0 stored it.
         db.insert([0], vec![7; 5000]).unwrap();
         model
@@ -86,6 +98,7 @@ mod tests {
                 }
             });
             apply(&db, &changes).unwrap();
+            assert_eq!(db.flush(), Ok(0), "writes were left in flight");
             model.apply(&changes).unwrap();
         }
         apply(

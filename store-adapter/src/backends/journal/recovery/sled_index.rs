@@ -144,7 +144,7 @@ impl IndexStore for SledIndex {
     }
 
     fn apply(&self, changes: &[IndexChange]) -> Result<(), IndexError> {
-        self.call_or_reset(|db| sled_chunks::apply(db, changes).and_then(|()| db.flush().map(drop)))
+        self.call_or_reset(|db| sled_chunks::apply(db, changes))
     }
 }
 
