@@ -43,7 +43,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The Linux binaries need this container's glibc, 2.36, or a later one.
+        # Linux binaries from this container need glibc 2.34 or later.
         include:
           - { runner: ubuntu-24.04, container: "rust:1.95-bookworm" }
           - { runner: ubuntu-24.04-arm, container: "rust:1.95-bookworm" }
@@ -63,6 +63,11 @@ jobs:
           for formula in coreutils findutils gnu-sed gnu-tar; do
             echo "$(brew --prefix "$formula")/libexec/gnubin"
           done >>"$GITHUB_PATH"
+      # The pinned confluent-kafka has no wheel for a later Python.
+      - uses: actions/setup-python@v6
+        if: runner.os == 'macOS'
+        with:
+          python-version: "3.14"
       - run: scripts/setup-clients.sh maturin
       - run: scripts/release.sh dist
       - run: scripts/test/wheel.sh dist/*.whl
@@ -92,12 +97,12 @@ jobs:
           persist-credentials: false
       - name: Build the image, and commit a transaction in it
         run: |
-          docker build -t "fencepost:$VERSION" .
+          docker build -t fencepost -t "fencepost:$VERSION" .
           docker run -d --name broker "fencepost:$VERSION"
           timeout 60 sh -c 'until docker exec broker fencepost health --ready; do sleep 1; done'
           echo hello | docker exec -i broker fencepost produce greetings --txn first
           test "$(docker exec broker fencepost consume greetings -o beginning -e)" = hello
-          docker save "fencepost:$VERSION" | gzip >"fencepost-$VERSION-image-$ARCH.tar.gz"
+          docker save fencepost | gzip >"fencepost-$VERSION-image-$ARCH.tar.gz"
       - uses: actions/upload-artifact@v7
         with:
           name: image-${{ matrix.arch }}
