@@ -112,6 +112,11 @@ fn the_readmes_console_aborts_a_transaction() {
 fn a_restored_backup_has_the_records_from_before_the_backup() {
     let dir = tempfile::tempdir().unwrap();
     let mut gateway = Gateway::start(&dir.path().join("data"), &GatewayOptions::default()).unwrap();
+    // A link to itself is unreadable for root too.
+    shell(
+        dir.path(),
+        "mkdir data/lost+found; cd data/lost+found; ln -s .topic-id.json .topic-id.json",
+    );
     for (record, heading) in [("before\n", "Back up"), ("after\n", "Restore")] {
         gateway.command("produce orders --txn t", record).unwrap();
         assert!(gateway.stop().unwrap().success());
@@ -122,6 +127,8 @@ fn a_restored_backup_has_the_records_from_before_the_backup() {
     gateway.command("produce orders --txn t", "new\n").unwrap();
     let read = gateway.command("consume orders -o beginning -e", "");
     assert_eq!(read.unwrap(), "before\nnew\n");
+    let listing = shell(dir.path(), "ls -l fencepost-backup.tar.gz");
+    assert!(listing.starts_with("-rw-------"), "{listing}");
 }
 
 #[test]

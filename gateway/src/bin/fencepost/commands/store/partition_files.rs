@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinator::volume::format::{
     Format, Manifest, ProducerSnapshot, TopicIdFile, TxnIndexSnapshot, decode,
 };
-use coordinator::volume::layout::{StateFile, is_reserved, partition_of, topic_dir};
+use coordinator::volume::layout::{StateFile, is_foreign, is_reserved, partition_of, topic_dir};
 use store_adapter::ids::LogId;
 use store_adapter::offline::{Finding, OfflineLog};
 use store_adapter::volume::{Volume, VolumeError, VolumePath};
@@ -95,11 +95,13 @@ async fn lost_logs(store: &OpenedStore) -> Vec<Finding> {
     let known: BTreeSet<LogId> = logs.map(|it| it.1.id.logical()).collect();
     let mut findings = Vec::new();
     for topic in dirs(store, &VolumePath::root(), &mut findings).await {
-        if is_reserved(&topic) {
+        let id_file = StateFile::TopicId(topic.clone());
+        // Only root can read `lost+found`.
+        let is_skipped = is_foreign(&topic) && store.volume.open(&id_file.path()).await.is_err();
+        if is_reserved(&topic) || is_skipped {
             continue;
         }
-        let id = match read::<TopicIdFile>(&*store.volume, &StateFile::TopicId(topic.clone())).await
-        {
+        let id = match read::<TopicIdFile>(&*store.volume, &id_file).await {
             Ok(Some(file)) if !file.deleted => file.topic_id,
             Ok(_) => continue,
             Err(corrupt) => {
