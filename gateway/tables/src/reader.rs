@@ -21,6 +21,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 struct Reader<'a> {
     remote: ClusterClient,
+    isolation: Isolation,
     topic: &'a str,
     offsets: Offsets,
     ends: Option<&'a Offsets>,
@@ -54,11 +55,24 @@ pub(super) async fn read<E: From<Failure>>(
     topic: &str,
     offsets: Offsets,
     ends: Option<&Offsets>,
+    each: impl AsyncFnMut(&Chunk) -> Result<(), E>,
+) -> Result<(), E> {
+    read_with(Isolation::ReadCommitted, remote, topic, offsets, ends, each).await
+}
+
+/// As [`read`]. `ReadUncommitted` also returns markers.
+pub(super) async fn read_with<E: From<Failure>>(
+    isolation: Isolation,
+    remote: &ClusterClient,
+    topic: &str,
+    offsets: Offsets,
+    ends: Option<&Offsets>,
     mut each: impl AsyncFnMut(&Chunk) -> Result<(), E>,
 ) -> Result<(), E> {
     let (chunks, mut received) = mpsc::channel(1);
     let reader = Reader {
         remote: remote.fork(),
+        isolation,
         topic,
         offsets,
         ends,
@@ -105,11 +119,9 @@ impl Reader<'_> {
                 .map(|(partition, offset)| ((topic.to_owned(), *partition), *offset))
                 .collect();
             let response = if std::mem::take(&mut passed_over).is_empty() {
-                self.remote.fetch(&wanted, Isolation::ReadCommitted).await
+                self.remote.fetch(&wanted, self.isolation).await
             } else {
-                self.remote
-                    .fetch_existing(&wanted, Isolation::ReadCommitted)
-                    .await
+                self.remote.fetch_existing(&wanted, self.isolation).await
             };
             let mut chunk = Chunk::default();
             for (tp, fetched) in all(response)? {
@@ -150,7 +162,7 @@ impl Reader<'_> {
             end_offset: self.end(partition),
             last_stable_offset: data.last_stable_offset,
             aborted: batches::aborted_transactions(data),
-            shows_all: false,
+            shows_all: self.isolation == Isolation::ReadUncommitted,
         };
         loop {
             let next = batches::read(

@@ -5,6 +5,7 @@
 mod compare;
 mod decode;
 mod envelope;
+mod history;
 mod log;
 mod positions;
 mod schemas;
@@ -243,18 +244,23 @@ impl Job for Applier<'_> {
         let initial = Box::pin(self.initial_offsets(positions)).await?;
         let bounds = bounds(&mut remote, topic).await?;
         let offsets = positions
-            .resume(
-                remote.cluster.topic_id(topic),
-                &bounds,
-                &initial,
-                self.resets.get(),
-            )
+            .resume(&remote, &bounds, &initial, self.resets.get())
             .await?;
         self.resets.set(false);
+        let keeps_history = positions.have_history().await?;
+        if keeps_history {
+            positions.forget_pending().await?;
+        } else {
+            print_diagnostic(
+                &"warning: failed to upgrade fencepost_apply.positions, so this command cannot \
+                  detect a restore of the broker; start it once as that table's owner",
+            );
+        }
         self.applied.replace(offsets);
         let mut writer = Writer {
             applier: self,
             positions,
+            keeps_history,
             partitions: bounds.len(),
             conflicts_until: Offsets::new(),
         };

@@ -1,6 +1,6 @@
 //! The table `fencepost_apply.positions`, which holds the next offset for each table and partition.
 
-use gateway_client::remote::Bounds;
+use gateway_client::remote::{Bounds, ClusterClient};
 use gateway_commands::output::{Failure, print_diagnostic};
 use store_adapter::postgres::Session;
 use uuid::Uuid;
@@ -17,6 +17,14 @@ const INSTALL: &str = "DO $$ BEGIN
             CREATE TABLE fencepost_apply.positions (
                 relation regclass, topic text, partition integer, topic_id uuid NOT NULL,
                 next_offset bigint NOT NULL, PRIMARY KEY (relation, topic, partition));
+        END IF;
+        IF NOT EXISTS (SELECT FROM pg_attribute WHERE attname = 'last_checksum'
+                AND attrelid = 'fencepost_apply.positions'::regclass) THEN
+            BEGIN
+                ALTER TABLE fencepost_apply.positions
+                    ADD last_offset bigint, ADD last_checksum bigint;
+            EXCEPTION WHEN insufficient_privilege OR lock_not_available THEN NULL;
+            END;
         END IF;
     END $$;
     DELETE FROM fencepost_apply.positions
@@ -59,11 +67,16 @@ pub(super) fn lag(saved: &Offsets, bounds: &[(i32, Bounds)]) -> i64 {
 /// Why reading cannot continue from a saved offset.
 pub(super) fn obstacle(
     is_same_topic: bool,
+    is_rewritten: bool,
     offset: i64,
     Bounds { start, end, .. }: Bounds,
 ) -> Option<String> {
     if !is_same_topic {
         Some("the topic was created again, or is in another cluster".to_owned())
+    } else if is_rewritten {
+        Some(format!(
+            "records before the saved offset {offset} were replaced, as after a restore"
+        ))
     } else if offset < start {
         Some(format!(
             "retention removed offsets {offset} to {} before they were applied",
@@ -106,12 +119,14 @@ impl Positions<'_> {
     /// without any starts at `initial`, or else at the earliest records.
     pub(super) async fn resume(
         self,
-        topic_id: Uuid,
+        remote: &ClusterClient,
         bounds: &[(i32, Bounds)],
         initial: &Offsets,
         resets: bool,
     ) -> Result<Offsets, Failure> {
         let ((saved, saved_id), mut offsets) = (self.load().await?, Offsets::new());
+        let topic_id = remote.cluster.topic_id(self.topic);
+        let rewritten = Box::pin(self.rewritten(remote, bounds)).await?;
         let is_same_topic = saved_id.is_none_or(|it| it == topic_id);
         for &(partition, bounds) in bounds {
             // A partition that was added later must be read whole.
@@ -121,7 +136,8 @@ impl Positions<'_> {
                 .or(initial.get(&partition))
                 .copied()
                 .unwrap_or(first);
-            if let Some(obstacle) = obstacle(is_same_topic, offset, bounds) {
+            let is_rewritten = rewritten.contains(&partition);
+            if let Some(obstacle) = obstacle(is_same_topic, is_rewritten, offset, bounds) {
                 let problem = format!("{}-{partition}: {obstacle}", self.topic);
                 offset = bounds.start;
                 if !resets {

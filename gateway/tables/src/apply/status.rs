@@ -1,5 +1,7 @@
 //! How far applied tables are behind their topics.
 
+use std::collections::BTreeSet;
+
 use gateway_client::remote::ClusterClient;
 use gateway_commands::connect::ConnectArgs;
 use gateway_commands::monitor::Status;
@@ -34,7 +36,9 @@ pub(crate) async fn statuses(
             table: Some(table.name.clone()),
             ..Status::default()
         };
-        match measure(Positions { db, table, topic }, &mut remote, &mut status).await {
+        let positions = Positions { db, table, topic };
+        // A running command has checked the history, so a scrape need not.
+        match measure(positions, only.is_none(), &mut remote, &mut status).await {
             Err(failure) if !failure.is_connection_error() => {
                 status.problems.push(failure.to_string());
             }
@@ -47,17 +51,24 @@ pub(crate) async fn statuses(
 
 async fn measure(
     positions: Positions<'_>,
+    checks_history: bool,
     remote: &mut ClusterClient,
     status: &mut Status,
 ) -> Result<(), Failure> {
     let (topic, (saved, id)) = (positions.topic, positions.load().await?);
     let bounds = bounds(remote, topic).await?;
     let is_same_topic = id.is_none_or(|it| it == remote.cluster.topic_id(topic));
+    let rewritten = if checks_history {
+        Box::pin(positions.rewritten(remote, &bounds)).await?
+    } else {
+        BTreeSet::new()
+    };
     status.lag = lag(&saved, &bounds);
     let (mut from, mut to) = (Offsets::new(), Offsets::new());
     for (partition, it) in bounds {
         let offset = saved.get(&partition).copied().unwrap_or(it.start);
-        status.problems.extend(obstacle(is_same_topic, offset, it));
+        let problem = obstacle(is_same_topic, rewritten.contains(&partition), offset, it);
+        status.problems.extend(problem);
         from.insert(partition, offset);
         // The next few offsets may be markers.
         to.insert(partition, it.stable.min(offset + 100));

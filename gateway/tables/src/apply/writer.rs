@@ -88,6 +88,7 @@ pub(super) async fn query_run(db: &Session, sql: &str, run: &Run) -> Result<Vec<
 pub(super) struct Writer<'a> {
     pub(super) applier: &'a Applier<'a>,
     pub(super) positions: Positions<'a>,
+    pub(super) keeps_history: bool,
     pub(super) partitions: usize,
     /// The records below these offsets are known not to resolve a conflict.
     pub(super) conflicts_until: Offsets,
@@ -222,6 +223,9 @@ impl Writer<'_> {
             && !self.applier.has_warned.replace(true)
         {
             print_diagnostic(warning);
+        }
+        if self.keeps_history {
+            self.positions.remember(records).await?;
         }
         let mut records = &converted.records(records)[..];
         if !args.upsert {

@@ -9,6 +9,7 @@ mod produce;
 mod promises;
 mod publish;
 mod repair;
+mod restore;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
