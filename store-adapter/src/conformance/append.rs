@@ -203,6 +203,7 @@ pub async fn group_commit(harness: &dyn Harness) {
             .await
             .unwrap();
     }
+    harness.delay_syncs();
     let Some(before) = harness.syncs() else {
         return;
     };

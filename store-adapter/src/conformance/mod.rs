@@ -61,6 +61,9 @@ pub trait Harness: Send + Sync + Debug {
     /// The number of syncs of the store's data files so far, or of their equivalent. `None` if the
     /// store has neither.
     fn syncs(&self) -> Option<u64>;
+
+    /// Makes later syncs as slow as a disk's. Appends must queue up behind a sync to share one.
+    fn delay_syncs(&self) {}
 }
 
 /// Whether the cases run at full size: `FENCEPOST_CONFORMANCE=full`.

@@ -173,14 +173,15 @@ impl Harness for Journal {
         true
     }
     fn syncs(&self) -> Option<u64> {
+        Some(self.syncs.load(Ordering::SeqCst))
+    }
+    fn delay_syncs(&self) {
         for (_, gate) in self.brokers.lock().iter() {
             delay_syncs(gate, self.env.clone());
         }
-        Some(self.syncs.load(Ordering::SeqCst))
     }
 }
 
-/// Makes every later sync as slow as a disk's. Without that, no appends queue up behind a sync.
 fn delay_syncs(gate: &GateVolume, env: Env) {
     let next = gate.clone();
     gate.after_sync(Box::pin(async move {

@@ -5,15 +5,24 @@ use anyhow::{Context as _, Result};
 use crate::gatewayproc::Gateway;
 use crate::process::repository;
 
+/// The text of a page, by its path in the repository.
+pub fn read(page: &str) -> Result<String> {
+    std::fs::read_to_string(repository().join(page)).context(page.to_owned())
+}
+
+/// The fenced code blocks of one language.
+pub fn fenced<'a>(text: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
+    let blocks = text.split("```").skip(1).step_by(2);
+    blocks.filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
+}
+
 /// The fenced code blocks of one language under a second-level heading of a page.
 pub fn blocks(page: &str, heading: &str, language: &str) -> Result<Vec<String>> {
-    let text = std::fs::read_to_string(repository().join(page)).context(page.to_owned())?;
+    let text = read(page)?;
     let section = text.split(&format!("\n## {heading}\n")).nth(1);
     let section = section.with_context(|| format!("{page} has no heading {heading:?}"))?;
     let section = section.split("\n## ").next().unwrap_or_default();
-    let fenced = section.split("```").skip(1).step_by(2);
-    let code = fenced.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'));
-    Ok(code.map(str::to_owned).collect())
+    Ok(fenced(section, language).map(str::to_owned).collect())
 }
 
 /// The shell commands under a heading, with continued lines joined.

@@ -273,10 +273,9 @@ impl Views for Health {
         gauges.disk_full.set(i64::from(self.deps.space.is_full()));
         let is_impaired = !self.deps.broker.store_report().takes_work();
         metrics.store_impaired.set(i64::from(is_impaired));
-        let moves = self.deps.broker.delayed_moves();
-        let blocked = moves.iter().filter(|is_delayed| **is_delayed);
-        metrics.moves.all.set(gauge(moves.len()));
-        metrics.moves.blocked.set(gauge(blocked.count()));
+        let moves = self.deps.broker.count_moves();
+        metrics.moves.all.set(gauge(moves.all));
+        metrics.moves.blocked.set(gauge(moves.blocked));
         metrics.encode().map_err(|error| error.to_string())
     }
 }

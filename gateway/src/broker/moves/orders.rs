@@ -18,6 +18,12 @@ const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(15);
 const SIZES_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
+/// The moves that this broker copies.
+pub(crate) struct MoveCounts {
+    pub(crate) all: usize,
+    pub(crate) blocked: usize,
+}
+
 impl Broker {
     pub(crate) async fn order(&self, order: Order) -> Result<Plan, MoveError> {
         let Some(link) = self.cluster_link() else {
@@ -112,10 +118,12 @@ impl Broker {
         jobs.collect()
     }
 
-    /// For each of this broker's moves, whether something delays it.
-    pub(crate) fn delayed_moves(&self) -> Vec<bool> {
+    pub(crate) fn count_moves(&self) -> MoveCounts {
         let jobs = self.jobs();
-        jobs.iter().map(|it| self.delay_of(it).is_some()).collect()
+        MoveCounts {
+            all: jobs.len(),
+            blocked: jobs.iter().filter_map(|it| self.delay_of(it)).count(),
+        }
     }
 
     fn delay_of(&self, job: &Job) -> Option<String> {

@@ -12,7 +12,7 @@ use blackbox::wallclock::eventually;
 use blackbox::{http, manual};
 
 fn page(path: &str) -> String {
-    fs::read_to_string(repository().join(path)).unwrap()
+    manual::read(path).unwrap()
 }
 
 /// Runs a script in `dir` with `fencepost` on the path, and returns its output.

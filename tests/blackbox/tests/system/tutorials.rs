@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use blackbox::gatewayproc::binary;
+use blackbox::manual;
 use blackbox::process::{Process, cache_dir, free_ports, repository};
 use blackbox::servers::{PASSWORD, Product, Server, USER};
 use blackbox::wallclock::poll_until;
@@ -35,11 +36,8 @@ struct Step {
 }
 
 fn steps(page: &str) -> Vec<Step> {
-    let blocks = page
-        .split("```")
-        .filter_map(|it| it.strip_prefix("console\n"));
     let mut steps: Vec<Step> = Vec::new();
-    for line in blocks.flat_map(str::lines) {
+    for line in manual::fenced(page, "console").flat_map(str::lines) {
         match (line.strip_prefix("$ "), steps.last_mut()) {
             (Some(command), _) => steps.push(Step {
                 command: command.to_owned(),
@@ -116,7 +114,7 @@ fn follow(page: &str, dir: &Path) -> Vec<String> {
 }
 
 fn page(name: &str) -> String {
-    fs::read_to_string(repository().join(format!("docs/tutorial-{name}.md"))).unwrap()
+    manual::read(&format!("docs/tutorial-{name}.md")).unwrap()
 }
 
 #[test]
