@@ -6,6 +6,7 @@ import (
 	"log"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -122,17 +123,19 @@ func unorderedWorkers() {
 	client := newClient(member(kgo.AutoCommitMarks()))
 	queue := make(chan *kgo.Record)
 	var committing sync.Mutex
+	var commits atomic.Int64
 	for range 8 {
 		go func() {
 			for record := range queue {
 				// Stands for a call to another service, which is slow for some records.
 				if record.Offset%20 == 0 {
-					time.Sleep(100 * time.Millisecond)
+					awaitOvertaking(&commits)
 				}
 				check(deliver(client, record))
 				committing.Lock()
 				client.MarkCommitRecords(record)
 				check(client.CommitMarkedOffsets(ctx))
+				commits.Add(1)
 				committing.Unlock()
 			}
 		}()
@@ -141,6 +144,15 @@ func unorderedWorkers() {
 		for _, record := range poll(client) {
 			queue <- record
 		}
+	}
+}
+
+// awaitOvertaking waits for 20 other commits, or two seconds. A fixed delay would let no record
+// overtake on a busy machine.
+func awaitOvertaking(commits *atomic.Int64) {
+	goal, deadline := commits.Load()+20, time.Now().Add(2*time.Second)
+	for commits.Load() < goal && time.Now().Before(deadline) {
+		time.Sleep(100 * time.Millisecond)
 	}
 }
 
