@@ -96,6 +96,7 @@ impl Worker<'_> {
             copy.empty_fetches = 0;
             if copy.active_log().is_some() {
                 (copy.caught_up_ms, copy.first_import_ms) = (Some(start_ms), None);
+                copy.is_resumed = false;
             }
         }
         copies.iter().all(|copy| copy.active_log().is_some())
@@ -147,6 +148,7 @@ impl Worker<'_> {
             let (start, end) = (response.log_start_offset, response.base_offset);
             if end > 0 && copy.caught_up_ms.is_none() {
                 copy.caught_up_ms = Some(response.log_append_time_ms);
+                copy.is_resumed = copy.first_import_ms.is_none();
             }
             let mut log = TargetLog {
                 start,
@@ -277,6 +279,14 @@ impl Worker<'_> {
             let Some(import) = imports.get_mut(&copy.topic_partition) else {
                 continue;
             };
+            if import.is_doubtful {
+                self.progress.warn(&format!(
+                    "topic {}: this run resumes a copy, and the source has compacted the rest; if \
+                     the runs took longer than delete.retention.ms together, tombstones may be \
+                     missing, so run `fencepost verify`",
+                    copy.topic_partition.0
+                ));
+            }
             let mut partition =
                 PartitionProduceData::default().with_records(Some(import.take_records()));
             let start = Bytes::copy_from_slice(&copy.source_bounds.start.to_be_bytes());

@@ -42,7 +42,7 @@ impl Run<'_> {
                 Err(reason) => vec![(true, format!("group configs are not copied: {reason}"))],
             };
             for (affects_delivery, reason) in problems {
-                self.warn(&reason);
+                self.progress.warn(&reason);
                 blockers.extend((is_share && affects_delivery).then_some(reason));
             }
         }

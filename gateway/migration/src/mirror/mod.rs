@@ -13,7 +13,7 @@ mod promote;
 mod share_groups;
 mod topics;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
@@ -126,8 +126,6 @@ struct Run<'a> {
     topics: BTreeMap<String, Topic>,
     copies: BTreeMap<PartitionId, PartitionCopy>,
     workers: Vec<Worker<'a>>,
-    /// Warnings that were printed.
-    printed_warnings: BTreeSet<String>,
 }
 
 impl Mirror {
@@ -245,7 +243,6 @@ impl Mirror {
             target,
             topics: BTreeMap::new(),
             copies: BTreeMap::new(),
-            printed_warnings: BTreeSet::new(),
         };
         let mut signals = Signals::new().map_err(|error| Failure::Rejected(error.to_string()))?;
         tokio::select! {
@@ -384,12 +381,6 @@ impl Run<'_> {
     fn mirrors(&self) -> Vec<String> {
         let mirrors = self.topics.iter().filter(|(_, topic)| !topic.is_promoted);
         mirrors.map(|(name, _)| name.clone()).collect()
-    }
-
-    fn warn(&mut self, text: &str) {
-        if self.printed_warnings.insert(text.to_owned()) {
-            print_diagnostic(&format!("warning: {text}"));
-        }
     }
 
     fn rows(&self, ends: &Ends) -> Vec<MirrorRow> {

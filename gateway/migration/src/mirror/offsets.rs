@@ -90,7 +90,7 @@ impl Run<'_> {
                 let reason = format!(
                     "group {name}: the offset on {topic}-{partition} is not copied: {reason}"
                 );
-                self.warn(skipped.push_mut(reason));
+                self.progress.warn(skipped.push_mut(reason));
             }
             if to_commit.is_empty() {
                 continue;
@@ -103,7 +103,7 @@ impl Run<'_> {
                     let reason = format!(
                         "group {name} is active on the target, so its offsets are not copied"
                     );
-                    self.warn(skipped.push_mut(reason));
+                    self.progress.warn(skipped.push_mut(reason));
                 }
                 Some(METADATA_TOO_LARGE) => {
                     return Err(Failure::Rejected(format!(

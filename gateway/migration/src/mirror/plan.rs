@@ -33,6 +33,8 @@ pub(super) struct PartitionCopy {
     pub(super) caught_up_ms: Option<i64>,
     /// When the first copy imported its first records; cleared once it is complete.
     pub(super) first_import_ms: Option<i64>,
+    /// An earlier run began the copy, at an unknown time; cleared once it is complete.
+    pub(super) is_resumed: bool,
     /// Consecutive fetches of this partition alone that were empty.
     pub(super) empty_fetches: u32,
     pub(super) bytes: u64,
@@ -55,6 +57,8 @@ pub(super) struct TargetLog {
 pub(super) struct Import {
     pub(super) records: BytesMut,
     pub(super) log: TargetLog,
+    /// It covers a gap that may hide a tombstone, and this run cannot tell whether it does.
+    pub(super) is_doubtful: bool,
 }
 
 #[derive(Debug)]
@@ -79,6 +83,7 @@ impl PartitionCopy {
             source_bounds: Bounds::default(),
             caught_up_ms: None,
             first_import_ms: None,
+            is_resumed: false,
             empty_fetches: 0,
             bytes: 0,
             failure: None,
@@ -125,10 +130,7 @@ impl PartitionCopy {
         } else if copied.max(start) < end {
             Step::Fetch(copied.max(start))
         } else if log.start < start {
-            let mut import = Import {
-                records: BytesMut::new(),
-                log,
-            };
+            let mut import = Import::after(log);
             import.fill_gap(start, -1)?;
             Step::Trim(import)
         } else {
@@ -149,10 +151,7 @@ impl PartitionCopy {
                 "the topic was deleted and recreated on the source; {RECOPY_ADVICE}"
             ));
         }
-        let mut import = Import {
-            records: BytesMut::new(),
-            log,
-        };
+        let mut import = Import::after(log);
         let mut is_unchecked = self.needs_divergence_check(log, fetched.leader_epoch);
         if is_unchecked && from >= log.end {
             // The leader changed during the fetch.
@@ -178,11 +177,11 @@ impl PartitionCopy {
                 break;
             }
             if header.last_offset() >= import.log.end && !is_filler(&header) {
-                self.check_gap(import.log, header.base_offset, now_ms)?;
+                self.check_gap(&mut import, header.base_offset, now_ms)?;
                 import.push(&batch)?;
             }
         }
-        self.check_gap(import.log, fetched_end, now_ms)?;
+        self.check_gap(&mut import, fetched_end, now_ms)?;
         import.fill_gap(
             fetched_end,
             import.log.last.map_or(-1, |last| last.max_timestamp),
@@ -205,10 +204,7 @@ impl PartitionCopy {
         last: &FetchedPartition,
         skips_deleted: bool,
     ) -> Result<Import, String> {
-        let mut import = Import {
-            records: BytesMut::new(),
-            log,
-        };
+        let mut import = Import::after(log);
         let end = self.source_bounds.end;
         if !last.is_empty() || last.data.high_watermark != end || last.topic_id != self.source_id {
             return Ok(import);
@@ -247,16 +243,18 @@ impl PartitionCopy {
 
     /// Fails on a gap before `next` if the copy has lagged by more than `delete.retention.ms`. The
     /// gap may then hide a tombstone or a marker that records copied earlier depend on.
-    fn check_gap(&self, log: TargetLog, next: i64, now_ms: Option<i64>) -> Result<(), String> {
-        let since = self.first_import_ms.or(self.caught_up_ms);
+    fn check_gap(&self, import: &mut Import, next: i64, now_ms: Option<i64>) -> Result<(), String> {
+        let (log, since) = (import.log, self.first_import_ms.or(self.caught_up_ms));
         let (Some(now), Some(since), Some(limit)) = (now_ms, since, self.delete_retention_ms)
         else {
             return Ok(());
         };
-        if next <= log.end
-            || log.end <= self.source_bounds.start
-            || now.saturating_sub(since) <= limit
-        {
+        if next <= log.end || log.end <= self.source_bounds.start {
+            return Ok(());
+        }
+        if now.saturating_sub(since) <= limit {
+            // `since` is then only the last import of the earlier run, which may have been behind.
+            import.is_doubtful |= self.is_resumed;
             return Ok(());
         }
         Err(format!(
@@ -269,6 +267,14 @@ impl PartitionCopy {
 }
 
 impl Import {
+    fn after(log: TargetLog) -> Self {
+        Self {
+            records: BytesMut::new(),
+            log,
+            is_doubtful: false,
+        }
+    }
+
     fn push(&mut self, batch: &Batch) -> Result<(), String> {
         let header = *batch.header();
         let offset = header.base_offset;

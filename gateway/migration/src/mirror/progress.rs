@@ -1,6 +1,7 @@
 //! A mirror's progress, in messages and metrics.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ pub(super) struct Progress {
     pub(super) problems: RefCell<Vec<String>>,
     pub(super) monitor: Monitor,
     pub(super) clock: Arc<dyn Clock>,
+    printed_warnings: RefCell<BTreeSet<String>>,
 }
 
 impl Progress {
@@ -32,6 +34,14 @@ impl Progress {
             problems: RefCell::default(),
             monitor: Monitor::new("mirror"),
             clock,
+            printed_warnings: RefCell::default(),
+        }
+    }
+
+    /// Prints a warning, unless it has been printed before.
+    pub(super) fn warn(&self, text: &str) {
+        if self.printed_warnings.borrow_mut().insert(text.to_owned()) {
+            print_diagnostic(&format!("warning: {text}"));
         }
     }
 

@@ -45,11 +45,11 @@ impl Run<'_> {
                 continue;
             }
             for note in share_notes(offsets) {
-                self.warn(&format!("share group {name}: {note}"));
+                self.progress.warn(&format!("share group {name}: {note}"));
             }
         }
         for reason in &reasons {
-            self.warn(reason);
+            self.progress.warn(reason);
         }
         Ok(reasons)
     }

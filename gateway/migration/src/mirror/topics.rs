@@ -104,7 +104,7 @@ impl Run<'_> {
                     "{reason}, but may be incomplete. Run the command again for the other topics"
                 )));
             }
-            self.warn(&reason);
+            self.progress.warn(&reason);
         }
         let mut is_in_sync = true;
         for (name, configs, on_target) in checked {
@@ -166,7 +166,8 @@ impl Run<'_> {
             ..
         } = portable(self.fencepost, source);
         for reason in skipped {
-            self.warn(&format!("topic {name}: a config is not copied: {reason}"));
+            self.progress
+                .warn(&format!("topic {name}: a config is not copied: {reason}"));
         }
         let count = |remote: &ClusterClient| {
             i32::try_from(remote.cluster.partitions_of(name).count()).unwrap_or(i32::MAX)

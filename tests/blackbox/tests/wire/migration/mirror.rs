@@ -384,6 +384,22 @@ async fn first_copy_fails_if_tombstones_may_have_expired() {
 }
 
 #[tokio::test]
+async fn resumed_copy_warns_if_the_rest_was_compacted() {
+    let (source, _target, mirror, _) = source_and_target();
+    let warns = || expect(0, &mirror).contains("run `fencepost verify`");
+    let mut log = Log::default().records("a=1").gap(1).records("b=2");
+    log.create(&source.address, "t", "-c cleanup.policy=compact")
+        .await;
+    assert!(!warns(), "the first run knows when it began");
+    log = log.rest().records("c=3");
+    log.import(&source.address, "t", 0).await.unwrap();
+    assert!(!warns(), "nothing was compacted");
+    log = log.rest().gap(1).records("d=4");
+    log.import(&source.address, "t", 0).await.unwrap();
+    assert!(warns());
+}
+
+#[tokio::test]
 async fn a_group_that_would_resume_elsewhere_blocks_promotion() {
     let (source, target, mirror, verify) = source_and_target();
     source.run("produce t", "1\n2\n3\n");
