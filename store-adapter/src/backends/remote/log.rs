@@ -81,6 +81,7 @@ impl Log {
         self.state.lock().metadata.bounds
     }
 
+    #[cfg(all(feature = "postgres", feature = "s3"))]
     pub(super) fn local_start(&self) -> i64 {
         self.state.lock().metadata.local_start()
     }
