@@ -253,7 +253,8 @@ impl PartitionCopy {
             return Ok(());
         }
         if now.saturating_sub(since) <= limit {
-            // `since` is then only the last import of the earlier run, which may have been behind.
+            // If the copy is resumed, `since` is only the last import of the earlier run, which may
+            // have been behind.
             import.is_doubtful |= self.is_resumed;
             return Ok(());
         }
