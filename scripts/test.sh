@@ -9,9 +9,9 @@
 #   scripts/test.sh only TARGET [ARG...]  one test program; ARG goes to it, such as a name filter
 #
 # STAGE: stores wire-stores simulation space soak full-disks power-cuts kafka kafka-tests clients
-#        frameworks cluster cluster-stores upgrade suites share tables inspect rehearsal corpus
-#        install install-source package containers kubernetes nfs hosts fresh-run fresh-lint
-#        fresh-tests fresh-e2e debezium growth
+#        frameworks cluster cluster-stores upgrade suites share tables table-promises inspect
+#        rehearsal corpus install install-source package containers kubernetes nfs hosts fresh-run
+#        fresh-lint fresh-tests fresh-e2e debezium growth
 # TARGET: wire system clients whitebox integration amplification conformance recovery unit
 #
 # Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
