@@ -77,7 +77,8 @@ impl Site {
         });
     }
 
-    /// Starts to count. A longer delay lets a busy machine send concurrent requests in time.
+    /// Starts to count. Concurrent requests count as one only if all are sent before the first
+    /// response, so the delay must exceed the time that a debug build needs on a busy machine.
     fn meter(&self) -> impl Fn() -> Traffic + use<> {
         let server = &self.setup.server;
         server
@@ -85,7 +86,7 @@ impl Site {
             .set_delay(Duration::from_millis(if server.product == Product::Minio {
                 60
             } else {
-                5
+                20
             }));
         server.relay.meter()
     }
