@@ -100,13 +100,13 @@ async fn many_partitions(product: Product) {
 }
 
 #[tokio::test]
-#[ignore = "stage servers: needs PostgreSQL"]
+#[ignore = "stage stores: needs PostgreSQL, and is slow"]
 async fn many_partitions_on_postgres() {
     many_partitions(Product::Postgres).await;
 }
 
 #[tokio::test]
-#[ignore = "stage servers: needs MinIO"]
+#[ignore = "stage stores: needs MinIO, and is slow"]
 async fn many_partitions_on_s3() {
     many_partitions(Product::Minio).await;
 }

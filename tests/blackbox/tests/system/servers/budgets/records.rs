@@ -289,25 +289,25 @@ async fn sharing_and_compaction_on_s3() {
 }
 
 #[tokio::test]
-#[ignore = "stage servers: needs PostgreSQL"]
+#[ignore = "stage stores: needs PostgreSQL, and is slow"]
 async fn wide_reads_on_postgres() {
     wide_reads(Product::Postgres).await;
 }
 
 #[tokio::test]
-#[ignore = "stage servers: needs MinIO"]
+#[ignore = "stage stores: needs MinIO, and is slow"]
 async fn wide_reads_on_s3() {
     wide_reads(Product::Minio).await;
 }
 
 #[tokio::test]
-#[ignore = "stage servers: needs PostgreSQL"]
+#[ignore = "stage stores: needs PostgreSQL, and is slow"]
 async fn long_logs_on_postgres() {
     long_logs(Product::Postgres).await;
 }
 
 #[tokio::test]
-#[ignore = "stage servers: needs MinIO"]
+#[ignore = "stage stores: needs MinIO, and is slow"]
 async fn long_logs_on_s3() {
     long_logs(Product::Minio).await;
 }

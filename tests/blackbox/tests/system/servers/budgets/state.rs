@@ -99,7 +99,7 @@ async fn transaction(site: &Site, session: txn::Session, n: i32, bytes: u64) {
 }
 
 #[tokio::test]
-#[ignore = "stage servers: needs PostgreSQL"]
+#[ignore = "stage stores: needs PostgreSQL, and is slow"]
 async fn many_topics_groups_and_transactions() {
     for n in [20_i32, 200] {
         println!("{n} of each");
@@ -188,7 +188,7 @@ async fn many_topics_groups_and_transactions() {
 }
 
 #[tokio::test]
-#[ignore = "stage servers: needs PostgreSQL"]
+#[ignore = "stage stores: needs PostgreSQL, and is slow"]
 async fn handover_and_takeover() {
     for n in [100_i32, 1000] {
         let mut site = Site::start(Product::Postgres, &["auto.leader.rebalance.enable=false"]);

@@ -279,7 +279,7 @@ async fn restores_a_dump(bucket: Option<&Server>, archive: Option<&Server>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "stage servers: needs PostgreSQL"]
+#[ignore = "stage stores: needs PostgreSQL, and is slow"]
 async fn a_dump_under_load_restores_whole_transactions_with_their_offsets() {
     restores_a_dump(None, None).await;
 }
