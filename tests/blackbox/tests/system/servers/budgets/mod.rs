@@ -28,6 +28,9 @@ const KB: u64 = 1000;
 struct Site {
     broker: Gateway,
     setup: Setup,
+    /// The round trip while counting. If it is too short, a busy machine cannot send concurrent
+    /// requests in time. If it is too long, periodic requests add much to a long sequence.
+    delay: Duration,
     overruns: Mutex<Vec<String>>,
 }
 
@@ -48,6 +51,7 @@ impl Site {
         Self {
             broker: Gateway::start(&setup.dir.path().join("data"), &options).unwrap(),
             setup,
+            delay: Duration::from_millis(if product == Product::Minio { 60 } else { 5 }),
             overruns: Mutex::default(),
         }
     }
@@ -77,18 +81,11 @@ impl Site {
         });
     }
 
-    /// Starts to count. Concurrent requests count as one only if all are sent before the first
-    /// response, so the delay must exceed the time that a debug build needs on a busy machine.
+    /// Starts to count.
     fn meter(&self) -> impl Fn() -> Traffic + use<> {
-        let server = &self.setup.server;
-        server
-            .relay
-            .set_delay(Duration::from_millis(if server.product == Product::Minio {
-                60
-            } else {
-                20
-            }));
-        server.relay.meter()
+        let relay = &self.setup.server.relay;
+        relay.set_delay(self.delay);
+        relay.meter()
     }
 
     fn check(&self, what: &str, used: Traffic, in_sequence: u64, bytes: u64) {

@@ -1,5 +1,7 @@
 //! Operations on many partitions with few records.
 
+use std::time::Duration;
+
 use blackbox::raw::ops;
 use blackbox::servers::Product;
 use blackbox::wallclock::eventually;
@@ -92,6 +94,8 @@ async fn many_partitions(product: Product) {
                 "log.initial.task.delay.ms=0",
             ],
         );
+        // A debug build needs this long to send requests for so many partitions.
+        site.delay = site.delay.max(Duration::from_millis(20));
         let most = if product == Product::Minio { 90 } else { 300 };
         write_and_read(&mut site, "t", n, most).await;
         delete(&site, "t", n, most).await;
