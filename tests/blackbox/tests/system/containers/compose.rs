@@ -65,18 +65,16 @@ fn the_cluster_serves_on_every_broker_and_survives_kills() {
 #[test]
 #[ignore = "stage containers: needs root and Podman"]
 fn the_stateless_brokers_need_only_the_database() {
-    let (engine, page) = (Engine::start(), "docs/containers.md");
-    let up = quoted(
-        page,
-        "docker compose up stateless-0 stateless-1 stateless-2",
-    );
+    let engine = Engine::start();
+    let commands =
+        manual::commands("docs/cluster.md", "Start three brokers on PostgreSQL").unwrap();
+    let [up, token, down] = commands.first_chunk().unwrap();
     engine.serve(up, 4);
     assert_eq!(
         [9192, 9193, 9194].map(|port| engine.transact(port)),
         [1, 2, 3]
     );
     assert_eq!(engine.run("docker volume ls --quiet"), "project_postgres\n");
-    let token = quoted(page, "docker compose exec stateless-0 cat /tmp/admin-token");
     let members = engine.run(&format!(
         r#"curl -H "Authorization: Bearer $({token})" 127.0.0.1:9744/api/v1/cluster |
             jq '.members | length'"#
@@ -87,7 +85,7 @@ fn the_stateless_brokers_need_only_the_database() {
     assert_eq!(engine.run(inside), "hello\n".repeat(3));
     engine.run("docker compose kill stateless-0 stateless-1");
     assert_eq!(engine.transact(9194), 4);
-    engine.run("docker compose --profile stateless down");
+    engine.run(down);
     engine.serve(up, 4);
     assert_eq!(engine.transact(9192), 5);
 }
