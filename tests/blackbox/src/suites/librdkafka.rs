@@ -41,7 +41,8 @@ pub const CONSUMER_SUITE: Suite = Suite {
     id: "librdkafka-consumer",
     client: "librdkafka with the consumer protocol",
     description: "test-runner: consumers, groups, offsets, transactions",
-    note: "Each test must send ConsumerGroupHeartbeat and no JoinGroup",
+    note: "Each test must send ConsumerGroupHeartbeat and no JoinGroup. In\n\
+              `0113 subscription_variation: 2`, heartbeats are delayed by 200 ms",
     tests: || CONSUMER_CASES.iter().map(|case| case.name).collect(),
     skipped: &[
         (
@@ -91,6 +92,8 @@ struct Case {
     is_clustered: bool,
     /// Whether it runs before the others, with no test beside it.
     is_alone: bool,
+    /// The API that the gateway delays by 200 ms.
+    delayed_api: Option<&'static str>,
 }
 
 const fn case(name: &'static str, passes: usize) -> Case {
@@ -105,6 +108,7 @@ const fn with(name: &'static str, passes: usize, settings: &'static [&'static st
         emulated: false,
         is_clustered: false,
         is_alone: false,
+        delayed_api: None,
     }
 }
 
@@ -134,6 +138,20 @@ const TRANSACTIONS: Case = Case {
     ..with("0103", 13, &["virtual.replicas=3"])
 };
 
+/// Expects `produce()` to enqueue a record before the Metadata request that the same call triggers
+/// is rejected. On loopback, the response can arrive first.
+const PRODUCER_AUTHORIZATION: Case = Case {
+    delayed_api: Some("Metadata"),
+    ..with("0115", 0, ACLS)
+};
+
+/// Subscribes, and unsubscribes at once. On loopback, a revocation can arrive in between.
+/// librdkafka's next join then lacks required fields, and Kafka rejects it too.
+const UNSUBSCRIBING: Case = Case {
+    delayed_api: Some("ConsumerGroupHeartbeat"),
+    ..case("0113 subscription_variation: 2", 2)
+};
+
 /// The longest first.
 const CASES: &[Case] = &[
     with("0113 subscription_variation: 0", 2, DELAY),
@@ -141,7 +159,7 @@ const CASES: &[Case] = &[
     with("0113 subscription_variation: 2", 2, DELAY),
     TRANSACTIONS,
     case("0045", 4),
-    with("0115", 0, ACLS),
+    PRODUCER_AUTHORIZATION,
     with("0102", 2, DELAY),
     with("0113 s_subscribe_when_rebalancing", 6, DELAY),
     with("0113 t_max_poll_interval_exceeded", 3, DELAY),
@@ -215,7 +233,7 @@ const CASES: &[Case] = &[
 const CONSUMER_CASES: &[Case] = &[
     case("0113 subscription_variation: 0", 2),
     case("0113 subscription_variation: 1", 2),
-    case("0113 subscription_variation: 2", 2),
+    UNSUBSCRIBING,
     TRANSACTIONS,
     case("0045 do_test_regex", 1),
     case("0045 do_test_subscribe_many_updates", 2),
@@ -293,9 +311,7 @@ const SKIPPED: &[(&str, &str)] = &[
     ("0127", "depends on timing; also fails on Kafka under load"),
 ];
 
-/// Test 0115 expects `produce()` to enqueue a record before the Metadata request that the same call
-/// triggers is rejected. On loopback, the response can arrive first.
-fn start_with_slow_metadata(name: &str, settings: &[&str]) -> anyhow::Result<Harness> {
+fn start_with_delay(name: &str, settings: &[&str], api: &str) -> anyhow::Result<Harness> {
     // With an authorizer, the admin port accepts actions only with a token.
     let token = tempfile::NamedTempFile::new()?;
     std::fs::write(&token, "token-of-the-librdkafka-suite")?;
@@ -303,7 +319,7 @@ fn start_with_slow_metadata(name: &str, settings: &[&str]) -> anyhow::Result<Har
     let settings = [settings, &["enable.faults=true", &token_file]].concat();
     let harness = Harness::start(name, &settings)?;
     let mut add = Command::new(binary()?);
-    add.args(["fault", "add", "delay", "--ms=200", "--api=Metadata"]);
+    add.args(["fault", "add", "delay", "--ms=200", "--api", api]);
     add.args(["--admin", &harness.gateway.admin_address()]);
     output(add.arg("--admin-token-file").arg(token.path()))?;
     Ok(harness)
@@ -324,10 +340,9 @@ fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
         _ => (SUITE.settings, "4.1.0", protocol),
     };
     let settings = [settings, case.settings].concat();
-    let harness = if case.name == "0115" {
-        start_with_slow_metadata(case.name, &settings)?
-    } else {
-        Harness::start_as(case.name, &settings, case.is_clustered)?
+    let harness = match case.delayed_api {
+        Some(api) => start_with_delay(case.name, &settings, api)?,
+        None => Harness::start_as(case.name, &settings, case.is_clustered)?,
     };
     let conf = harness.dir().join("test.conf");
     let address = harness.gateway.address();
