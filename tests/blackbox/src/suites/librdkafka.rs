@@ -316,7 +316,10 @@ fn start_with_delay(name: &str, settings: &[&str], api: &str) -> anyhow::Result<
     let token = tempfile::NamedTempFile::new()?;
     std::fs::write(&token, "token-of-the-librdkafka-suite")?;
     let token_file = format!("admin.token.file={}", token.path().display());
-    let settings = [settings, &["enable.faults=true", &token_file]].concat();
+    let mut settings = [settings, &["enable.faults=true"]].concat();
+    if settings.contains(&AUTHORIZER) {
+        settings.push(&token_file);
+    }
     let harness = Harness::start(name, &settings)?;
     let mut add = Command::new(binary()?);
     add.args(["fault", "add", "delay", "--ms=200", "--api", api]);
