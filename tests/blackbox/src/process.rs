@@ -7,7 +7,7 @@
 
 use std::io::Read as _;
 use std::net::{Ipv4Addr, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus};
 use std::time::Duration;
 
@@ -198,6 +198,14 @@ pub fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
+/// Writes a script that can be executed at once.
+pub fn write_script(path: &Path, text: &str) -> Result<()> {
+    // A shell writes it. If this process did, a child that another thread is spawning could inherit
+    // the open file, and executing the script would fail with ETXTBSY.
+    let write = r#"printf %s "$1" >"$2" && chmod 755 "$2""#;
+    output(Command::new("sh").args(["-c", write, "sh", text]).arg(path)).map(drop)
+}
+
 /// Reads the child's next line, without the newline and without reading past it. Fails on a
 /// timeout, or if the child closes its output.
 pub fn read_line(stdout: &mut ChildStdout, timeout: Duration) -> Result<String> {
@@ -223,4 +231,26 @@ pub fn read_line(stdout: &mut ChildStdout, timeout: Duration) -> Result<String> 
         line.extend_from_slice(&byte);
     }
     bail!("more than {LINE_LEN_MAX} bytes in a line")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_script_runs_while_other_threads_spawn_children() {
+        let write_and_run = || {
+            let dir = tempfile::tempdir().unwrap();
+            for number in 0..25 {
+                let script = dir.path().join(number.to_string());
+                write_script(&script, "#!/bin/sh\necho '%s' \"$1\"\n").unwrap();
+                assert_eq!(output(Command::new(script).arg("a")).unwrap(), "%s a\n");
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(write_and_run);
+            }
+        });
+    }
 }

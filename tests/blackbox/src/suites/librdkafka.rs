@@ -1,8 +1,6 @@
 //! librdkafka's own `test-runner`, including the slow sub-tests. Its quick mode is never used,
 //! because that skips most of them and still reports success.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -11,7 +9,7 @@ use super::run::{Harness, ProgramOutput, in_parallel, installed};
 use super::{ALLOW_EVERYONE, AUTHORIZER, Outcome, Suite};
 use crate::gatewayproc::binary;
 use crate::oracle::class_path;
-use crate::process::output;
+use crate::process::{output, write_script};
 
 /// Version in `scripts/setup-clients.sh`.
 const VERSION: &str = "2.15.1";
@@ -395,8 +393,7 @@ fn provide_kafka_acls(runner: &mut Command, dir: &Path) -> anyhow::Result<()> {
     std::fs::create_dir(dir.join("bin"))?;
     let text = "#!/bin/sh\nexec java -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
                 org.apache.kafka.tools.AclCommand \"$@\"\n";
-    std::fs::write(&script, text)?;
-    std::fs::set_permissions(&script, Permissions::from_mode(0o755))?;
+    write_script(&script, text)?;
     runner
         .env("KAFKA_PATH", dir)
         .env("CLASSPATH", class_path()?);

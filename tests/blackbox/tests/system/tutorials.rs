@@ -3,7 +3,6 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -11,7 +10,7 @@ use std::time::Duration;
 
 use blackbox::gatewayproc::binary;
 use blackbox::manual;
-use blackbox::process::{Process, cache_dir, free_ports, repository};
+use blackbox::process::{Process, cache_dir, free_ports, repository, write_script};
 use blackbox::servers::{PASSWORD, Product, Server, USER};
 use blackbox::wallclock::poll_until;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -62,6 +61,16 @@ fn is_match(expected: &str, printed: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || expected.ends_with("..."))
 }
 
+/// Shows what the brokers logged, if the test fails.
+fn print_logs(dir: &Path) {
+    for path in fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()) {
+        if path.extension().is_some_and(|it| it == "log") {
+            let log = fs::read_to_string(&path).unwrap();
+            println!("{}:\n{log}", path.display());
+        }
+    }
+}
+
 /// Returns the commands that failed.
 fn follow(page: &str, dir: &Path) -> Vec<String> {
     let ports = free_ports(4).unwrap();
@@ -77,8 +86,7 @@ fn follow(page: &str, dir: &Path) -> Vec<String> {
         .map(|it| [&it.command, "\necho ", EXIT, "$?\n"].concat());
     let scratch = tempfile::tempdir().unwrap();
     let [wrapper, stdout] = ["fencepost", "stdout"].map(|name| scratch.path().join(name));
-    fs::write(&wrapper, with_free_ports(WRAPPER)).unwrap();
-    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
+    write_script(&wrapper, &with_free_ports(WRAPPER)).unwrap();
     let python = cache_dir().join("clients/venv/bin");
     let path = format!(
         "{}:{}:{}",
@@ -99,6 +107,7 @@ fn follow(page: &str, dir: &Path) -> Vec<String> {
     let has_ended = || !shell.is_running().unwrap();
     poll_until(Duration::from_mins(5), Duration::from_millis(50), has_ended);
     kill_process_group(Pid::from_child(shell.child()), Signal::KILL).ok();
+    print_logs(dir);
 
     let stdout = fs::read_to_string(stdout).unwrap();
     let (mut rest, mut failed) = (&*stdout, Vec::new());

@@ -1,10 +1,10 @@
 //! Slow, numerous, large or heavily pipelining clients use bounded resources and do not affect
 //! other clients. `docs/limits.md` lists the bounds.
 
-use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
+use blackbox::process::write_script;
 use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, ops};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -47,8 +47,7 @@ async fn ten_thousand_idle_connections_cost_16_kib_each() {
     let dir = tempfile::tempdir().unwrap();
     let script = dir.path().join("limited");
     let serve = format!("exec {} \"$@\"\n", binary().unwrap().display());
-    std::fs::write(&script, format!("#!/bin/sh\nulimit -Sn 1024\n{serve}")).unwrap();
-    std::fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).unwrap();
+    write_script(&script, &format!("#!/bin/sh\nulimit -Sn 1024\n{serve}")).unwrap();
     let options = GatewayOptions {
         binary: Some(script),
         ..GatewayOptions::default()
