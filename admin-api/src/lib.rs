@@ -6,7 +6,7 @@
 //! from one list (`routes`).
 //!
 //! The supported API is [`Faults`] and its types, which `gateway` re-exports. Items that are hidden
-//! from this documentation serve Fencepost's own crates. Those that were in a release keep
+//! from this documentation serve Fencepost's own crates. Those of release 0.3.0 keep
 //! compiling.
 //!
 //! Each module imports only from those below it in this table; a test enforces that.

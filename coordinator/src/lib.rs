@@ -1,7 +1,7 @@
 //! The coordinator: transactions, groups, producer IDs and cluster membership.
 //!
 //! This crate has no supported API. Its public items serve Fencepost's own crates and are hidden
-//! from this documentation. Those that were in a release keep compiling.
+//! from this documentation. Those of release 0.3.0 keep compiling.
 //!
 //! - `machine`: pure state machines, without async, locks, clocks, files or randomness.
 //! - `slot_hash`: the hash that splits transactional IDs and group IDs into slots, each coordinated

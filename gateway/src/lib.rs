@@ -6,7 +6,7 @@
 //! - Fault injection: [`Faults`], [`FaultRule`], [`Fault`] and [`FaultError`].
 //!
 //! See `docs/embedding.md` and `examples/embed.rs`. Items that are hidden from this documentation
-//! serve Fencepost's own crates. Those that were in a release keep compiling.
+//! serve Fencepost's own crates. Those of release 0.3.0 keep compiling.
 //!
 //! # Internals
 //!

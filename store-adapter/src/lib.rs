@@ -8,8 +8,8 @@
 //! - The [`volume::Volume`] trait, with [`volume::MemoryVolume`] and [`volume::PosixVolume`].
 //! - The types of [`ids`], [`batch`] and [`runtime`] that those traits name.
 //!
-//! Items that are hidden from this documentation serve Fencepost's own crates. Those that were in a
-//! release keep compiling.
+//! Items that are hidden from this documentation serve Fencepost's own crates. Those of release
+//! 0.3.0 keep compiling.
 //!
 //! # Internals
 //!
