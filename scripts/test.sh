@@ -8,10 +8,8 @@
 #   scripts/test.sh list                  prints the names of the long stages
 #   scripts/test.sh only TARGET [ARG...]  one test program; ARG goes to it, such as a name filter
 #
-# STAGE: stores wire-stores simulation space soak full-disks power-cuts kafka kafka-tests clients
-#        frameworks cluster cluster-stores upgrade suites share tables table-promises inspect
-#        rehearsal corpus install install-source package containers kubernetes nfs hosts fresh-run
-#        fresh-lint fresh-tests fresh-e2e debezium growth
+# The long stages run in a short form. Put --long after `full`, `all` or `only` for the long form.
+#
 # TARGET: wire system clients whitebox integration amplification conformance recovery unit
 #
 # Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
@@ -26,10 +24,6 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 e2e=(exactly-once security servers schemas stateless console wheel container)
 default=(setup scripts build tests "${e2e[@]}" lint)
-full=(stores wire-stores simulation space soak full-disks power-cuts kafka kafka-tests clients
-    frameworks cluster cluster-stores upgrade suites share tables table-promises inspect rehearsal
-    corpus install install-source package containers kubernetes nfs hosts fresh-run fresh-lint
-    fresh-tests fresh-e2e debezium growth)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
 
 FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")
@@ -40,6 +34,8 @@ export PATH=$FENCEPOST_CACHE/clients/tools/bin:$PATH
 
 # shellcheck source=scripts/test/stages.sh
 source scripts/test/stages.sh
+# shellcheck source=scripts/test/long.sh
+source scripts/test/long.sh
 
 usage() {
     sed -n '2,/^set /s/^# \?//p' scripts/test.sh
@@ -108,6 +104,11 @@ count_left_out() {
         summary+=("$(printf '%-14s          not run (skipped %d)' "$name" "$count")")
     done
 }
+
+if [[ ${2:-} == --long ]]; then
+    export FENCEPOST_LONG=1
+    set -- "$1" "${@:3}"
+fi
 
 # Incremental compilation slows a first build, and pays only in the edit loop. Whoever picks tests
 # or stages knows what is left out, and gets no count of it.

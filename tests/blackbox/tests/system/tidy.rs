@@ -463,7 +463,8 @@ fn nothing_is_left_over() {
 
 #[test]
 fn every_ignored_test_is_run_by_a_stage() {
-    let stages = fs::read_to_string(repository().join("scripts/test/stages.sh")).unwrap();
+    let read = |name| fs::read_to_string(repository().join("scripts/test").join(name)).unwrap();
+    let stages = read("stages.sh") + &read("long.sh");
     for source in files(&["rs"]) {
         let lines = source.text.lines().map(str::trim_start);
         for line in lines.filter(|line| line.starts_with("#[ignore")) {
