@@ -5,7 +5,6 @@ use std::io::Write as _;
 
 use anyhow::Context as _;
 
-pub mod bench;
 pub mod cluster;
 pub mod console;
 pub mod differential;

@@ -12,6 +12,5 @@ mod repair;
 mod servers;
 mod shard_snapshots;
 mod simulation;
-mod soak;
 mod store_command;
 mod transactions;

@@ -153,11 +153,13 @@ fn crates_depend_only_on_what_the_graph_allows() {
             ],
         ),
         ("tests", vec!["blackbox", "gateway", "coordinator"]),
+        ("bench", vec!["blackbox", "coordinator"]),
         ("blackbox", vec![]),
     ]);
     for (name, edges) in &allowed {
         let folder = name
             .replace("blackbox", "tests/blackbox")
+            .replace("bench", "tests/bench")
             .replace("gateway-", "gateway/");
         let text = fs::read_to_string(repository().join(folder).join("Cargo.toml")).unwrap();
         let manifest: toml::Table = text.parse().unwrap();
