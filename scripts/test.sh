@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Usage:
-#   scripts/test.sh                       the default tier, with all set-up; CI runs this
-#   scripts/test.sh quick                 the same without anything that needs set-up
-#   scripts/test.sh lint | tests | e2e    one of the three parts of the default tier
+#   scripts/test.sh                       the everyday tier: Rust tests, and one real client
+#   scripts/test.sh PART...               parts of CI: tests (the everyday tier), lint, e2e
+#   scripts/test.sh quick                 clippy and the Rust tests, compiled incrementally
 #   scripts/test.sh full [STAGE...]       the long stages: all of them, or the named ones
-#   scripts/test.sh all                   the default tier, then every long stage
+#   scripts/test.sh all                   the three parts, then every long stage
 #   scripts/test.sh list                  prints the names of the long stages
 #   scripts/test.sh only TARGET [ARG...]  one test program; ARG goes to it, such as a name filter
+#   scripts/test.sh cpu [ARG...]          each Rust test alone, with its CPU time
 #
 # The long stages run in a short form. Put --long after `full`, `all` or `only` for the long form.
 #
@@ -22,8 +23,8 @@ if ((BASH_VERSINFO[0] * 100 + BASH_VERSINFO[1] < 404)) ||
 fi
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-e2e=(exactly-once security servers schemas stateless console wheel container)
-default=(setup scripts build tests "${e2e[@]}" lint)
+everyday=(tests pipeline)
+e2e=(bench exactly-once security servers schemas stateless console wheel container)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
 
 FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")
@@ -78,8 +79,7 @@ run_stage() {
     set -e
     if ((status == 77)) && [[ -z ${CI:-} ]]; then
         status=0 verdict=skipped
-        # Stage `setup` has no tests, and comes before the build that lists them.
-        [[ $name == setup ]] || skip_marked "$name" "a tool is missing" 8>&- | tee -a "$log"
+        skip_marked "$name" "a tool is missing" 8>&- | tee -a "$log"
     fi
     advice+=$(sed -n "s/^setup-clients: missing: /for stage $name, /p" "$log")$'\n'
     read -r ok bad skips < <(awk -f scripts/test/count.awk "$log")
@@ -95,14 +95,23 @@ run_stage() {
 
 # Counts the marked tests of the stages that did not run as skipped.
 count_left_out() {
-    local name count marked
-    marked=$(list_marked)
-    for name in "${default[@]}" "${full[@]}"; do
-        [[ " ${stages[*]} " != *" $name "* ]] || continue
-        count=$(grep -c "^$name " <<<"$marked") || true
-        skipped=$((skipped + count))
-        summary+=("$(printf '%-14s          not run (skipped %d)' "$name" "$count")")
+    local count
+    count=$(list_marked | grep -cvE "^($(IFS='|' && echo "${stages[*]}")) ") || true
+    skipped=$((skipped + count))
+    summary+=("other stages            not run (skipped $count); see scripts/test.sh --help")
+}
+
+# Sets `stages` to those of the named parts.
+choose_parts() {
+    local part
+    for part; do
+        [[ $part =~ ^(tests|lint|e2e)$ ]] || unknown part "$part" tests lint e2e
     done
+    stages=()
+    [[ $* != *tests* && $* != *e2e* ]] || stages+=(build)
+    [[ $* != *tests* ]] || stages+=("${everyday[@]}")
+    [[ $* != *e2e* ]] || stages+=("${e2e[@]}")
+    [[ $* != *lint* ]] || stages+=(scripts lint)
 }
 
 if [[ ${2:-} == --long ]]; then
@@ -114,11 +123,9 @@ fi
 # or stages knows what is left out, and gets no count of it.
 edit_loop=false count_skipped=false
 case "${1:-default}:$#" in
-    default:0) stages=("${default[@]}") count_skipped=true ;;
-    all:1) stages=("${default[@]}" "${full[@]}") ;;
-    lint:1) stages=(setup scripts lint) ;;
-    tests:1) stages=(setup build tests) ;;
-    e2e:1) stages=(setup build "${e2e[@]}") ;;
+    default:0) choose_parts tests && count_skipped=true ;;
+    all:1) choose_parts tests e2e lint && stages+=("${full[@]}") ;;
+    tests:* | lint:* | e2e:*) choose_parts "$@" ;;
     quick:1) stages=(lint build tests) edit_loop=true count_skipped=true ;;
     full:1) stages=(build "${full[@]}") ;;
     full:*)
@@ -134,6 +141,7 @@ case "${1:-default}:$#" in
         [[ " ${targets[*]} " == *" $2 "* ]] || unknown target "$2" "${targets[@]}"
         stages=(only) only=("${@:2}") edit_loop=true
         ;;
+    cpu:*) stages=(build cpu) only=("${@:2}") ;;
     list:1) echo "${full[*]}"; exit ;;
     -h:1 | --help:1) usage; exit ;;
     *) usage >&2; exit 2 ;;
@@ -145,8 +153,7 @@ claim_build_directory
 for stage in "${stages[@]}"; do
     before=$failed
     run_stage "$stage"
-    # Nothing can run without these.
-    [[ $failed == "$before" || ($stage != setup && $stage != build) ]] || break
+    [[ $failed == "$before" || $stage != build ]] || break
     if [[ $stage == build && ${stages[-1]} == lint ]]; then start_lint; fi
 done
 # Listing the tests needs a build.

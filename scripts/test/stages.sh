@@ -50,6 +50,18 @@ make_scratch() {
     trap 'rm -rf "$scratch"' EXIT
 }
 
+# Gives each test's temporary directory its own block group. Otherwise ext4 without a journal scans
+# the inodes that earlier tests have deleted, which doubles the CPU time of a broker's startup.
+spread_temporary_directories() {
+    TMPDIR=$(mktemp -dt XXX)
+    export TMPDIR
+    # A failed test may keep its files.
+    trap 'rmdir "$TMPDIR" 2>/dev/null || true' EXIT
+    # Under root, PostgreSQL runs as another user.
+    chmod a+rx "$TMPDIR"
+    chattr +T "$TMPDIR" 2>/dev/null || true
+}
+
 can_mount() {
     local dir status=0
     dir=$(mktemp -d)
@@ -75,8 +87,12 @@ stage_only() {
     run_tests "${target[@]}" -- "${only[@]:1}"
 }
 
-stage_setup() {
-    scripts/setup-clients.sh packages python java flights
+# Cargo passes each test program to the runner. The costliest tests come last.
+stage_cpu() {
+    spread_temporary_directories
+    run_tests --tests --config "target.'cfg(all())'.runner = '$PWD/scripts/test/cpu.py'" \
+        -- "${only[@]}" 2>/dev/null | sort -n
+    echo "PASSED cpu"
 }
 
 # Fails if a dependency of the binary names a license that is not among these permissive ones.
@@ -122,11 +138,29 @@ stage_build() {
 }
 
 stage_tests() {
+    spread_temporary_directories
     run_tests -- --test-threads 4
 }
 
+# librdkafka copies records exactly once, while it and the broker get kill -9.
+stage_pipeline() {
+    # Set-up would install it with sudo.
+    if ((EUID != 0)) && ! python3 -c 'import ensurepip, venv' 2>/dev/null; then
+        echo "setup-clients: missing: install Python 3 with venv"
+        return 77
+    fi
+    scripts/setup-clients.sh python flights
+    run_marked pipeline 1
+}
+
+# The benchmarks compile, and their unit tests pass.
+stage_bench() {
+    run_tests --bin bench
+}
+
 stage_exactly-once() {
-    stage_setup
+    spread_temporary_directories
+    scripts/setup-clients.sh packages python java flights
     # These mostly wait for paced input, sessions and restarts.
     run_marked exactly-once 2
 }
@@ -139,12 +173,14 @@ stage_console() {
 
 # TLS, with Java, librdkafka and Kafka's tools.
 stage_security() {
+    spread_temporary_directories
     scripts/setup-clients.sh packages python java
     run_marked security 2
 }
 
 # The stores on PostgreSQL and MinIO.
 stage_servers() {
+    spread_temporary_directories
     scripts/setup-clients.sh packages python flights servers
     run_marked servers 2
 }

@@ -69,10 +69,20 @@ fn all_clients_at_once_with_version_1() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "stage pipeline: needs librdkafka"]
+fn librdkafka_through_a_kill() -> anyhow::Result<()> {
+    through_a_kill(&[Client::Librdkafka])
+}
+
+#[test]
 #[ignore = "stage exactly-once: needs librdkafka and a JVM"]
 fn librdkafka_and_java_through_a_kill() -> anyhow::Result<()> {
+    through_a_kill(&[Client::Librdkafka, Client::Java])
+}
+
+fn through_a_kill(clients: &'static [Client]) -> anyhow::Result<()> {
     let scenario = Scenario {
-        clients: &[Client::Librdkafka, Client::Java],
+        clients,
         records: 10_000,
         broker_kills: 2,
         client_kills: 1,
