@@ -2,7 +2,8 @@
 # Follows the README in a new clone.
 #
 # Usage: readme.sh run     runs the broker and commits a transaction; needs ports 9092 and 9644
-#        readme.sh PART    runs one part of the test command: lint, tests or e2e
+#        readme.sh test    runs the test command
+#        readme.sh PART    runs another part of the tests: lint or e2e
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -45,9 +46,11 @@ case ${1:-} in
         time run_broker || exit
         echo "PASSED readme-run"
         ;;
-    lint | tests | e2e)
+    test | lint | e2e)
         test=$(block 2)
-        bash -ec "$test $1"
+        [[ $1 == test ]] || test+=" $1"
+        # With CI set, a missing tool fails a stage instead of skipping it.
+        CI=true bash -ec "$test"
         ;;
-    *) echo "usage: readme.sh run|lint|tests|e2e" >&2; exit 2 ;;
+    *) echo "usage: readme.sh run|test|lint|e2e" >&2; exit 2 ;;
 esac

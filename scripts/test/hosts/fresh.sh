@@ -4,8 +4,13 @@
 # end with the command. Needs root on Debian.
 #
 # Usage: scripts/test/hosts/fresh.sh COMMAND...
+# Settings: FRESH_USER (user): who runs the command. Only root can install packages.
+#           FRESH_PACKAGES: further Debian packages, separated by spaces.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
+user=${FRESH_USER:-user}
+home=/home/$user
+[[ $user != root ]] || home=/root
 
 # copy SOURCE [DESTINATION]: copies a file or directory into the new system, if it exists.
 copy() {
@@ -41,17 +46,17 @@ copy_settings() {
     apt-config dump Acquire::{http,https,Retries,Check-Date,Check-Valid-Until,ForceIPv4} \
         >"$root/etc/apt/apt.conf.d/99host"
     for path in .config/{pip,go/env} .pip .npmrc .m2/settings.xml; do
-        copy "$HOME/$path" "/root/$path"
+        copy "$HOME/$path" "$home/$path"
     done
     for path in config config.toml; do
-        copy "${CARGO_HOME:-$HOME/.cargo}/$path" "/root/.cargo/$path"
+        copy "${CARGO_HOME:-$HOME/.cargo}/$path" "$home/.cargo/$path"
     done
 }
 
 # Sets `environment`, and copies the files that its variables name.
 select_environment() {
     local name
-    environment=(HOME=/root PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin)
+    environment=("HOME=$home" PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin)
     for name in $(compgen -e); do
         case ${name^^} in
             *_PROXY | SSL_CERT_FILE | *_CA_BUNDLE | NODE_EXTRA_CA_CERTS | MAVEN_OPTS | \
@@ -76,7 +81,7 @@ enter() {
     pivot_root . mnt
     hash -r
     umount --lazy /mnt
-    cd /root/fencepost
+    cd "$home/fencepost"
 }
 
 if (($# == 0)) || [[ $1 == -* ]]; then
@@ -101,7 +106,13 @@ install_debian
 copy_settings
 select_environment
 cp -a "$(rustc --print sysroot)"/{bin,lib} "$root/usr/local"
-git clone --quiet --no-hardlinks . "$root/root/fencepost"
+git clone --quiet --no-hardlinks . "$root$home/fencepost"
 enter
+# A variable can name a file under /root.
+chmod a+x /root
+read -ra packages <<<"${FRESH_PACKAGES:-}"
+env -i "${environment[@]}" scripts/setup-clients.sh debian "${packages[@]}"
+[[ $user == root ]] || /usr/sbin/useradd --user-group --home-dir "$home" "$user"
+chown -R "$user:" "$home"
 # Without exec: this shell is process 1, and reaps orphans.
-env -i "${environment[@]}" "$@"
+env -i "${environment[@]}" setpriv --reuid "$user" --regid "$user" --init-groups "$@"
