@@ -3,6 +3,7 @@
 # like /usr/local. A Python wheel with the same binary is written next to it.
 #
 # Usage: scripts/release.sh [DIRECTORY]    (default: dist in the build directory)
+# RELEASE_PROFILE names another Cargo profile than dist.
 set -euo pipefail
 if (($# > 1)) || [[ ${1:-} == -* ]]; then
     sed -n '2,/^set /s/^# \?//p' "${BASH_SOURCE[0]}" >&2
@@ -10,10 +11,11 @@ if (($# > 1)) || [[ ${1:-} == -* ]]; then
 fi
 out=${1:+$(realpath -m "$1")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-built=$(realpath -m "${CARGO_TARGET_DIR:-target}/dist")
+profile=${RELEASE_PROFILE:-dist}
+built=$(realpath -m "${CARGO_TARGET_DIR:-target}/$profile")
 out=${out:-$built}
 
-cargo build --locked --profile dist -p gateway >&2
+cargo build --locked --profile "$profile" -p gateway >&2
 version=$("$built/fencepost" --version)
 name=fencepost-${version##* }-$(rustc --print host-tuple)
 
