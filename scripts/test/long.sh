@@ -1,10 +1,75 @@
 # shellcheck shell=bash
-# The stages of `scripts/test.sh full`.
+# The stages of `scripts/test.sh full`. Each has a short form, and a long one with FENCEPOST_LONG=1.
+# Tests choose their sizes with `blackbox::scaled`. This file chooses which tests run.
+#
+# A stage with several parts calls `find_marked`, takes tests off that list by name, and ends with
+# `run_rest`, so that every marked test is either run or reported as skipped.
 
-full=(stores wire-stores simulation space soak full-disks power-cuts kafka kafka-tests clients
-    frameworks cluster cluster-stores upgrade suites share tables table-promises inspect rehearsal
-    corpus install install-source package containers kubernetes nfs hosts fresh-run fresh-lint
-    fresh-tests fresh-e2e debezium growth)
+# shellcheck disable=SC2034 # scripts/test.sh reads it.
+full=(stores store-matrix disks simulation resources kafka kafka-tests suites clients frameworks
+    share cluster upgrade hosts tables drill rehearsal install containers fresh)
+
+# A failed part of a stage sets this, and the other parts still run.
+part_status=0
+# `make_scratch` sets this.
+scratch=
+
+is_long() {
+    [[ ${FENCEPOST_LONG:-} == 1 ]]
+}
+
+# scaled SHORT LONG
+scaled() {
+    if is_long; then echo "$2"; else echo "$1"; fi
+}
+
+# take REGEX...
+# Moves the matching names from `marked` to `taken`. Fails if a pattern matches none.
+take() {
+    local pattern name rest
+    taken=()
+    for pattern; do
+        rest=()
+        for name in "${marked[@]}"; do
+            if [[ $name =~ $pattern ]]; then taken+=("$name"); else rest+=("$name"); fi
+        done
+        ((${#rest[@]} < ${#marked[@]})) || { echo "no test matches '$pattern'" >&2; return 1; }
+        marked=("${rest[@]}")
+    done
+}
+
+# run_taken THREADS [CARGO ARGUMENT...]
+run_taken() {
+    local threads=$1
+    shift
+    run_tests "${@:---tests}" -- --test-threads "$threads" --ignored --exact "${taken[@]}" ||
+        part_status=1
+}
+
+# skip_taken REASON
+skip_taken() {
+    local name
+    for name in "${taken[@]}"; do
+        echo "NOT RUN $name: $1"
+    done
+}
+
+# run_matching THREADS REGEX...
+run_matching() {
+    take "${@:2}"
+    run_taken "$1"
+}
+
+# run_rest THREADS
+run_rest() {
+    run_matching "$1" .
+    return "$part_status"
+}
+
+# long_only REGEX...
+long_only() {
+    is_long || { take "$@"; skip_taken "needs --long"; }
+}
 
 # Real clients and long loads run against the binary that users build.
 use_release_broker() {
@@ -26,110 +91,138 @@ run_filtered() {
     run_tests --test "$target" -- --test-threads 4 "$@"
 }
 
+wire_calls=0
+
+# wire STEP ARGUMENT...
+# Runs wire tests. The short form runs the first of each module and every STEPth, with an offset
+# that differs from call to call.
 wire() {
-    run_filtered wire "$@"
+    local step listing name module='' position=$((wire_calls++)) chosen=()
+    step=$(scaled "$1" 1)
+    shift
+    listing=$(run_filtered wire --list "$@" | sed -n 's/: test$//p')
+    for name in $listing; do
+        if ((position++ % step == 0)) || [[ ${name%%::*} != "$module" ]]; then
+            chosen+=("$name")
+        else
+            echo "NOT RUN $name: needs --long"
+        fi
+        module=${name%%::*}
+    done
+    # With --exact, only the flags among the arguments have an effect.
+    run_tests --test wire -- --test-threads 4 --exact "$@" "${chosen[@]}" || part_status=1
 }
 
-# Debezium and `fencepost table apply` copy a table of all common types.
-stage_debezium() {
-    scripts/setup-clients.sh packages servers schemas debezium avro-converter
-    run_marked debezium 1
-}
-
-# The wire tests that depend on the store or on transaction.version, with the other choices.
-stage_wire-stores() {
-    local status=0 store
+# PostgreSQL and S3: failover, outages, rollbacks and request budgets.
+stage_stores() {
     scripts/setup-clients.sh packages servers
-    FENCEPOST_WIRE_TXN_VERSION=1 wire txn_apis:: transactions:: || status=1
-    FENCEPOST_WIRE_STORE='sled:?layout=kv' wire compaction:: retention:: trimming:: \
-        idempotence:: kill:: share:: || status=1
+    find_marked stores
+    long_only many_partitions_on_s3 wide_reads_on_postgres long_logs_on_postgres
+    # On a busy machine, concurrent requests can count as sequential ones.
+    run_matching "$(scaled 2 1)" ::budgets::
+    # These mostly wait for servers and timeouts.
+    run_rest "$(scaled 4 1)"
+}
+
+# The conformance tests and the wire tests, with the other stores and transaction.version 1.
+stage_store-matrix() {
+    local store
+    scripts/setup-clients.sh packages servers
+    run_filtered conformance --include-ignored sled_layout_kv || part_status=1
+    FENCEPOST_WIRE_TXN_VERSION=1 wire 2 txn_apis:: transactions::
+    FENCEPOST_WIRE_STORE='sled:?layout=kv' wire 2 compaction:: retention:: trimming:: \
+        idempotence:: kill:: share::
     # `strict:` keeps nothing across a restart, and its reads lag.
-    FENCEPOST_WIRE_STORE=strict: wire compaction:: retention:: trimming:: idempotence:: order:: \
+    FENCEPOST_WIRE_STORE=strict: wire 2 compaction:: retention:: trimming:: idempotence:: order:: \
         records:: pipeline:: transactions:: --skip kill --skip restart \
         --skip transactions::crashes --skip the_newest_record_of_every_key \
-        --skip fetch_lists_the_aborted_transactions || status=1
+        --skip fetch_lists_the_aborted_transactions
     # The two tests that are skipped replace or restore the embedded store's files.
     for store in postgres: s3: archive:; do
-        FENCEPOST_WIRE_STORE=$store wire compaction:: retention:: trimming:: idempotence:: kill:: \
-            order:: records:: pipeline:: transactions:: reading:: topics:: brokers:: share:: \
-            migration::mirror --skip an_incompatible_broker --skip a_source_that_was_truncated ||
-            status=1
+        FENCEPOST_WIRE_STORE=$store wire 3 compaction:: retention:: trimming:: idempotence:: \
+            kill:: order:: records:: pipeline:: transactions:: reading:: topics:: brokers:: \
+            share:: migration::mirror --skip an_incompatible_broker \
+            --skip a_source_that_was_truncated
     done
     # The tests that are skipped also need a data directory.
-    FENCEPOST_WIRE_STORE=postgres: FENCEPOST_WIRE_STATE=postgres: wire brokers:: kill:: \
+    FENCEPOST_WIRE_STORE=postgres: FENCEPOST_WIRE_STATE=postgres: wire 3 brokers:: kill:: \
         transactions:: idempotence:: share:: --skip an_incompatible_broker \
         --skip every_broker_routes_and_forwards --skip second_process_on_the_same_data_dir \
-        --skip partition_that_blocks_a_commit_after_restart_is_reported || status=1
-    return "$status"
+        --skip partition_that_blocks_a_commit_after_restart_is_reported
+    find_marked store-matrix
+    run_rest "$(scaled 3 1)"
 }
 
-# The slow tests of the stores: failover, outages, rollbacks, and exhaustive corruption.
-stage_stores() {
-    local status=0
-    scripts/setup-clients.sh packages servers
-    run_filtered conformance --include-ignored sled_layout_kv || status=1
-    run_marked stores 1 || status=1
-    return "$status"
-}
-
-stage_simulation() {
-    local status=0
-    run_marked simulation "$(nproc)" --lib || status=1
-    # With the settings of the profile `soak`, which would compile every dependency again.
-    run_marked simulation "$(nproc)" --test whitebox \
-        --config profile.dev.opt-level=1 --config profile.dev.incremental=false || status=1
-    return "$status"
-}
-
-stage_space() {
-    use_release_broker
-    run_marked space 1
-}
-
-stage_soak() {
-    scripts/setup-clients.sh packages java
-    use_release_broker
-    export FENCEPOST_RELEASE_BIN=$FENCEPOST_BIN
-    run_marked soak 1
-}
-
-stage_full-disks() {
-    can_mount || { skip_marked full-disks "needs root to mount a tmpfs"; return; }
-    run_marked full-disks 2
-}
-
-stage_power-cuts() {
+cut_power() {
+    # The rest of the stage does not test the release build.
+    local -x FENCEPOST_BIN=${FENCEPOST_BIN:-}
     if [[ ${POWER_CUTS:-} == skip ]]; then
-        skip_marked power-cuts "POWER_CUTS=skip"
+        skip_taken "POWER_CUTS=skip"
     elif can_mount && [[ -w /dev/loop-control ]]; then
         scripts/setup-clients.sh power-cuts
         use_release_broker
-        run_marked power-cuts 2
+        run_taken 2
         if grep -qw xfs /proc/filesystems || modprobe -q xfs; then
-            POWER_CUTS_FS=xfs POWER_CUTS=${POWER_CUTS:-40} run_marked power-cuts 2
+            POWER_CUTS_FS=xfs POWER_CUTS=${POWER_CUTS:-$(scaled 12 40)} run_taken 2
         else
-            skip_marked power-cuts "the kernel has no XFS"
+            skip_taken "the kernel has no XFS"
         fi
     else
-        skip_marked power-cuts "needs root and a loop device"
+        skip_taken "needs root and a loop device"
     fi
+}
+
+# The embedded store and the volume under power cuts, full disks, crashes and corruption.
+stage_disks() {
+    find_marked disks
+    long_only agree_on_corruption_in_both_layouts
+    take ^power_cuts::
+    cut_power
+    take ^full_disk::
+    if can_mount; then run_taken 2; else skip_taken "needs root to mount a tmpfs"; fi
+    run_rest "$(scaled 2 1)"
+}
+
+stage_simulation() {
+    find_marked simulation
+    # A search takes as many seeds as its fault needs, so the short form runs fewer searches.
+    long_only planted::{share_leader_unconfirmed,offsets_not_read,window_before_commit} \
+        planted::{no_second_sweep,snapshot_unchecked,directory_not_synced,draft_not_synced} \
+        planted::{joined_not_whole,block_before_durable,window_not_replayed} \
+        planted::{rejoin_without_abort,prepare_before_durable,marker_repeated,staged_in_memory} \
+        planted::{fence_judges_markers,owed_dropped,newest_not_kept,gate_left_out,unread_shown} \
+        planted::{owed_not_shown,others_not_asked}
+    take ^simulation:: ^compaction::compacted_log_matches_the_model
+    # With the settings of the profile `soak`, which would compile every dependency again.
+    run_taken "$(nproc)" --test whitebox \
+        --config profile.dev.opt-level=1 --config profile.dev.incremental=false
+    run_rest "$(nproc)"
+}
+
+# Memory, descriptors and disk use stay bounded.
+stage_resources() {
+    scripts/setup-clients.sh packages java
+    use_release_broker
+    export FENCEPOST_RELEASE_BIN=$FENCEPOST_BIN
+    run_tests --bin bench -- --ignored || part_status=1
+    find_marked resources
+    run_rest 1
 }
 
 # Apache Kafka's tools against Fencepost, and the wire tests against Apache Kafka.
 stage_kafka() {
-    local status=0 version
+    local version
     scripts/setup-clients.sh packages java
-    run_marked kafka 2 || status=1
-    FENCEPOST_WIRE_TXN_VERSION=1 wire --ignored txn_apis:: || status=1
-    export FENCEPOST_WIRE_TARGET=kafka
-    wire frames:: bodies:: records:: errors:: groups:: offsets:: broker_configs:: \
-        compression:: admin_tools:: configs:: security:: share:: \
-        quotas:: stale_leader_epoch_gets_the_current_leader || status=1
+    FENCEPOST_WIRE_TXN_VERSION=1 wire 3 --ignored txn_apis::
+    FENCEPOST_WIRE_TARGET=kafka wire 8 frames:: bodies:: records:: errors:: groups:: offsets:: \
+        broker_configs:: compression:: admin_tools:: configs:: security:: share:: quotas:: \
+        stale_leader_epoch_gets_the_current_leader
     for version in 1 2; do
-        FENCEPOST_WIRE_TXN_VERSION=$version wire --include-ignored txn_apis:: transactions:: ||
-            status=1
+        FENCEPOST_WIRE_TARGET=kafka FENCEPOST_WIRE_TXN_VERSION=$version \
+            wire 8 --include-ignored txn_apis:: transactions::
     done
-    return "$status"
+    find_marked kafka
+    run_rest 2
 }
 
 # Apache Kafka's own integration tests of its tools, on Fencepost brokers.
@@ -138,52 +231,31 @@ stage_kafka-tests() {
     run_marked kafka-tests 1
 }
 
+stage_suites() {
+    scripts/setup-clients.sh packages toolchains platformatic java go librdkafka suites-python \
+        suites-rust
+    use_release_broker
+    find_marked suites
+    long_only librdkafka_with_the_consumer_protocol
+    # One at a time: each runs several clients, whose own time limits cannot be raised.
+    run_rest 1
+}
+
 stage_clients() {
     scripts/setup-clients.sh packages toolchains python node java go flights suites-rust
     use_release_broker
+    find_marked clients
+    # Other groups have these clients and these assignors.
+    long_only members::{librdkafka_range,librdkafka_roundrobin,kafka_python_sticky} \
+        members::franz_go_static_members
     # These mostly wait for sessions, JVMs and restarts.
-    run_marked clients 4
+    run_rest 4
 }
 
 stage_frameworks() {
     scripts/setup-clients.sh packages java flights
     use_release_broker
     run_marked frameworks 2
-}
-
-stage_cluster() {
-    scripts/setup-clients.sh packages toolchains python java go flights browser
-    use_release_broker
-    run_marked cluster 2
-}
-
-stage_cluster-stores() {
-    scripts/setup-clients.sh packages toolchains python java go flights servers
-    use_release_broker
-    run_marked cluster-stores 2
-}
-
-# Brokers of earlier releases are upgraded one by one under an exactly-once load.
-stage_upgrade() {
-    scripts/setup-clients.sh packages python java flights servers
-    scripts/test/build-release.sh 48de67d
-    scripts/test/build-release.sh e6f2165a
-    run_marked upgrade 2
-}
-
-# Clusters grow and shrink, and partitions move on every store.
-stage_growth() {
-    scripts/setup-clients.sh packages python java flights servers
-    scripts/test/build-release.sh e6f2165a
-    run_marked growth 2
-}
-
-stage_suites() {
-    scripts/setup-clients.sh packages toolchains platformatic java go librdkafka suites-python \
-        suites-rust
-    use_release_broker
-    # One at a time: each runs several clients, whose own time limits cannot be raised.
-    run_marked suites 1
 }
 
 # Share groups: real clients under kills, Kafka's tools, and the suites of the clients' makers.
@@ -193,55 +265,91 @@ stage_share() {
     run_marked share 3
 }
 
-# `fencepost table` on PostgreSQL, also against Apache Kafka.
-stage_tables() {
-    scripts/setup-clients.sh packages java servers postgis
-    run_marked tables 2
+# Clusters on every store grow, shrink and have outages.
+stage_cluster() {
+    scripts/setup-clients.sh packages toolchains python java go flights browser servers
+    find_marked cluster
+    run_matching 2 ^moves:: grows_to_six
+    use_release_broker
+    run_rest 2
 }
 
-# The seeded search of `fencepost table`, on the oldest and the newest PostgreSQL.
-stage_table-promises() {
+# Brokers of earlier releases are upgraded one by one under an exactly-once load.
+stage_upgrade() {
+    scripts/setup-clients.sh packages python java flights servers
+    scripts/test/build-release.sh 95c3fd0c
+    # Only an older release lacks features that must wait for the upgrade.
+    scripts/test/build-release.sh e6f2165a
+    if is_long; then scripts/test/build-release.sh 48de67d; fi
+    find_marked upgrade
+    long_only from_48de67d wait_for_the_upgrade_and_survive_a_rollback from_e6f2165a
+    run_rest 2
+}
+
+# Three brokers in network namespaces, and on kernel NFS clients in a User-Mode Linux guest.
+stage_hosts() {
+    can_mount || { skip_marked hosts "needs root to create namespaces"; return; }
+    scripts/setup-clients.sh packages python java flights servers
+    # These install their packages, and fail early if the hosts do not start.
+    scripts/test/hosts/with-network.sh true
+    [[ $(uname -m) != x86_64 ]] || scripts/test/hosts/with-nfs.sh true
+    use_release_broker
+    find_marked hosts
+    long_only network_partitions_on_s3 on_nfs_3 '^nfs::(cached|idle).*version_3'
+    run_rest 2
+}
+
+# Runs the taken tests on the oldest and the newest PostgreSQL.
+on_postgres_releases() {
     local version
-    if ! command -v micromamba >/dev/null; then
-        skip_marked table-promises "needs micromamba"
-        return
-    fi
-    scripts/setup-clients.sh packages
+    command -v micromamba >/dev/null || { skip_taken "needs micromamba"; return; }
     make_scratch
     # Under root, the server runs as another user, who may not read the cache.
     chmod a+rx "$scratch"
     for version in 14 18; do
         micromamba create -qy -p "$scratch/$version" -c conda-forge "postgresql=$version"
         FENCEPOST_POSTGRES_BIN=$scratch/$version/bin \
-            FENCEPOST_TABLE_SEED=${FENCEPOST_TABLE_SEED:-${version}00} \
-            run_marked table-promises 1
+            FENCEPOST_TABLE_SEED=${FENCEPOST_TABLE_SEED:-${version}00} run_taken 1
     done
 }
 
-# `fencepost console` on secured clusters of two Apache Kafka releases, whose jars the tests fetch.
-stage_inspect() {
-    scripts/setup-clients.sh packages toolchains java browser
-    run_marked inspect 1
+# `fencepost table` on PostgreSQL, also with Apache Kafka and Debezium.
+stage_tables() {
+    scripts/setup-clients.sh packages java servers postgis schemas debezium avro-converter
+    find_marked tables
+    take promises_hold_for_many_seeds features_of_newer_servers_work
+    on_postgres_releases
+    run_matching 1 debezium
+    run_rest 2
 }
 
-# `fencepost proxy`, `drill --against` and `mirror --back` with Apache Kafka and real clients.
-stage_rehearsal() {
-    scripts/setup-clients.sh packages toolchains python java go flights
-    run_marked rehearsal 2
-}
-
-# `fencepost drill` must fail every faulty application of the corpus, and pass every correct one.
-stage_corpus() {
+# `fencepost drill` must fail every faulty application, and pass every correct one.
+stage_drill() {
     scripts/setup-clients.sh packages toolchains python java corpus
-    run_marked corpus 1
+    find_marked drill
+    run_matching 1 ::corpus::
+    use_release_broker
+    run_rest 4
 }
 
-# The release archive, its systemd unit and its wheel. Each commits and reads a transaction.
-stage_install() {
+# `fencepost console`, `proxy`, `drill --against` and `mirror --back` on Apache Kafka.
+stage_rehearsal() {
+    scripts/setup-clients.sh packages toolchains python java go flights browser
+    find_marked rehearsal
+    long_only incident_on_kafka_3_3
+    run_matching 1 ^inspect::
+    run_rest "$(scaled 3 2)"
+}
+
+# check_install DIRECTORY
+check_install() {
+    FENCEPOST_BIN=$1/bin/fencepost run_filtered system install:: || part_status=1
+}
+
+# The release archive, its systemd unit and its wheel.
+install_archive() {
     local archive
-    make_scratch
-    scripts/setup-clients.sh packages
-    archive=$(scripts/release.sh "$scratch")
+    archive=$(RELEASE_PROFILE=$(scaled release dist) scripts/release.sh "$scratch")
     mkdir "$scratch/archive"
     tar -xzf "$archive" -C "$scratch/archive" --strip-components 1
     (cd "$scratch/archive" && ls share/doc/fencepost/{LICENSE,THIRD-PARTY-NOTICES} \
@@ -254,87 +362,69 @@ stage_install() {
     else
         echo "NOT RUN systemd: needs root on Debian 12 for x86_64"
     fi
-    FENCEPOST_BIN=$scratch/archive/bin/fencepost run_filtered system install::
+    check_install "$scratch/archive"
     scripts/test/wheel.sh "$scratch"/fencepost-*.whl
 }
 
-# The same for the documented ways to install from source.
-stage_install-source() {
-    local binary
+# Each documented way to install commits and reads a transaction. In the short form, all of them
+# share one release build.
+stage_install() {
     make_scratch
     scripts/setup-clients.sh packages
+    install_archive
     cargo install --locked --path gateway --root "$scratch/path"
-    # This installs the last commit. In the shared directory cargo would take the working tree's
-    # build for it.
-    cargo install --locked --git "file://$PWD" gateway --root "$scratch/git" \
-        --target-dir "$scratch/target"
-    for binary in "$scratch"/{path,git}/bin/fencepost; do
-        FENCEPOST_BIN=$binary run_filtered system install::
-    done
+    check_install "$scratch/path"
     scripts/test/wheel.sh .
-}
-
-# Each crate builds from the files that it packages.
-stage_package() {
-    make_scratch
-    # In a new directory: cargo would reuse the packages of an earlier run, which have this version.
-    cargo package "${workspace[@]}" --allow-dirty --target-dir "$scratch/target"
+    # In new directories: cargo would take the working tree's build for that of the last commit,
+    # and the packages of an earlier run for this one's.
+    local package=(cargo package "${workspace[@]}" --exclude bench --allow-dirty
+        --target-dir "$scratch/package")
+    if is_long; then
+        cargo install --locked --git "file://$PWD" gateway --root "$scratch/git" \
+            --target-dir "$scratch/target"
+        check_install "$scratch/git"
+        rm -rf "$scratch/target"
+    else
+        package+=(--no-verify)
+        printf 'NOT RUN %s: needs --long\n' install-from-git build-from-packages
+    fi
+    "${package[@]}"
     echo "PASSED package"
+    return "$part_status"
 }
 
-# follow_readme run|lint|tests|e2e
-# Runs a README command on the last commit, on a Debian that has only Rust and a C compiler.
-follow_readme() {
-    can_mount || { echo "NOT RUN readme-$1: needs root for a chroot"; return; }
-    scripts/test/hosts/fresh.sh scripts/test/readme.sh "$1"
-}
-
-stage_fresh-run() {
-    follow_readme run
-}
-
-stage_fresh-lint() {
-    follow_readme lint
-}
-
-stage_fresh-tests() {
-    follow_readme tests
-}
-
-stage_fresh-e2e() {
-    follow_readme e2e
-}
-
+# The images, Compose, Testcontainers, and the Helm chart on a real control plane.
 stage_containers() {
     can_run_containers containers || return 0
     scripts/test/hosts/setup-containers.sh all
-    use_release_broker
-    run_marked containers 2
-}
-
-# The Helm chart on a real control plane, with its pods in Podman.
-stage_kubernetes() {
-    can_run_containers kubernetes || return 0
     scripts/test/hosts/setup-containers.sh kubernetes
     use_release_broker
-    run_marked kubernetes 2
+    find_marked containers
+    # Every test starts an engine and builds the image.
+    long_only compose::the_{default_service,cluster,postgres_profile,s3_profile,tables_profile} \
+        image::{kafka_log_dirs,a_disk_with_lost_and_found,the_broker_finds} \
+        testcontainers::the_{java,go,node}_module kubernetes::one_broker
+    run_rest 2
 }
 
-# Three brokers on three kernel NFS clients, in a User-Mode Linux guest.
-stage_nfs() {
-    can_mount || { skip_marked nfs "needs root to create namespaces"; return; }
-    scripts/setup-clients.sh packages python flights
-    # Installs the guest's packages, and fails early if it does not boot.
-    scripts/test/hosts/with-nfs.sh true
-    use_release_broker
-    run_marked nfs 2
+# follow_readme run|test|lint|e2e
+follow_readme() {
+    can_mount || { echo "NOT RUN readme-$1: needs root for a chroot"; return; }
+    scripts/test/hosts/fresh.sh scripts/test/readme.sh "$1" || part_status=1
 }
 
-# Three brokers in network namespaces, cut off from each other and from their store.
-stage_hosts() {
-    can_mount || { skip_marked hosts "needs root to create namespaces"; return; }
-    scripts/setup-clients.sh packages python java flights servers
-    scripts/test/hosts/with-network.sh true
-    use_release_broker
-    run_marked hosts 2
+# The README's commands on the last commit, each on a new Debian with only what the README names.
+stage_fresh() {
+    local part
+    follow_readme run
+    FRESH_PACKAGES="python3 python3-venv" follow_readme test
+    for part in lint e2e; do
+        if is_long; then
+            # These install Debian packages.
+            FRESH_USER=root follow_readme "$part"
+        else
+            echo "NOT RUN readme-$part: needs --long"
+        fi
+    done
+    return "$part_status"
 }

@@ -33,7 +33,7 @@ fn settled_heap() -> usize {
 }
 
 #[test]
-#[ignore = "stage space: takes minutes"]
+#[ignore = "stage resources: takes minutes"]
 fn removed_resources_leave_nothing_in_memory() {
     let (dir, runtime) = (
         tempfile::tempdir().unwrap(),

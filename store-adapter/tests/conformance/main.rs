@@ -178,7 +178,7 @@ impl Case {
         }
         let is_kv = matches!(work, Work::Layout(Layout::Kv, _));
         if is_kv && SLOW_ON_KV.contains(&self.name) && !shared.runs_slow {
-            return Ok(Completion::ignored_with("slow; stage stores runs it"));
+            return Ok(Completion::ignored_with("slow; stage store-matrix runs it"));
         }
         let _exclusive = self.is_timed().then(|| shared.machine.write());
         let _concurrent = (!self.is_timed()).then(|| shared.machine.read());

@@ -253,7 +253,7 @@ async fn crash_at(steps: u64, after_step: bool, power_cut: bool) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "stage stores: is slow"]
+#[ignore = "stage disks: is slow"]
 async fn crash_at_any_compaction_step_leaves_old_or_new_data() {
     let mut crashes = 0;
     // Test several steps concurrently, because each run mostly waits for the debounce delay.

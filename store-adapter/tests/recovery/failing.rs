@@ -287,7 +287,7 @@ async fn fault_at_any_step_loses_no_acknowledged_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "stage stores: takes half a minute"]
+#[ignore = "stage disks: takes half a minute"]
 async fn every_fault_at_every_step_loses_no_acknowledged_data() {
     fail_each_step(FAULTS.len()).await;
 }

@@ -193,7 +193,7 @@ async fn every_seventh_flipped_bit_is_detected_or_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "stage stores: takes half a minute"]
+#[ignore = "stage disks: takes half a minute"]
 async fn every_flipped_bit_is_detected_or_harmless() {
     flip_bits(1).await;
 }
@@ -244,7 +244,7 @@ async fn flip_bits(stride: usize) {
 
 /// The header of a closed file can be rebuilt from the neighboring files.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "stage stores: is slow"]
+#[ignore = "stage disks: is slow"]
 async fn closed_file_with_a_corrupt_header_is_served_and_reported() {
     for (files, closed) in [(taken_over().await, 4), (merged().await, 1)] {
         corrupt_headers(Arc::new(files), closed).await;

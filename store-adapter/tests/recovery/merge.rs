@@ -190,7 +190,7 @@ async fn crash_at(steps: u64, after_step: bool, seed: u64) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "stage stores: is slow"]
+#[ignore = "stage disks: is slow"]
 async fn crash_during_a_merge_loses_nothing() {
     let crashes = crash_at_every_step(crash_at).await;
     report(&format!("{crashes} crashes while files were joined"));

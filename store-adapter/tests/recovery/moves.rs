@@ -415,9 +415,9 @@ async fn moves_survive_faults() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "stage stores: is slow"]
+#[ignore = "stage disks: is slow"]
 async fn moves_survive_many_faults() {
-    for seed in 10..300 {
+    for seed in 10..blackbox::scaled(50, 300) {
         assert!(tokio::spawn(search(seed)).await.is_ok(), "seed {seed}");
     }
 }

@@ -43,6 +43,20 @@ pub fn skip(reason: &str) {
     print_uncaptured(&format!("SKIPPED {test}: {reason}"));
 }
 
+/// Reports a case that the current test runs only in the long form. `scripts/test.sh` counts it as
+/// skipped.
+pub fn skip_case(name: &str) {
+    // The runner may have printed the test's name without ending the line.
+    print_uncaptured(&format!("\nNOT RUN {name}: needs --long"));
+}
+
+/// Picks a size for a test of a long stage: `long` if `FENCEPOST_LONG=1`, which
+/// `scripts/test.sh full --long` sets.
+pub fn scaled<T>(short: T, long: T) -> T {
+    let is_long = std::env::var("FENCEPOST_LONG").is_ok_and(|it| it == "1");
+    if is_long { long } else { short }
+}
+
 /// The number in an environment variable, or `default` if it is not set.
 pub fn env_number(variable: &str, default: u64) -> anyhow::Result<u64> {
     let Ok(text) = std::env::var(variable) else {

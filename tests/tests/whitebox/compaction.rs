@@ -349,9 +349,9 @@ fn compacted_log_matches_the_model() {
 }
 
 #[test]
-#[ignore = "stage simulation: takes a minute"]
-fn compacted_log_matches_the_model_in_500_histories() {
-    check_histories(500);
+#[ignore = "stage simulation: is slow"]
+fn compacted_log_matches_the_model_in_many_histories() {
+    check_histories(blackbox::scaled(100, 500));
 }
 
 fn check_histories(count: u64) {

@@ -1,9 +1,9 @@
 //! Power cuts on ext4. No acknowledged or consumed record may be lost, whenever the cut happens,
 //! including after a kill and a restart.
 //!
-//! `POWER_CUTS` sets the number of cuts per layout (default 100), and `POWER_CUTS_SEED` the seed.
+//! `POWER_CUTS` sets the number of cuts per layout, and `POWER_CUTS_SEED` the seed.
 
-use blackbox::{env_number, print_uncaptured};
+use blackbox::{env_number, print_uncaptured, scaled};
 use tests::cuts::{Plan, run};
 
 /// Disks that are tested in parallel, because each mostly waits.
@@ -15,7 +15,7 @@ fn run_power_cuts(store: &str) {
         store: store.to_owned(),
         settings: Vec::new(),
         seed,
-        cuts: u32::try_from(env_number("POWER_CUTS", 100).unwrap()).unwrap(),
+        cuts: u32::try_from(env_number("POWER_CUTS", scaled(40, 100)).unwrap()).unwrap(),
     };
     let seeded = format!("{store} POWER_CUTS={} POWER_CUTS_SEED={seed}", plan.cuts);
     print_uncaptured(&seeded);
@@ -27,20 +27,20 @@ fn run_power_cuts(store: &str) {
 }
 
 #[test]
-#[ignore = "stage power-cuts: needs root"]
+#[ignore = "stage disks: needs root"]
 fn journal_keeps_acknowledged_writes() {
     run_power_cuts("sled:");
 }
 
 #[test]
-#[ignore = "stage power-cuts: needs root"]
+#[ignore = "stage disks: needs root"]
 fn layout_kv_keeps_acknowledged_writes() {
     run_power_cuts("sled:?layout=kv");
 }
 
 /// Proves that the test can fail: it must detect acknowledged writes that were not synced.
 #[test]
-#[ignore = "stage power-cuts: needs root"]
+#[ignore = "stage disks: needs root"]
 fn loss_of_unsynced_writes_is_detected() {
     let plan = Plan {
         store: "sled:".to_owned(),

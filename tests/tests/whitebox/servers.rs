@@ -189,7 +189,7 @@ macro_rules! on {
             }
 
             #[tokio::test(flavor = "multi_thread")]
-            #[ignore = "stage stores: needs the server"]
+            #[ignore = "stage store-matrix: needs the server"]
             async fn conforms() {
                 super::conforms($product).await;
             }

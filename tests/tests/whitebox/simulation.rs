@@ -1,6 +1,7 @@
 //! The deterministic simulation: many seeds without a violation, the same seed twice with the same
 //! events, and every planted fault found.
 
+use blackbox::scaled;
 use tests::sim::scenario;
 
 /// Seeds of the long run. They must detect the planted faults in transactions and groups.
@@ -34,10 +35,11 @@ fn run_part(part: u64) {
             Vec::new()
         }
         None => {
-            let seeds = (0..SEEDS).chain(scenario::TRIO_SEEDS.take(TRIO_SEEDS));
-            let seeds = seeds.chain(scenario::SHARE_SEEDS.take(SHARE_SEEDS));
-            let seeds = seeds.chain(scenario::OUTAGE_SEEDS.take(OUTAGE_SEEDS));
-            let seeds = seeds.chain(scenario::MOVE_SEEDS.take(MOVE_SEEDS));
+            let seeds =
+                (0..scaled(24, SEEDS)).chain(scenario::TRIO_SEEDS.take(scaled(3, TRIO_SEEDS)));
+            let seeds = seeds.chain(scenario::SHARE_SEEDS.take(scaled(5, SHARE_SEEDS)));
+            let seeds = seeds.chain(scenario::OUTAGE_SEEDS.take(scaled(3, OUTAGE_SEEDS)));
+            let seeds = seeds.chain(scenario::MOVE_SEEDS.take(scaled(4, MOVE_SEEDS)));
             seeds.filter(|seed| seed % PARTS == part).collect()
         }
     };

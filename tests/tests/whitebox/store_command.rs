@@ -623,14 +623,14 @@ async fn broker_reports_corruption(data_dir: &Path, options: &GatewayOptions) ->
 }
 
 #[tokio::test]
-#[ignore = "stage stores: is slow"]
+#[ignore = "stage disks: is slow"]
 async fn check_and_the_broker_agree_on_corruption() {
     let (corruptions, found) = corrupt_files(&[false]).await;
     assert!(corruptions >= 20 && found >= 10);
 }
 
 #[tokio::test]
-#[ignore = "stage stores: takes minutes"]
+#[ignore = "stage disks: takes minutes"]
 async fn check_and_the_broker_agree_on_corruption_in_both_layouts() {
     let (corruptions, found) = corrupt_files(&[false, true]).await;
     assert!(corruptions >= 40 && found >= 20);

@@ -42,8 +42,8 @@ pub const SHARE_SUITE: Suite = Suite {
     id: "franz-go-share",
     client: "franz-go with share groups",
     description: "TestShareGroup* in package kgo",
-    note: "`TestShareGroupETL` runs 50 times (`SHARE_ETL_RUNS`), because its load has exposed a\n\
-           rare deadlock in Apache Kafka",
+    note: "`TestShareGroupETL` runs 50 times with `--long` (`SHARE_ETL_RUNS`), because its load\n\
+           has exposed a rare deadlock in Apache Kafka",
     tests: || SHARE_TESTS.into(),
     run: run_share,
     ..SUITE
@@ -60,7 +60,7 @@ const SHARE_TESTS: [&str; 4] = [
 const SHARE_PARALLELISM: usize = 5;
 
 fn run_share() -> anyhow::Result<Outcome> {
-    let repeats = (1..env_number("SHARE_ETL_RUNS", 50)?).map(|_| SHARE_ETL);
+    let repeats = (1..env_number("SHARE_ETL_RUNS", crate::scaled(3, 50))?).map(|_| SHARE_ETL);
     let tests: Vec<&str> = SHARE_TESTS.into_iter().chain(repeats).collect();
     in_parallel(SHARE_PARALLELISM, &tests, |&test| {
         let harness = Harness::start(test, SHARE_SUITE.settings)?;

@@ -12,13 +12,14 @@ This page lists the Kafka clients and tools that Fencepost is tested with, and t
 it does not fully support.
 
 It is generated from the test lists in `tests/blackbox/src/suites` and the results in
-`docs/compatibility.json`. To update it, run `scripts/test.sh full suites share` and then
+`docs/compatibility.json`. To update it, run `scripts/test.sh full --long suites share` and then
 `UPDATE_GOLDEN=1 scripts/test.sh only whitebox docs::`.
 
 ## Client test suites
 
-`scripts/test.sh full suites` runs the clients' own tests and tools, unmodified, against Fencepost.
-The exceptions are quixstreams and @platformatic/kafka, which run programs from this repository.
+`scripts/test.sh full --long suites` runs the clients' own tests and tools, unmodified, against
+Fencepost. The exceptions are quixstreams and @platformatic/kafka, which run programs from this
+repository.
 `scripts/test.sh full share` runs the suites for share groups.
 A run fails if an expected test fails or does not run, or if a test is skipped unexpectedly.
 

@@ -1,8 +1,9 @@
 //! Sends the flights data set through every client while the broker is killed with SIGKILL.
 //!
-//! Five producers get [`KILLS_PER_WRITER`] kills each, and each is paired with a different client
-//! as consumer. `FENCEPOST_FLIGHTS_SEED` reproduces a run's kills. `FENCEPOST_FLIGHTS_BROKER=kafka`
-//! runs against Apache Kafka, with fewer kills because its restarts take seconds.
+//! Five producers get up to [`KILLS_PER_WRITER`] kills each, and each is paired with a different
+//! client as consumer. `FENCEPOST_FLIGHTS_SEED` reproduces a run's kills.
+//! `FENCEPOST_FLIGHTS_BROKER=kafka` runs against Apache Kafka, with fewer kills because its
+//! restarts take seconds.
 
 use anyhow::bail;
 use blackbox::flights::broker::Kind;
@@ -20,7 +21,7 @@ const _: () = assert!(KILLS_PER_WRITER * WRITERS >= 30);
 fn run_scenario(writer: Client, reader: Client) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;
     let kills = match kind {
-        Kind::Fencepost => KILLS_PER_WRITER,
+        Kind::Fencepost => blackbox::scaled(3, KILLS_PER_WRITER),
         Kind::Kafka => 2,
         Kind::Cluster => bail!("these tests need a single broker"),
     };

@@ -48,13 +48,13 @@ fn volume_check_passes(_: &Path) -> Result<()> {
 }
 
 #[test]
-#[ignore = "stage nfs: needs root"]
+#[ignore = "stage hosts: needs root"]
 fn volume_check_passes_on_version_4() -> Result<()> {
     VERSION_4.enter(volume_check_passes)
 }
 
 #[test]
-#[ignore = "stage nfs: needs root"]
+#[ignore = "stage hosts: needs root"]
 fn volume_check_passes_on_version_3() -> Result<()> {
     VERSION_3.enter(volume_check_passes)
 }
@@ -102,13 +102,13 @@ fn cached_lookups_are_rejected(hosts: Hosts) -> Result<()> {
 }
 
 #[test]
-#[ignore = "stage nfs: needs root"]
+#[ignore = "stage hosts: needs root"]
 fn cached_lookups_are_rejected_on_version_4() -> Result<()> {
     cached_lookups_are_rejected(Hosts::Nfs("vers=4.2,hard"))
 }
 
 #[test]
-#[ignore = "stage nfs: needs root"]
+#[ignore = "stage hosts: needs root"]
 fn cached_lookups_are_rejected_on_version_3() -> Result<()> {
     cached_lookups_are_rejected(Hosts::Nfs("vers=3,hard"))
 }
@@ -142,19 +142,19 @@ fn idle_brokers_send_few_requests(hosts: Hosts) -> Result<()> {
 }
 
 #[test]
-#[ignore = "stage nfs: needs root"]
+#[ignore = "stage hosts: needs root"]
 fn idle_brokers_send_few_requests_on_version_4() -> Result<()> {
     idle_brokers_send_few_requests(VERSION_4)
 }
 
 #[test]
-#[ignore = "stage nfs: needs root"]
+#[ignore = "stage hosts: needs root"]
 fn idle_brokers_send_few_requests_on_version_3() -> Result<()> {
     idle_brokers_send_few_requests(VERSION_3)
 }
 
 #[test]
-#[ignore = "stage nfs: needs root"]
+#[ignore = "stage hosts: needs root"]
 fn a_deleted_topic_leaves_no_directory_and_no_descriptor() -> Result<()> {
     VERSION_4.enter(|dir| {
         let mut broker = Gateway::start(&dir.join("data"), &options(VERSION_4, 0))?;

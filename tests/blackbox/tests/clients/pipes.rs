@@ -6,6 +6,7 @@
 //! per transaction). `FENCEPOST_FLIGHTS_SEED` and `FENCEPOST_FLIGHTS_BROKER` work as in the
 //! `flights` suite.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -14,7 +15,7 @@ use blackbox::hosts::{Hosts, stateless};
 use blackbox::pipes::Client;
 use blackbox::pipes::scenario::{Scenario, run};
 use blackbox::servers::Product;
-use blackbox::{env_number, kill_seed};
+use blackbox::{env_number, kill_seed, scaled};
 
 use crate::nfs;
 
@@ -22,13 +23,14 @@ fn run_all_clients(version: u8) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;
     let kills = match kind {
         Kind::Fencepost | Kind::Cluster => {
-            usize::try_from(env_number("FENCEPOST_PIPES_KILLS", 6)?)?
+            usize::try_from(env_number("FENCEPOST_PIPES_KILLS", scaled(3, 6))?)?
         }
         Kind::Kafka => 1,
     };
+    let records = env_number("FENCEPOST_PIPES_RECORDS", scaled(10_000, 20_000))?;
     let scenario = Scenario {
         clients: &Client::ALL,
-        records: usize::try_from(env_number("FENCEPOST_PIPES_RECORDS", 20_000)?)?,
+        records: usize::try_from(records)?,
         broker_kills: kills,
         client_kills: 2 * kills,
         version,
@@ -136,15 +138,15 @@ fn three_brokers_through_a_kill_a_pause_and_a_rolling_restart() -> anyhow::Resul
 }
 
 #[test]
-#[ignore = "stage cluster: takes ten minutes"]
-fn three_brokers_for_ten_minutes_with_version_1() -> anyhow::Result<()> {
-    on_three_brokers(THREE, 1, 600)
+#[ignore = "stage cluster: needs real clients"]
+fn three_brokers_under_outages_with_version_1() -> anyhow::Result<()> {
+    on_three_brokers(THREE, 1, scaled(60, 600))
 }
 
 #[test]
-#[ignore = "stage cluster: takes ten minutes"]
-fn three_brokers_for_ten_minutes_with_version_2() -> anyhow::Result<()> {
-    on_three_brokers(THREE, 2, 600)
+#[ignore = "stage cluster: needs real clients"]
+fn three_brokers_under_outages_with_version_2() -> anyhow::Result<()> {
+    on_three_brokers(THREE, 2, scaled(60, 600))
 }
 
 /// The members of one group are killed as often as the brokers.
@@ -161,9 +163,9 @@ fn three_brokers_with_the_consumer_protocol() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "stage cluster: takes ten minutes"]
-fn three_brokers_for_ten_minutes_with_the_consumer_protocol() -> anyhow::Result<()> {
-    in_one_consumer_group(THREE, 600)
+#[ignore = "stage cluster: needs real clients"]
+fn three_brokers_under_outages_with_the_consumer_protocol() -> anyhow::Result<()> {
+    in_one_consumer_group(THREE, scaled(60, 600))
 }
 
 /// The server is killed once, and then the broker.
@@ -177,7 +179,7 @@ fn briefly_on(store: Product) -> anyhow::Result<()> {
 }
 
 fn three_brokers_on(store: Product) -> anyhow::Result<()> {
-    let seconds = env_number("FENCEPOST_PIPES_SECONDS", 600)?.try_into()?;
+    let seconds = env_number("FENCEPOST_PIPES_SECONDS", scaled(60, 600))?.try_into()?;
     let (store, scenario) = (Some(store), outages(THREE, 2, seconds)?);
     run_scenario(Kind::Cluster, Scenario { store, ..scenario })
 }
@@ -189,8 +191,8 @@ fn librdkafka_on_postgres() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "stage cluster-stores: takes ten minutes"]
-fn three_brokers_on_postgres_for_ten_minutes() -> anyhow::Result<()> {
+#[ignore = "stage cluster: needs real clients"]
+fn three_brokers_on_postgres_under_outages() -> anyhow::Result<()> {
     three_brokers_on(Product::Postgres)
 }
 
@@ -201,15 +203,15 @@ fn librdkafka_on_s3() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "stage cluster-stores: takes ten minutes"]
-fn three_brokers_on_s3_for_ten_minutes() -> anyhow::Result<()> {
+#[ignore = "stage cluster: needs real clients"]
+fn three_brokers_on_s3_under_outages() -> anyhow::Result<()> {
     three_brokers_on(Product::Minio)
 }
 
 #[test]
-#[ignore = "stage cluster-stores: takes ten minutes"]
-fn three_brokers_with_an_archive_for_ten_minutes() -> anyhow::Result<()> {
-    let seconds = env_number("FENCEPOST_PIPES_SECONDS", 600)?.try_into()?;
+#[ignore = "stage cluster: needs real clients"]
+fn three_brokers_with_an_archive_under_outages() -> anyhow::Result<()> {
+    let seconds = env_number("FENCEPOST_PIPES_SECONDS", scaled(60, 600))?.try_into()?;
     let scenario = Scenario {
         store: Some(Product::Postgres),
         has_archive: true,
@@ -262,7 +264,25 @@ fn rolling_upgrade_from_e6f2165a_with_state_on_s3() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "stage growth: needs the released binary"]
+#[ignore = "stage upgrade: needs the released binary"]
+fn rolling_upgrade_from_95c3fd0c_on_the_journal() -> anyhow::Result<()> {
+    upgrade("95c3fd0c", None, false)
+}
+
+#[test]
+#[ignore = "stage upgrade: needs the released binary and PostgreSQL"]
+fn rolling_upgrade_from_95c3fd0c_with_state_on_postgres() -> anyhow::Result<()> {
+    upgrade("95c3fd0c", Some(Product::Postgres), true)
+}
+
+#[test]
+#[ignore = "stage upgrade: needs the released binary, PostgreSQL and MinIO"]
+fn rolling_upgrade_from_95c3fd0c_with_state_on_s3() -> anyhow::Result<()> {
+    upgrade("95c3fd0c", Some(Product::Minio), true)
+}
+
+#[test]
+#[ignore = "stage upgrade: needs the released binary"]
 fn one_broker_of_e6f2165a_grows_to_three() -> anyhow::Result<()> {
     let scenario = Scenario {
         release: Some("e6f2165a"),
@@ -275,7 +295,7 @@ fn one_broker_of_e6f2165a_grows_to_three() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "stage growth: needs PostgreSQL"]
+#[ignore = "stage cluster: needs PostgreSQL"]
 fn one_stateless_broker_grows_to_six_and_shrinks_to_two() -> anyhow::Result<()> {
     let scenario = Scenario {
         store: Some(Product::Postgres),
@@ -283,7 +303,7 @@ fn one_stateless_broker_grows_to_six_and_shrinks_to_two() -> anyhow::Result<()> 
         sizes: &[1, 6, 2],
         has_cleanup: true,
         broker_kills: 3,
-        ..outages(&THREE[..2], 2, 150)?
+        ..outages(&THREE[..2], 2, scaled(90, 150))?
     };
     run_scenario(Kind::Cluster, scenario)
 }
@@ -318,13 +338,13 @@ fn run_on_hosts(hosts: Hosts, mut scenario: Scenario) -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "stage nfs: needs root and librdkafka"]
+#[ignore = "stage hosts: needs root and librdkafka"]
 fn three_brokers_on_nfs_4() -> anyhow::Result<()> {
     on_hosts(nfs::VERSION_4, None)
 }
 
 #[test]
-#[ignore = "stage nfs: needs root and librdkafka"]
+#[ignore = "stage hosts: needs root and librdkafka"]
 fn three_brokers_on_nfs_3() -> anyhow::Result<()> {
     on_hosts(nfs::VERSION_3, None)
 }
@@ -341,33 +361,34 @@ fn network_partitions_on_s3() -> anyhow::Result<()> {
     on_hosts(Hosts::Network, Some(Product::Minio))
 }
 
-/// Every fault twice. To repeat a part of the run, set `FENCEPOST_PIPES_FIRST_OUTAGE` and the
-/// number of outages in `FENCEPOST_PIPES_KILLS`.
-fn stateless_for_ten_minutes(store: Product) -> anyhow::Result<()> {
+/// The faults with the indexes `short`, or every fault twice in the long form. To repeat a part of
+/// the run, set `FENCEPOST_PIPES_FIRST_OUTAGE`, and the count in `FENCEPOST_PIPES_KILLS`.
+fn stateless_under_outages(store: Product, short: Range<u64>) -> anyhow::Result<()> {
     let all = 2 * stateless::FAULTS.len();
-    let first = env_number("FENCEPOST_PIPES_FIRST_OUTAGE", 0)?.try_into()?;
-    let count = env_number("FENCEPOST_PIPES_KILLS", all as u64)?.try_into()?;
+    let Range { start, end } = scaled(short, 0..all as u64);
+    let first = env_number("FENCEPOST_PIPES_FIRST_OUTAGE", start)?.try_into()?;
+    let count = env_number("FENCEPOST_PIPES_KILLS", end - start)?.try_into()?;
     let faults = stateless::FAULTS.into_iter().cycle();
     let faults: Vec<_> = faults.skip(first).take(count).collect();
     let scenario = Scenario {
         broker_kills: count,
         has_cleanup: true,
         store: Some(store),
-        ..outages(&THREE[..2], 2, (600 * count / all).try_into()?)?
+        ..outages(&THREE[..2], 2, (scaled(390, 600) * count / all).try_into()?)?
     };
     run_on_hosts(Hosts::Stateless(faults.leak()), scenario)
 }
 
 #[test]
-#[ignore = "stage hosts: needs root, and takes ten minutes"]
-fn stateless_on_postgres_for_ten_minutes() -> anyhow::Result<()> {
-    stateless_for_ten_minutes(Product::Postgres)
+#[ignore = "stage hosts: needs root, clients and servers"]
+fn stateless_on_postgres_under_outages() -> anyhow::Result<()> {
+    stateless_under_outages(Product::Postgres, 0..7)
 }
 
 #[test]
-#[ignore = "stage hosts: needs root, and takes ten minutes"]
-fn stateless_on_s3_for_ten_minutes() -> anyhow::Result<()> {
-    stateless_for_ten_minutes(Product::Minio)
+#[ignore = "stage hosts: needs root, clients and servers"]
+fn stateless_on_s3_under_outages() -> anyhow::Result<()> {
+    stateless_under_outages(Product::Minio, 7..stateless::FAULTS.len() as u64)
 }
 
 #[test]

@@ -190,13 +190,13 @@ fn moves_survive_a_kill_and_a_deletion(server: Option<&Arc<Server>>, has_sql: bo
 }
 
 #[test]
-#[ignore = "stage growth: waits for takeovers"]
+#[ignore = "stage cluster: waits for takeovers"]
 fn on_the_journal() {
     moves_survive_a_kill_and_a_deletion(None, false);
 }
 
 #[test]
-#[ignore = "stage growth: waits for takeovers"]
+#[ignore = "stage cluster: waits for takeovers"]
 fn a_move_waits_while_writes_are_not_synced() {
     let mut it = Grown::new(None, None);
     it.start_slowly();
@@ -213,7 +213,7 @@ fn a_move_waits_while_writes_are_not_synced() {
 }
 
 #[test]
-#[ignore = "stage growth: waits for a cluster to grow"]
+#[ignore = "stage cluster: waits for a cluster to grow"]
 fn a_throttle_below_the_write_rate_is_reported() {
     let it = Grown::new(None, None);
     let admin = it.cluster.brokers[0].admin_address();
@@ -233,19 +233,19 @@ fn a_throttle_below_the_write_rate_is_reported() {
 }
 
 #[test]
-#[ignore = "stage growth: needs PostgreSQL"]
+#[ignore = "stage cluster: needs PostgreSQL"]
 fn on_postgres() {
     moves_survive_a_kill_and_a_deletion(Some(&Server::start(Product::Postgres).unwrap()), true);
 }
 
 #[test]
-#[ignore = "stage growth: needs MinIO"]
+#[ignore = "stage cluster: needs MinIO"]
 fn on_s3() {
     moves_survive_a_kill_and_a_deletion(Some(&Server::start(Product::Minio).unwrap()), false);
 }
 
 #[test]
-#[ignore = "stage growth: needs PostgreSQL and MinIO"]
+#[ignore = "stage cluster: needs PostgreSQL and MinIO"]
 fn on_the_archive() {
     let server = Server::start(Product::Postgres).unwrap();
     server.add_archive();
@@ -253,7 +253,7 @@ fn on_the_archive() {
 }
 
 #[test]
-#[ignore = "stage growth: needs the released binary"]
+#[ignore = "stage upgrade: needs the released binary"]
 fn a_broker_of_e6f2165a_prevents_moves_until_it_is_paused_and_then_exits() {
     let mut it = Grown::new(None, Some(&cache_dir().join("released/fencepost-e6f2165a")));
     let error = it
@@ -286,7 +286,7 @@ fn a_broker_of_e6f2165a_prevents_moves_until_it_is_paused_and_then_exits() {
 }
 
 #[test]
-#[ignore = "stage growth: needs Kafka's tools"]
+#[ignore = "stage cluster: needs Kafka's tools"]
 fn kafka_reassign_partitions_executes_lists_cancels_and_verifies() {
     let mut it = Grown::new(None, None);
     let (file, address) = (it.dir.path().join("plan.json"), it.cluster.bootstrap());

@@ -41,7 +41,7 @@ fn commands_and_console_agree_with_confluents_serializers() {
 }
 
 #[test]
-#[ignore = "stage debezium: needs Kafka Connect and PostgreSQL"]
+#[ignore = "stage tables: needs Kafka Connect and PostgreSQL"]
 fn debezium_and_apply_keep_a_copy_equal() {
     pytest(&["test_debezium.py"], &connect_class_path().unwrap());
 }

@@ -252,7 +252,7 @@ async fn read_the_oldest(address: String, log: Arc<Log>, partition: i32) -> Read
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "stage space: writes 2 GB"]
+#[ignore = "stage resources: writes 2 GB"]
 async fn retention_bounds_disk_usage_under_sustained_writes() {
     let size = Size::from_env();
     let dir = tempfile::tempdir().unwrap();

@@ -472,7 +472,10 @@ fn every_ignored_test_is_run_by_a_stage() {
         for line in lines.filter(|line| line.starts_with("#[ignore")) {
             let stage = line.strip_prefix("#[ignore = \"stage ");
             let stage = stage.and_then(|rest| rest.split_once(": "));
-            let is_run = |(name, _)| stages.contains(&format!("    run_marked {name} "));
+            let is_run = |(name, _)| {
+                stages.contains(&format!("    run_marked {name} "))
+                    || stages.contains(&format!("    find_marked {name}\n"))
+            };
             assert!(stage.is_some_and(is_run), "{}: {line}", source.path);
         }
     }

@@ -100,7 +100,7 @@ async fn produce_until(
 }
 
 #[tokio::test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 async fn produce_is_retriable_on_a_full_disk_and_recovers() {
     if skipped_on_kafka() {
         return;
@@ -153,7 +153,7 @@ async fn produce_is_retriable_on_a_full_disk_and_recovers() {
 }
 
 #[tokio::test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 async fn create_topics_on_a_full_disk_gets_a_retriable_error() {
     if skipped_on_kafka() {
         return;
@@ -188,7 +188,7 @@ async fn create_topics_on_a_full_disk_gets_a_retriable_error() {
 }
 
 #[tokio::test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 async fn full_disk_is_reported_and_logged_once() {
     if skipped_on_kafka() {
         return;
@@ -286,7 +286,7 @@ async fn await_blocked_startup(gateway: &mut Gateway, times: usize) -> String {
 const WAITING_MESSAGE: &str = "startup is waiting for free space";
 
 #[tokio::test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 async fn broker_killed_on_a_full_disk_starts_once_space_is_freed() {
     if skipped_on_kafka() {
         return;
@@ -327,7 +327,7 @@ async fn broker_killed_on_a_full_disk_starts_once_space_is_freed() {
 }
 
 #[tokio::test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 async fn broker_starts_on_a_disk_that_it_filled_itself() {
     if skipped_on_kafka() {
         return;
@@ -386,7 +386,7 @@ fn count_files(dir: &Path, begin: &str, end: &str) -> usize {
 }
 
 #[tokio::test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 async fn deletion_works_on_a_disk_filled_by_another_process() {
     if skipped_on_kafka() {
         return;
@@ -442,7 +442,7 @@ async fn deletion_works_on_a_disk_filled_by_another_process() {
 }
 
 #[tokio::test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 async fn full_log_disk_loses_only_log_lines() {
     if skipped_on_kafka() {
         return;
@@ -481,7 +481,7 @@ async fn full_log_disk_loses_only_log_lines() {
 }
 
 #[tokio::test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 async fn sigterm_on_a_full_disk_shuts_down_cleanly() {
     if skipped_on_kafka() {
         return;
@@ -514,7 +514,7 @@ async fn open_transaction(client: &mut RawClient) -> Session {
 }
 
 #[tokio::test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 async fn commit_blocked_by_a_full_disk_completes_exactly_once() {
     if skipped_on_kafka() {
         return;
@@ -567,7 +567,7 @@ async fn commit_blocked_by_a_full_disk_completes_exactly_once() {
 }
 
 #[tokio::test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 async fn deleting_or_compacting_an_interleaved_topic_frees_space() {
     if skipped_on_kafka() {
         return;
@@ -631,7 +631,7 @@ async fn deleting_or_compacting_an_interleaved_topic_frees_space() {
 }
 
 #[test]
-#[ignore = "stage full-disks: needs root"]
+#[ignore = "stage disks: needs root"]
 fn a_mirror_stops_on_a_full_disk_and_resumes() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(&dir.path().join("disk"), 96);
@@ -661,7 +661,7 @@ fn a_mirror_stops_on_a_full_disk_and_resumes() {
 }
 
 #[tokio::test]
-#[ignore = "stage full-disks: mounts a tmpfs"]
+#[ignore = "stage disks: mounts a tmpfs"]
 async fn a_move_that_does_not_fit_leaves_the_space_to_producers() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(&dir.path().join("disk"), 96);

@@ -318,14 +318,14 @@ async fn pipelined_requests_get_the_same_responses_as_sequential_ones() {
 /// A request that must run alone waits for the previous one, which another task completes. A lost
 /// wake-up there is rare, and needs threads that compete for the cores.
 #[test]
-#[ignore = "stage stores: takes two minutes"]
+#[ignore = "stage stores: is slow"]
 fn request_waiting_for_its_predecessor_never_misses_the_wakeup() {
     let race = async || {
         let target = Target::start(&[("store", "memory:")]);
         let mut client = target.with_topic("order-race", 1).await;
         let pair = |_| [produce("order-race", plain(1)), describe("order-race")];
         let calls: Vec<_> = (0..250).flat_map(pair).collect();
-        for round in 1..=200 {
+        for round in 1..=blackbox::scaled(20, 200) {
             let responses = pipelined(&mut client, &calls).await;
             assert_eq!(responses[498], format!("(0, {})", round * 250 - 1));
         }

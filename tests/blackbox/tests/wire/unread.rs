@@ -124,7 +124,7 @@ async fn stalled_client_is_closed_under_memory_pressure() {
 
 /// Large describe responses share the budget, and are not built until it has space for them.
 #[tokio::test]
-#[ignore = "stage space: is slow"]
+#[ignore = "stage resources: is slow"]
 async fn unread_describe_configs_responses_use_bounded_memory() {
     if skipped_on_kafka() {
         return;

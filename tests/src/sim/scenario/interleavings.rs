@@ -200,7 +200,7 @@ fn an_old_owners_compaction_during_recovery_loses_nothing() {
 }
 
 #[test]
-#[ignore = "stage stores: takes half a minute"]
+#[ignore = "stage disks: takes half a minute"]
 fn an_old_owners_file_removal_during_recovery_loses_nothing() {
     resume_compaction_during_recovery(Remove);
 }

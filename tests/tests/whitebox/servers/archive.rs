@@ -268,7 +268,7 @@ async fn lookups_agree_with_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "stage stores: needs PostgreSQL and MinIO"]
+#[ignore = "stage store-matrix: needs PostgreSQL and MinIO"]
 async fn conforms_while_everything_moves() {
     let server = servers();
     for point in points() {

@@ -324,7 +324,7 @@ fn corruption_anywhere_is_reported_or_harmless() {
 }
 
 #[test]
-#[ignore = "stage stores: takes a minute"]
+#[ignore = "stage disks: takes a minute"]
 fn many_corruptions_of_each_file_are_reported_or_harmless() {
     let (corruptions, detected) = corrupt_each_file(usize::MAX);
     assert!(corruptions > 250 && detected > 150);

@@ -63,9 +63,9 @@ async fn create_lazy_files(address: &str) -> Result<()> {
 
 /// Fails if a resource's mean in the last third exceeds that in the middle third by over a tenth.
 #[test]
-#[ignore = "stage soak: takes 30 minutes"]
+#[ignore = "stage resources: takes minutes"]
 fn resources_level_off() -> Result<()> {
-    let minutes = blackbox::env_number("SOAK_MINUTES", 30)?;
+    let minutes = blackbox::env_number("SOAK_MINUTES", blackbox::scaled(3, 30))?;
     let mut load = Load::start(
         Subject::Fencepost,
         &std::env::temp_dir(),

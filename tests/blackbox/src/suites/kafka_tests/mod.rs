@@ -3,6 +3,7 @@
 
 mod known;
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -34,7 +35,8 @@ fn names(causes: &[Cause]) -> Vec<String> {
         .collect()
 }
 
-/// Runs the tests whose name contains a part of the comma-separated `filter`.
+/// Runs the tests whose name contains a part of the comma-separated `filter`. Without a
+/// filter, the short form runs every fourth test of each class.
 ///
 /// # Errors
 /// If an unlisted test fails, a listed one passes, or one has no result.
@@ -60,6 +62,9 @@ pub fn check(filter: &str) -> Result<()> {
     tests.retain(|name| left_out.iter().all(|it| it != name));
     tests.retain(|name| filter.split(',').any(|part| name.contains(part)));
     ensure!(!tests.is_empty(), "no test that may run matches {filter:?}");
+    if filter.is_empty() {
+        tests = sample(&tests, crate::scaled(4, 1));
+    }
 
     let jvms: Vec<usize> = (0..JVMS.min(tests.len())).collect();
     let outcome = in_parallel(JVMS, &jvms, |jvm| {
@@ -73,6 +78,22 @@ pub fn check(filter: &str) -> Result<()> {
         "Kafka's tests: {passed} pass, {failed} fail as listed"
     ));
     Ok(std::fs::remove_dir_all(dir)?)
+}
+
+/// Every `step`th test of each class. Reports the others as skipped.
+fn sample<'a>(tests: &[&'a str], step: usize) -> Vec<&'a str> {
+    let mut seen = HashMap::<_, usize>::new();
+    let mut chosen = Vec::new();
+    for name in tests {
+        let count = seen.entry(name.split('.').next()).or_default();
+        if count.is_multiple_of(step) {
+            chosen.push(*name);
+        } else {
+            crate::skip_case(name);
+        }
+        *count += 1;
+    }
+    chosen
 }
 
 /// Runs `KafkaTests` and returns its output.
@@ -140,10 +161,10 @@ pub(super) fn section() -> String {
     let (failing, left_out) = (names(FAILING).len(), names(LEFT_OUT).len());
     format!(
         "## Apache Kafka's integration tests\n\n\
-         `scripts/test.sh full kafka-tests` runs the cluster tests of `kafka-tools` {VERSION}, \
-         unmodified, on\nFencepost brokers. Of {TOTAL} tests, {} pass, {failing} fail and \
-         {left_out} are left out. The stage fails if any\nother test fails, or if a test that is \
-         listed as failing passes.\n\n\
+         `scripts/test.sh full --long kafka-tests` runs the cluster tests of `kafka-tools` \
+         {VERSION}, unmodified, on\nFencepost brokers. Of {TOTAL} tests, {} pass, {failing} fail \
+         and {left_out} are left out. The stage fails if any\nother test fails, or if a test that \
+         is listed as failing passes.\n\n\
          ### Tests that fail\n\n{}\n\n### Tests that are left out\n\n{}",
         TOTAL - failing - left_out,
         table(FAILING),

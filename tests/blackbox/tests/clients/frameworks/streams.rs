@@ -9,6 +9,7 @@ use blackbox::flights::broker::Kind;
 use blackbox::flights::child::{ChildProcess, Streams, java_from, with_args};
 use blackbox::flights::deadline::Deadline;
 use blackbox::process::cache_dir;
+use blackbox::scaled;
 
 use super::{Fixture, random_count};
 
@@ -73,7 +74,9 @@ fn count(kind: Kind, version: &str, duration: Duration) -> anyhow::Result<()> {
     let mut expected = BTreeMap::new();
     let mut total = 0;
     let mut program = start_counter(&fixture, 0)?;
-    let (kills, clock) = (fixture.kills, Deadline::after(duration));
+    // A cluster's outages are in turn a kill, a pause and a rolling restart.
+    let kills = fixture.kills.max(if kind == Kind::Cluster { 3 } else { 0 });
+    let clock = Deadline::after(duration);
     for run_number in
         (1..).take_while(|run_number| *run_number <= kills || clock.elapsed() < duration)
     {
@@ -112,13 +115,13 @@ fn streams_count_exactly_once() -> anyhow::Result<()> {
 }
 
 #[test]
-#[ignore = "stage frameworks: takes ten minutes"]
-fn three_brokers_for_ten_minutes_with_version_1() -> anyhow::Result<()> {
-    count(Kind::Cluster, "1", Duration::from_mins(10))
+#[ignore = "stage frameworks: needs a JVM"]
+fn three_brokers_under_outages_with_version_1() -> anyhow::Result<()> {
+    count(Kind::Cluster, "1", Duration::from_mins(scaled(1, 10)))
 }
 
 #[test]
-#[ignore = "stage frameworks: takes ten minutes"]
-fn three_brokers_for_ten_minutes_with_version_2() -> anyhow::Result<()> {
-    count(Kind::Cluster, "2", Duration::from_mins(10))
+#[ignore = "stage frameworks: needs a JVM"]
+fn three_brokers_under_outages_with_version_2() -> anyhow::Result<()> {
+    count(Kind::Cluster, "2", Duration::from_mins(scaled(1, 10)))
 }

@@ -9,7 +9,7 @@ use blackbox::flights::broker::Kind;
 use blackbox::groups::member::Client;
 use blackbox::groups::scenario::{Scenario, run};
 
-/// Kills of the broker in one group of each client.
+/// Kills of the broker in one group of each client. The short form has a third of all kills.
 const MANY_KILLS: usize = 20;
 /// Kills of the broker in every other group.
 const KILLS: usize = 6;
@@ -25,7 +25,7 @@ fn run_group(clients: &'static [Client], kills: usize) -> anyhow::Result<()> {
 fn run_scenario(clients: &'static [Client], kills: usize, is_rolling: bool) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;
     let kills = match kind {
-        Kind::Fencepost | Kind::Cluster => kills,
+        Kind::Fencepost | Kind::Cluster => blackbox::scaled(kills / 3, kills),
         Kind::Kafka => 2,
     };
     let seed = blackbox::kill_seed()?;

@@ -32,13 +32,13 @@ use super::{
 use crate::console::browse;
 
 #[test]
-#[ignore = "stage inspect: needs Apache Kafka and Chromium"]
+#[ignore = "stage rehearsal: needs Apache Kafka and Chromium"]
 fn console_resolves_an_incident_on_kafka_3_3() {
     resolve_incident("3.3.2");
 }
 
 #[test]
-#[ignore = "stage inspect: needs Apache Kafka and Chromium"]
+#[ignore = "stage rehearsal: needs Apache Kafka and Chromium"]
 fn console_resolves_an_incident_on_kafka_4_4() {
     resolve_incident("4.4.0");
 }

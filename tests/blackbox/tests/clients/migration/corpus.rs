@@ -8,6 +8,18 @@ use serde::Deserialize;
 
 /// A drill mostly waits.
 const CONCURRENT_DRILLS: usize = 10;
+/// The applications of the short form. They include each language.
+const SAMPLE: [&str; 9] = [
+    "manual-commit",
+    "go-transact-session",
+    "commit-before-produce",
+    "ignore-delivery-errors",
+    "transaction-per-topic",
+    "totals-in-memory",
+    "sink-increment",
+    "java-abort-no-rewind",
+    "go-offsets-after-transaction",
+];
 
 #[derive(Deserialize)]
 struct Corpus {
@@ -67,17 +79,23 @@ impl Application {
 }
 
 #[test]
-#[ignore = "stage corpus: needs Python, Java and Go clients"]
+#[ignore = "stage drill: needs Python, Java and Go clients"]
 fn every_faulty_application_fails_and_every_correct_one_passes() {
     let (faulty, correct): (Vec<_>, Vec<_>) = applications()
         .into_iter()
         .partition(|it| it.mistake.is_some());
     assert!(faulty.len() >= 20 && correct.len() >= 6);
     // The correct ones take longest.
-    let (queue, wrong) = (
-        Mutex::new(correct.iter().chain(&faulty)),
-        Mutex::new(Vec::new()),
-    );
+    let (chosen, others): (Vec<_>, Vec<_>) = correct
+        .iter()
+        .chain(&faulty)
+        .partition(|it| blackbox::scaled(SAMPLE.contains(&&*it.name), true));
+    assert!(chosen.len() >= SAMPLE.len());
+    for application in others {
+        blackbox::skip_case(&application.name);
+    }
+    let queue = Mutex::new(chosen.into_iter());
+    let wrong = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..CONCURRENT_DRILLS {
             scope.spawn(|| {

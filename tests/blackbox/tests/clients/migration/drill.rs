@@ -60,13 +60,13 @@ fn the_example_passes_the_presets_for_one_instance() {
 }
 
 #[test]
-#[ignore = "stage clients: needs librdkafka"]
+#[ignore = "stage drill: needs librdkafka"]
 fn the_example_passes_every_preset() {
     expect_text(0, &drill("", ""), &["Result: passed (passed: 32)"]);
 }
 
 #[test]
-#[ignore = "stage clients: needs librdkafka"]
+#[ignore = "stage drill: needs librdkafka"]
 fn a_consumer_that_reads_aborted_records_fails_in_every_mode() {
     for (flags, found) in [
         ("--at-least-once", "duplicated, such as"),
@@ -84,14 +84,14 @@ fn a_consumer_that_reads_aborted_records_fails_in_every_mode() {
 }
 
 #[test]
-#[ignore = "stage clients: needs librdkafka"]
+#[ignore = "stage drill: needs librdkafka"]
 fn a_zombie_that_commits_without_its_generation_is_caught() {
     let arguments = drill("--preset zombie", "no-generation");
     fails(1, &arguments, &["duplicated, such as"]);
 }
 
 #[test]
-#[ignore = "stage clients: needs librdkafka"]
+#[ignore = "stage drill: needs librdkafka"]
 fn records_that_are_kept_across_a_rebalance_are_caught() {
     let input = file("a\nb");
     let flags = format!(
@@ -103,7 +103,7 @@ fn records_that_are_kept_across_a_rebalance_are_caught() {
 }
 
 #[test]
-#[ignore = "stage clients: needs librdkafka"]
+#[ignore = "stage drill: needs librdkafka"]
 fn instances_that_share_their_ids_replace_each_other() {
     let script = changed_example("DRILL_INSTANCE", "UNSET_VARIABLE");
     let arguments = drill_script(
@@ -115,7 +115,7 @@ fn instances_that_share_their_ids_replace_each_other() {
 }
 
 #[test]
-#[ignore = "stage clients: needs librdkafka"]
+#[ignore = "stage drill: needs librdkafka"]
 fn a_drill_whose_presets_are_all_skipped_is_inconclusive() {
     let alone = "assert sys.argv.pop() == '0', 'the port is in use'\nMISTAKES = (";
     let script = changed_example("MISTAKES = (", alone);
@@ -128,7 +128,7 @@ fn a_drill_whose_presets_are_all_skipped_is_inconclusive() {
 }
 
 #[test]
-#[ignore = "stage clients: needs librdkafka"]
+#[ignore = "stage drill: needs librdkafka"]
 fn the_hang_of_librdkafka_is_reported_with_its_remedy() {
     // The library's own hang is a race, so this application always hangs at a lost connection.
     let hang = r#""error_cb": lambda _: time.sleep(600)"#;
@@ -163,7 +163,7 @@ fn offsets_outside_the_transaction_cause_reproducible_duplicates() {
 }
 
 #[test]
-#[ignore = "stage clients: needs librdkafka"]
+#[ignore = "stage drill: needs librdkafka"]
 fn the_other_mistakes_are_caught() {
     fails(1, &drill("--preset fence", "no-rewind"), &["lost, such as"]);
     let flags = "--preset lost-produce-response --preset fence";
@@ -179,7 +179,7 @@ fn the_other_mistakes_are_caught() {
 }
 
 #[test]
-#[ignore = "stage clients: needs librdkafka"]
+#[ignore = "stage drill: needs librdkafka"]
 fn input_comes_from_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("lines");
@@ -281,7 +281,7 @@ fn invalid_records_and_a_failed_reset_stop_the_drill() {
 }
 
 #[test]
-#[ignore = "stage clients: needs librdkafka"]
+#[ignore = "stage drill: needs librdkafka"]
 fn crash_points_that_were_not_tried_are_named() {
     let flags = "--preset produce-error --no-produce-errors";
     let many = changed_example(r#""output""#, r#"f"output-{record.offset() % 21}""#);

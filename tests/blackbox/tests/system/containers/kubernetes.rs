@@ -62,7 +62,7 @@ fn admin(engine: &Engine, scheme: &str, path: &str) -> String {
 }
 
 #[test]
-#[ignore = "stage kubernetes: needs root and Podman"]
+#[ignore = "stage containers: needs root and Podman"]
 fn one_broker_keeps_its_records_and_tokens_across_an_upgrade() {
     let engine = with_control_plane();
     let [install] = commands(PAGE, "One broker on a disk");
@@ -86,7 +86,7 @@ fn one_broker_keeps_its_records_and_tokens_across_an_upgrade() {
 }
 
 #[test]
-#[ignore = "stage kubernetes: needs root and Podman"]
+#[ignore = "stage containers: needs root and Podman"]
 fn three_brokers_survive_a_rolling_restart_and_a_database_outage() {
     let engine = with_control_plane();
     engine.run(
@@ -128,7 +128,7 @@ fn three_brokers_survive_a_rolling_restart_and_a_database_outage() {
 }
 
 #[test]
-#[ignore = "stage kubernetes: needs root and Podman"]
+#[ignore = "stage containers: needs root and Podman"]
 fn brokers_spread_over_nodes_and_zones_unless_values_say_otherwise() {
     let engine = with_helm();
     let render = |values: &str| {
@@ -173,7 +173,7 @@ fn brokers_spread_over_nodes_and_zones_unless_values_say_otherwise() {
 }
 
 #[test]
-#[ignore = "stage kubernetes: needs root and Podman"]
+#[ignore = "stage containers: needs root and Podman"]
 fn the_packaged_chart_has_the_alert_rules() {
     let engine = with_helm();
     engine.run(
@@ -193,7 +193,7 @@ fn the_packaged_chart_has_the_alert_rules() {
 }
 
 #[test]
-#[ignore = "stage kubernetes: needs root and Podman"]
+#[ignore = "stage containers: needs root and Podman"]
 fn bad_values_are_rejected_with_their_cause() {
     let engine = with_helm();
     for (values, cause) in [

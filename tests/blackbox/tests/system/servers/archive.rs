@@ -350,3 +350,9 @@ fn a_cluster_gains_an_archive_and_expels_a_paused_broker() {
 fn a_cluster_of_e6f2165a_gains_an_archive() {
     gains_an_archive(Some(cache_dir().join("released/fencepost-e6f2165a")));
 }
+
+#[test]
+#[ignore = "stage upgrade: needs the released binary, PostgreSQL and MinIO"]
+fn a_cluster_of_95c3fd0c_gains_an_archive() {
+    gains_an_archive(Some(cache_dir().join("released/fencepost-95c3fd0c")));
+}

@@ -139,7 +139,7 @@ fn a_quota_only_slows_the_relay() {
 }
 
 #[test]
-#[ignore = "stage table-promises: needs PostgreSQL"]
+#[ignore = "stage tables: needs PostgreSQL"]
 fn features_of_newer_servers_work() {
     let (it, _broker) = start();
     it.once(PUBLISH);

@@ -236,9 +236,9 @@ async fn exactly_once_through_each_fault() {
 }
 
 #[tokio::test]
-#[ignore = "stage tables: takes three minutes"]
-async fn exactly_once_for_three_minutes() {
-    run_on_fencepost(Duration::from_mins(3)).await;
+#[ignore = "stage tables: needs PostgreSQL"]
+async fn exactly_once_through_repeated_faults() {
+    run_on_fencepost(Duration::from_secs(blackbox::scaled(45, 180))).await;
 }
 
 #[tokio::test]

@@ -315,10 +315,10 @@ fn promises_hold_for_two_seeds() {
 }
 
 #[test]
-#[ignore = "stage table-promises: takes minutes"]
+#[ignore = "stage tables: takes minutes"]
 fn promises_hold_for_many_seeds() {
     let first = env_number("FENCEPOST_TABLE_SEED", 3).unwrap();
-    let end = first + env_number("FENCEPOST_TABLE_SEEDS", 50).unwrap();
+    let end = first + env_number("FENCEPOST_TABLE_SEEDS", blackbox::scaled(3, 50)).unwrap();
     std::thread::scope(|scope| {
         for lane in 0..3 {
             scope.spawn(move || {

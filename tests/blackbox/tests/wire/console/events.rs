@@ -82,7 +82,7 @@ async fn a_stream_is_filtered_and_can_be_resumed() {
 }
 
 #[tokio::test]
-#[ignore = "stage space: is slow"]
+#[ignore = "stage resources: is slow"]
 async fn a_reader_that_falls_behind_is_dropped_and_streams_are_limited() {
     let mut site = Console::start(&["flush.policy=os"]).await;
     let mut slow = Stream::open(&site.admin, "", "");

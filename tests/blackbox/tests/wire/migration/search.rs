@@ -341,7 +341,7 @@ async fn groups_keep_their_records_through_a_move_and_a_rollback() {
 #[tokio::test]
 #[ignore = "stage rehearsal: many seeds"]
 async fn many_faults_and_moves() {
-    for first in (100..400).step_by(100) {
+    for first in (100..blackbox::scaled(200, 400)).step_by(100) {
         search_faults(first..first + 100).await;
         search_moves(first..first + 40).await;
     }

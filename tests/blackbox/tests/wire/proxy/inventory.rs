@@ -90,7 +90,7 @@ async fn proxy_and_broker_list_the_same_usage_without_record_contents() {
 }
 
 #[tokio::test]
-#[ignore = "stage space: is slow"]
+#[ignore = "stage resources: is slow"]
 async fn names_and_clients_are_limited() {
     let (_target, proxy, admins) = start();
     let small = MetadataRequest::default().with_allow_auto_topic_creation(false);

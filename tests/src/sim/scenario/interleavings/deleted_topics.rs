@@ -281,9 +281,9 @@ fn deleted_topics_disappear_and_recreated_ones_stay_whole() {
 }
 
 #[test]
-#[ignore = "stage simulation: runs 48 seeds"]
+#[ignore = "stage simulation: runs many seeds"]
 fn deleted_topics_disappear_under_every_failure() {
-    run_seeds(48);
+    run_seeds(blackbox::scaled(12, 48));
 }
 
 #[test]

@@ -86,19 +86,19 @@ fn space_is_freed_while_a_listing_has_no_end() {
 
 #[test]
 #[ignore = "stage stores: needs MinIO, and is slow"]
-fn a_million_orphans_are_deleted_in_bounded_memory() {
-    const COUNT: u64 = 1_000_000;
-    let (mut it, generated) = restarted_with(COUNT);
+fn many_orphans_are_deleted_in_bounded_memory() {
+    let count: u64 = blackbox::scaled(400_000, 1_000_000);
+    let (mut it, generated) = restarted_with(count);
     let before = it.broker.process().rss_peak_bytes().unwrap();
     for tenth in 1..=10 {
-        let is_reached = || generated.lock().deleted >= tenth * COUNT / 10;
+        let is_reached = || generated.lock().deleted >= tenth * count / 10;
         it.eventually("orphans remain", is_reached);
     }
     let peak = it.broker.process().rss_peak_bytes().unwrap();
     let requests = generated.lock().requests;
     println!("{requests} requests; peak memory {before} bytes at startup, {peak} at the end");
     assert!(peak < before + (24 << 20));
-    assert!(requests <= 2 * COUNT / PAGE + 10);
+    assert!(requests <= 2 * count / PAGE + 10);
     it.assert_no_outage();
 }
 
