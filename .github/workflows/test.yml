@@ -16,7 +16,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # A change gets the default tier. A scheduled or manual run adds one job for each long stage.
+  # A change gets the tests of .ci/run. A scheduled or manual run adds a job for each long stage.
   plan:
     runs-on: ubuntu-24.04
     outputs:
@@ -41,7 +41,8 @@ jobs:
       matrix:
         stage: ${{ fromJSON(needs.plan.outputs.stages) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    # The long forms of `install` and `fresh` each build the workspace several times.
+    timeout-minutes: ${{ matrix.stage == 'default' && 120 || 300 }}
     # Several stages are skipped without root on Debian 12, namespaces and loop devices, or if the
     # cache or a temporary directory is on overlayfs.
     container:
@@ -58,15 +59,15 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # Stage `upgrade` builds the last release from the history.
+          # Stage `upgrade` builds earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
       # The checkout belongs to the runner's user.
       - run: git config --system --add safe.directory '*'
       - if: matrix.stage == 'default'
-        run: scripts/test.sh
+        run: .ci/run
       - if: matrix.stage != 'default'
-        run: scripts/test.sh full "$STAGE"
+        run: scripts/test.sh full --long "$STAGE"
 
   # The tests that need only Cargo, and the broker without PostgreSQL and S3.
   other-platforms:
