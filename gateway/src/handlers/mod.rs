@@ -105,7 +105,6 @@ impl Broker {
     }
 }
 
-#[allow(clippy::too_many_lines, reason = "one line for each API")]
 async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,

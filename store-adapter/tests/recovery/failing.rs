@@ -122,7 +122,6 @@ const EACH: i64 = 3;
 
 /// Fails step number `steps` while a trim and a topic deletion cause files to be unlinked and
 /// rewritten. Returns whether that step was reached.
-#[allow(clippy::too_many_lines, reason = "one story")]
 async fn reclaim_with_fault(steps: u64, outcome: StepOutcome) -> bool {
     let volume = MemoryVolume::new();
     let hook = Arc::new(FailOnce {

@@ -30,7 +30,6 @@ pub(crate) fn quota_entity(entry: &EntryData) -> Vec<EntityData> {
     parts.collect()
 }
 
-#[allow(clippy::too_many_lines, reason = "one arm for each API")]
 pub(crate) fn failed(request: &ApiRequest, error: ResponseError, reason: &str) -> ApiResponse {
     let code = error.code();
     /// A response with one failed result for each item; `fill` copies what identifies the item.

@@ -33,7 +33,6 @@ use crate::protocol::api::{ApiRequest as Api, CloseReason, Staged};
 ///
 /// `offsets!` requires Read on each topic, and `on_cluster!` the given operation on the cluster.
 #[allow(clippy::match_same_arms, reason = "they pass for different reasons")]
-#[allow(clippy::too_many_lines, reason = "one arm for each API")]
 fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
     let group = |id: &str| c.need(Read, Group, id).map(|()| Ruling::Pass);
     let txn = |id: &str| c.need(Write, TransactionalId, id).map(|()| Ruling::Pass);

@@ -1,7 +1,6 @@
 //! The files that Confluent's serializers import without registering them.
 
 /// The text of such a file. Those under `google/protobuf` come with `prost_reflect`.
-#[allow(clippy::too_many_lines, reason = "a table")]
 pub(super) fn source(path: &str) -> Option<String> {
     // The fields and symbols of all these types are numbered in order.
     let message = |name: &str, fields: &str| {
