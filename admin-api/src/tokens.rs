@@ -128,18 +128,24 @@ impl Tokens {
     }
 }
 
-/// Logs attempts with an invalid token, at a limited rate. Holds the current window and the number
-/// of attempts in it.
+/// Logs attempts with an invalid token, at a limited rate.
 #[derive(Debug, Default)]
-pub(crate) struct InvalidTokenLog(Mutex<(i64, u64)>);
+pub(crate) struct InvalidTokenLog(Mutex<Window>);
+
+/// A period of [`LOG_WINDOW_MS`], numbered from the Unix epoch.
+#[derive(Debug, Default)]
+struct Window {
+    number: i64,
+    attempts: u64,
+}
 
 impl InvalidTokenLog {
     /// `attempt_kind` is a noun phrase, such as "an admin request".
     pub(crate) fn log(&self, now_ms: i64, attempt_kind: &str, caller: Option<&str>) {
-        let (count, caller) = (self.count(now_ms), caller.unwrap_or("unknown"));
+        let count = self.count(now_ms);
         if count <= LOG_LINES {
             tracing::warn!(
-                who = caller,
+                who = caller.unwrap_or("unknown"),
                 "rejected {attempt_kind} with an invalid token"
             );
         } else if count == LOG_LINES + 1 {
@@ -150,9 +156,14 @@ impl InvalidTokenLog {
     }
 
     fn count(&self, now_ms: i64) -> u64 {
-        let (mut state, window) = (self.0.lock(), now_ms / LOG_WINDOW_MS);
-        *state = (window, if state.0 == window { state.1 + 1 } else { 1 });
-        state.1
+        let number = now_ms / LOG_WINDOW_MS;
+        let mut window = self.0.lock();
+        if window.number != number {
+            window.number = number;
+            window.attempts = 0;
+        }
+        window.attempts += 1;
+        window.attempts
     }
 }
 

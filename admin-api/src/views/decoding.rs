@@ -4,21 +4,41 @@ use gateway_schemas::{Decoded, Decoder, Error, Field, Role, SchemaId, Style};
 
 use super::record::{DecodedJson, Payload};
 
-/// The look-ups of one scan, for its keys and for its values.
-const LOOK_UPS_MAX: usize = 100;
+/// The look-ups that one scan may spend on its keys, and again on its values.
+const BUDGET: usize = 100;
 /// Binary data without a schema can seem to have a new ID in every record.
 const COST_OF_MISS: usize = 10;
+
+/// The state of a scan's keys, or of its values.
+#[derive(Debug)]
+struct RoleState {
+    /// The look-ups that remain.
+    budget: usize,
+    /// The outcome and the JSON of the current record.
+    outcome: Option<Decoded>,
+    json: Vec<u8>,
+}
+
+impl Default for RoleState {
+    fn default() -> Self {
+        Self {
+            budget: BUDGET,
+            outcome: None,
+            json: Vec::new(),
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Decoding {
     decoder: Decoder,
     awaited: Option<(Role, SchemaId)>,
-    look_ups: [usize; 2],
+    /// Indexed by [`Role`].
+    roles: [RoleState; 2],
+    /// The request has no time for more look-ups, whatever the budgets.
+    stopped: bool,
     /// After this failure of the registry, nothing more is looked up.
     outage: Option<Error>,
-    /// Those of the current record's key and value.
-    outcomes: [Option<Decoded>; 2],
-    json: [Vec<u8>; 2],
     /// The size of all JSON so far.
     pub(crate) bytes: usize,
 }
@@ -41,50 +61,47 @@ impl Decoding {
             return false;
         };
         let error = self.decoder.load(id).await;
-        self.look_ups[role as usize] += if error.is_some() { COST_OF_MISS } else { 1 };
-        if is_last {
-            self.look_ups = [LOOK_UPS_MAX; 2];
-        }
+        let cost = if error.is_some() { COST_OF_MISS } else { 1 };
+        let state = &mut self.roles[role as usize];
+        state.budget = state.budget.saturating_sub(cost);
+        self.stopped |= is_last;
         self.outage = error.filter(|it| matches!(it, Error::Unavailable(_)));
         true
     }
 
     pub(super) fn begin_record(&mut self) {
-        self.outcomes = [None, None];
+        for state in &mut self.roles {
+            state.outcome = None;
+        }
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.outcomes
+        self.roles
             .iter()
-            .any(|it| matches!(it, Some(Decoded::Failed(_))))
+            .any(|it| matches!(it.outcome, Some(Decoded::Failed(_))))
     }
 
     /// The field's JSON, or else its bytes. `None` if the scan must wait.
     pub(super) fn text<'a>(&'a mut self, field: Field<'a>) -> Option<&'a [u8]> {
-        let index = field.role as usize;
-        let (outcome, json) = (&mut self.outcomes[index], &mut self.json[index]);
-        if outcome.is_none() {
-            json.clear();
-            *outcome = Some(
-                match (
-                    self.decoder.try_decode(field, Style::Json, json),
-                    &self.outage,
-                ) {
-                    (Ok(decoded), _) => decoded,
-                    (_, Some(outage)) => Decoded::Failed(outage.clone()),
-                    (Err(id), _) if self.look_ups[index] < LOOK_UPS_MAX => {
-                        self.awaited = Some((field.role, id));
-                        return None;
-                    }
-                    _ => Decoded::Failed(Error::Invalid(
-                        "this request has looked up too many schemas; repeat it".to_owned(),
-                    )),
-                },
-            );
-            self.bytes += json.len();
+        let state = &mut self.roles[field.role as usize];
+        if state.outcome.is_none() {
+            state.json.clear();
+            let attempt = self.decoder.try_decode(field, Style::Json, &mut state.json);
+            state.outcome = Some(match (attempt, &self.outage) {
+                (Ok(decoded), _) => decoded,
+                (_, Some(outage)) => Decoded::Failed(outage.clone()),
+                (Err(id), _) if state.budget > 0 && !self.stopped => {
+                    self.awaited = Some((field.role, id));
+                    return None;
+                }
+                _ => Decoded::Failed(Error::Invalid(
+                    "this request has looked up too many schemas; repeat it".to_owned(),
+                )),
+            });
+            self.bytes += state.json.len();
         }
-        Some(if *outcome == Some(Decoded::Json) {
-            json
+        Some(if state.outcome == Some(Decoded::Json) {
+            &state.json
         } else {
             field.bytes
         })
@@ -92,14 +109,15 @@ impl Decoding {
 
     /// Adds the outcome of [`Self::text`] to the field's payload.
     pub(super) fn describe(&self, field: Field<'_>, payload: &mut Payload) {
-        let (index, format) = (field.role as usize, self.decoder.format_of(field));
+        let state = &self.roles[field.role as usize];
+        let format = self.decoder.format_of(field);
         let id = field
             .schema_id()
             .filter(|_| format.is_some() || !field.is_ambiguous());
         payload.schema_id = id.map(|it| it.to_string());
-        match &self.outcomes[index] {
+        match &state.outcome {
             Some(Decoded::Json) => {
-                payload.decoded = Some(DecodedJson::new(format, &self.json[index]));
+                payload.decoded = Some(DecodedJson::new(format, &state.json));
             }
             Some(Decoded::Failed(error)) => payload.decode_error = Some(error.to_string()),
             _ => {}
