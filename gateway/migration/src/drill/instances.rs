@@ -8,7 +8,7 @@ use gateway_client::groups;
 use gateway_commands::output::Failure;
 
 use super::against::{Member, Members, remove_members};
-use super::preset::Preset;
+use super::preset::{Preset, Verdict};
 use super::processes::{Process, instance_log, last_line};
 use super::run::{POLL_INTERVAL, Run};
 use crate::report::Level;
@@ -20,7 +20,7 @@ impl Run<'_> {
         let before = self.members().await?;
         if before.is_empty() {
             let reason = "the application is not a member of a consumer group";
-            self.verdict = (Level::Note, reason.to_owned());
+            self.verdict = Verdict::new(Level::Note, reason);
             return Ok(());
         }
         self.inject(preset).await?;
@@ -39,7 +39,7 @@ impl Run<'_> {
             self.remote.client.sleep(POLL_INTERVAL).await;
         }
         let reason = "the rebalance did not end within --stuck-after";
-        self.verdict = (Level::Fail, reason.to_owned());
+        self.verdict = Verdict::new(Level::Fail, reason);
         Ok(())
     }
 
@@ -91,11 +91,11 @@ impl Run<'_> {
                     "a second instance exited ({status}): {last_log_line}; use {{instance}} to \
                      give each its own ports and IDs"
                 );
-                break (Level::Note, reason);
+                break Verdict::new(Level::Note, reason);
             }
             if self.remote.client.monotonic() >= deadline {
                 let reason = format!("a second instance did not {goal} within {timeout:?}");
-                break (Level::Unknown, reason);
+                break Verdict::new(Level::Unknown, reason);
             }
         };
         self.instances[1] = None;

@@ -38,6 +38,20 @@ pub(super) enum Victim {
     Zombie,
 }
 
+/// The result of a run, as the report shows it.
+#[derive(Debug, Clone)]
+pub(super) struct Verdict {
+    pub(super) level: Level,
+    pub(super) detail: String,
+}
+
+impl Verdict {
+    pub(super) fn new(level: Level, detail: impl Into<String>) -> Self {
+        let detail = detail.into();
+        Self { level, detail }
+    }
+}
+
 impl Preset {
     pub(super) fn name(self) -> String {
         self.to_possible_value()
@@ -46,7 +60,7 @@ impl Preset {
     }
 
     /// The verdict if the preset took effect and the output is correct.
-    pub(super) fn pass_verdict(self) -> (Level, String) {
+    pub(super) fn pass_verdict(self) -> Verdict {
         let effect = match self {
             Self::KillBefore => "the application was killed and this request was dropped",
             Self::KillAfter => "this request was applied and the application was killed",
@@ -68,7 +82,7 @@ impl Preset {
             Self::Scale => "a second instance joined and left while input arrived",
             Self::Zombie => "an instance was paused, replaced and resumed",
         };
-        (Level::Pass, format!("the output is right after {effect}"))
+        Verdict::new(Level::Pass, format!("the output is right after {effect}"))
     }
 
     /// Whether it is tried at steps of the application's cycle.

@@ -19,7 +19,7 @@ use super::crash::Recovery;
 use super::cycle::Phase;
 use super::input::{self, Input, SLICES, Slice};
 use super::output::Output;
-use super::preset::{Preset, Victim};
+use super::preset::{Preset, Verdict, Victim};
 use super::processes::{BROKER_DATA, BROKER_LOG, Process, instance_log, last_line};
 use super::progress::State;
 use super::tracer::{Point, Trace, Tracer};
@@ -59,7 +59,7 @@ pub(super) struct Run<'a> {
     /// The preset, from when it is injected until it has fired.
     armed_preset: Option<Preset>,
     /// The verdict to report if the output is correct.
-    pub(super) verdict: (Level, String),
+    pub(super) verdict: Verdict,
     restarts: u32,
     /// When to warn of each topic that has no input.
     pub(super) unfed_topics: BTreeMap<String, Duration>,
@@ -78,7 +78,7 @@ pub(super) struct RunResult {
     /// The output, or why the application did not finish.
     pub(super) output: Result<Output, String>,
     /// The verdict to report if the output is correct.
-    pub(super) verdict: (Level, String),
+    pub(super) verdict: Verdict,
     pub(super) cluster_id: String,
     pub(super) trace: Trace,
     dir: TempDir,
@@ -145,7 +145,7 @@ impl<'a> Run<'a> {
             unfed: &[],
             recovery: Recovery::NoFault,
             armed_preset: None,
-            verdict: (Level::Note, NOT_FIRED.to_owned()),
+            verdict: Verdict::new(Level::Note, NOT_FIRED),
             restarts: 0,
             unfed_topics: BTreeMap::new(),
             is_baseline: matches!(scenario, Scenario::Slices(None)),
@@ -407,7 +407,8 @@ impl<'a> Run<'a> {
         if faults.iter().all(|fault| fault.fired == 0) {
             return Ok(false);
         }
-        (self.armed_preset, self.verdict) = (None, preset.pass_verdict());
+        self.armed_preset = None;
+        self.verdict = preset.pass_verdict();
         self.tracer.state.lock().trace.move_fault_to_match(preset);
         match preset.victim() {
             None => {}

@@ -9,7 +9,7 @@ use super::diagnosis::explain;
 use super::input::Input;
 use super::output::Output;
 use super::plan::Trial;
-use super::preset::Preset;
+use super::preset::{Preset, Verdict};
 use super::run::{Run, RunResult, Scenario};
 use super::tracer::Point;
 use crate::broker::Broker;
@@ -91,7 +91,7 @@ impl<'a> Side<'a> {
             times,
             hold_time,
         };
-        let is_untried = |it: &RunResult| it.verdict.0 == Level::Note && it.output.is_ok();
+        let is_untried = |it: &RunResult| it.verdict.level == Level::Note && it.output.is_ok();
         let mut result = self
             .run(&Scenario::Backlog(Some(point.clone())), name)
             .await?;
@@ -105,9 +105,9 @@ impl<'a> Side<'a> {
         }
         if is_untried(&result) {
             let reason = "not tried: the cycle is not stable, and two runs did not have this step";
-            result.verdict = (Level::Unknown, reason.to_owned());
+            result.verdict = Verdict::new(Level::Unknown, reason);
         } else if result.trace.fault_at == result.trace.first_cycle_at {
-            result.verdict.1 += "; only the first cycle had this step";
+            result.verdict.detail += "; only the first cycle had this step";
         }
         Ok(result)
     }
@@ -145,8 +145,10 @@ impl<'a> Side<'a> {
             format!("{what}. {why}")
         });
         // Correct output is not always a pass: the fault may never have fired.
-        let (level, mut detail) =
-            problem.map_or_else(|| result.verdict.clone(), |reason| (Level::Fail, reason));
+        let Verdict { level, mut detail } = match problem {
+            Some(reason) => Verdict::new(Level::Fail, reason),
+            None => result.verdict.clone(),
+        };
         let output = result.output.clone().ok();
         if level <= Level::Unknown {
             detail = format!("{detail}. {}", result.keep_logs());
