@@ -3,6 +3,7 @@
 pub(crate) mod dirs;
 pub(crate) mod errors;
 pub(crate) mod flush;
+pub(crate) mod methods;
 pub(crate) mod offline;
 pub(crate) mod queue;
 pub(crate) mod shards;

@@ -24,6 +24,7 @@ use super::shard::{Log, LogRegistry, Shard};
 use super::shard_task::run_shard;
 use super::write::housekeeping;
 use super::write::writer::WriterDeps;
+use crate::backends::embedded::methods::common_methods;
 use crate::backends::embedded::queue::Command;
 use crate::backends::embedded::shards::{Shards, WriterTask, call_writer, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
@@ -147,7 +148,18 @@ impl JournalStore {
         Ok(batches)
     }
 
-    async fn read_all(&self, id: LogId, range: ReadRange) -> Result<Vec<StoredBatch>, StoreError> {
+    async fn read_batches(
+        &self,
+        id: LogId,
+        params: ReadParams,
+    ) -> Result<Vec<StoredBatch>, StoreError> {
+        let range = ReadRange {
+            from: params.from,
+            max_bytes: params.max_bytes,
+            upto: params.upto,
+            is_strict_limit: params.within,
+            zero_copy: None,
+        };
         let read = self.read_range(id, range).await?;
         Ok(read.into_iter().filter_map(FetchedBatch::read).collect())
     }
@@ -156,6 +168,11 @@ impl JournalStore {
         self.registry
             .get(id)
             .ok_or_else(|| self.shards.unknown_log())
+    }
+
+    /// The log, if it exists, is not corrupt, and its shard is online.
+    fn online_log(&self, id: LogId) -> Option<Arc<Log>> {
+        self.registry.get(id).filter(|log| log.check().is_ok())
     }
 
     /// Stops any earlier writer of the shard, starts its tasks, and waits for recovery.
@@ -257,6 +274,8 @@ impl JournalStore {
 }
 
 impl LogStore for JournalStore {
+    common_methods!();
+
     fn caps(&self) -> Caps {
         Caps {
             atomic: AtomicScope::Shard,
@@ -267,24 +286,8 @@ impl LogStore for JournalStore {
         }
     }
 
-    fn open_shard(&self, shard: ShardId, owner_epoch: OwnerEpoch) -> StoreFuture<'_, ShardInfo> {
-        Box::pin(self.open(shard, owner_epoch))
-    }
-
     fn close_shard(&self, shard: ShardId) -> StoreFuture<'_, ()> {
         Box::pin(self.close_one(shard))
-    }
-
-    fn check_shard(&self, shard: ShardId) -> Result<(), StoreError> {
-        self.shards.check(shard)
-    }
-
-    fn create<'a>(&'a self, id: LogId, name: &'a str, shard: ShardId) -> StoreFuture<'a, ()> {
-        Box::pin(self.shards.create(id, name, shard))
-    }
-
-    fn delete(&self, topic: Uuid) -> StoreFuture<'_, ()> {
-        Box::pin(self.shards.delete(topic))
     }
 
     fn prepare_moves(&self) -> StoreFuture<'_, ()> {
@@ -296,65 +299,6 @@ impl LogStore for JournalStore {
             let log = self.registry.get(id).ok_or(StoreError::NotFound)?;
             call_writer(&*log.shard, |reply| Command::DeleteLog(id, reply)).await
         })
-    }
-
-    fn list(&self) -> StoreFuture<'_, Vec<LogInfo>> {
-        let logs = self.registry.all().into_iter();
-        let open = logs.filter(|log| log.shard.check().is_ok());
-        let infos = open.map(|log| LogInfo {
-            id: log.id,
-            name: log.name.to_string(),
-            shard: log.shard.id,
-            bounds: *log.bounds.borrow(),
-        });
-        Box::pin(std::future::ready(Ok(infos.collect())))
-    }
-
-    fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
-        Box::pin(async move {
-            let log = self.log(id)?;
-            call_writer(&*log.shard, |reply| Command::Acquire(id, epoch, reply)).await
-        })
-    }
-
-    fn submit(&self, ops: Vec<Op>) -> Commit {
-        let commit = submit(ops, |id| Ok(Arc::clone(&self.log(id)?.shard)));
-        commit.unwrap_or_else(|error| Commit::ready(Err(error)))
-    }
-
-    fn read(
-        &self,
-        id: LogId,
-        from: i64,
-        max_bytes: usize,
-        upto: i64,
-    ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let range = ReadRange {
-            from,
-            max_bytes,
-            upto,
-            is_strict_limit: false,
-            zero_copy: None,
-        };
-        Box::pin(self.read_all(id, range))
-    }
-
-    /// Like `read`, but `max_bytes` also applies to the first batch.
-    fn read_within(
-        &self,
-        id: LogId,
-        from: i64,
-        max_bytes: usize,
-        upto: i64,
-    ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let range = ReadRange {
-            from,
-            max_bytes,
-            upto,
-            is_strict_limit: true,
-            zero_copy: None,
-        };
-        Box::pin(self.read_all(id, range))
     }
 
     /// Streams the logs by scanning the files that many of them share.
@@ -405,15 +349,13 @@ impl LogStore for JournalStore {
 
     /// Lists coarser ranges, which need no I/O: each closed file is one range.
     fn parts(&self, id: LogId, from: i64) -> Option<Vec<BatchRange>> {
-        let log = self.registry.get(id)?;
-        log.check().ok()?;
+        let log = self.online_log(id)?;
         let ranges = log.index.read().coarse_ranges(from);
         Some(ranges)
     }
 
     fn size(&self, id: LogId) -> Option<Size> {
-        let log = self.registry.get(id)?;
-        log.check().ok()?;
+        let log = self.online_log(id)?;
         let start = log.bounds.borrow().start;
         let size = log.index.read().size_from(start);
         Some(size)
@@ -421,8 +363,7 @@ impl LogStore for JournalStore {
 
     /// The offset below which the log is in closed files, and so can be compacted without a roll.
     fn settled(&self, id: LogId) -> Option<i64> {
-        let log = self.registry.get(id)?;
-        log.check().ok()?;
+        let log = self.online_log(id)?;
         let start = log.bounds.borrow().start;
         let index = log.index.read();
         let last = index.segments.last().map(|segment| segment.last);
@@ -446,22 +387,5 @@ impl LogStore for JournalStore {
                 shard.compactions.wake();
             }
         }
-    }
-
-    fn bounds(&self, id: LogId) -> Option<Bounds> {
-        let log = self.registry.get(id)?;
-        log.check().ok()?;
-        let bounds = *log.bounds.borrow();
-        Some(bounds)
-    }
-
-    fn watch(&self, id: LogId) -> Option<watch::Receiver<Bounds>> {
-        let log = self.registry.get(id)?;
-        log.check().ok()?;
-        Some(log.bounds.subscribe())
-    }
-
-    fn close(&self) -> StoreFuture<'_, ()> {
-        Box::pin(self.close_all())
     }
 }

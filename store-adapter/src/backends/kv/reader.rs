@@ -11,7 +11,7 @@ use super::db::Db;
 use super::keys::{self, BatchMeta, CHUNK_BYTES};
 use super::shard::{Log, LogRegistry};
 use super::state::BatchLookup;
-use crate::store::{BatchRange, Bounds, StoreError, StoredBatch};
+use crate::store::{BatchRange, Bounds, ReadParams, StoreError, StoredBatch};
 
 /// Capacity of a reader task's job queue.
 pub(super) const JOBS_MAX: usize = 1024;
@@ -43,19 +43,6 @@ pub(super) async fn call<T: Send + 'static>(
     outcome.await.map_err(|_| closed())?
 }
 
-/// The parameters of a read.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct ReadRequest {
-    /// First offset.
-    pub(super) from: i64,
-    /// The size limit, in bytes.
-    pub(super) max_bytes: usize,
-    /// The end offset, exclusive.
-    pub(super) upto: i64,
-    /// Whether `max_bytes` also applies to the first batch.
-    pub(super) is_strict_limit: bool,
-}
-
 /// Reads one log. Corruption takes its shard, meaning every log in the database, offline.
 #[derive(Debug)]
 pub(super) struct Reader {
@@ -67,7 +54,7 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Reads whole batches, from the one that contains `range.from`.
-    pub(super) fn read(&self, range: ReadRequest) -> Result<Vec<StoredBatch>, StoreError> {
+    pub(super) fn read(&self, range: ReadParams) -> Result<Vec<StoredBatch>, StoreError> {
         let bounds = self.log.bounds_for(range.from)?;
         let upto = range.upto.min(bounds.end);
         if range.from >= upto {
@@ -79,7 +66,7 @@ impl Reader {
             self.scan(db, range.from, |base, meta| {
                 bytes = bytes.saturating_add(meta.len as usize);
                 let full =
-                    bytes > range.max_bytes && (range.is_strict_limit || !entries.is_empty());
+                    bytes > range.max_bytes && (range.within || !entries.is_empty());
                 if base >= upto || full {
                     return Ok(false);
                 }

@@ -12,17 +12,18 @@ use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
 use super::KvConfig;
-use super::reader::{self, Job, ReadRequest, Reader};
+use super::reader::{self, Job, Reader};
 use super::recovery::{self, OpenRequest};
 use super::shard::{Log, LogRegistry, Shard};
 use super::writer::{Writer, WriterDeps};
+use crate::backends::embedded::methods::common_methods;
 use crate::backends::embedded::queue::{Command, Reply, respond};
 use crate::backends::embedded::shards::{Shards, WriterTask, call_writer, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::Env;
 use crate::store::{
-    AtomicScope, BatchRange, Bounds, Caps, Commit, LogInfo, LogState, LogStore, Op, Rewrite,
-    RewriteReport, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
+    AtomicScope, BatchRange, Bounds, Caps, Commit, LogInfo, LogState, LogStore, Op, ReadParams,
+    Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
 };
 use crate::volume::Volume;
 use crate::volume::owned::OwnedFiles;
@@ -107,6 +108,14 @@ impl KvStore {
         let task = task.ok_or_else(|| StoreError::Offline("no reader task".to_owned()))?;
         let registry = Arc::clone(&self.registry);
         reader::call(task, move || read(Reader { log, registry })).await
+    }
+
+    async fn read_batches(
+        &self,
+        id: LogId,
+        params: ReadParams,
+    ) -> Result<Vec<StoredBatch>, StoreError> {
+        self.read_with(id, move |reader| reader.read(params)).await
     }
 
     async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {
@@ -216,6 +225,8 @@ impl ShardTask {
 }
 
 impl LogStore for KvStore {
+    common_methods!();
+
     fn caps(&self) -> Caps {
         Caps {
             atomic: AtomicScope::Shard,
@@ -224,80 +235,6 @@ impl LogStore for KvStore {
             shared: false,
             reads_lag: false,
         }
-    }
-
-    fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo> {
-        Box::pin(self.open(shard, owner))
-    }
-
-    fn check_shard(&self, shard: ShardId) -> Result<(), StoreError> {
-        self.shards.check(shard)
-    }
-
-    fn create<'a>(&'a self, id: LogId, name: &'a str, shard: ShardId) -> StoreFuture<'a, ()> {
-        Box::pin(self.shards.create(id, name, shard))
-    }
-
-    fn delete(&self, topic: Uuid) -> StoreFuture<'_, ()> {
-        Box::pin(self.shards.delete(topic))
-    }
-
-    fn list(&self) -> StoreFuture<'_, Vec<LogInfo>> {
-        let logs = self.registry.all().into_iter();
-        let open = logs.filter(|log| log.shard.check().is_ok());
-        let infos = open.map(|log| LogInfo {
-            id: log.id,
-            name: log.name.to_string(),
-            shard: log.shard.id,
-            bounds: *log.bounds.borrow(),
-        });
-        Box::pin(std::future::ready(Ok(infos.collect())))
-    }
-
-    /// Makes `epoch` the log's leader epoch, which fences earlier leaders.
-    fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
-        Box::pin(async move {
-            let log = self.log(id)?;
-            call_writer(&*log.shard, |reply| Command::Acquire(id, epoch, reply)).await
-        })
-    }
-
-    fn submit(&self, ops: Vec<Op>) -> Commit {
-        let commit = submit(ops, |id| Ok(Arc::clone(&self.log(id)?.shard)));
-        commit.unwrap_or_else(|error| Commit::ready(Err(error)))
-    }
-
-    /// Like `read`, but `max_bytes` also applies to the first batch.
-    fn read_within(
-        &self,
-        id: LogId,
-        from: i64,
-        max_bytes: usize,
-        upto: i64,
-    ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let range = ReadRequest {
-            from,
-            max_bytes,
-            upto,
-            is_strict_limit: true,
-        };
-        Box::pin(self.read_with(id, move |reader| reader.read(range)))
-    }
-
-    fn read(
-        &self,
-        id: LogId,
-        from: i64,
-        max_bytes: usize,
-        upto: i64,
-    ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let range = ReadRequest {
-            from,
-            max_bytes,
-            upto,
-            is_strict_limit: false,
-        };
-        Box::pin(self.read_with(id, move |reader| reader.read(range)))
     }
 
     fn find_time(
@@ -325,17 +262,5 @@ impl LogStore for KvStore {
 
     fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
         Box::pin(self.compact(rewrite))
-    }
-
-    fn bounds(&self, id: LogId) -> Option<Bounds> {
-        Some(*self.online_log(id)?.bounds.borrow())
-    }
-
-    fn watch(&self, id: LogId) -> Option<watch::Receiver<Bounds>> {
-        Some(self.online_log(id)?.bounds.subscribe())
-    }
-
-    fn close(&self) -> StoreFuture<'_, ()> {
-        Box::pin(self.close_all())
     }
 }
