@@ -21,6 +21,7 @@
 //! | [`volume`] | the shared directory tree, and the only code that opens its files |
 //! | [`runtime`] | clock, randomness, tasks and threads; `local` identifies the host |
 //! | `conformance` | the tests that every store passes |
+//! | `testing` | test doubles for Fencepost's own crates, behind the feature of that name |
 //!
 //! A store knows bytes and offsets. It knows nothing of transactions or groups.
 
@@ -38,6 +39,9 @@ mod record;
 mod released;
 pub mod runtime;
 pub mod store;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub mod testing;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub mod tls;

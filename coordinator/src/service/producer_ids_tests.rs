@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use store_adapter::runtime::{Clock, Random, Runtime};
+use store_adapter::testing::{ManualClock, Sleeps, WorkerRuntime};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -9,54 +9,11 @@ use super::*;
 /// `(0 + 1) * 2^40`.
 const FIRST: i64 = 1_099_511_627_776;
 
-/// A runtime, clock and random source. Sleeps end immediately if `times_out`, and otherwise never.
-#[derive(Debug)]
-struct TestEnv {
-    handle: tokio::runtime::Handle,
-    times_out: bool,
-}
-
-impl Runtime for TestEnv {
-    fn spawn(&self, _name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        let join = self.handle.spawn(task);
-        Box::pin(async move { join.await.unwrap() })
-    }
-    fn spawn_io(&self, name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        self.spawn(name, task)
-    }
-}
-
-impl Clock for TestEnv {
-    fn wall_ms(&self) -> i64 {
-        0
-    }
-    fn monotonic(&self) -> Duration {
-        Duration::ZERO
-    }
-    fn sleep(&self, _duration: Duration) -> BoxFuture<'static, ()> {
-        if self.times_out {
-            Box::pin(std::future::ready(()))
-        } else {
-            Box::pin(std::future::pending())
-        }
-    }
-}
-
-impl Random for TestEnv {
-    fn next_u64(&self) -> u64 {
-        0
-    }
-}
-
-fn env(times_out: bool) -> Env {
-    let test_env = Arc::new(TestEnv {
-        handle: tokio::runtime::Handle::current(),
-        times_out,
-    });
+fn env(sleeps: Sleeps) -> Env {
     Env {
-        clock: test_env.clone(),
-        runtime: test_env.clone(),
-        random: test_env,
+        clock: Arc::new(ManualClock::new(sleeps)),
+        runtime: Arc::new(WorkerRuntime(tokio::runtime::Handle::current())),
+        ..Env::real()
     }
 }
 
@@ -152,7 +109,7 @@ impl BlockFile for TestFile {
 }
 
 fn start(file: &Arc<TestFile>) -> ProducerIds {
-    ProducerIds::start(&env(false), BrokerId(0), file.clone())
+    ProducerIds::start(&env(Sleeps::Forever), BrokerId(0), file.clone())
 }
 
 #[tokio::test]
@@ -162,7 +119,7 @@ async fn ids_start_at_first_unreserved_value() {
     assert_eq!(ids.next_id().await, Ok(ProducerId(FIRST + 3000)));
     assert_eq!(ids.next_id().await, Ok(ProducerId(FIRST + 3001)));
     assert_eq!(file.durable(), 4000);
-    let other = ProducerIds::start(&env(false), BrokerId(1), TestFile::new(0, 1));
+    let other = ProducerIds::start(&env(Sleeps::Forever), BrokerId(1), TestFile::new(0, 1));
     assert_eq!(other.next_id().await, Ok(ProducerId(2_199_023_255_552)));
 }
 
@@ -275,7 +232,7 @@ async fn failed_prefetch_does_not_affect_current_block() {
 #[tokio::test]
 async fn wait_for_stalled_reservation_times_out() {
     let file = TestFile::new(0, 0);
-    let ids = ProducerIds::start(&env(true), BrokerId(0), file.clone());
+    let ids = ProducerIds::start(&env(Sleeps::Advance), BrokerId(0), file.clone());
     assert_eq!(ids.next_id().await, Err(ProducerIdError::NotReady));
     // The reservation continues after the timeout, and the next caller uses its block.
     file.started

@@ -61,33 +61,13 @@ impl Retry {
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
-    use store_adapter::runtime::BoxFuture;
+    use store_adapter::testing::{ManualClock, Sleeps};
 
     use super::*;
 
-    /// Time passes only in sleeps.
-    #[derive(Debug, Default)]
-    struct Sleeps(Mutex<Duration>);
-
-    impl Clock for Sleeps {
-        fn wall_ms(&self) -> i64 {
-            0
-        }
-
-        fn monotonic(&self) -> Duration {
-            *self.0.lock()
-        }
-
-        fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-            *self.0.lock() += duration;
-            Box::pin(async {})
-        }
-    }
-
     #[tokio::test]
     async fn the_backoff_doubles_up_to_its_limit_and_progress_moves_the_deadline() {
-        let clock: Arc<dyn Clock> = Arc::new(Sleeps::default());
+        let clock: Arc<dyn Clock> = Arc::new(ManualClock::new(Sleeps::Advance));
         let retry = Retry::new(&clock, Duration::from_millis(250));
         let mut retry = retry.starting_at(Duration::from_millis(30));
         for expected in [&[30, 90, 190, 290][..], &[390, 490, 590]] {

@@ -23,7 +23,7 @@ async fn filled() -> (Arc<PausingStore>, Arc<Partition>) {
 #[tokio::test]
 async fn retention_reads_one_piece_once_while_nothing_expires() {
     let (store, partition) = filled().await;
-    let pieces_read = || store.pieces_read.swap(0, Ordering::Relaxed);
+    let pieces_read = || store.hooks.pieces_read.swap(0, Ordering::Relaxed);
     let rules = RetentionRules {
         retention_ms: 1_000,
         ..RetentionRules::default()
@@ -62,7 +62,7 @@ async fn retention_reads_one_piece_once_while_nothing_expires() {
 #[tokio::test]
 async fn compaction_reads_no_piece_below_the_dirty_ratio() {
     let (store, partition) = filled().await;
-    let pieces_read = || store.pieces_read.swap(0, Ordering::Relaxed);
+    let pieces_read = || store.hooks.pieces_read.swap(0, Ordering::Relaxed);
     let pass = |min_dirty_ratio, max_lag_ms| CompactionPass {
         rules: CompactionRules {
             min_dirty_ratio,

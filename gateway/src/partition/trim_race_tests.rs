@@ -6,15 +6,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex as SyncMutex;
 use store_adapter::batch::{Batch, BatchHeader};
-use store_adapter::ids::{OwnerEpoch, ProducerEpoch, ProducerId, ShardId};
+use store_adapter::ids::{OwnerEpoch, ProducerEpoch, ProducerId};
 use store_adapter::memory::MemoryStore;
 use store_adapter::runtime::Env;
-use store_adapter::store::{
-    BatchRange, Bounds, Caps, Commit, FetchedBatch, LogInfo, LogState, Op, ReadParams, Rewrite,
-    RewriteReport, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, fetch_by_reading,
-};
+use store_adapter::store::{BatchRange, StoreFuture, StoredBatch};
+use store_adapter::testing::{HookedStore, StoreHooks};
 use tokio::sync::oneshot;
-use uuid::Uuid;
 
 use super::testing::{LOG, NO_PRODUCER, SHARD, header, lead_on};
 use super::*;
@@ -28,9 +25,10 @@ struct Gate {
 }
 
 /// A store that can pause its next read, usually after the result has been computed.
-#[derive(Debug)]
-pub(super) struct PausingStore {
-    inner: MemoryStore,
+pub(super) type PausingStore = HookedStore<Pauses>;
+
+#[derive(Debug, Default)]
+pub(super) struct Pauses {
     gate: SyncMutex<Option<Gate>>,
     /// `find_time` pauses only if it finds a batch for this timestamp or a later one.
     from_ms: SyncMutex<i64>,
@@ -38,23 +36,7 @@ pub(super) struct PausingStore {
     pub(super) pieces_read: AtomicUsize,
 }
 
-impl PausingStore {
-    fn paused<'a, T: Send + 'a>(
-        &'a self,
-        result: StoreFuture<'a, T>,
-        before: bool,
-    ) -> StoreFuture<'a, T> {
-        Box::pin(async move {
-            if !before {
-                let result = result.await;
-                self.wait_at_gate().await;
-                return result;
-            }
-            self.wait_at_gate().await;
-            result.await
-        })
-    }
-
+impl Pauses {
     async fn wait_at_gate(&self) {
         let gate = self.gate.lock().take();
         if let Some(Gate { reached, resume }) = gate {
@@ -81,74 +63,33 @@ impl PausingStore {
     }
 }
 
-impl LogStore for PausingStore {
-    fn caps(&self) -> Caps {
-        self.inner.caps()
-    }
-
-    fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo> {
-        self.inner.open_shard(shard, owner)
-    }
-
-    fn check_shard(&self, shard: ShardId) -> Result<(), StoreError> {
-        self.inner.check_shard(shard)
-    }
-
-    fn create<'a>(&'a self, id: LogId, name: &'a str, shard: ShardId) -> StoreFuture<'a, ()> {
-        self.inner.create(id, name, shard)
-    }
-
-    fn delete(&self, topic: Uuid) -> StoreFuture<'_, ()> {
-        self.inner.delete(topic)
-    }
-
-    fn list(&self) -> StoreFuture<'_, Vec<LogInfo>> {
-        self.inner.list()
-    }
-
-    fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
-        self.inner.acquire(id, epoch)
-    }
-
-    fn submit(&self, ops: Vec<Op>) -> Commit {
-        self.inner.submit(ops)
-    }
-
-    fn read_within(
-        &self,
-        id: LogId,
-        from: i64,
+impl StoreHooks for Pauses {
+    fn read<'a>(
+        &'a self,
         max_bytes: usize,
-        upto: i64,
-    ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        self.paused(self.inner.read_within(id, from, max_bytes, upto), false)
+        read: impl FnOnce() -> StoreFuture<'a, Vec<StoredBatch>> + Send + 'a,
+    ) -> StoreFuture<'a, Vec<StoredBatch>> {
+        Box::pin(async move {
+            // A one-byte read probes one batch. Pause before it, so that the trim makes it fail.
+            if max_bytes == 1 {
+                self.wait_at_gate().await;
+                return read().await;
+            }
+            let result = read().await;
+            self.wait_at_gate().await;
+            result
+        })
     }
 
-    fn read(
-        &self,
-        id: LogId,
-        from: i64,
-        max_bytes: usize,
-        upto: i64,
-    ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        // A one-byte read probes a single batch. Pause before it, so that the trim makes it fail.
-        let late: StoreFuture<'_, _> =
-            Box::pin(async move { self.inner.read(id, from, max_bytes, upto).await });
-        self.paused(late, max_bytes == 1)
-    }
-
-    fn pass_on(&self, id: LogId, wanted: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
-        fetch_by_reading(self, id, wanted)
-    }
-
-    fn find_time(
-        &self,
+    fn find_time<'a>(
+        &'a self,
+        inner: &'a dyn LogStore,
         id: LogId,
         from: i64,
         timestamp_ms: i64,
-    ) -> StoreFuture<'_, Option<StoredBatch>> {
+    ) -> StoreFuture<'a, Option<StoredBatch>> {
         Box::pin(async move {
-            let found = self.inner.find_time(id, from, timestamp_ms).await?;
+            let found = inner.find_time(id, from, timestamp_ms).await?;
             let pauses = found.is_some() && timestamp_ms >= *self.from_ms.lock();
             if pauses {
                 self.wait_at_gate().await;
@@ -157,40 +98,18 @@ impl LogStore for PausingStore {
         })
     }
 
-    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>> {
+    fn pieces<'a>(
+        &'a self,
+        inner: &'a dyn LogStore,
+        id: LogId,
+        from: i64,
+        min_bytes: u64,
+    ) -> StoreFuture<'a, Vec<BatchRange>> {
         Box::pin(async move {
-            let pieces = self.inner.pieces(id, from, min_bytes).await?;
+            let pieces = inner.pieces(id, from, min_bytes).await?;
             self.pieces_read.fetch_add(pieces.len(), Ordering::Relaxed);
             Ok(pieces)
         })
-    }
-
-    fn parts(&self, id: LogId, from: i64) -> Option<Vec<BatchRange>> {
-        self.inner.parts(id, from)
-    }
-
-    fn size(&self, id: LogId) -> Option<Size> {
-        self.inner.size(id)
-    }
-
-    fn settled(&self, id: LogId) -> Option<i64> {
-        self.inner.settled(id)
-    }
-
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
-        self.inner.rewrite(rewrite)
-    }
-
-    fn bounds(&self, id: LogId) -> Option<Bounds> {
-        self.inner.bounds(id)
-    }
-
-    fn watch(&self, id: LogId) -> Option<watch::Receiver<Bounds>> {
-        self.inner.watch(id)
-    }
-
-    fn close(&self) -> StoreFuture<'_, ()> {
-        self.inner.close()
     }
 }
 
@@ -203,10 +122,8 @@ pub(super) async fn store() -> Arc<PausingStore> {
     inner.open_shard(SHARD, owner).await.unwrap();
     inner.create(LOG, "t", SHARD).await.unwrap();
     Arc::new(PausingStore {
-        inner,
-        gate: SyncMutex::default(),
-        from_ms: SyncMutex::default(),
-        pieces_read: AtomicUsize::default(),
+        inner: Arc::new(inner),
+        hooks: Pauses::default(),
     })
 }
 
@@ -254,7 +171,7 @@ async fn read_committed_racing_a_trim_exposes_no_aborted_record() {
     };
     // A trim past the marker drops the aborted transaction from the index.
     let read = partition.read(0, 1 << 20, Isolation::ReadCommitted);
-    let read = store.run_paused(read, trimmed(3)).await;
+    let read = store.hooks.run_paused(read, trimmed(3)).await;
     assert_eq!(read.unwrap_err(), ReadError::OffsetOutOfRange);
     let read = partition
         .read_within(3, 1 << 20, Isolation::ReadCommitted)
@@ -264,11 +181,11 @@ async fn read_committed_racing_a_trim_exposes_no_aborted_record() {
     append(&partition, Some(2), 1).await;
     abort(&partition, 2).await;
     let read = partition.read(4, 1 << 20, Isolation::ReadCommitted);
-    let read = store.run_paused(read, trimmed(4)).await.unwrap();
+    let read = store.hooks.run_paused(read, trimmed(4)).await.unwrap();
     assert_eq!(read.aborted.unwrap(), [(7, 4)]);
     // `read_uncommitted` needs no list of aborted transactions, so any trim is harmless.
     let read = partition.read(4, 1 << 20, Isolation::ReadUncommitted);
-    let read = store.run_paused(read, trimmed(6)).await.unwrap();
+    let read = store.hooks.run_paused(read, trimmed(6)).await.unwrap();
     assert_eq!((read.batches.len(), read.aborted), (2, None));
 }
 
@@ -285,23 +202,27 @@ async fn timestamp_lookup_is_retried_if_its_record_is_trimmed() {
     };
     let isolation = Isolation::ReadUncommitted;
     let found = store
+        .hooks
         .run_paused(partition.offset_for_timestamp(45, isolation), trim(1))
         .await;
     assert_eq!(found.unwrap().offset, 1);
     // Trim during the binary search, after it has found a timestamp of at least 71.
-    *store.from_ms.lock() = 71;
+    *store.hooks.from_ms.lock() = 71;
     let found = store
+        .hooks
         .run_paused(partition.max_timestamp(isolation), trim(2))
         .await;
-    *store.from_ms.lock() = 0;
+    *store.hooks.from_ms.lock() = 0;
     let found = found.unwrap();
     assert_eq!((found.offset, found.timestamp), (2, 70));
     // A match that survives the trim is returned. If no match survives, the result is `NONE`.
     let found = store
+        .hooks
         .run_paused(partition.offset_for_timestamp(65, isolation), trim(2))
         .await;
     assert_eq!(found.unwrap().offset, 2);
     let found = store
+        .hooks
         .run_paused(partition.offset_for_timestamp(65, isolation), trim(3))
         .await;
     assert_eq!(found.unwrap(), ListedOffset::NONE);
@@ -320,6 +241,7 @@ async fn epoch_end_is_found_during_a_concurrent_trim() {
     // The binary search first probes the middle of the twelve records, which the trim deletes.
     let trim = async { partition.delete_records(8).await.map(|_| ()).unwrap() };
     let end = store
+        .hooks
         .run_paused(partition.end_of_epoch(3), trim)
         .await
         .unwrap();

@@ -1,14 +1,14 @@
 //! Transactions on one partition: markers, guards, fences.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator::machine::txn::Fence;
 use store_adapter::batch::{Batch, BatchHeader};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
-use store_adapter::runtime::{BoxFuture, Clock, Env};
+use store_adapter::runtime::Env;
 use store_adapter::store::FetchedBatch;
+use store_adapter::testing::MappedClock;
 
 use super::testing::{header, lead, lead_fenced, lead_on, store_with_log};
 use super::*;
@@ -389,28 +389,6 @@ async fn fence_rejects_data_batches_but_not_markers() {
     assert_eq!(watermarks(&partition), (4, 1));
 }
 
-/// A clock that signals each read of the wall time.
-#[derive(Debug)]
-struct SignalingClock {
-    inner: Arc<dyn Clock>,
-    on_read: std::sync::mpsc::SyncSender<()>,
-}
-
-impl Clock for SignalingClock {
-    fn wall_ms(&self) -> i64 {
-        self.on_read.try_send(()).unwrap_or_default();
-        self.inner.wall_ms()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.inner.monotonic()
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        self.inner.sleep(duration)
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(
     clippy::disallowed_methods,
@@ -420,10 +398,10 @@ async fn fence_rejects_a_batch_that_is_waiting_for_the_partition_lock() {
     let store = store_with_log().await;
     let (on_read, clock_reads) = std::sync::mpsc::sync_channel(1);
     let mut env = Env::real();
-    env.clock = Arc::new(SignalingClock {
-        inner: env.clock,
-        on_read,
-    });
+    env.clock = Arc::new(MappedClock::new(env.clock).map_wall_ms(move |ms| {
+        on_read.try_send(()).unwrap_or_default();
+        ms
+    }));
     let fences = Arc::<FenceTable>::default();
     let partition = lead_on(store.clone(), env, 1, fences.clone()).await;
     while clock_reads.try_recv().is_ok() {}

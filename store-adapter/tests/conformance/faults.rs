@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use store_adapter::conformance::gate::GateVolume;
 use store_adapter::ids::{BrokerId, OwnerEpoch};
-use store_adapter::runtime::Random;
+use store_adapter::testing::SeededRandom;
 use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::owned::{Area, CurrentOwner, OwnedFiles};
 use store_adapter::volume::{PosixVolume, Volume};
@@ -85,15 +85,6 @@ pub(crate) async fn failing_syncs_and_a_full_disk(layout: Layout) {
     stores::close(store).await;
 }
 
-#[derive(Debug)]
-struct Seeded(u64);
-
-impl Random for Seeded {
-    fn next_u64(&self) -> u64 {
-        self.0
-    }
-}
-
 /// Another owner claims the shard after a commit is durable but before it is acknowledged. The old
 /// owner reports no success, and the next owner finds all or none of the operation group.
 pub(crate) async fn fenced_between_sync_and_response(layout: Layout) {
@@ -112,7 +103,7 @@ pub(crate) async fn fenced_between_sync_and_response(layout: Layout) {
             broker: BrokerId(1),
             instance: 7,
         };
-        let owned = OwnedFiles::new(volume, Arc::new(Seeded(0x31)));
+        let owned = OwnedFiles::new(volume, Arc::new(SeededRandom::new(0x31)));
         owned.take_over(Area::Shard(SHARD), owner).await.unwrap();
     }));
     let ops = vec![

@@ -3,13 +3,12 @@
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use parking_lot::Mutex;
 use store_adapter::journal::{JournalConfig, JournalStore, MemoryIndex};
 use store_adapter::runtime::{BoxFuture, Clock, Env};
 use store_adapter::store::{LogStore, Rewrite};
+use store_adapter::testing::{ManualClock, Sleeps};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOp, StepOutcome};
 
 use crate::compaction::{fill, is_empty, keep_every};
@@ -67,32 +66,13 @@ async fn shared_file_is_not_reread_for_each_compacted_log() {
     }
 }
 
-/// A clock that advances only by sleeps, which return immediately.
-#[derive(Debug, Default)]
-struct VirtualClock(Mutex<Duration>);
-
-impl Clock for VirtualClock {
-    fn wall_ms(&self) -> i64 {
-        0
-    }
-
-    fn monotonic(&self) -> Duration {
-        *self.0.lock()
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        *self.0.lock() += duration;
-        Box::pin(std::future::ready(()))
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn compaction_respects_its_rate_limit() {
     // Some 900 KB are read twice, and a quarter of them is written.
     for (limit, seconds) in [(0, 0..100), (1_000, 1_900..2_300)] {
-        let clock = Arc::new(VirtualClock::default());
+        let clock = Arc::new(ManualClock::new(Sleeps::Advance));
         let env = Env {
-            clock: Arc::<VirtualClock>::clone(&clock),
+            clock: Arc::<ManualClock>::clone(&clock),
             ..Env::real()
         };
         let (volume, index) = (Arc::new(MemoryVolume::new()), Arc::new(MemoryIndex::new()));

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use store_adapter::ids::LogId;
 use store_adapter::journal::{
     JournalConfig, JournalCounters, JournalStore, MemoryIndex, OfflineShard,
 };
-use store_adapter::runtime::{BoxFuture, Clock, Env};
+use store_adapter::runtime::{BoxFuture, Env};
+use store_adapter::testing::MappedClock;
 use store_adapter::store::{
     Append, CompactionFilter, LogStore as _, Op, Retained, Rewrite, StoreError, StoredBatch,
 };
@@ -24,27 +24,14 @@ use crate::support::{
     trim_op, until, volume_from,
 };
 
-/// Shortens the rewriter's pauses.
-#[derive(Debug)]
-struct FastClock(Arc<dyn Clock>);
-
-impl Clock for FastClock {
-    fn wall_ms(&self) -> i64 {
-        0
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.0.monotonic() * 500
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        self.0.sleep(duration / 500)
-    }
-}
-
+/// A store whose clock shortens the rewriter's pauses.
 fn fast_store(volume: &MemoryVolume, config: JournalConfig) -> JournalStore {
+    let clock = MappedClock::new(Env::real().clock)
+        .map_wall_ms(|_| 0)
+        .map_monotonic(|time| time * 500)
+        .map_sleep(|duration| duration / 500);
     let env = Env {
-        clock: Arc::new(FastClock(Env::real().clock)),
+        clock: Arc::new(clock),
         ..Env::real()
     };
     JournalStore::new(

@@ -5,51 +5,25 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use store_adapter::conformance::batch_of;
 use store_adapter::journal::{JournalStore, MemoryIndex};
-use store_adapter::runtime::{BoxFuture, Clock, Env};
+use store_adapter::runtime::{Clock, Env};
+use store_adapter::testing::{ManualClock, MappedClock};
 use store_adapter::store::{FetchedBatch, LogStore, ReadParams, StoreError};
 use store_adapter::volume::PosixVolume;
 
 use crate::support::{EPOCH, add_log, config, log, open, submit_sized, trim_op};
 
-/// A clock whose monotonic time the test advances.
-#[derive(Debug)]
-struct ManualClock {
-    real: Arc<dyn Clock>,
-    seconds: AtomicU64,
-}
-
-impl Clock for ManualClock {
-    fn wall_ms(&self) -> i64 {
-        self.real.wall_ms()
-    }
-
-    fn monotonic(&self) -> Duration {
-        Duration::from_secs(self.seconds.load(Ordering::Relaxed))
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        self.real.sleep(duration)
-    }
-}
-
-/// A store in a directory with batches of these sizes.
+/// A store in a directory with batches of these sizes, and the source of its monotonic time.
 async fn filled(dir: &Path, sizes: &[usize]) -> (JournalStore, Arc<ManualClock>) {
-    let real = Env::real();
-    let clock = Arc::new(ManualClock {
-        real: Arc::clone(&real.clock),
-        seconds: AtomicU64::new(0),
-    });
-    let env = Env {
-        clock: Arc::<ManualClock>::clone(&clock),
-        ..real
-    };
+    let clock = Arc::new(ManualClock::default());
+    let manual = Arc::clone(&clock);
+    let mut env = Env::real();
+    env.clock = Arc::new(MappedClock::new(env.clock).map_monotonic(move |_| manual.monotonic()));
     let volume = Arc::new(PosixVolume::open(dir).unwrap());
     let store = JournalStore::new(env, volume, Arc::new(MemoryIndex::new()), config());
     open(&store, 1).await.unwrap();
@@ -121,7 +95,7 @@ async fn large_batch_is_verified_once_a_minute() {
                 assert!(bytes(fetched) == sent(offset, size), "{offset}");
             }
         }
-        clock.seconds.fetch_add(61, Ordering::Relaxed);
+        clock.advance(Duration::from_secs(61));
     }
 }
 
@@ -142,7 +116,7 @@ async fn recently_verified_batches_are_returned_without_io() {
         zero_copy_flags(&fetch(&store, ALL).await.unwrap()),
         [true, true, true, false]
     );
-    clock.seconds.fetch_add(61, Ordering::Relaxed);
+    clock.advance(Duration::from_secs(61));
     assert_eq!(
         zero_copy_flags(&fetch(&store, zero_copy).await.unwrap()),
         [false; 3]
@@ -167,7 +141,7 @@ async fn recently_verified_batches_are_returned_without_io() {
 async fn a_cold_read_verifies_the_next_range_ahead() {
     let dir = tempfile::tempdir().unwrap();
     let (store, clock) = filled(dir.path(), &[300_000; 5]).await;
-    clock.seconds.fetch_add(61, Ordering::Relaxed);
+    clock.advance(Duration::from_secs(61));
     // Each batch has a file of its own. Corrupt the fourth.
     let file = OpenOptions::new()
         .write(true)
@@ -231,7 +205,7 @@ async fn zero_copy_fetch_respects_read_limits() {
     };
     // File ranges first, then reads after the minute expires, then file ranges again.
     for seconds in [0, 61, 0] {
-        clock.seconds.fetch_add(seconds, Ordering::Relaxed);
+        clock.advance(Duration::from_secs(seconds));
         for (params, from, count) in [
             (params(0, 0, 4, false), 0, 1),
             (params(0, 0, 4, true), 0, 0),
@@ -266,7 +240,7 @@ async fn zero_copy_fetch_detects_corruption_within_a_minute() {
         upto: 1,
         ..ALL
     };
-    clock.seconds.fetch_add(61, Ordering::Relaxed);
+    clock.advance(Duration::from_secs(61));
     for zero_copy in [false, true] {
         let fetched = fetch(&store, first).await.unwrap();
         assert_eq!(zero_copy_flags(&fetched), [zero_copy]);
@@ -286,7 +260,7 @@ async fn zero_copy_fetch_detects_corruption_within_a_minute() {
     let corrupt = |outcome| matches!(outcome, Err(StoreError::Corrupt { .. }));
     assert!(corrupt(store.read(log(0), 0, 1, i64::MAX).await.map(drop)));
     // Once the earlier verification expires, a zero-copy fetch detects the corruption too.
-    clock.seconds.fetch_add(61, Ordering::Relaxed);
+    clock.advance(Duration::from_secs(61));
     assert!(corrupt(fetch(&store, first).await.map(drop)));
     // The other batch is intact.
     let other = ReadParams {

@@ -14,8 +14,8 @@ use store_adapter::records::Records;
 use store_adapter::runtime::Env;
 use tokio::sync::oneshot;
 use uuid::Uuid;
+use store_adapter::testing::World;
 
-use super::executor::World;
 use super::history::{History, RecordId, TopicPartition};
 use super::net::{Connection, Network};
 use crate::raw::ops::topic_name;

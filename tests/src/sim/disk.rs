@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::volume::memory::{Step, StepFault, StepHook, StepOp, StepOutcome, StepResult};
 use tokio::sync::oneshot;
+use store_adapter::testing::{NodeId, World};
 
-use super::executor::{NodeId, World};
 use super::history::History;
 
 /// Fault rates of a disk. A *step* is one file operation.

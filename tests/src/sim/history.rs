@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use uuid::Uuid;
+use store_adapter::testing::World;
 
-use super::executor::World;
 use super::owners::Owners;
 use super::plan::{Mode, Plan};
 

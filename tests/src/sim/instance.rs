@@ -23,7 +23,6 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::disk::{Disk, DiskRates, Hook};
-use super::executor::{NodeId, World};
 use super::groups::{Ledger, consumers};
 use super::history::History;
 use super::http;
@@ -32,11 +31,12 @@ use super::peers::OtherBroker;
 use super::plan::{Mode, Plan};
 use super::server::{Route, StoreServer};
 use super::shares::{self, ShareLedger};
-use super::store::SlowStore;
+use super::store::slow_store;
 use super::transport::Transport;
 use super::txns::TxnLedger;
 use crate::lone;
 use gateway::config::Origin;
+use store_adapter::testing::{NodeId, World};
 
 /// Everything that outlives a process.
 pub(crate) struct Cluster {
@@ -238,7 +238,7 @@ impl Cluster {
         match self.plan.mode {
             Mode::Memory => {
                 let handle = self.records.another_handle();
-                Arc::new(SlowStore::start(env, handle, disk.clone()))
+                Arc::new(slow_store(env, handle, disk.clone()))
             }
             Mode::Server => {
                 let route = Route {

@@ -1,7 +1,7 @@
 //! The deterministic simulation: the real services over simulated time, volume and network.
 //!
 //! [`scenario::run`] runs one seed. Brokers start as in production (`gateway::boot`) and receive
-//! requests already decoded. Everything outside them is simulated: time and tasks (`executor`), the
+//! requests already decoded. Everything outside them is simulated: time and tasks (`World`), the
 //! disk (`disk`), the network (`net`), and, for some seeds, the log store (`store`). `history`
 //! validates responses during the run, and `check` validates the logs at the end.
 //!
@@ -16,7 +16,6 @@ mod admin;
 mod check;
 mod clients;
 mod disk;
-pub mod executor;
 mod groups;
 mod history;
 mod http;

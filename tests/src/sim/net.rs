@@ -18,9 +18,9 @@ use store_adapter::ids::BrokerId;
 use store_adapter::runtime::Env;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
+use store_adapter::testing::World;
 
 use super::clients::REQUEST_TIMEOUT;
-use super::executor::World;
 use super::history::{BatchId, History, TopicPartition};
 use super::http;
 

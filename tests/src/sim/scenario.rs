@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use store_adapter::runtime::Env;
+use store_adapter::testing::{NodeId, World};
 
 use super::admin;
 use super::check;
 use super::clients::{Client, Target};
 use super::disk::{Disk, DiskRates, Trap};
-use super::executor::{NodeId, World};
 use super::groups::{self, MemberContext, consumers};
 use super::instance::{Cluster, Instance, Role};
 use super::plan::{Action, Plan};

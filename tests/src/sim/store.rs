@@ -7,16 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use store_adapter::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
+use store_adapter::ids::{LeaderEpoch, LogId};
 use store_adapter::memory::MemoryStore;
 use store_adapter::runtime::Env;
 use store_adapter::store::{
-    BatchRange, Bounds, Caps, Commit, FetchedBatch, LogInfo, LogState, LogStore, Op, ReadParams,
-    Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
-    fetch_by_reading,
+    Commit, LogState, LogStore, Op, Rewrite, RewriteReport, StoreError, StoreFuture, StoredBatch,
 };
-use tokio::sync::{mpsc, oneshot, watch};
-use uuid::Uuid;
+use store_adapter::testing::{HookedStore, StoreHooks};
+use tokio::sync::{mpsc, oneshot};
 
 use super::disk::Disk;
 
@@ -34,44 +32,43 @@ enum Job {
     ),
 }
 
-/// A store handle with its own write queue, which is lost when the process is killed.
-pub(crate) struct SlowStore {
+/// Delays reads, and queues writes. The queue is lost when the process is killed.
+struct Delays {
     env: Env,
-    inner: Arc<MemoryStore>,
     /// Its length is bounded by what the clients have in flight.
     jobs: mpsc::UnboundedSender<(u64, Job)>,
     queued: Arc<Mutex<u64>>,
     disk: Arc<Disk>,
 }
 
-impl fmt::Debug for SlowStore {
+impl fmt::Debug for Delays {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SlowStore").finish_non_exhaustive()
+        f.debug_struct("Delays").finish_non_exhaustive()
     }
 }
 
-impl SlowStore {
-    /// A handle whose writer runs in `env`.
-    pub(crate) fn start(env: &Env, inner: MemoryStore, disk: Arc<Disk>) -> Self {
-        let inner = Arc::new(inner);
-        let (jobs, queue) = mpsc::unbounded_channel();
-        let queued = Arc::new(Mutex::new(0));
-        let writer = Writer {
-            inner: inner.clone(),
-            disk: disk.clone(),
-            queued: queued.clone(),
-            failed: BTreeMap::new(),
-        };
-        drop(env.runtime.spawn_io("store", Box::pin(writer.run(queue))));
-        Self {
-            env: env.clone(),
-            inner,
-            jobs,
-            queued,
-            disk,
-        }
-    }
+/// A store handle whose writer runs in `env`.
+pub(crate) fn slow_store(env: &Env, inner: MemoryStore, disk: Arc<Disk>) -> impl LogStore {
+    let inner = Arc::new(inner);
+    let (jobs, queue) = mpsc::unbounded_channel();
+    let queued = Arc::new(Mutex::new(0));
+    let writer = Writer {
+        inner: inner.clone(),
+        disk: disk.clone(),
+        queued: queued.clone(),
+        failed: BTreeMap::new(),
+    };
+    drop(env.runtime.spawn_io("store", Box::pin(writer.run(queue))));
+    let hooks = Delays {
+        env: env.clone(),
+        jobs,
+        queued,
+        disk,
+    };
+    HookedStore { inner, hooks }
+}
 
+impl Delays {
     /// Computes a result now, and returns it after a random delay.
     fn delayed<'a, T: Send + 'a>(&'a self, result: StoreFuture<'a, T>) -> StoreFuture<'a, T> {
         Box::pin(async move {
@@ -149,40 +146,13 @@ impl Writer {
     }
 }
 
-impl LogStore for SlowStore {
-    fn allow_upgrade(&self, is_allowed: bool) {
-        self.inner.allow_upgrade(is_allowed);
-    }
-
-    fn erase_compacted(&self, before_ms: BTreeMap<Uuid, i64>) {
-        self.inner.erase_compacted(before_ms);
-    }
-
-    fn caps(&self) -> Caps {
-        self.inner.caps()
-    }
-
-    fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo> {
-        self.inner.open_shard(shard, owner)
-    }
-
-    fn check_shard(&self, shard: ShardId) -> Result<(), StoreError> {
-        self.inner.check_shard(shard)
-    }
-
-    fn create<'a>(&'a self, id: LogId, name: &'a str, shard: ShardId) -> StoreFuture<'a, ()> {
-        self.inner.create(id, name, shard)
-    }
-
-    fn delete(&self, topic: Uuid) -> StoreFuture<'_, ()> {
-        self.inner.delete(topic)
-    }
-
-    fn list(&self) -> StoreFuture<'_, Vec<LogInfo>> {
-        self.inner.list()
-    }
-
-    fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
+impl StoreHooks for Delays {
+    fn acquire<'a>(
+        &'a self,
+        _: &'a dyn LogStore,
+        id: LogId,
+        epoch: LeaderEpoch,
+    ) -> StoreFuture<'a, LogState> {
         Box::pin(async move {
             let (reply, state) = oneshot::channel();
             self.push(Job::Acquire(id, epoch, reply));
@@ -192,77 +162,38 @@ impl LogStore for SlowStore {
         })
     }
 
-    fn submit(&self, ops: Vec<Op>) -> Commit {
+    fn submit(&self, _: &dyn LogStore, ops: Vec<Op>) -> Commit {
         let (reply, commit) = Commit::pair();
         self.push(Job::Group(ops, reply));
         commit
     }
 
-    fn read(
-        &self,
-        id: LogId,
-        from: i64,
-        max_bytes: usize,
-        upto: i64,
-    ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        self.delayed(self.inner.read(id, from, max_bytes, upto))
+    fn read<'a>(
+        &'a self,
+        _max_bytes: usize,
+        read: impl FnOnce() -> StoreFuture<'a, Vec<StoredBatch>> + Send + 'a,
+    ) -> StoreFuture<'a, Vec<StoredBatch>> {
+        self.delayed(read())
     }
 
-    fn read_within(
-        &self,
-        id: LogId,
-        from: i64,
-        max_bytes: usize,
-        upto: i64,
-    ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        self.delayed(self.inner.read_within(id, from, max_bytes, upto))
-    }
-
-    fn pass_on(&self, id: LogId, wanted: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
-        fetch_by_reading(self, id, wanted)
-    }
-
-    fn find_time(
-        &self,
+    fn find_time<'a>(
+        &'a self,
+        inner: &'a dyn LogStore,
         id: LogId,
         from: i64,
         timestamp_ms: i64,
-    ) -> StoreFuture<'_, Option<StoredBatch>> {
-        self.delayed(self.inner.find_time(id, from, timestamp_ms))
+    ) -> StoreFuture<'a, Option<StoredBatch>> {
+        self.delayed(inner.find_time(id, from, timestamp_ms))
     }
 
-    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<BatchRange>> {
-        self.inner.pieces(id, from, min_bytes)
-    }
-
-    fn parts(&self, id: LogId, from: i64) -> Option<Vec<BatchRange>> {
-        self.inner.parts(id, from)
-    }
-
-    fn size(&self, id: LogId) -> Option<Size> {
-        self.inner.size(id)
-    }
-
-    fn settled(&self, id: LogId) -> Option<i64> {
-        self.inner.settled(id)
-    }
-
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, RewriteReport> {
+    fn rewrite<'a>(
+        &'a self,
+        inner: &'a dyn LogStore,
+        rewrite: Rewrite,
+    ) -> StoreFuture<'a, RewriteReport> {
         Box::pin(async move {
             self.disk.fault_point("store rewrites", true).await;
-            self.inner.rewrite(rewrite).await
+            inner.rewrite(rewrite).await
         })
-    }
-
-    fn bounds(&self, id: LogId) -> Option<Bounds> {
-        self.inner.bounds(id)
-    }
-
-    fn watch(&self, id: LogId) -> Option<watch::Receiver<Bounds>> {
-        self.inner.watch(id)
-    }
-
-    fn close(&self) -> StoreFuture<'_, ()> {
-        self.inner.close()
     }
 }

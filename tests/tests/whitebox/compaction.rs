@@ -12,7 +12,7 @@ use std::fs;
 use std::future::ready;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -36,7 +36,8 @@ use store_adapter::journal::{
 };
 use store_adapter::kv::{KvConfig, KvStore};
 use store_adapter::rebuild::for_each_record;
-use store_adapter::runtime::{BoxFuture, Clock, Env, Random, Runtime};
+use store_adapter::runtime::{BoxFuture, Clock, Env};
+use store_adapter::testing::{ManualClock, MappedClock, SeededRandom, Sleeps, WorkerRuntime};
 use store_adapter::store::{Append, FetchedBatch, LogStore, Op};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOutcome};
 use store_adapter::volume::{PosixVolume, Volume, VolumePath};
@@ -58,59 +59,11 @@ const KEYS: u64 = 8;
 const TXN_PRODUCERS: [i64; 3] = [1, 2, 3];
 const IDEMPOTENT_PRODUCERS: [i64; 2] = [11, 12];
 
-/// A clock that only the history advances. `sleep` just yields.
-#[derive(Debug)]
-struct HistoryClock(AtomicI64);
-
-impl Clock for HistoryClock {
-    fn wall_ms(&self) -> i64 {
-        self.0.load(Ordering::SeqCst)
-    }
-    fn monotonic(&self) -> Duration {
-        Duration::from_millis(self.wall_ms().unsigned_abs())
-    }
-    fn sleep(&self, _duration: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(tokio::task::yield_now())
-    }
-}
-
-/// The history's wall clock, with real monotonic time and real sleeps.
-#[derive(Debug)]
-struct SleepingClock(Arc<HistoryClock>, Arc<dyn Clock>);
-
-impl Clock for SleepingClock {
-    fn wall_ms(&self) -> i64 {
-        self.0.wall_ms()
-    }
-    fn monotonic(&self) -> Duration {
-        self.1.monotonic()
-    }
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        self.1.sleep(duration)
-    }
-}
-
-/// Runs every task on the history's thread. The tasks end with its runtime.
-#[derive(Debug)]
-struct OneThread(tokio::runtime::Handle);
-
-impl Runtime for OneThread {
-    fn spawn(&self, _name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        let join = self.0.spawn(task);
-        Box::pin(async move { join.await.unwrap() })
-    }
-    fn spawn_io(&self, name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        self.spawn(name, task)
-    }
-}
-
-#[derive(Debug)]
-struct Seeded(Mutex<fastrand::Rng>);
-
-impl Random for Seeded {
-    fn next_u64(&self) -> u64 {
-        self.0.lock().u64(..)
-    }
+/// A clock that only the history advances.
+fn history_clock() -> Arc<ManualClock> {
+    let clock = ManualClock::new(Sleeps::Yield);
+    clock.advance(Duration::from_secs(1_000));
+    Arc::new(clock)
 }
 
 /// Keeps the newest snapshot. Every write counts as durable.
@@ -281,7 +234,7 @@ struct Coverage {
 struct History {
     rng: fastrand::Rng,
     disk: Disk,
-    clock: Arc<HistoryClock>,
+    clock: Arc<ManualClock>,
     snapshots: Arc<MemorySnapshots>,
     instance: u64,
     segment_bytes: u64,
@@ -404,9 +357,9 @@ fn partitions_are_compacted_when_the_shared_pass_runs_out_of_memory() {
 
 async fn compact_shared_files(handle: &tokio::runtime::Handle, budget: usize) {
     let env = Env {
-        clock: Arc::new(HistoryClock(AtomicI64::new(1_000_000))),
-        runtime: Arc::new(OneThread(handle.clone())),
-        random: Arc::new(Seeded(Mutex::new(fastrand::Rng::with_seed(1)))),
+        clock: history_clock(),
+        runtime: Arc::new(WorkerRuntime(handle.clone())),
+        random: Arc::new(SeededRandom::new(1)),
     };
     let volume = MemoryVolume::new();
     let counters = Arc::new(JournalCounters::default());
@@ -515,7 +468,7 @@ fn run(seed: u64, disk: Disk) -> Coverage {
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut history = History {
         disk,
-        clock: Arc::new(HistoryClock(AtomicI64::new(1_000_000))),
+        clock: history_clock(),
         snapshots: Arc::default(),
         instance: 1,
         segment_bytes: rng.u64(2_000..12_000),
@@ -573,8 +526,8 @@ impl History {
     fn process(&mut self, handle: &tokio::runtime::Handle) -> (Env, Arc<dyn LogStore>, Stop) {
         let mut env = Env {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
-            runtime: Arc::new(OneThread(handle.clone())),
-            random: Arc::new(Seeded(Mutex::new(self.rng.fork()))),
+            runtime: Arc::new(WorkerRuntime(handle.clone())),
+            random: Arc::new(SeededRandom::new(self.rng.fork().get_seed())),
         };
         let after_step = self.rng.bool();
         match &self.disk {
@@ -595,7 +548,9 @@ impl History {
             }
             Disk::Directory(dir) => {
                 let real = Env::real();
-                env.clock = Arc::new(SleepingClock(Arc::clone(&self.clock), real.clock));
+                let history = Arc::clone(&self.clock);
+                let clock = MappedClock::new(real.clock).map_wall_ms(move |_| history.wall_ms());
+                env.clock = Arc::new(clock);
                 env.runtime = real.runtime;
                 let volume = Arc::new(PosixVolume::open(dir.path()).unwrap());
                 let gate = GateVolume::new(volume, Arc::default());
@@ -649,7 +604,7 @@ impl History {
                 16 => self.retry_last_batches(&leader).await,
                 17 => {
                     let ms = self.rng.i64(1..20_000);
-                    self.clock.0.fetch_add(ms, Ordering::SeqCst);
+                    self.clock.advance(Duration::from_millis(ms.unsigned_abs()));
                 }
                 _ => {
                     let is_shared =

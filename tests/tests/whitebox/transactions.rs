@@ -26,6 +26,7 @@ use store_adapter::journal::MemoryIndex;
 use store_adapter::local::{FixedHost, MemoryIdentity};
 use store_adapter::runtime::{BoxFuture, Clock, Env};
 use store_adapter::store::{FetchedBatch, StoredBatch};
+use store_adapter::testing::{ManualClock, MappedClock};
 use store_adapter::volume::memory::{Step, StepFault, StepHook, StepOutcome};
 use store_adapter::volume::{MemoryVolume, Volume, VolumePath};
 use tests::lone;
@@ -97,44 +98,11 @@ impl StepHook for VolumeFaults {
 }
 
 /// A clock so slow that no request to the coordinator times out.
-#[derive(Debug)]
-struct SlowClock(Arc<dyn Clock>);
-
-const SLOWDOWN: u32 = 1_000;
-
-impl Clock for SlowClock {
-    fn wall_ms(&self) -> i64 {
-        self.0.wall_ms()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.0.monotonic() / SLOWDOWN
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        self.0.sleep(duration.saturating_mul(SLOWDOWN))
-    }
-}
-
-/// A clock whose wall time a test can move forward.
-#[derive(Debug)]
-struct SkewedClock {
-    clock: Arc<dyn Clock>,
-    by_ms: AtomicI64,
-}
-
-impl Clock for SkewedClock {
-    fn wall_ms(&self) -> i64 {
-        self.clock.wall_ms() + self.by_ms.load(Ordering::SeqCst)
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.clock.monotonic()
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        self.clock.sleep(duration)
-    }
+fn slow_clock(real: Arc<dyn Clock>) -> MappedClock {
+    const SLOWDOWN: u32 = 1_000;
+    MappedClock::new(real)
+        .map_monotonic(|time| time / SLOWDOWN)
+        .map_sleep(|duration| duration.saturating_mul(SLOWDOWN))
 }
 
 /// The storage that survives restarts.
@@ -550,7 +518,7 @@ async fn from_v12_on_a_first_batch_adds_its_partition() {
 async fn producer_waiting_for_its_coordinator_blocks_no_other() {
     let site = Site::new();
     let mut env = Env::real();
-    env.clock = Arc::new(SlowClock(env.clock));
+    env.clock = Arc::new(slow_clock(env.clock));
     let one = site.start_in(env, VolumeFaults::default(), |_| {}).await;
     let leader = one.create("a").await;
     let (slow, other) = (one.init("slow").await, one.init("other").await);
@@ -624,7 +592,7 @@ fn mixed_produce(id: &'static str, session: Session, sequence: i32) -> ApiReques
 async fn dependent_requests_keep_their_order_on_a_connection() {
     let site = Site::new();
     let mut env = Env::real();
-    env.clock = Arc::new(SlowClock(env.clock));
+    env.clock = Arc::new(slow_clock(env.clock));
     let one = site.start_in(env, VolumeFaults::default(), |_| {}).await;
     one.create("a").await;
     one.create("b").await;
@@ -1011,11 +979,9 @@ async fn timed_out_transaction_is_aborted_and_fenced() {
 async fn stalled_slot_does_not_block_the_reaper_for_other_ids() {
     let site = Site::new();
     let mut env = Env::real();
-    let clock = Arc::new(SkewedClock {
-        clock: env.clock,
-        by_ms: AtomicI64::new(0),
-    });
-    env.clock = clock.clone();
+    let skew = Arc::new(ManualClock::default());
+    let added = Arc::clone(&skew);
+    env.clock = Arc::new(MappedClock::new(env.clock).map_wall_ms(move |ms| ms + added.wall_ms()));
     let quick = |config: &mut BrokerConfig| {
         config.txn_reap_interval = Duration::from_millis(10);
     };
@@ -1027,13 +993,13 @@ async fn stalled_slot_does_not_block_the_reaper_for_other_ids() {
     one.add("slow", slow, &["a"]).await.unwrap();
     let area = format!("owners/txn-slot-{}/", txns.slot_of("slow"));
     one.faults.stalled.send_replace(Some(area));
-    clock.by_ms.fetch_add(3_600_000, Ordering::SeqCst);
+    skew.advance(Duration::from_hours(1));
     one.wait_until(|one| one.faults.held.load(Ordering::SeqCst) > 0)
         .await;
     // The reaper is blocked on `slow`, but must still abort transactions that time out later.
     let other = one.init("other").await.unwrap();
     one.add("other", other, &["a"]).await.unwrap();
-    clock.by_ms.fetch_add(3_600_000, Ordering::SeqCst);
+    skew.advance(Duration::from_hours(1));
     one.wait_until(|one| one.state("other") == TxnState::CompleteAbort)
         .await;
     assert_eq!(one.state("slow"), TxnState::Ongoing);

@@ -17,10 +17,11 @@ use super::{KvConfig, KvStore, keys, sled_dir};
 use crate::conformance::batch_of;
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::record::batch::BatchHeader;
-use crate::runtime::{BoxFuture, Clock, Env};
+use crate::runtime::Env;
 use crate::store::{
     Append, CompactionFilter, LogStore, Op, Retained, Rewrite, Size, StoreError, StoredBatch,
 };
+use crate::testing::{ManualClock, MappedClock};
 use crate::volume::{DirEntry, PosixVolume, Space, Volume, VolumeFile, VolumeFuture, VolumePath};
 
 const SHARD: ShardId = ShardId(0);
@@ -429,24 +430,6 @@ impl Volume for CountingVolume {
     }
 }
 
-/// A clock that advances by an hour on every read, and whose sleeps never end.
-#[derive(Debug, Default)]
-struct HourlyClock(AtomicU64);
-
-impl Clock for HourlyClock {
-    fn wall_ms(&self) -> i64 {
-        0
-    }
-
-    fn monotonic(&self) -> Duration {
-        Duration::from_secs(3600 * self.0.fetch_add(1, Ordering::SeqCst))
-    }
-
-    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(std::future::pending())
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn writer_checks_ownership_while_sweeping() {
     let dir = tempfile::tempdir().unwrap();
@@ -454,8 +437,12 @@ async fn writer_checks_ownership_while_sweeping() {
         inner: PosixVolume::open(dir.path()).unwrap(),
         owner_checks: AtomicU64::new(0),
     });
+    // Every reading of the clock is an hour later than the last, and sleeps never end.
+    let readings = AtomicU64::new(0);
+    let clock = MappedClock::new(Arc::new(ManualClock::default()))
+        .map_monotonic(move |_| Duration::from_hours(readings.fetch_add(1, Ordering::SeqCst)));
     let env = Env {
-        clock: Arc::new(HourlyClock::default()),
+        clock: Arc::new(clock),
         ..Env::real()
     };
     let shared: Arc<dyn Volume> = volume.clone();

@@ -71,28 +71,11 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::runtime::BoxFuture;
-
-    #[derive(Debug, Default)]
-    struct Manual(Mutex<Duration>);
-
-    impl Clock for Manual {
-        fn wall_ms(&self) -> i64 {
-            0
-        }
-
-        fn monotonic(&self) -> Duration {
-            *self.0.lock()
-        }
-
-        fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
-            unreachable!()
-        }
-    }
+    use crate::testing::ManualClock;
 
     #[test]
     fn overload_halves_the_limit_until_it_ends() {
-        let clock = Arc::new(Manual::default());
+        let clock = Arc::new(ManualClock::default());
         let throttle = Throttle::new(clock.clone());
         for (ms, rejections, limit) in [
             (1000, 0, 64),
@@ -101,7 +84,7 @@ mod tests {
             (2000, 0, 32),
             (9000, 0, 64),
         ] {
-            *clock.0.lock() += Duration::from_millis(ms);
+            clock.advance(Duration::from_millis(ms));
             for _ in 0..rejections {
                 throttle.slow_down();
             }

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::{MemoryVolume, Staleness, Step, StepFault, StepHook, StepOp, StepOutcome, StepResult};
-use crate::runtime::{BoxFuture, Clock};
+use crate::runtime::BoxFuture;
+use crate::testing::ManualClock;
 use crate::volume::{Volume, VolumeError, VolumePath, block_on};
 
 /// Gives each step the next scripted outcome, then lets all proceed. Records their results.
@@ -37,21 +38,6 @@ fn script(outcomes: impl IntoIterator<Item = StepOutcome>) -> Arc<Script> {
         outcomes: Mutex::new(outcomes.into_iter().collect()),
         seen: Mutex::default(),
     })
-}
-
-#[derive(Debug, Default)]
-struct ManualClock(Mutex<Duration>);
-
-impl Clock for ManualClock {
-    fn wall_ms(&self) -> i64 {
-        0
-    }
-    fn monotonic(&self) -> Duration {
-        *self.0.lock()
-    }
-    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
-        unreachable!("nothing here sleeps")
-    }
 }
 
 fn name(text: &str) -> VolumePath {
@@ -208,7 +194,7 @@ fn stale_mount_always_sees_its_own_changes() {
             assert_eq!(mount.list(&root).await.unwrap().len(), 0);
             assert!(mount.open(&name("a")).await.is_err());
             let file = volume.create_new(&name("a")).await.unwrap();
-            *clock.0.lock() += Duration::from_secs(10);
+            clock.advance(Duration::from_secs(10));
             stale_names += usize::from(mount.list(&root).await.unwrap().is_empty());
             stale_lookups += usize::from(mount.open(&name("a")).await.is_err());
             // The mount's own change invalidates its caches of the directory.
@@ -217,7 +203,7 @@ fn stale_mount_always_sees_its_own_changes() {
             file.write_at(0, &text("new")).await.unwrap();
             assert_eq!(&mount.read(&name("a"), 9).await.unwrap()[..], b"new");
             volume.create_new(&name("c")).await.unwrap();
-            *clock.0.lock() += Duration::from_mins(1);
+            clock.advance(Duration::from_mins(1));
             assert_eq!(mount.list(&root).await.unwrap().len(), 3);
         });
     }

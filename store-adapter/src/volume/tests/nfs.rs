@@ -7,9 +7,10 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use tokio::sync::Semaphore;
 
-use super::owned::{FrozenClock, owner};
+use super::owned::owner;
 use super::{counter, path};
 use crate::runtime::BoxFuture;
+use crate::testing::ManualClock;
 use crate::volume::memory::{Staleness, Step, StepHook, StepOp, StepOutcome};
 use crate::volume::owned::{Area, OwnedError, OwnedFiles};
 use crate::volume::{MemoryVolume, NfsVolume, Volume, block_on};
@@ -36,7 +37,7 @@ async fn mounted(stalls: fn(&Step) -> bool) -> (MemoryVolume, Arc<dyn Volume>, A
     let file = server.create_new(&path("file")).await.unwrap();
     file.write_at(0, &["old".into()]).await.unwrap();
     let staleness = Staleness {
-        clock: Arc::new(FrozenClock),
+        clock: Arc::new(ManualClock::default()),
         age_max: Duration::ZERO,
         seed: 0,
     };

@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use super::{counter, on_each_volume, path};
 use crate::ids::{BrokerId, OwnerEpoch, ShardId};
-use crate::runtime::{BoxFuture, Clock};
+use crate::runtime::BoxFuture;
+use crate::testing::ManualClock;
 use crate::volume::memory::{Staleness, Step, StepHook, StepOutcome};
 use crate::volume::owned::{Area, CurrentOwner, OwnedError, OwnedFiles};
 use crate::volume::sum::with_checksum;
@@ -286,29 +287,13 @@ impl StepHook for NoFaults {
     }
 }
 
-/// A clock that never advances, so a mount's cache entries never expire.
-#[derive(Debug)]
-pub(super) struct FrozenClock;
-
-impl Clock for FrozenClock {
-    fn wall_ms(&self) -> i64 {
-        0
-    }
-    fn monotonic(&self) -> Duration {
-        Duration::ZERO
-    }
-    fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
-        unreachable!("nothing here sleeps")
-    }
-}
-
 #[test]
 fn takeover_on_a_stale_mount_reads_the_current_content() {
     for seed in 0..30 {
         let tree = MemoryVolume::new();
         let mount = |seed| {
             let staleness = Staleness {
-                clock: Arc::new(FrozenClock),
+                clock: Arc::new(ManualClock::default()),
                 age_max: Duration::from_mins(1),
                 seed,
             };

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
+use store_adapter::testing::NodeId;
+
 use super::super::clients::Target;
-use super::super::executor::NodeId;
 use super::super::shares::ShareGroup;
 use super::Director;
 

@@ -8,8 +8,8 @@ use coordinator::slot_hash::fnv1a32;
 use coordinator::volume::layout::StateFile;
 use serde_json::{Map, Value, json};
 use store_adapter::volume::{MemoryVolume, Volume, VolumeError};
+use store_adapter::testing::World;
 
-use super::super::executor::World;
 use super::name;
 
 /// The first producer ID of a broker that no longer exists.

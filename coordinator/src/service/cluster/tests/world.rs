@@ -1,22 +1,21 @@
 //! A deterministic runtime for brokers on an in-memory volume: one thread, virtual time and seeded
 //! random numbers.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use store_adapter::ids::BrokerId;
 use store_adapter::local::{FixedHost, MemoryIdentity};
-use store_adapter::runtime::{BoxFuture, Clock, Env, Random, Runtime};
+use store_adapter::runtime::{BoxFuture, Env, Random};
+use store_adapter::testing::{self, NodeId, Order};
 use store_adapter::volume::memory::{Step, StepHook, StepOutcome};
 use store_adapter::volume::{MemoryVolume, Volume, VolumePath};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 use super::super::{ClusterNode, Levels, NodeConfig, StartError};
 use crate::volume::format::Listener;
@@ -24,92 +23,22 @@ use crate::volume::format::Listener;
 /// Identifies a simulated process, whose tasks are killed together.
 pub(super) type ProcessId = u32;
 
-#[derive(Default)]
-struct Inner {
-    now: Duration,
-    tasks: BTreeMap<u64, (ProcessId, BoxFuture<'static, ()>)>,
-    next_task: u64,
-    /// Names of the tasks spawned on worker threads, which must not be kept busy.
-    on_workers: BTreeSet<String>,
-    timers: BTreeMap<(Duration, u64), oneshot::Sender<()>>,
-    next_timer: u64,
-    random: u64,
-}
-
-/// The scheduler and clock that all brokers of a test share. Clones share the same state.
-#[derive(Clone)]
+/// The scheduler and clock that all brokers of a test share. Clones share the same state. Tasks run
+/// in the same order for every seed, so a test can count the steps of one run and stop at each.
+#[derive(Debug, Clone)]
 pub(super) struct World {
-    inner: Arc<Mutex<Inner>>,
-    ready: Arc<Mutex<VecDeque<u64>>>,
-}
-
-impl fmt::Debug for World {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("World")
-    }
-}
-
-struct WakeTask {
-    id: u64,
-    ready: Arc<Mutex<VecDeque<u64>>>,
-}
-
-impl Wake for WakeTask {
-    fn wake(self: Arc<Self>) {
-        self.ready.lock().push_back(self.id);
-    }
+    executor: testing::World,
+    random: Arc<SplitMix64>,
 }
 
 #[derive(Debug)]
-struct Process {
-    world: World,
-    id: ProcessId,
-}
+struct SplitMix64(Mutex<u64>);
 
-impl Runtime for Process {
-    fn spawn(&self, name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        self.world.inner.lock().on_workers.insert(name.to_owned());
-        self.spawn_io(name, task)
-    }
-
-    fn spawn_io(&self, _name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        let (ended, wait) = oneshot::channel::<()>();
-        self.world.add(
-            self.id,
-            Box::pin(async move {
-                task.await;
-                drop(ended);
-            }),
-        );
-        Box::pin(async move { wait.await.unwrap_or_default() })
-    }
-}
-
-impl Clock for Process {
-    fn wall_ms(&self) -> i64 {
-        1_790_000_000_000 + i64::try_from(self.monotonic().as_millis()).unwrap()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.world.inner.lock().now
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        let (fire, wait) = oneshot::channel();
-        let mut inner = self.world.inner.lock();
-        let key = (inner.now + duration, inner.next_timer);
-        inner.next_timer += 1;
-        inner.timers.insert(key, fire);
-        Box::pin(async move { wait.await.unwrap_or_default() })
-    }
-}
-
-impl Random for Process {
-    /// SplitMix64.
+impl Random for SplitMix64 {
     fn next_u64(&self) -> u64 {
-        let mut inner = self.world.inner.lock();
-        inner.random = inner.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = inner.random;
+        let mut state = self.0.lock();
+        *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let z = *state;
         let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
@@ -118,76 +47,22 @@ impl Random for Process {
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
-        let inner = Inner {
-            random: seed,
-            ..Inner::default()
-        };
         Self {
-            inner: Arc::new(Mutex::new(inner)),
-            ready: Arc::default(),
+            executor: testing::World::with_order(seed, Order::Fifo),
+            random: Arc::new(SplitMix64(Mutex::new(seed))),
         }
     }
 
     pub(super) fn env(&self, process_id: ProcessId) -> Env {
-        let process = Arc::new(Process {
-            world: self.clone(),
-            id: process_id,
-        });
         Env {
-            clock: process.clone(),
-            runtime: process.clone(),
-            random: process,
+            random: self.random.clone(),
+            ..self.executor.env(NodeId(process_id))
         }
-    }
-
-    fn add(&self, process_id: ProcessId, task: BoxFuture<'static, ()>) {
-        let mut inner = self.inner.lock();
-        let id = inner.next_task;
-        inner.next_task += 1;
-        inner.tasks.insert(id, (process_id, task));
-        drop(inner);
-        self.ready.lock().push_back(id);
     }
 
     /// Drops all tasks of a process without running them further.
     pub(super) fn kill(&self, process_id: ProcessId) {
-        let mut inner = self.inner.lock();
-        let kept = std::mem::take(&mut inner.tasks);
-        let (ended, kept) = kept.into_iter().partition(|(_, (g, _))| *g == process_id);
-        inner.tasks = kept;
-        drop(inner);
-        drop::<BTreeMap<_, _>>(ended);
-    }
-
-    /// Polls one ready task, or advances time to the next timer. Returns `false` if neither exists.
-    fn step(&self) -> bool {
-        let id = self.ready.lock().pop_front();
-        let Some(id) = id else {
-            let mut inner = self.inner.lock();
-            let Some(((at, _), fire)) = inner.timers.pop_first() else {
-                return false;
-            };
-            inner.now = inner.now.max(at);
-            drop(inner);
-            // The sleep may have been cancelled.
-            fire.send(()).unwrap_or_default();
-            return true;
-        };
-        let task = self.inner.lock().tasks.remove(&id);
-        if let Some((process_id, mut task)) = task {
-            let waker = Waker::from(Arc::new(WakeTask {
-                id,
-                ready: self.ready.clone(),
-            }));
-            if task
-                .as_mut()
-                .poll(&mut Context::from_waker(&waker))
-                .is_pending()
-            {
-                self.inner.lock().tasks.insert(id, (process_id, task));
-            }
-        }
-        true
+        self.executor.kill(NodeId(process_id));
     }
 
     /// Runs all tasks until `future` completes. Returns `None` on deadlock or after five minutes of
@@ -196,30 +71,15 @@ impl World {
         &self,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        let (done, mut wait) = oneshot::channel();
-        let end = self.inner.lock().now + Duration::from_mins(5);
-        self.add(
-            ProcessId::MAX,
-            Box::pin(async move {
-                drop(done.send(future.await));
-            }),
-        );
-        loop {
-            match wait.try_recv() {
-                Ok(value) => return Some(value),
-                Err(oneshot::error::TryRecvError::Closed) => return None,
-                Err(oneshot::error::TryRecvError::Empty) => {}
-            }
-            if !self.step() || self.inner.lock().now > end {
-                self.kill(ProcessId::MAX);
-                return None;
-            }
-        }
+        let node = NodeId(ProcessId::MAX);
+        let end = self.now() + Duration::from_mins(5);
+        let outcome = self.executor.run_while(node, || self.now() <= end, future);
+        outcome.inspect_err(|_| self.executor.kill(node)).ok()
     }
 
     /// Names of the tasks spawned on worker threads.
     pub(super) fn on_workers(&self) -> BTreeSet<String> {
-        self.inner.lock().on_workers.clone()
+        self.executor.on_workers()
     }
 
     /// Runs all tasks for `time` of virtual time.
@@ -229,7 +89,7 @@ impl World {
     }
 
     pub(super) fn now(&self) -> Duration {
-        self.inner.lock().now
+        self.executor.now()
     }
 }
 

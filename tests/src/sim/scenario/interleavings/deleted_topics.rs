@@ -11,9 +11,9 @@ use store_adapter::ids::{BrokerId, LogId};
 use store_adapter::volume::memory::StepOp::{CreateDirAll, CreateNew, RemoveDir, Rename};
 use store_adapter::volume::{Volume as _, VolumePath};
 use uuid::Uuid;
+use store_adapter::testing::World;
 
 use crate::sim::disk::{DiskRates, StepPattern, Trap};
-use crate::sim::executor::World;
 use crate::sim::instance::{Cluster, Instance, Role};
 use crate::sim::plan::Plan;
 use crate::sim::scenario::{Director, STEPS_MAX, TRIO_SEEDS};

@@ -1,4 +1,5 @@
-//! One thread, virtual time, seeded order: the executor of the simulation.
+//! One thread, virtual time, seeded order: the executor of the simulation and of the
+//! coordinator's tests.
 //!
 //! Tasks belong to *nodes*: a node is one process (a broker instance, or the clients). Killing a
 //! node drops its tasks wherever they wait; pausing one leaves them unscheduled while time goes
@@ -8,23 +9,42 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use store_adapter::runtime::{BoxFuture, Clock, Env, Random, Runtime};
 use tokio::sync::oneshot;
 
-/// A process of the simulated world.
+use super::node::NodeHandle;
+use crate::runtime::{BoxFuture, Env};
+
+/// A process of the simulated world. One that [`World::node`] did not create has an exact clock,
+/// cannot be paused, and can start new tasks after it was killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeId(pub u32);
 
 type TaskId = u64;
 
-/// Wall-clock time at the start of every world, ms since the Unix epoch.
-const START_WALL_MS: i64 = 1_790_000_000_000;
+/// The order in which tasks run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Order {
+    /// The seed chooses among the ready tasks. Timers that are due together fire together.
+    Seeded,
+    /// Tasks run as they were woken, whatever the seed. When none is ready, one timer fires.
+    Fifo,
+}
+
+/// Why a run ended without a result.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    #[error("the task was dropped")]
+    Dropped,
+    #[error("no end within the limit: {0}")]
+    Limit(String),
+    #[error("nothing can run: {0}")]
+    Deadlock(String),
+}
 
 struct Task {
     node: NodeId,
@@ -33,29 +53,31 @@ struct Task {
     future: Option<BoxFuture<'static, ()>>,
 }
 
-struct Node {
+pub(super) struct Node {
     name: String,
     alive: bool,
     paused: bool,
     /// Added to the world's wall clock: brokers disagree about the time.
-    skew_ms: i64,
+    pub(super) skew_ms: i64,
 }
 
-struct State {
-    now: Duration,
-    random: fastrand::Rng,
+pub(super) struct State {
+    pub(super) now: Duration,
+    pub(super) random: fastrand::Rng,
     next_task: TaskId,
-    next_timer: u64,
+    pub(super) next_timer: u64,
     tasks: BTreeMap<TaskId, Task>,
-    timers: BTreeMap<(Duration, u64), Waker>,
-    nodes: BTreeMap<NodeId, Node>,
+    /// The timers that have not fired, by deadline and number.
+    pub(super) timers: BTreeMap<(Duration, u64), Waker>,
+    pub(super) nodes: BTreeMap<NodeId, Node>,
     steps: u64,
     log: Vec<String>,
+    pub(super) on_workers: BTreeSet<String>,
 }
 
 /// Runnable tasks. Separate from `State`, because wakers fire while that is locked.
 #[derive(Default)]
-struct Ready(Mutex<BTreeSet<TaskId>>);
+struct Ready(Mutex<Vec<TaskId>>);
 
 struct TaskWaker {
     id: TaskId,
@@ -64,14 +86,15 @@ struct TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        self.ready.0.lock().insert(self.id);
+        self.ready.0.lock().push(self.id);
     }
 }
 
 /// The simulated world. A clone is the same world.
 #[derive(Clone)]
 pub struct World {
-    state: Arc<Mutex<State>>,
+    pub(super) order: Order,
+    pub(super) state: Arc<Mutex<State>>,
     ready: Arc<Ready>,
 }
 
@@ -89,6 +112,10 @@ impl fmt::Debug for World {
 impl World {
     /// An empty world whose every choice follows from `seed`.
     pub fn new(seed: u64) -> Self {
+        Self::with_order(seed, Order::Seeded)
+    }
+
+    pub fn with_order(seed: u64, order: Order) -> Self {
         let state = State {
             now: Duration::ZERO,
             random: fastrand::Rng::with_seed(seed),
@@ -99,8 +126,10 @@ impl World {
             nodes: BTreeMap::new(),
             steps: 0,
             log: Vec::new(),
+            on_workers: BTreeSet::new(),
         };
         Self {
+            order,
             state: Arc::new(Mutex::new(state)),
             ready: Arc::default(),
         }
@@ -181,7 +210,7 @@ impl World {
             .lock()
             .nodes
             .get(&node)
-            .is_some_and(|node| node.alive)
+            .is_none_or(|node| node.alive)
     }
 
     fn name(&self, node: NodeId) -> String {
@@ -208,6 +237,11 @@ impl World {
     /// Virtual time since the start.
     pub fn now(&self) -> Duration {
         self.state.lock().now
+    }
+
+    /// The names of the tasks that were spawned for worker threads, which must not be kept busy.
+    pub fn on_workers(&self) -> BTreeSet<String> {
+        self.state.lock().on_workers.clone()
     }
 
     /// Scheduling steps taken.
@@ -248,7 +282,18 @@ impl World {
         node: NodeId,
         step_limit: u64,
         future: impl Future<Output = T> + Send + 'static,
-    ) -> anyhow::Result<T> {
+    ) -> Result<T, RunError> {
+        let limit = self.steps() + step_limit;
+        self.run_while(node, || self.steps() < limit, future)
+    }
+
+    /// Like [`World::run`], with any limit.
+    pub fn run_while<T: Send + 'static>(
+        &self,
+        node: NodeId,
+        is_within_limit: impl Fn() -> bool,
+        future: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, RunError> {
         let (send, mut receive) = oneshot::channel();
         self.spawn(
             node,
@@ -259,19 +304,18 @@ impl World {
                 drop(send.send(outcome));
             }),
         );
-        let limit = self.steps() + step_limit;
         loop {
             match receive.try_recv() {
                 Ok(outcome) => return Ok(outcome),
-                Err(oneshot::error::TryRecvError::Closed) => anyhow::bail!("the task was dropped"),
+                Err(oneshot::error::TryRecvError::Closed) => return Err(RunError::Dropped),
                 Err(oneshot::error::TryRecvError::Empty) => {}
             }
-            anyhow::ensure!(
-                self.steps() < limit,
-                "no end after {step_limit} steps: {}",
-                self.describe_tasks()
-            );
-            anyhow::ensure!(self.step(), "nothing can run: {}", self.describe_tasks());
+            if !is_within_limit() {
+                return Err(RunError::Limit(self.describe_tasks()));
+            }
+            if !self.step() {
+                return Err(RunError::Deadlock(self.describe_tasks()));
+            }
         }
     }
 
@@ -292,10 +336,10 @@ impl World {
         drop(tasks);
     }
 
-    fn spawn(&self, node: NodeId, name: &str, future: BoxFuture<'static, ()>) {
+    pub(super) fn spawn(&self, node: NodeId, name: &str, future: BoxFuture<'static, ()>) {
         let id = {
             let mut state = self.state.lock();
-            if !state.nodes.get(&node).is_some_and(|node| node.alive) {
+            if state.nodes.get(&node).is_some_and(|node| !node.alive) {
                 return;
             }
             let id = state.next_task;
@@ -308,10 +352,10 @@ impl World {
             state.tasks.insert(id, task);
             id
         };
-        self.ready.0.lock().insert(id);
+        self.ready.0.lock().push(id);
     }
 
-    /// Polls one ready task, chosen by the seed, or moves time to the next timer.
+    /// Polls one ready task, or moves time to the next timer.
     /// `false` when there is neither.
     fn step(&self) -> bool {
         let Some((id, mut future)) = self.choose() else {
@@ -346,22 +390,26 @@ impl World {
         let mut state = self.state.lock();
         let mut ready = self.ready.0.lock();
         ready.retain(|id| state.tasks.contains_key(id));
-        let runnable: Vec<TaskId> = ready
-            .iter()
-            .copied()
-            .filter(|id| {
+        if self.order == Order::Seeded {
+            ready.sort_unstable();
+            ready.dedup();
+        }
+        let runnable: Vec<usize> = (0..ready.len())
+            .filter(|index| {
                 let node = state
                     .tasks
-                    .get(id)
+                    .get(&ready[*index])
                     .and_then(|task| state.nodes.get(&task.node));
-                node.is_some_and(|node| !node.paused)
+                node.is_none_or(|node| !node.paused)
             })
             .collect();
         if runnable.is_empty() {
             return None;
         }
-        let chosen = runnable[state.random.usize(0..runnable.len())];
-        ready.remove(&chosen);
+        let chosen = ready.remove(match self.order {
+            Order::Seeded => runnable[state.random.usize(0..runnable.len())],
+            Order::Fifo => runnable[0],
+        });
         let future = state
             .tasks
             .get_mut(&chosen)
@@ -377,7 +425,7 @@ impl World {
         state.now = state.now.max(at);
         let mut due = Vec::new();
         while let Some(entry) = state.timers.first_entry() {
-            if entry.key().0 > at {
+            if entry.key().0 > at || (self.order == Order::Fifo && !due.is_empty()) {
                 break;
             }
             due.push(entry.remove());
@@ -387,101 +435,6 @@ impl World {
             waker.wake();
         }
         true
-    }
-}
-
-/// A process's view of the world.
-struct NodeHandle {
-    world: World,
-    node: NodeId,
-}
-
-impl fmt::Debug for NodeHandle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "NodeHandle({})", self.node.0)
-    }
-}
-
-impl Clock for NodeHandle {
-    fn wall_ms(&self) -> i64 {
-        let state = self.world.state.lock();
-        let skew = state.nodes.get(&self.node).map_or(0, |node| node.skew_ms);
-        let elapsed = i64::try_from(state.now.as_millis()).unwrap_or(i64::MAX);
-        START_WALL_MS + skew + elapsed
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.world.now()
-    }
-
-    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(Sleep {
-            world: self.world.clone(),
-            at: self.world.now() + duration,
-            key: None,
-        })
-    }
-}
-
-impl Runtime for NodeHandle {
-    fn spawn(&self, name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        let (ended, wait) = oneshot::channel::<()>();
-        self.world.spawn(
-            self.node,
-            name,
-            Box::pin(async move {
-                let _ended = ended;
-                task.await;
-            }),
-        );
-        Box::pin(async move { wait.await.unwrap_or_default() })
-    }
-
-    fn spawn_io(&self, name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        self.spawn(name, task)
-    }
-}
-
-impl Random for NodeHandle {
-    fn next_u64(&self) -> u64 {
-        self.world.state.lock().random.u64(..)
-    }
-}
-
-struct Sleep {
-    world: World,
-    at: Duration,
-    key: Option<(Duration, u64)>,
-}
-
-impl Future for Sleep {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let world = self.world.clone();
-        let mut state = world.state.lock();
-        if let Some(key) = self.key.take() {
-            state.timers.remove(&key);
-        }
-        if state.now >= self.at {
-            return Poll::Ready(());
-        }
-        let key = (self.at, state.next_timer);
-        state.next_timer += 1;
-        state.timers.insert(key, cx.waker().clone());
-        self.key = Some(key);
-        Poll::Pending
-    }
-}
-
-impl Drop for Sleep {
-    fn drop(&mut self) {
-        if let Some(key) = self.key.take() {
-            // The world may be locked during the drop. That only leaves a harmless stale timer.
-            if let Some(mut state) = self.world.state.try_lock() {
-                state.timers.remove(&key);
-            }
-        }
     }
 }
 
