@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use store_adapter::conformance::gate::GateVolume;
 use store_adapter::ids::{BrokerId, OwnerEpoch};
-use store_adapter::testing::SeededRandom;
 use store_adapter::store::{LogStore, StoreError};
+use store_adapter::testing::SeededRandom;
 use store_adapter::volume::owned::{Area, CurrentOwner, OwnedFiles};
 use store_adapter::volume::{PosixVolume, Volume};
 

@@ -10,10 +10,10 @@ use store_adapter::journal::{
     JournalConfig, JournalCounters, JournalStore, MemoryIndex, OfflineShard,
 };
 use store_adapter::runtime::{BoxFuture, Env};
-use store_adapter::testing::MappedClock;
 use store_adapter::store::{
     Append, CompactionFilter, LogStore as _, Op, Retained, Rewrite, StoreError, StoredBatch,
 };
+use store_adapter::testing::MappedClock;
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 use store_adapter::volume::{SpaceWatch, VolumePath};
 use uuid::Uuid;

@@ -12,8 +12,8 @@ use futures_util::FutureExt as _;
 use store_adapter::conformance::batch_of;
 use store_adapter::journal::{JournalStore, MemoryIndex};
 use store_adapter::runtime::{Clock, Env};
-use store_adapter::testing::{ManualClock, MappedClock};
 use store_adapter::store::{FetchedBatch, LogStore, ReadParams, StoreError};
+use store_adapter::testing::{ManualClock, MappedClock};
 use store_adapter::volume::PosixVolume;
 
 use crate::support::{EPOCH, add_log, config, log, open, submit_sized, trim_op};

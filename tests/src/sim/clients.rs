@@ -12,9 +12,9 @@ use store_adapter::batch::{BatchHeader, HEADER_LEN};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::records::Records;
 use store_adapter::runtime::Env;
+use store_adapter::testing::World;
 use tokio::sync::oneshot;
 use uuid::Uuid;
-use store_adapter::testing::World;
 
 use super::history::{History, RecordId, TopicPartition};
 use super::net::{Connection, Network};

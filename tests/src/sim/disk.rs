@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use store_adapter::runtime::{BoxFuture, Env};
+use store_adapter::testing::{NodeId, World};
 use store_adapter::volume::memory::{Step, StepFault, StepHook, StepOp, StepOutcome, StepResult};
 use tokio::sync::oneshot;
-use store_adapter::testing::{NodeId, World};
 
 use super::history::History;
 

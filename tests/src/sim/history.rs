@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
-use uuid::Uuid;
 use store_adapter::testing::World;
+use uuid::Uuid;
 
 use super::owners::Owners;
 use super::plan::{Mode, Plan};

@@ -16,9 +16,9 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use store_adapter::ids::BrokerId;
 use store_adapter::runtime::Env;
+use store_adapter::testing::World;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
-use store_adapter::testing::World;
 
 use super::clients::REQUEST_TIMEOUT;
 use super::history::{BatchId, History, TopicPartition};

@@ -37,8 +37,8 @@ use store_adapter::journal::{
 use store_adapter::kv::{KvConfig, KvStore};
 use store_adapter::rebuild::for_each_record;
 use store_adapter::runtime::{BoxFuture, Clock, Env};
-use store_adapter::testing::{ManualClock, MappedClock, SeededRandom, Sleeps, WorkerRuntime};
 use store_adapter::store::{Append, FetchedBatch, LogStore, Op};
+use store_adapter::testing::{ManualClock, MappedClock, SeededRandom, Sleeps, WorkerRuntime};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepHook, StepOutcome};
 use store_adapter::volume::{PosixVolume, Volume, VolumePath};
 use tempfile::TempDir;

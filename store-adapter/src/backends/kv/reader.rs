@@ -65,8 +65,7 @@ impl Reader {
             let mut bytes = 0_usize;
             self.scan(db, range.from, |base, meta| {
                 bytes = bytes.saturating_add(meta.len as usize);
-                let full =
-                    bytes > range.max_bytes && (range.within || !entries.is_empty());
+                let full = bytes > range.max_bytes && (range.within || !entries.is_empty());
                 if base >= upto || full {
                     return Ok(false);
                 }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use coordinator::slot_hash::fnv1a32;
 use coordinator::volume::layout::StateFile;
 use serde_json::{Map, Value, json};
-use store_adapter::volume::{MemoryVolume, Volume, VolumeError};
 use store_adapter::testing::World;
+use store_adapter::volume::{MemoryVolume, Volume, VolumeError};
 
 use super::name;
 

@@ -8,10 +8,10 @@ use coordinator::service::cluster::{ClusterNode, NewTopic, PartitionFile};
 use coordinator::volume::format::{Extra, Manifest};
 use store_adapter::fault::{Fault, plant};
 use store_adapter::ids::{BrokerId, LogId};
+use store_adapter::testing::World;
 use store_adapter::volume::memory::StepOp::{CreateDirAll, CreateNew, RemoveDir, Rename};
 use store_adapter::volume::{Volume as _, VolumePath};
 use uuid::Uuid;
-use store_adapter::testing::World;
 
 use crate::sim::disk::{DiskRates, StepPattern, Trap};
 use crate::sim::instance::{Cluster, Instance, Role};
