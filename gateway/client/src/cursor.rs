@@ -181,10 +181,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn read_error(&self, reason: &str) -> ClientError {
-        ClientError::Rejected(format!(
-            "failed to read {}-{}: {reason}",
-            self.partition.0, self.partition.1
-        ))
+        ClientError::Rejected(format!("failed to read {}: {reason}", self.partition))
     }
 
     fn stalled_error(&self) -> ClientError {
@@ -217,9 +214,9 @@ impl<'a> Cursor<'a> {
             let Some(fetched) = fetch.await? else {
                 continue;
             };
-            let (data, (topic, partition)) = (fetched.data, self.partition);
+            let data = fetched.data;
             check(data.error_code, || {
-                format!("offset {} of {topic}-{partition}", self.fetch_offset)
+                format!("offset {} of {}", self.fetch_offset, self.partition)
             })?;
             let aborted = batches::aborted_transactions(&data);
             let mut tracker = TxnTracker::new(&aborted, data.last_stable_offset);

@@ -68,7 +68,7 @@ impl Fetch {
                         -1
                     };
                     FetchPartition::default()
-                        .with_partition(tp.1)
+                        .with_partition(tp.partition)
                         .with_current_leader_epoch(epoch)
                         .with_fetch_offset(offset(tp))
                         .with_partition_max_bytes(self.partition_max_bytes)
@@ -83,7 +83,7 @@ impl Fetch {
                 .with_isolation_level(self.isolation.level())
                 .with_topics(topics.collect())
         };
-        let has_ids = tps.iter().all(|tp| !cluster.topic_id(&tp.0).is_nil());
+        let has_ids = tps.iter().all(|tp| !cluster.topic_id(&tp.topic).is_nil());
         let version_max = if self.checks_metadata && has_ids {
             i16::MAX
         } else {
@@ -97,7 +97,7 @@ impl Fetch {
         for topic in response.responses {
             let name = topic_name(cluster, tps, &topic.topic, topic.topic_id);
             for data in topic.partitions {
-                let tp = (name.clone(), data.partition_index);
+                let tp = PartitionId::new(&name, data.partition_index);
                 let fetched = FetchedPartition {
                     data,
                     topic_id: cluster.topic_id(&name),

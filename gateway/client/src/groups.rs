@@ -225,8 +225,8 @@ fn read_offsets(
         ($topics:expr) => {
             for topic in $topics {
                 for p in &topic.partitions {
-                    let tp = (topic.name.to_string(), p.partition_index);
-                    check(p.error_code, || format!("offset of {}-{}", tp.0, tp.1))?;
+                    let tp = PartitionId::new(&topic.name, p.partition_index);
+                    check(p.error_code, || format!("offset of {tp}"))?;
                     let committed = CommittedOffset {
                         offset: p.committed_offset,
                         leader_epoch: Some(p.committed_leader_epoch).filter(|epoch| *epoch >= 0),
@@ -253,7 +253,7 @@ pub fn commit_request<'a, 'b>(
     offsets: impl IntoIterator<Item = (&'a PartitionId, i64, &'b str)>,
 ) -> OffsetCommitRequest {
     let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-    for ((topic, partition), offset, metadata) in offsets {
+    for (PartitionId { topic, partition }, offset, metadata) in offsets {
         topics.entry(topic).or_default().push(
             OffsetCommitRequestPartition::default()
                 .with_partition_index(*partition)
@@ -304,8 +304,8 @@ pub async fn commit(
     let mut rejected = BTreeMap::new();
     for topic in &response.topics {
         let partitions = topic.partitions.iter().filter(|p| p.error_code != 0);
-        let name = topic.name.to_string();
-        rejected.extend(partitions.map(|p| ((name.clone(), p.partition_index), p.error_code)));
+        let id = |partition| PartitionId::new(&topic.name, partition);
+        rejected.extend(partitions.map(|p| (id(p.partition_index), p.error_code)));
     }
     Ok(rejected)
 }

@@ -50,7 +50,7 @@ pub async fn offsets_at(
     )
     .await?;
     let offsets = results.into_iter().map(|(tp, (code, offset))| {
-        check(code, || format!("{}-{}", tp.0, tp.1))?;
+        check(code, || tp.to_string())?;
         Ok((tp, offset))
     });
     offsets.collect()
@@ -66,14 +66,14 @@ pub async fn query_offsets(
 ) -> Result<BTreeMap<PartitionId, (i16, Option<i64>)>, ClientError> {
     let mut by_leader: BTreeMap<&str, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
     for tp in topic_partitions {
-        let missing = || format!("{}-{} does not exist or has no leader", tp.0, tp.1);
+        let missing = || format!("{tp} does not exist or has no leader");
         let leader = leaders
             .get(tp)
             .ok_or_else(|| ClientError::Rejected(missing()))?;
         let topics = by_leader.entry(leader).or_default();
-        topics.entry(&tp.0).or_default().push(
+        topics.entry(&tp.topic).or_default().push(
             ListOffsetsPartition::default()
-                .with_partition_index(tp.1)
+                .with_partition_index(tp.partition)
                 .with_current_leader_epoch(-1)
                 .with_timestamp(timestamp),
         );
@@ -99,7 +99,7 @@ pub async fn query_offsets(
         let response = client.call(Some(leader), build).await?;
         for topic in &response.topics {
             for p in &topic.partitions {
-                let tp = (topic.name.to_string(), p.partition_index);
+                let tp = PartitionId::new(&topic.name, p.partition_index);
                 let offset = (p.offset >= 0).then_some(p.offset);
                 results.insert(tp, (p.error_code, offset));
             }

@@ -30,7 +30,7 @@ impl Produce<'_> {
         let timeout_ms = client.timeout_ms();
         let build = |version| {
             let topics = by_topic(cluster, tps, version).map(|(name, id, tps)| {
-                let partitions = tps.iter().map(|tp| data(tp).with_index(tp.1));
+                let partitions = tps.iter().map(|tp| data(tp).with_index(tp.partition));
                 TopicProduceData::default()
                     .with_name(name)
                     .with_topic_id(id)
@@ -50,7 +50,8 @@ impl Produce<'_> {
         for topic in response.responses {
             let name = topic_name(cluster, tps, &topic.name, topic.topic_id);
             let partitions = topic.partition_responses.into_iter();
-            results.extend(partitions.map(|result| ((name.clone(), result.index), result)));
+            results
+                .extend(partitions.map(|result| (PartitionId::new(&name, result.index), result)));
         }
         Ok(results)
     }

@@ -119,7 +119,7 @@ impl ClusterClient {
                 return Ok(bounds);
             }
             if !retry.again().await {
-                let reason = format!("topic {} has an open transaction", tp.0);
+                let reason = format!("topic {} has an open transaction", tp.topic);
                 return Err(ClientError::TimedOut(reason));
             }
         }
@@ -177,12 +177,12 @@ impl ClusterClient {
             // One request per leader: the key that would split them further is `()`.
             let routes = leaders.route(tps.iter().copied(), |_| ());
             for (tp, reason) in routes.leaderless {
-                if cluster.topics.contains_key(&tp.0) {
+                if cluster.topics.contains_key(&tp.topic) {
                     let leaderless = check(LEADER_NOT_AVAILABLE, || reason.to_string()).err();
                     retriable.extend(leaderless.map(|it| (tp.clone(), Err(it))));
                 } else {
                     // It has been deleted.
-                    let unknown = check(UNKNOWN_TOPIC, || format!("topic {}", tp.0)).err();
+                    let unknown = check(UNKNOWN_TOPIC, || format!("topic {}", tp.topic)).err();
                     outcomes.extend(unknown.map(|it| (tp.clone(), Err(it))));
                 }
             }
@@ -204,7 +204,7 @@ impl ClusterClient {
                 for (tp, code, message, value) in replies {
                     // Callers handle this error themselves, from the code in `value`.
                     let code = if code == OFFSET_OUT_OF_RANGE { 0 } else { code };
-                    let context = || format!("{}-{} on {leader}", tp.0, tp.1);
+                    let context = || format!("{tp} on {leader}");
                     let outcome =
                         check_with_message(code, message.as_ref(), context).map(|()| value);
                     let destination = if is_retriable(code) {

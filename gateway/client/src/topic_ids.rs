@@ -14,11 +14,11 @@ pub(super) fn by_topic<'a>(
     tps: &'a [&'a PartitionId],
     version: i16,
 ) -> impl Iterator<Item = (TopicName, Uuid, &'a [&'a PartitionId])> {
-    tps.chunk_by(|a, b| a.0 == b.0).map(move |tps| {
+    tps.chunk_by(|a, b| a.topic == b.topic).map(move |tps| {
         if version >= TOPIC_ID_VERSION {
-            (TopicName::default(), cluster.topic_id(&tps[0].0), tps)
+            (TopicName::default(), cluster.topic_id(&tps[0].topic), tps)
         } else {
-            (TopicName(str_bytes(&tps[0].0)), Uuid::nil(), tps)
+            (TopicName(str_bytes(&tps[0].topic)), Uuid::nil(), tps)
         }
     })
 }
@@ -32,6 +32,6 @@ pub(super) fn topic_name(
 ) -> String {
     let by_id = requested
         .iter()
-        .find(|tp| !id.is_nil() && cluster.topic_id(&tp.0) == id);
-    by_id.map_or_else(|| name.to_string(), |tp| tp.0.clone())
+        .find(|tp| !id.is_nil() && cluster.topic_id(&tp.topic) == id);
+    by_id.map_or_else(|| name.to_string(), |tp| tp.topic.clone())
 }

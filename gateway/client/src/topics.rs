@@ -1,6 +1,7 @@
 //! The client's view of a cluster's brokers, topics and leaders, loaded with a Metadata request.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{BrokerId, MetadataRequest, TopicName};
@@ -17,8 +18,28 @@ pub const INTERNAL_TOPICS: [&str; 3] = [
     "__transaction_state",
 ];
 
-/// Topic and partition.
-pub type PartitionId = (String, i32);
+/// A partition of a topic. It is displayed as in Kafka: `orders-0`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PartitionId {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's number.
+    pub partition: i32,
+}
+
+impl PartitionId {
+    /// The partition with this number in `topic`.
+    pub fn new(topic: &str, partition: i32) -> Self {
+        let topic = topic.to_owned();
+        Self { topic, partition }
+    }
+}
+
+impl fmt::Display for PartitionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.topic, self.partition)
+    }
+}
 
 /// The leader and replicas of a partition.
 #[derive(Debug, Clone)]
@@ -119,7 +140,7 @@ impl Cluster {
                     replicas: ids(&partition.replica_nodes),
                     in_sync: ids(&partition.isr_nodes),
                 };
-                let tp = (name.clone(), partition.partition_index);
+                let tp = PartitionId::new(&name, partition.partition_index);
                 cluster.partitions.insert(tp, info);
             }
             let info = TopicMetadata {
@@ -143,7 +164,7 @@ impl Cluster {
         topic: &'a str,
     ) -> impl Iterator<Item = (&'a PartitionId, &'a PartitionMetadata)> {
         self.partitions
-            .range((topic.to_owned(), i32::MIN)..=(topic.to_owned(), i32::MAX))
+            .range(PartitionId::new(topic, i32::MIN)..=PartitionId::new(topic, i32::MAX))
     }
 
     /// The id of a topic; zero if it has none or does not exist.
@@ -186,24 +207,23 @@ impl Cluster {
 
     /// Address of the leader of a partition.
     pub fn leader(&self, tp: &PartitionId) -> Result<&str, ClientError> {
-        let (topic, partition) = tp;
+        let PartitionId { topic, partition } = tp;
         let info = self.partitions.get(tp);
         let info = info.ok_or_else(|| match self.partitions_of(topic).last() {
-            Some(((_, last), _)) => ClientError::Rejected(format!(
-                "topic {topic} has no partition {partition}; its partitions are 0 to {last}"
+            Some((last, _)) => ClientError::Rejected(format!(
+                "topic {topic} has no partition {partition}; its partitions are 0 to {}",
+                last.partition
             )),
             None => ClientError::Rejected(format!("topic {topic} has no partition {partition}")),
         })?;
         let address = self.brokers.get(&info.leader).map(String::as_str);
-        address.ok_or_else(|| ClientError::Rejected(format!("{topic}-{partition} has no leader")))
+        address.ok_or_else(|| ClientError::Rejected(format!("{tp} has no leader")))
     }
 }
 
 /// The failure for a response that has no result for a partition.
-pub fn omitted_error((topic, partition): &PartitionId) -> ClientError {
-    ClientError::Rejected(format!(
-        "the response has no result for {topic}-{partition}"
-    ))
+pub fn omitted_error(tp: &PartitionId) -> ClientError {
+    ClientError::Rejected(format!("the response has no result for {tp}"))
 }
 
 /// Converts a string to the protocol's string type.

@@ -24,7 +24,7 @@ pub(super) const UNUSED_NAME: &str = "unused.fencepost.probe";
 /// The number of partitions of [`TXN_TOPIC`], if the cluster lists it.
 pub fn slot_count(cluster: &Cluster) -> Option<u32> {
     let (tp, _) = cluster.partitions_of(TXN_TOPIC).last()?;
-    Some(tp.1.unsigned_abs() + 1)
+    Some(tp.partition.unsigned_abs() + 1)
 }
 
 /// The partition of [`TXN_TOPIC`] that holds an ID, by Java's `String.hashCode`.
@@ -98,10 +98,10 @@ pub fn describe_request(ids: &[impl AsRef<str>]) -> DescribeTransactionsRequest 
 
 /// `tps` must be sorted.
 pub fn producers_request(tps: &[PartitionId]) -> DescribeProducersRequest {
-    let topics = tps.chunk_by(|a, b| a.0 == b.0).map(|tps| {
+    let topics = tps.chunk_by(|a, b| a.topic == b.topic).map(|tps| {
         TopicRequest::default()
-            .with_name(str_bytes(&tps[0].0).into())
-            .with_partition_indexes(tps.iter().map(|tp| tp.1).collect())
+            .with_name(str_bytes(&tps[0].topic).into())
+            .with_partition_indexes(tps.iter().map(|tp| tp.partition).collect())
     });
     DescribeProducersRequest::default().with_topics(topics.collect())
 }
@@ -117,7 +117,7 @@ pub async fn producers(
     let result = topics.into_iter().flat_map(|it| it.partitions).next();
     let result = result.ok_or_else(|| omitted_error(tp))?;
     check(result.error_code, || {
-        format!("failed to describe the producers of {}-{}", tp.0, tp.1)
+        format!("failed to describe the producers of {tp}")
     })?;
     Ok(result.active_producers)
 }
@@ -132,8 +132,8 @@ pub async fn write_marker(
     commit: bool,
 ) -> Result<i16, ClientError> {
     let topic = WritableTxnMarkerTopic::default()
-        .with_name(str_bytes(&tp.0).into())
-        .with_partition_indexes(vec![tp.1]);
+        .with_name(str_bytes(&tp.topic).into())
+        .with_partition_indexes(vec![tp.partition]);
     let marker = WritableTxnMarker::default()
         .with_producer_id(pid.into())
         .with_producer_epoch(epoch)

@@ -152,10 +152,10 @@ impl Inspector {
         tps: &[PartitionId],
     ) -> Result<bool, Problem> {
         let coordinator = self.address_of(self.groups().get(group).map(|it| it.coordinator))?;
-        let topics = tps.chunk_by(|a, b| a.0 == b.0).map(|tps| {
+        let topics = tps.chunk_by(|a, b| a.topic == b.topic).map(|tps| {
             OffsetFetchRequestTopic::default()
-                .with_name(str_bytes(&tps[0].0).into())
-                .with_partition_indexes(tps.iter().map(|tp| tp.1).collect())
+                .with_name(str_bytes(&tps[0].topic).into())
+                .with_partition_indexes(tps.iter().map(|tp| tp.partition).collect())
         });
         let request = OffsetFetchRequest::default()
             .with_group_id(str_bytes(group).into())

@@ -79,9 +79,7 @@ impl Brokers {
         let mut results =
             Box::pin(fetch.send(&mut client, cluster, leader, &[tp], |_| offset)).await?;
         let data = results.pop().ok_or_else(|| omitted_error(tp))?.1.data;
-        check(data.error_code, || {
-            format!("failed to read {}-{}", tp.0, tp.1)
-        })?;
+        check(data.error_code, || format!("failed to read {tp}"))?;
         Ok(data)
     }
 }

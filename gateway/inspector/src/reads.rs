@@ -243,7 +243,7 @@ impl Inspector {
             by_leader
                 .entry(snapshot.cluster.leader(tp)?)
                 .or_default()
-                .push(tp.1);
+                .push(tp.partition);
         }
         for (leader, numbers) in by_leader {
             let wanted = DescribableLogDirTopic::default().with_topic(str_bytes(topic).into());

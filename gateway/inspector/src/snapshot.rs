@@ -77,9 +77,11 @@ impl Snapshot {
         match self.logs.get(tp) {
             Some(log) => Ok(log),
             None if self.cluster.partitions.contains_key(tp) => Err(NoPartition::Unavailable(
-                format!("the offsets of {}-{} are unavailable", tp.0, tp.1),
+                format!("the offsets of {tp} are unavailable"),
             )),
-            None if self.cluster.topics.contains_key(&tp.0) => Err(NoPartition::UnknownPartition),
+            None if self.cluster.topics.contains_key(&tp.topic) => {
+                Err(NoPartition::UnknownPartition)
+            }
             None => Err(self.unlisted_topic()),
         }
     }

@@ -137,16 +137,16 @@ impl LogReader {
         let (mut by_leader, mut result) = (BTreeMap::<_, Vec<_>>::new(), Ok(()));
         for (tp, _) in snapshot.cluster.partitions_of(TXN_TOPIC) {
             match (snapshot.logs.get(tp), snapshot.cluster.leader(tp)) {
-                _ if only_slot.is_some_and(|it| it != tp.1.unsigned_abs()) => {}
+                _ if only_slot.is_some_and(|it| it != tp.partition.unsigned_abs()) => {}
                 (Some(log), Ok(leader)) => {
                     let first = (log.bounds.end - backlog).max(log.bounds.start);
-                    self.positions.entry(tp.1).or_insert(first);
+                    self.positions.entry(tp.partition).or_insert(first);
                     by_leader.entry(leader).or_default().push(tp);
                 }
                 _ => {
                     result = Err(ClientError::Rejected(format!(
                         "{TXN_TOPIC}-{} is unavailable",
-                        tp.1
+                        tp.partition
                     )));
                 }
             }
@@ -156,7 +156,7 @@ impl LogReader {
                 .read_leader(snapshot, (leader, tps.clone()), history)
                 .await
             {
-                Ok(()) => read_slots.extend(tps.iter().map(|tp| tp.1.unsigned_abs())),
+                Ok(()) => read_slots.extend(tps.iter().map(|tp| tp.partition.unsigned_abs())),
                 failed => result = failed,
             }
         }
@@ -172,12 +172,18 @@ impl LogReader {
         while !tps.is_empty() && !self.has_stopped {
             let before = self.positions.clone();
             let fetch = FETCH.send(&mut self.client, &snapshot.cluster, leader, &tps, |tp| {
-                before[&tp.1]
+                before[&tp.partition]
             });
-            for ((_, slot), fetched) in Box::pin(fetch).await? {
+            for (
+                PartitionId {
+                    partition: slot, ..
+                },
+                fetched,
+            ) in Box::pin(fetch).await?
+            {
                 let end = fetched.data.high_watermark;
                 if self.add(slot, fetched.data, &mut history.lock())? >= end {
-                    tps.retain(|tp| tp.1 != slot);
+                    tps.retain(|tp| tp.partition != slot);
                 }
             }
             if !tps.is_empty() && before == self.positions {

@@ -28,7 +28,12 @@ use super::txn_log::Epoch;
 type Pending<'a, T> = BoxFuture<'a, Result<T, Problem>>;
 
 fn owned((topic, partition): (&str, i32)) -> PartitionId {
-    (topic.to_owned(), partition)
+    PartitionId::new(topic, partition)
+}
+
+/// A partition as the admin API names it.
+fn pair(tp: &PartitionId) -> (String, i32) {
+    (tp.topic.clone(), tp.partition)
 }
 
 impl Views for Inspector {
@@ -131,7 +136,7 @@ impl TxnViews for Inspector {
         partition: i32,
         visitor: ProducerVisitor<'_>,
     ) -> Result<PartitionView, NoPartition> {
-        let (snapshot, tp) = (self.snapshot(), owned((topic, partition)));
+        let (snapshot, tp) = (self.snapshot(), PartitionId::new(topic, partition));
         let log = snapshot.log(&tp)?;
         let open = log.open.clone().map_err(NoPartition::Unavailable)?;
         let entries = open
@@ -156,29 +161,33 @@ impl TxnViews for Inspector {
     }
 
     fn bounds(&self, topic: &str, partition: i32) -> Option<Bounds> {
-        let bounds = self.snapshot().logs.get(&owned((topic, partition)))?.bounds;
+        let bounds = self
+            .snapshot()
+            .logs
+            .get(&PartitionId::new(topic, partition))?
+            .bounds;
         Some(Bounds {
             high_watermark: bounds.end,
             last_stable: bounds.stable,
         })
     }
 
-    fn held_back(&self, max: usize) -> (Vec<PartitionId>, usize) {
+    fn held_back(&self, max: usize) -> (Vec<(String, i32)>, usize) {
         let snapshot = self.snapshot();
         let held = snapshot.logs.iter().filter(|it| it.1.is_held_back());
         (
-            held.clone().take(max).map(|it| it.0.clone()).collect(),
+            held.clone().take(max).map(|it| pair(it.0)).collect(),
             held.count(),
         )
     }
 
-    fn with_open_transactions(&self) -> Vec<PartitionId> {
+    fn with_open_transactions(&self) -> Vec<(String, i32)> {
         let snapshot = self.snapshot();
         let open = snapshot
             .logs
             .iter()
             .filter(|it| it.1.open.iter().any(|it| !it.is_empty()));
-        open.map(|it| it.0.clone()).collect()
+        open.map(|it| pair(it.0)).collect()
     }
 
     fn group(&self, group: &str) -> Result<Option<Arc<OffsetTable>>, GroupError> {
@@ -217,7 +226,7 @@ impl DataViews for Inspector {
         topic.partition_count = cluster
             .partitions_of(name)
             .last()
-            .map_or(0, |(tp, _)| tp.1 + 1);
+            .map_or(0, |(tp, _)| tp.partition + 1);
         name.clone_into(&mut topic.name);
         Ok(topic)
     }
@@ -226,10 +235,10 @@ impl DataViews for Inspector {
         let snapshot = self.snapshot();
         let logs = snapshot
             .logs
-            .range(owned((topic, 0))..=owned((topic, i32::MAX)));
+            .range(PartitionId::new(topic, 0)..=PartitionId::new(topic, i32::MAX));
         let led = logs.map(|(tp, log)| {
             let mut led = LedPartition::default();
-            led.partition = tp.1;
+            led.partition = tp.partition;
             led.log_start_offset = log.bounds.start;
             led.last_stable_offset = log.bounds.stable;
             led.high_watermark = log.bounds.end;
@@ -254,9 +263,12 @@ impl DataViews for Inspector {
     fn commit_offsets<'a>(
         &'a self,
         group: &'a str,
-        offsets: &'a BTreeMap<PartitionId, i64>,
+        offsets: &'a BTreeMap<(String, i32), i64>,
     ) -> Pending<'a, ()> {
-        Box::pin(self.act(self.commit(group, offsets)))
+        let offsets = offsets.iter();
+        let offsets = offsets.map(|((topic, n), offset)| (PartitionId::new(topic, *n), *offset));
+        let offsets = offsets.collect();
+        Box::pin(async move { self.act(self.commit(group, &offsets)).await })
     }
 
     fn abort_hanging(&self, tp: (&str, i32), pid: i64, expected: ProducerEntry) -> Pending<'_, ()> {
@@ -312,7 +324,7 @@ impl ExternalViews for Inspector {
             self.snapshot()
                 .cluster
                 .partitions
-                .get(&owned((topic, partition)))?
+                .get(&PartitionId::new(topic, partition))?
                 .leader,
         )
     }
@@ -355,7 +367,9 @@ impl ExternalViews for Inspector {
         Box::pin(self.read_broker_config())
     }
 
-    fn is_staged<'a>(&'a self, group: &'a str, tps: Vec<PartitionId>) -> Pending<'a, bool> {
+    fn is_staged<'a>(&'a self, group: &'a str, tps: Vec<(String, i32)>) -> Pending<'a, bool> {
+        let tps = tps.iter().map(|(topic, n)| PartitionId::new(topic, *n));
+        let tps: Vec<_> = tps.collect();
         Box::pin(async move { self.has_unstable_offset(group, &tps).await })
     }
 

@@ -344,7 +344,7 @@ async fn sizes(
                 .iter()
                 .filter(|partition| !partition.is_future_key)
             {
-                let topic_partition = (topic.name.to_string(), partition.partition_index);
+                let topic_partition = PartitionId::new(&topic.name, partition.partition_index);
                 replica_sizes.insert((*id, topic_partition), partition.partition_size);
             }
         }
@@ -353,9 +353,8 @@ async fn sizes(
         // Older brokers respond to a client without permission with an empty list.
         replica_sizes.get(&(metadata.leader, topic_partition.clone())).ok_or_else(|| {
             Failure::Inconclusive(format!(
-                "the size is unknown: DescribeLogDirs omits {}-{}; the client needs the Describe \
-                 permission on the cluster",
-                topic_partition.0, topic_partition.1
+                "the size is unknown: DescribeLogDirs omits {topic_partition}; the client needs the \
+                 Describe permission on the cluster"
             ))
         })
     };
@@ -382,7 +381,7 @@ async fn check_records(
         findings.push((Level::Note, reason));
     }
     for (topic_partition, bounds) in all(source.bounds(&topic_partitions).await)? {
-        let partition = topic_partition.1;
+        let partition = topic_partition.partition;
         if bounds.stable < bounds.end {
             let reason = format!(
                 "partition {partition} has an open transaction from offset {}; it must end \

@@ -7,7 +7,7 @@ use gateway_client::batch_builder::BatchBuilder;
 use gateway_client::configs::{self, ConfigMap};
 use gateway_client::cursor::Cursor;
 use gateway_client::remote::{ClusterClient, all};
-use gateway_client::topics::Cluster;
+use gateway_client::topics::{Cluster, PartitionId};
 use gateway_commands::output::{Failure, print_diagnostic};
 use gateway_commands::topic::create::create_compacted;
 use gateway_formats::import::{COPIED_CONFIG, SOURCE_CONFIG};
@@ -33,7 +33,7 @@ pub(super) fn identity(source: &Cluster, topic: &str) -> String {
 
 /// Only warns of a failure, because the sums suffice while the source is unchanged.
 pub(super) async fn read_ends(remote: &mut ClusterClient) -> Ends {
-    let (id, mut ends) = ((ENDS_TOPIC.to_owned(), 0), Ends::new());
+    let (id, mut ends) = (PartitionId::new(ENDS_TOPIC, 0), Ends::new());
     if !remote.cluster.topics.contains_key(ENDS_TOPIC) {
         return ends;
     }
@@ -119,7 +119,7 @@ impl CutOver {
             batch.push(0, remote.client.now_ms(), record, &[]);
         }
         Ok(remote
-            .write(&[((ENDS_TOPIC.to_owned(), 0), batch)].into())
+            .write(&[(PartitionId::new(ENDS_TOPIC, 0), batch)].into())
             .await?)
     }
 

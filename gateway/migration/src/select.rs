@@ -209,8 +209,9 @@ impl Selection {
                 read.await.map_err(Failure::from)
             };
             match &mut offsets {
-                Ok(offsets) => offsets
-                    .retain(|topic_partition, _| topics.binary_search(&topic_partition.0).is_ok()),
+                Ok(offsets) => offsets.retain(|topic_partition, _| {
+                    topics.binary_search(&topic_partition.topic).is_ok()
+                }),
                 Err(failure) if failure.is_connection_error() => return Err(failure.clone()),
                 Err(_) => {}
             }
@@ -237,7 +238,7 @@ impl Selection {
             let mut offsets: Result<StartOffsets, Failure> = match read.await {
                 Ok(offsets) => offsets
                     .into_iter()
-                    .filter(|(id, _)| topics.binary_search(&id.0).is_ok())
+                    .filter(|(id, _)| topics.binary_search(&id.topic).is_ok())
                     .map(|(id, offset)| Ok((id, offset?.start)))
                     .collect(),
                 Err(error) if error.is_connection_error() => return Err(error.into()),
@@ -246,7 +247,7 @@ impl Selection {
             if let Ok(offsets) = &mut offsets {
                 // Kafka omits partitions that were added while the group had no members, and
                 // starts them at their beginning.
-                let used: BTreeSet<String> = offsets.keys().map(|it| it.0.clone()).collect();
+                let used: BTreeSet<String> = offsets.keys().map(|it| it.topic.clone()).collect();
                 for id in remote.cluster.partition_ids(&used) {
                     offsets.entry(id).or_insert(Some(0));
                 }

@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 use gateway_client::CLIENT_ID;
 use gateway_client::tap::{ABORT, Decision, Tap, Write};
+use gateway_client::topics::PartitionId;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{ApiKey, ProduceResponse};
@@ -47,10 +48,12 @@ fn as_write(request: &Api, names: &dyn TopicNames) -> Option<Write> {
                     .topic_name(topic.topic_id)
                     .unwrap_or_else(|| topic.name.0.clone());
                 let partitions = topic.partitions.iter();
-                offsets.extend(
-                    partitions
-                        .map(|it| ((name.to_string(), it.partition_index), it.committed_offset)),
-                );
+                offsets.extend(partitions.map(|it| {
+                    (
+                        PartitionId::new(&name, it.partition_index),
+                        it.committed_offset,
+                    )
+                }));
             }
             vec![it.group_id.to_string()]
         }

@@ -8,7 +8,7 @@ use gateway_client::batches::{self, ReadOptions};
 use gateway_client::cursor::SLOW_STORAGE_HINT;
 use gateway_client::list_offsets::Isolation;
 use gateway_client::remote::{Bounds, ClusterClient, all};
-use gateway_client::topics::Cluster;
+use gateway_client::topics::{Cluster, PartitionId};
 use gateway_commands::output::Failure;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use tokio::sync::mpsc;
@@ -38,7 +38,10 @@ pub(super) async fn bounds(
     remote.refresh().await?;
     let tps = remote.cluster.partition_ids(&topic);
     let bounds = all(remote.bounds(&tps).await)?;
-    Ok(bounds.into_iter().map(|(tp, it)| (tp.1, it)).collect())
+    Ok(bounds
+        .into_iter()
+        .map(|(tp, it)| (tp.partition, it))
+        .collect())
 }
 
 /// One bound of each partition.
@@ -116,7 +119,7 @@ impl Reader<'_> {
             let wanted: BTreeMap<_, _> = (self.offsets.iter())
                 .filter(|(partition, offset)| **offset < self.end(**partition))
                 .filter(|it| passed_over.is_empty() || passed_over.contains(it.0))
-                .map(|(partition, offset)| ((topic.to_owned(), *partition), *offset))
+                .map(|(partition, offset)| (PartitionId::new(topic, *partition), *offset))
                 .collect();
             let response = if std::mem::take(&mut passed_over).is_empty() {
                 self.remote.fetch(&wanted, self.isolation).await
@@ -133,9 +136,9 @@ impl Reader<'_> {
                 }
                 let next = self.decode(&fetched.data, offset, &mut chunk).await?;
                 if next == offset && offset < fetched.data.last_stable_offset {
-                    passed_over.insert(tp.1);
+                    passed_over.insert(tp.partition);
                 }
-                self.offsets.insert(tp.1, next);
+                self.offsets.insert(tp.partition, next);
             }
             self.hand_over(&mut chunk).await;
             if passed_over.len() < wanted.len() {

@@ -109,8 +109,10 @@ impl Sender {
         let firsts = batches.values().map(BatchBuilder::first_record);
         let first = firsts.min().unwrap_or_default();
         let unsent = |(reason, topic): (_, Option<String>)| SendError {
-            rejected: (batches.iter().find(|it| Some(&it.0.0) == topic.as_ref()))
-                .map(|it| it.1.first_record()),
+            rejected: (batches
+                .iter()
+                .find(|it| Some(&it.0.topic) == topic.as_ref()))
+            .map(|it| it.1.first_record()),
             reason,
             record: first,
             is_unwritten: true,
@@ -198,10 +200,9 @@ impl Sender {
             }
             for tp in tps {
                 if !results.iter().any(|it| it.0 == *tp) {
-                    let ((topic, index), reason) = (tp, "is missing from the Produce response");
                     *maybe_written = true;
                     retry_error = Some(ClientError::Unreachable(format!(
-                        "{topic}-{index} {reason}"
+                        "{tp} is missing from the Produce response"
                     )));
                 }
             }
@@ -258,11 +259,10 @@ impl Sender {
             queue.push_front(first_half);
             return Ok(BatchOutcome::Split);
         }
-        let (topic, index) = tp;
         let message = result.error_message.as_ref();
         let checked = check_with_message(code, message, || match rejected_record(result, batch) {
-            Some(number) => format!("{topic}-{index}, record {number}"),
-            None => format!("{topic}-{index}"),
+            Some(number) => format!("{tp}, record {number}"),
+            None => tp.to_string(),
         });
         let Err(failure) = checked else {
             return Ok(BatchOutcome::Acked);

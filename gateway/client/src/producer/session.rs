@@ -112,10 +112,10 @@ impl Session {
         if new.is_empty() {
             return Ok(());
         }
-        let topics = new.chunk_by(|a, b| a.0 == b.0).map(|tps| {
+        let topics = new.chunk_by(|a, b| a.topic == b.topic).map(|tps| {
             AddPartitionsToTxnTopic::default()
-                .with_name(TopicName(str_bytes(&tps[0].0)))
-                .with_partitions(tps.iter().map(|tp| tp.1).collect())
+                .with_name(TopicName(str_bytes(&tps[0].topic)))
+                .with_partitions(tps.iter().map(|tp| tp.partition).collect())
         });
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(TransactionalId(str_bytes(id)))
@@ -152,17 +152,19 @@ impl Session {
         let response = call_with_retries(client, id, i16::MAX, |_| request.clone(), code).await?;
         check(response.error_code, context)?;
         self.has_offsets = true;
-        let topics = offsets.chunk_by(|a, b| a.0.0 == b.0.0).map(|offsets| {
-            let partitions = offsets.iter().map(|(tp, offset, metadata)| {
-                TxnOffsetCommitRequestPartition::default()
-                    .with_partition_index(tp.1)
-                    .with_committed_offset(*offset)
-                    .with_committed_metadata(Some(str_bytes(metadata)))
+        let topics = offsets
+            .chunk_by(|a, b| a.0.topic == b.0.topic)
+            .map(|offsets| {
+                let partitions = offsets.iter().map(|(tp, offset, metadata)| {
+                    TxnOffsetCommitRequestPartition::default()
+                        .with_partition_index(tp.partition)
+                        .with_committed_offset(*offset)
+                        .with_committed_metadata(Some(str_bytes(metadata)))
+                });
+                TxnOffsetCommitRequestTopic::default()
+                    .with_name(TopicName(str_bytes(&offsets[0].0.topic)))
+                    .with_partitions(partitions.collect())
             });
-            TxnOffsetCommitRequestTopic::default()
-                .with_name(TopicName(str_bytes(&offsets[0].0.0)))
-                .with_partitions(partitions.collect())
-        });
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(request.transactional_id)
             .with_producer_id(request.producer_id)

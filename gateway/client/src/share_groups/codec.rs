@@ -102,7 +102,7 @@ fn response(bytes: &mut &[u8], version: i16) -> Option<OffsetsResponse> {
                 leader_epoch: (epoch >= 0).then_some(epoch),
                 lag: (lag >= 0).then_some(lag),
             };
-            partitions.push(((topic.to_owned(), partition), code, offset));
+            partitions.push((PartitionId::new(topic, partition), code, offset));
             skip_tagged_fields(bytes)?;
         }
         skip_tagged_fields(bytes)?;

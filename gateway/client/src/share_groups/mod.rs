@@ -83,7 +83,7 @@ pub async fn offsets(
         check(response.error_code, context)?;
     }
     let offsets = response.partitions.into_iter().map(|(tp, code, offset)| {
-        let checked = check(code, || format!("{} on {}-{}", context(), tp.0, tp.1));
+        let checked = check(code, || format!("{} on {tp}", context()));
         (tp, checked.map(|()| offset))
     });
     Ok(offsets.collect())
@@ -95,7 +95,7 @@ pub fn alter_request(
     offsets: &BTreeMap<PartitionId, i64>,
 ) -> AlterShareGroupOffsetsRequest {
     let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-    for ((topic, partition), offset) in offsets {
+    for (PartitionId { topic, partition }, offset) in offsets {
         topics.entry(topic).or_default().push(
             AlterShareGroupOffsetsRequestPartition::default()
                 .with_partition_index(*partition)
@@ -135,7 +135,7 @@ pub async fn alter_offsets(
     for topic in &response.responses {
         for it in &topic.partitions {
             codes.insert(
-                (topic.topic_name.to_string(), it.partition_index),
+                PartitionId::new(&topic.topic_name, it.partition_index),
                 it.error_code,
             );
         }

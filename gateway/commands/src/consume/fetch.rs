@@ -80,7 +80,7 @@ impl Reader {
         shows_all: bool,
         count: Option<u64>,
     ) -> Self {
-        let partitions = ranges.iter().map(|((_, partition), range)| {
+        let partitions = ranges.iter().map(|(PartitionId { partition, .. }, range)| {
             let state = FetchState {
                 next: range.from,
                 stop: range.stop,
@@ -141,7 +141,7 @@ impl Reader {
                 }
                 Step::Ended(stop_reason) => return Ok(stop_reason),
                 Step::OutOfRange(index) => {
-                    let tp = (self.topic.clone(), index);
+                    let tp = PartitionId::new(&self.topic, index);
                     let next = self.partitions.get(&index).map_or(0, |p| p.next);
                     // Query the valid range for the error message; the Fetch error lacks it.
                     let (start, end) = bounds(client, &leaders.cluster, &tp).await?;
@@ -180,11 +180,13 @@ impl Reader {
     ) -> Result<Step, Failure> {
         let cluster = &leaders.cluster;
         let unread = self.partitions.iter().filter(|(_, it)| it.next < it.stop);
-        let tps: Vec<_> = unread.map(|(it, _)| (self.topic.clone(), *it)).collect();
+        let tps: Vec<_> = unread
+            .map(|(it, _)| PartitionId::new(&self.topic, *it))
+            .collect();
         // Group the partitions into one request per leader and isolation level.
         let routes = leaders.route(&tps, |tp| {
             // Only `read_committed` responses list aborted transactions.
-            let isolation = if self.shows_all && !self.partitions[&tp.1].reached_lso {
+            let isolation = if self.shows_all && !self.partitions[&tp.partition].reached_lso {
                 Isolation::ReadCommitted
             } else {
                 self.isolation
@@ -207,7 +209,7 @@ impl Reader {
                 isolation,
                 checks_metadata: false,
             };
-            let offset = |tp: &PartitionId| self.partitions[&tp.1].next;
+            let offset = |tp: &PartitionId| self.partitions[&tp.partition].next;
             let results = fetch.send(client, cluster, &address, &tps, offset).await?;
             let mut decoder = printer.decoder.clone();
             for (_, fetched) in results {

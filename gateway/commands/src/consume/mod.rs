@@ -160,13 +160,13 @@ impl Consume {
         let mut selected: Vec<PartitionId> = all.collect();
         if !self.partitions.is_empty() {
             for partition in &self.partitions {
-                let tp = (self.topic.clone(), *partition);
+                let tp = PartitionId::new(&self.topic, *partition);
                 if !cluster.partitions.contains_key(&tp) {
                     // Fails with an error that lists the valid partitions.
                     cluster.leader(&tp)?;
                 }
             }
-            selected.retain(|(_, partition)| self.partitions.contains(partition));
+            selected.retain(|tp| self.partitions.contains(&tp.partition));
         }
         Ok(selected)
     }

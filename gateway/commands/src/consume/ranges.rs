@@ -113,7 +113,7 @@ pub(super) async fn resolve(
         match try_ranges(client, &cluster.leaders(), partitions, span, isolation).await {
             Ok(Ok(ranges)) => return Ok(ranges),
             Ok(Err((tp, code))) if !is_retriable(code) || !retry.again().await => {
-                check(code, || format!("{}-{}", tp.0, tp.1))?;
+                check(code, || tp.to_string())?;
             }
             Err(failure) if !failure.is_connection_error() || !retry.again().await => {
                 return Err(failure);
@@ -190,8 +190,7 @@ fn range(
 
 /// Returns the error message for an offset that is out of range.
 pub(super) fn out_of_range_message(tp: &PartitionId, offset: i64, start: i64, end: i64) -> String {
-    let (topic, partition) = tp;
-    format!("offset {offset} is out of range for {topic}-{partition}, which has {start} to {end}")
+    format!("offset {offset} is out of range for {tp}, which has {start} to {end}")
 }
 
 #[cfg(test)]
@@ -244,7 +243,7 @@ mod tests {
 
     #[test]
     fn ranges_stay_within_log_bounds() {
-        let tp = ("t".to_owned(), 0);
+        let tp = PartitionId::new("t", 0);
         let of = |from, until| {
             let span = Span { from, until };
             let offset_at = |ms| (ms < 100).then_some(15);

@@ -137,14 +137,14 @@ impl DeleteOffsets {
             let code = |topic: &String| codes.get(topic).copied().unwrap_or(-1);
             partitions
                 .iter()
-                .map(|tp| (tp.clone(), code(&tp.0)))
+                .map(|tp| (tp.clone(), code(&tp.topic)))
                 .collect()
         } else {
             self.delete_committed(client, partitions).await?
         };
         let mut first_failure = None;
         let mut rows = Vec::new();
-        for ((topic, partition), code) in codes {
+        for (PartitionId { topic, partition }, code) in codes {
             let outcome = check(code, || format!("{topic}-{partition}"));
             rows.push(DeletedOffset {
                 group: self.group.clone(),
@@ -165,7 +165,7 @@ impl DeleteOffsets {
         selected: Vec<PartitionId>,
     ) -> Result<BTreeMap<PartitionId, i16>, Failure> {
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
-        for (topic, partition) in selected {
+        for PartitionId { topic, partition } in selected {
             partitions.entry(topic).or_default().push(partition);
         }
         let request = request(&self.group, &partitions);
@@ -179,7 +179,12 @@ impl DeleteOffsets {
         check(response.error_code, || format!("group {}", self.group))?;
         let codes = response.topics.iter().flat_map(|topic| {
             let partitions = topic.partitions.iter();
-            partitions.map(|it| ((topic.name.to_string(), it.partition_index), it.error_code))
+            partitions.map(|it| {
+                (
+                    PartitionId::new(&topic.name, it.partition_index),
+                    it.error_code,
+                )
+            })
         });
         Ok(codes.collect())
     }

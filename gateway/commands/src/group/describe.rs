@@ -219,8 +219,8 @@ async fn offset_rows(
             consumer_id: owner.map(|member| member.member_id.to_string()),
             host: owner.map(|member| member.client_host.to_string()),
             client_id: owner.map(|member| member.client_id.to_string()),
-            topic: tp.0,
-            partition: tp.1,
+            topic: tp.topic,
+            partition: tp.partition,
         }
     });
     Ok(rows.collect())
@@ -233,7 +233,7 @@ fn assigned_partitions(member: &DescribedGroupMember) -> Vec<PartitionId> {
     let ids = topics
         .iter()
         .filter(|(name, _)| validate_topic_name(name).is_ok())
-        .flat_map(|(name, all)| all.iter().map(|it| (name.clone(), *it)));
+        .flat_map(|(name, all)| all.iter().map(|it| PartitionId::new(name, *it)));
     ids.collect()
 }
 
@@ -271,7 +271,7 @@ fn member_row(group: &str, member: &DescribedGroupMember) -> MemberRow {
     let mut assignment: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     let topic_partitions = assigned_partitions(member);
     let partitions = topic_partitions.len();
-    for (topic, partition) in topic_partitions {
+    for PartitionId { topic, partition } in topic_partitions {
         assignment.entry(topic).or_default().push(partition);
     }
     for partitions in assignment.values_mut() {

@@ -66,7 +66,7 @@ impl Columns {
             .parse()
             .ok()
             .filter(|number| *number >= 0)?;
-        let tp = (field(self.topic)?.clone(), partition);
+        let tp = PartitionId::new(field(self.topic)?, partition);
         Some((group, tp, field(self.offset)?.parse().ok()?))
     }
 }
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn plan_accepts_spreadsheet_csv_dialects() {
-        let expected = [(("a".to_owned(), 0), 5), (("b".to_owned(), 1), 6)].into();
+        let expected = [(PartitionId::new("a", 0), 5), (PartitionId::new("b", 1), 6)].into();
         for text in [
             "a,0,5\n\n b , 1 , 6 \n",
             "a,0,5\rb,1,6",
@@ -191,7 +191,7 @@ mod tests {
             assert!(!plan.is_single_group());
             assert_eq!(
                 plan.offsets_for(group),
-                [(("t".to_owned(), 3), 9)].into(),
+                [(PartitionId::new("t", 3), 9)].into(),
                 "{group:?}"
             );
             assert_eq!(plan.offsets_for("other"), BTreeMap::new());

@@ -240,9 +240,8 @@ impl Reset {
                     _ => offsets.from_file,
                 };
                 if let Some(requested) = requested.filter(|requested| *requested != offset) {
-                    let (topic, partition) = tp;
                     print_diagnostic(&format!(
-                        "warning: offset {requested} is out of range for {topic}-{partition}; \
+                        "warning: offset {requested} is out of range for {tp}; \
                          using {offset} for group {group}"
                     ));
                 }
@@ -427,8 +426,7 @@ fn new_offset(
         Target::Shift(by) => {
             let Some(committed) = committed else {
                 return Err(Failure::Rejected(format!(
-                    "--shift-by: no offset is committed for {}-{}",
-                    tp.0, tp.1
+                    "--shift-by: no offset is committed for {tp}"
                 )));
             };
             committed.saturating_add(*by)
@@ -451,16 +449,16 @@ fn result_rows(
     rejected: Option<&BTreeMap<PartitionId, i16>>,
 ) -> (Vec<ResetRow>, Option<Failure>) {
     let first = rejected.and_then(|rejected| rejected.iter().next());
-    let failed = first.and_then(|((topic, partition), code)| {
-        let context = || format!("failed to commit {topic}-{partition} for group {group}");
+    let failed = first.and_then(|(tp, code)| {
+        let context = || format!("failed to commit {tp} for group {group}");
         check(*code, context).err()
     });
     let rows = new_offsets.into_iter().map(|(tp, new_offset)| ResetRow {
         group: group.to_owned(),
         current_offset: before.get(&tp).copied().flatten(),
         committed: rejected.is_some_and(|rejected| !rejected.contains_key(&tp)),
-        topic: tp.0,
-        partition: tp.1,
+        topic: tp.topic,
+        partition: tp.partition,
         new_offset,
     });
     (rows.collect(), failed)
@@ -472,7 +470,7 @@ mod tests {
 
     #[test]
     fn rejected_commit_does_not_hide_other_partitions() {
-        let tp = |partition| ("t".to_owned(), partition);
+        let tp = |partition| PartitionId::new("t", partition);
         let new_offsets: BTreeMap<PartitionId, i64> = [(tp(0), 5), (tp(1), 6), (tp(2), 7)].into();
         let report = |rejected: Option<&BTreeMap<PartitionId, i16>>| {
             let (rows, failed) = result_rows("g", new_offsets.clone(), &BTreeMap::new(), rejected);
@@ -501,7 +499,7 @@ mod tests {
             at_timestamp,
             from_file: None,
         };
-        new_offset(target, &("t".to_owned(), 0), offsets).unwrap()
+        new_offset(target, &PartitionId::new("t", 0), offsets).unwrap()
     }
 
     #[test]
@@ -517,7 +515,7 @@ mod tests {
         assert_eq!(resolve(&Target::Shift(i64::MAX), Some(50), None), Some(100));
         assert_eq!(resolve(&Target::Time(0), None, Some(60)), Some(60));
         assert_eq!(resolve(&Target::Time(0), None, None), Some(100));
-        let tp = ("t".to_owned(), 0);
+        let tp = PartitionId::new("t", 0);
         let file = Target::FromFile(Plan::default());
         assert_eq!(resolve(&file, Some(50), None), None);
         let offsets = PartitionOffsets {

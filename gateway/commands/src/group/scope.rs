@@ -35,14 +35,14 @@ impl Topics {
         let mut selected = Vec::new();
         for text in &self.topics {
             let Some((topic, partitions)) = text.split_once(':') else {
-                selected.push((text.clone(), ALL));
+                selected.push(PartitionId::new(text, ALL));
                 continue;
             };
             for partition in partitions.split(',') {
                 let number: i32 = partition.parse().ok().filter(|p| *p >= 0).ok_or_else(|| {
                     Failure::Usage(format!("--topic {text}: invalid partition {partition:?}"))
                 })?;
-                selected.push((topic.to_owned(), number));
+                selected.push(PartitionId::new(topic, number));
             }
         }
         Ok(selected)
@@ -51,10 +51,7 @@ impl Topics {
 
 /// Returns the distinct topics of `topic_partitions`.
 pub(super) fn topics(topic_partitions: &[PartitionId]) -> Vec<String> {
-    let mut topics: Vec<String> = topic_partitions
-        .iter()
-        .map(|(topic, _)| topic.clone())
-        .collect();
+    let mut topics: Vec<String> = topic_partitions.iter().map(|tp| tp.topic.clone()).collect();
     topics.sort();
     topics.dedup();
     topics
@@ -67,13 +64,13 @@ pub(super) fn expand<T>(
 ) -> Vec<PartitionId> {
     let mut topic_partitions: Vec<PartitionId> = selected
         .iter()
-        .flat_map(|(topic, partition)| match *partition {
+        .flat_map(|tp| match tp.partition {
             ALL => existing
                 .keys()
-                .filter(|(name, _)| name == topic)
+                .filter(|it| it.topic == tp.topic)
                 .cloned()
                 .collect(),
-            _ => vec![(topic.clone(), *partition)],
+            _ => vec![tp.clone()],
         })
         .collect();
     topic_partitions.sort();
@@ -88,7 +85,7 @@ mod tests {
     #[test]
     fn scope_selects_topics_or_partitions() {
         let selected = Topics::new(&["a", "b:0,2"]).selected().unwrap();
-        let tp = |topic: &str, partition| (topic.to_owned(), partition);
+        let tp = PartitionId::new;
         assert_eq!(selected, [tp("a", ALL), tp("b", 0), tp("b", 2)]);
         assert!(Topics::new(&[]).is_empty());
         assert!(Topics::new(&["a:x"]).selected().is_err());

@@ -18,7 +18,7 @@ use gateway_client::leaders::Scope;
 use gateway_client::producer::sender::{AckedRecords, SendError, Sender, await_topic};
 use gateway_client::producer::session::Session;
 use gateway_client::producer::{BATCH_LEN, PENDING_LEN};
-use gateway_client::topics::Cluster;
+use gateway_client::topics::{Cluster, PartitionId};
 use gateway_schemas::Role;
 use input::Input;
 use serde::Serialize;
@@ -177,12 +177,9 @@ impl Produce {
     /// Partitions that records may go to.
     fn partitions(&self, cluster: &Cluster) -> Result<Partitions, Failure> {
         if let Some(partition) = self.partition {
-            cluster.leader(&(self.topic.clone(), partition))?;
+            cluster.leader(&PartitionId::new(&self.topic, partition))?;
         }
-        let available = cluster
-            .leaders()
-            .into_keys()
-            .map(|(_, partition)| partition);
+        let available = cluster.leaders().into_keys().map(|tp| tp.partition);
         Ok(Partitions {
             count: u32::try_from(cluster.partitions.len()).unwrap_or(u32::MAX),
             available: available.collect(),
@@ -361,7 +358,7 @@ impl Run<'_> {
         self.sticky_index = self.sticky_index.wrapping_add(1);
         let batches = pending
             .into_iter()
-            .map(|(index, batch)| ((self.args.topic.clone(), index), batch));
+            .map(|(index, batch)| (PartitionId::new(&self.args.topic, index), batch));
         let sent = self.sender.send(client, batches.collect()).await;
         sent.map_err(RunError::Unacked)
     }
@@ -422,20 +419,24 @@ impl Run<'_> {
         if self.args.quiet {
             return Ok(String::new());
         }
-        let rows = self.sender.acked().iter().map(|((_, partition), acked)| {
-            let AckedRecords {
-                records,
-                first_offset,
-                last_offset,
-            } = *acked;
-            SummaryRow {
-                topic: self.args.topic.clone(),
-                partition: *partition,
-                records,
-                first_offset,
-                last_offset,
-            }
-        });
+        let rows = self
+            .sender
+            .acked()
+            .iter()
+            .map(|(PartitionId { partition, .. }, acked)| {
+                let AckedRecords {
+                    records,
+                    first_offset,
+                    last_offset,
+                } = *acked;
+                SummaryRow {
+                    topic: self.args.topic.clone(),
+                    partition: *partition,
+                    records,
+                    first_offset,
+                    last_offset,
+                }
+            });
         let rows: Vec<SummaryRow> = rows.collect();
         render(&rows, self.args.format)
     }

@@ -103,9 +103,8 @@ impl DeleteRecords {
             };
             let (start, end) = (lookup(&starts), lookup(&ends));
             let result = if *offset > end {
-                let (topic, partition) = topic_partition;
                 Err(Failure::Rejected(format!(
-                    "offset {offset} is past the end of {topic}-{partition}, which is at {end}"
+                    "offset {offset} is past the end of {topic_partition}, which is at {end}"
                 )))
             } else if self.dry_run {
                 let low = if *offset == HIGH_WATERMARK {
@@ -124,8 +123,8 @@ impl DeleteRecords {
                 .await
             };
             outcome.add(result.map(|low_watermark| DeletionRow {
-                topic: topic_partition.0.clone(),
-                partition: topic_partition.1,
+                topic: topic_partition.topic.clone(),
+                partition: topic_partition.partition,
                 log_start_offset: start,
                 low_watermark,
                 deleted: !self.dry_run,
@@ -141,7 +140,7 @@ impl DeleteRecords {
     ) -> Result<(Cluster, BTreeMap<PartitionId, i64>), Failure> {
         if let Some(path) = &self.offset_json_file {
             let targets = read_offset_file(path)?;
-            let mut topics: Vec<String> = targets.keys().map(|(topic, _)| topic.clone()).collect();
+            let mut topics: Vec<String> = targets.keys().map(|tp| tp.topic.clone()).collect();
             topics.dedup();
             return Ok((Cluster::load_checked(client, Some(&topics)).await?, targets));
         }
@@ -161,7 +160,7 @@ impl DeleteRecords {
                 .collect()
         } else {
             let partitions = self.partitions.iter();
-            partitions.map(|p| (topic.clone(), *p)).collect()
+            partitions.map(|p| PartitionId::new(topic, *p)).collect()
         };
         let targets = topic_partitions
             .into_iter()
@@ -178,16 +177,16 @@ async fn delete(
     offset: i64,
 ) -> Result<i64, Failure> {
     let partition = DeleteRecordsPartition::default()
-        .with_partition_index(topic_partition.1)
+        .with_partition_index(topic_partition.partition)
         .with_offset(offset);
     let topic = DeleteRecordsTopic::default()
-        .with_name(TopicName(str_bytes(&topic_partition.0)))
+        .with_name(TopicName(str_bytes(&topic_partition.topic)))
         .with_partitions(vec![partition]);
     let request = DeleteRecordsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(client.timeout_ms());
     let response = client.call(Some(leader), |_| request).await?;
-    let context = || format!("{}-{}", topic_partition.0, topic_partition.1);
+    let context = || topic_partition.to_string();
     let result = response
         .topics
         .first()
@@ -223,10 +222,9 @@ fn read_offset_file(path: &Path) -> Result<BTreeMap<PartitionId, i64>, Failure> 
                 entry.offset, entry.topic, entry.partition
             )));
         }
-        let topic_partition = (entry.topic, entry.partition);
+        let topic_partition = PartitionId::new(&entry.topic, entry.partition);
         if targets.contains_key(&topic_partition) {
-            let (topic, partition) = topic_partition;
-            return Err(invalid(&format!("{topic}-{partition} is listed twice")));
+            return Err(invalid(&format!("{topic_partition} is listed twice")));
         }
         targets.insert(topic_partition, entry.offset);
     }

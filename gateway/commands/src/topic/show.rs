@@ -193,8 +193,8 @@ impl Partitions {
             .partitions
             .iter()
             .map(|(topic_partition, metadata)| PartitionState {
-                topic: topic_partition.0.clone(),
-                partition: topic_partition.1,
+                topic: topic_partition.topic.clone(),
+                partition: topic_partition.partition,
                 leader: (metadata.leader >= 0).then_some(metadata.leader),
                 leader_epoch: (metadata.leader_epoch >= 0).then_some(metadata.leader_epoch),
                 replicas: metadata.replicas.clone(),

@@ -83,7 +83,11 @@ async fn read_share(
     let mut starts = BTreeMap::new();
     for (tp, offset) in share_groups::offsets(client, id).await? {
         let offset = offset?;
-        starts.extend(offset.start.map(|start| (tp, (start, offset.lag))));
+        starts.extend(
+            offset
+                .start
+                .map(|start| ((tp.topic, tp.partition), (start, offset.lag))),
+        );
     }
     group.start_offsets = starts;
     Ok(())

@@ -60,8 +60,8 @@ pub(crate) fn is_unexplained(log: &Log) -> bool {
     log.is_held_back() && log.open.as_ref().is_ok_and(|it| it.values().all(is_later))
 }
 
-fn undescribed((topic, n): &PartitionId) -> String {
-    format!("{topic}-{n} is held back, but its producers could not be described")
+fn undescribed(tp: &PartitionId) -> String {
+    format!("{tp} is held back, but its producers could not be described")
 }
 
 impl Poll<'_> {
@@ -69,9 +69,9 @@ impl Poll<'_> {
         for (name, topic) in &self.cluster.topics {
             self.accepts(topic.code, "describe a topic", name);
         }
-        for ((topic, n), it) in &self.cluster.partitions {
+        for (tp, it) in &self.cluster.partitions {
             if !self.cluster.brokers.contains_key(&it.leader) {
-                self.report("there is no leader", format_args!("{topic}-{n}"));
+                self.report("there is no leader", tp);
             }
         }
         let logs = self.on_each_broker(|id| self.read_leader(id)).await;
@@ -122,8 +122,7 @@ impl Poll<'_> {
                 } else {
                     code
                 };
-                self.accepts(code, "list offsets", format_args!("{}-{}", tp.0, tp.1))
-                    .then_some(offset?)
+                self.accepts(code, "list offsets", &tp).then_some(offset?)
             };
             let (start, end, stable) = (offset(0)?, offset(1)?, offset(2)?);
             let bounds = Bounds {
@@ -154,13 +153,13 @@ impl Poll<'_> {
         for tps in tps.chunks(DESCRIBED_MAX) {
             for topic in self.call(broker, 0, producers_request(tps)).await?.topics {
                 for it in &topic.partitions {
-                    let tp = (topic.name.to_string(), it.partition_index);
+                    let tp = PartitionId::new(&topic.name, it.partition_index);
                     let task = "find what blocks a partition, which needs Read on its topic";
                     // Read is optional for as long as no record is held back.
                     let is_denied = it.error_code == ResponseError::TopicAuthorizationFailed.code();
                     if is_denied && !logs.get(&tp).is_some_and(Log::is_held_back) {
                         open.insert(tp, Producers::new());
-                    } else if self.accepts(it.error_code, task, format_args!("{}-{}", tp.0, tp.1)) {
+                    } else if self.accepts(it.error_code, task, &tp) {
                         let states = it.active_producers.iter();
                         let states = states.filter(|it| it.current_txn_start_offset >= 0);
                         open.insert(tp, states.map(producer_entry).collect());
@@ -180,8 +179,8 @@ impl Poll<'_> {
             let entry = *by_pid.get(&pid)?;
             entry
                 .partitions
-                .get(&*tp.0)?
-                .contains(&tp.1)
+                .get(&*tp.topic)?
+                .contains(&tp.partition)
                 .then_some(entry)
         };
         let mut suspects: BTreeMap<i32, Vec<PartitionId>> = BTreeMap::new();
@@ -227,7 +226,7 @@ impl Poll<'_> {
             let is_same = |it: &Log| it.bounds.stable == log.bounds.stable && is_unexplained(it);
             if is_unexplained(log) && before.is_some_and(is_same) {
                 let failure = "consumers are held back, but the leader names no transaction";
-                self.report(failure, format_args!("{}-{}", tp.0, tp.1));
+                self.report(failure, tp);
             }
             for (pid, entry) in log.open.iter_mut().flatten() {
                 // If the record's timestamp cannot be its write time, use the first sighting.

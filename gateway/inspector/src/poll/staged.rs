@@ -30,7 +30,11 @@ impl Poll<'_> {
     /// Also adds the groups to the transactions that stage their offsets.
     pub(super) async fn read_staged(&self, snapshot: &mut Snapshot) -> Staged {
         let mut open = Vec::new();
-        for (tp, log) in snapshot.logs.iter().filter(|it| it.0.0 == OFFSETS_TOPIC) {
+        for (tp, log) in snapshot
+            .logs
+            .iter()
+            .filter(|it| it.0.topic == OFFSETS_TOPIC)
+        {
             open.extend(
                 log.open
                     .iter()
@@ -57,7 +61,7 @@ impl Poll<'_> {
         for (tp, pid, entry) in open {
             let mut owner = snapshot.txns.iter_mut().find(|(_, it)| {
                 let partitions = || it.entry.partitions.get(OFFSETS_TOPIC);
-                it.entry.pid.0 == pid && partitions().is_some_and(|it| it.contains(&tp.1))
+                it.entry.pid.0 == pid && partitions().is_some_and(|it| it.contains(&tp.partition))
             });
             let empty = StagedTxn {
                 producer_epoch: entry.epoch,

@@ -70,7 +70,8 @@ impl Run<'_> {
             return Ok(stuck);
         }
         self.recovery = Recovery::Begun;
-        self.verdict.detail += ", but the application then stopped without exiting, and was restarted";
+        self.verdict.detail +=
+            ", but the application then stopped without exiting, and was restarted";
         self.kill_and_restart(Members::All).await?;
         self.wait(Duration::ZERO).await
     }

@@ -201,7 +201,7 @@ mod tests {
                     api: *api,
                     transactional_id: (*api != OffsetCommit).then(|| "id".to_owned()),
                     targets: target.split_whitespace().map(Into::into).collect(),
-                    offsets: vec![(("input".to_owned(), 0), offset(turn))],
+                    offsets: vec![(PartitionId::new("input", 0), offset(turn))],
                 };
                 let phase = if turn == 0 {
                     Phase::Start

@@ -153,7 +153,8 @@ fn slices(
             let partition = key
                 .map_or(keyless, |key| partition_of(key, partitions))
                 .cast_signed();
-            let batch = slices[index * count / records.len()].entry((topic.clone(), partition));
+            let batch =
+                slices[index * count / records.len()].entry(PartitionId::new(topic, partition));
             batch.or_default().push(
                 0,
                 record.timestamp.unwrap_or(now_ms),

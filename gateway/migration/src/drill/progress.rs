@@ -79,7 +79,7 @@ impl Run<'_> {
             let has_records = state
                 .bounds
                 .iter()
-                .any(|(tp, it)| tp.0 == topic && it.end > 0);
+                .any(|(tp, it)| tp.topic == topic && it.end > 0);
             if has_records || is_internal(&topic) {
                 continue;
             }
@@ -127,9 +127,7 @@ impl Run<'_> {
     /// Describes an open transaction or unprocessed input, if there is any.
     pub(super) async fn pending_work(&mut self, state: &State) -> Option<String> {
         match state.bounds.iter().find(|(_, it)| it.stable < it.end) {
-            Some(((topic, partition), _)) => {
-                Some(format!("a transaction is open on {topic}-{partition}"))
-            }
+            Some((tp, _)) => Some(format!("a transaction is open on {tp}")),
             None => self.uncommitted_input(state).await,
         }
     }
@@ -137,10 +135,10 @@ impl Run<'_> {
     /// Describes records that the application can read but has not committed an offset for, if any.
     pub(super) async fn uncommitted_input(&mut self, state: &State) -> Option<String> {
         for (topic_partition, bounds) in &state.bounds {
-            let (topic, partition) = topic_partition;
+            let topic = &topic_partition.topic;
             let is_consumed = self.input.topics.contains(topic)
                 || is_repartition(topic)
-                || state.committed.keys().any(|(read, _)| read == topic);
+                || state.committed.keys().any(|read| read.topic == *topic);
             let from = state
                 .committed
                 .get(topic_partition)
@@ -158,7 +156,7 @@ impl Run<'_> {
                 Ok(count) => {
                     let records = pluralize(count, "record");
                     return Some(format!(
-                        "no group has committed the last {records} of {topic}-{partition}"
+                        "no group has committed the last {records} of {topic_partition}"
                     ));
                 }
                 Err(reason) => return Some(reason.to_string()),
@@ -173,7 +171,7 @@ impl Run<'_> {
         let mut decoder = Decoder::new(self.input.registry.clone(), None);
         let mut buffers = [Vec::new(), Vec::new()];
         for (topic_partition, bounds) in self.state().await?.bounds {
-            let topic = &topic_partition.0;
+            let topic = &topic_partition.topic;
             if self.input.topics.contains(topic) || is_internal(topic) {
                 continue;
             }

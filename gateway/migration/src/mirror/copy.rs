@@ -111,9 +111,10 @@ impl Worker<'_> {
     /// Stops a copy that is waiting for records.
     fn give_up(&self, copy: &mut PartitionCopy) {
         if let Some(Ok(Step::Fetch(offset))) = self.next_step(copy) {
-            let ((topic, partition), end) = (&copy.topic_partition, copy.source_bounds.end);
+            let tp = &copy.topic_partition;
+            let end = copy.source_bounds.end;
             copy.failure = Some(Failure::Inconclusive(format!(
-                "{topic}-{partition}: the source returns no records from offset {offset}, below \
+                "{tp}: the source returns no records from offset {offset}, below \
                  its end at {end}; {SLOW_STORAGE_HINT}"
             )));
         }
@@ -284,7 +285,7 @@ impl Worker<'_> {
                     "topic {}: this run resumes a copy, and the source has compacted the rest; if \
                      the runs took longer than delete.retention.ms together, tombstones may be \
                      missing, so run `fencepost verify`",
-                    copy.topic_partition.0
+                    copy.topic_partition.topic
                 ));
             }
             let mut partition =

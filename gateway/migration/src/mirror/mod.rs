@@ -337,7 +337,7 @@ impl Run<'_> {
         let copies = self.copies.values_mut();
         let copies = copies.filter(|it| {
             self.topics
-                .get(&it.topic_partition.0)
+                .get(&it.topic_partition.topic)
                 .is_some_and(|it| !it.is_promoted)
         });
         for (number, copy) in copies.enumerate() {

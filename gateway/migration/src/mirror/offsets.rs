@@ -63,14 +63,13 @@ impl Run<'_> {
                 .await?;
             let mut to_commit = Vec::new();
             for (topic_partition, commit) in offsets {
-                let topic = self.topics.get(&topic_partition.0);
+                let topic = self.topics.get(&topic_partition.topic);
                 // A promoted topic is already writable on the target, and is no longer copied.
                 let is_mirror = topic.is_some_and(|topic| !topic.is_promoted);
                 let copy = self.copies.get(topic_partition);
                 // The partition's log on the target; `None` until its offsets have been read.
                 let log = copy.and_then(|copy| copy.log).filter(|_| is_mirror);
                 let Some(log) = log else { continue };
-                let (topic, partition) = topic_partition;
                 let offset = commit.offset;
                 let reason = match on_target.get(topic_partition) {
                     Some(on_target)
@@ -88,7 +87,7 @@ impl Run<'_> {
                     }
                 };
                 let reason = format!(
-                    "group {name}: the offset on {topic}-{partition} is not copied: {reason}"
+                    "group {name}: the offset on {topic_partition} is not copied: {reason}"
                 );
                 self.progress.warn(skipped.push_mut(reason));
             }
@@ -134,7 +133,7 @@ impl Run<'_> {
                 .filter(|topic_partition| {
                     on_source.is_none_or(|it| !it.contains_key(topic_partition))
                 })
-                .map(|(topic, partition)| format!("{topic}-{partition}"))
+                .map(|topic_partition| topic_partition.to_string())
                 .collect();
             if target_only.is_empty() {
                 continue;

@@ -92,8 +92,8 @@ impl PartitionCopy {
 
     pub(super) fn stop(&mut self, reason: &str) {
         self.failure = Some(Failure::Rejected(format!(
-            "{}-{}: {reason}",
-            self.topic_partition.0, self.topic_partition.1
+            "{}: {reason}",
+            self.topic_partition
         )));
     }
 

@@ -42,7 +42,7 @@ fn copy(start: i64, end: i64, delete_retention_ms: Option<i64>) -> PartitionCopy
     PartitionCopy {
         delete_retention_ms,
         source_bounds,
-        ..PartitionCopy::new(("t".to_owned(), 0), Uuid::nil())
+        ..PartitionCopy::new(PartitionId::new("t", 0), Uuid::nil())
     }
 }
 

@@ -81,7 +81,7 @@ impl Run<'_> {
         // A partition that the source no longer lists is an error.
         let copied = self.copies.keys();
         let copied =
-            copied.filter(|topic_partition| topics.binary_search(&topic_partition.0).is_ok());
+            copied.filter(|topic_partition| topics.binary_search(&topic_partition.topic).is_ok());
         let listed = self.source.cluster.partition_ids(topics);
         let topic_partitions: BTreeSet<&PartitionId> = copied.chain(&listed).collect();
         let bounds = all(self.source.bounds(topic_partitions).await)?;
@@ -92,10 +92,7 @@ impl Run<'_> {
                 .and_then(|copy| copy.log)
                 .map(|log| log.end);
             if copied != Some(bounds.end) {
-                return Some(format!(
-                    "{}-{} is still being written to",
-                    topic_partition.0, topic_partition.1
-                ));
+                return Some(format!("{topic_partition} is still being written to"));
             }
             open_transaction(topic_partition, bounds)
         });
@@ -112,10 +109,9 @@ impl Run<'_> {
     }
 }
 
-fn open_transaction((topic, partition): &PartitionId, bounds: &Bounds) -> Option<String> {
+fn open_transaction(tp: &PartitionId, bounds: &Bounds) -> Option<String> {
     let offset = bounds.stable;
-    (offset < bounds.end)
-        .then(|| format!("{topic}-{partition} has an open transaction from offset {offset}"))
+    (offset < bounds.end).then(|| format!("{tp} has an open transaction from offset {offset}"))
 }
 
 pub(super) fn fail_if_any(mut reasons: Vec<String>, advice: &str) -> Result<(), Failure> {

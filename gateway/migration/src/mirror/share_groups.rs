@@ -63,7 +63,7 @@ impl Run<'_> {
     ) -> (BTreeMap<PartitionId, i64>, Vec<String>) {
         let (mut changes, mut skipped) = (BTreeMap::new(), Vec::new());
         for (id, offset) in source {
-            let is_mirror = self.topics.get(&id.0).is_some_and(|it| !it.is_promoted);
+            let is_mirror = self.topics.get(&id.topic).is_some_and(|it| !it.is_promoted);
             let log = self
                 .copies
                 .get(id)
@@ -85,9 +85,8 @@ impl Run<'_> {
                 }
                 continue;
             };
-            let (topic, partition) = id;
             skipped.push(format!(
-                "share group {name}: the start offset on {topic}-{partition} is not copied: \
+                "share group {name}: the start offset on {id} is not copied: \
                  {reason}"
             ));
         }
@@ -134,10 +133,9 @@ fn target_only(source: &ShareGroups, target: &ShareGroups) -> Vec<String> {
         };
         let on_source = |id: &PartitionId| *source.get(name)?.as_ref().ok()?.get(id)?;
         let mut extra = offsets.iter();
-        let ((topic, partition), _) =
-            extra.find(|it| it.1.is_some() && on_source(it.0).is_none())?;
+        let (id, _) = extra.find(|it| it.1.is_some() && on_source(it.0).is_none())?;
         Some(format!(
-            "share group {name}: only the target has a start offset on {topic}-{partition}; keep \
+            "share group {name}: only the target has a start offset on {id}; keep \
              it by leaving the group out, or delete it with `fencepost group delete-offsets`"
         ))
     });

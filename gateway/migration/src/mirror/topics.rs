@@ -175,7 +175,7 @@ impl Run<'_> {
         let partitions = count(&self.source);
         let Some(on_target) = on_target else {
             self.copies
-                .retain(|topic_partition, _| topic_partition.0 != name);
+                .retain(|topic_partition, _| topic_partition.topic != name);
             to_set.insert(
                 SOURCE_CONFIG.to_owned(),
                 identity(&self.source.cluster, name),

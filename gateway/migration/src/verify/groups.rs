@@ -47,7 +47,7 @@ async fn read(
         .groups(remote, &names, false)
         .await?
         .into_iter();
-    let on_left = |tp: &PartitionId| (tp.0[prefix.len()..].to_owned(), tp.1);
+    let on_left = |tp: &PartitionId| PartitionId::new(&tp.topic[prefix.len()..], tp.partition);
     let groups = groups.map(|(name, group)| {
         let offsets = group.map(|offsets| {
             let offsets = offsets.into_iter();
@@ -186,7 +186,12 @@ impl GroupComparison {
                     found: find(&self.right, group, topic_partition),
                 };
                 let line = |offset| {
-                    plan::format_row(Some(group), &pair.right.0, topic_partition.1, offset)
+                    plan::format_row(
+                        Some(group),
+                        &pair.right.topic,
+                        topic_partition.partition,
+                        offset,
+                    )
                 };
                 csv_rows.extend(commit.expected.map(line));
                 let problem = self
@@ -195,7 +200,7 @@ impl GroupComparison {
                 let problem =
                     problem.unwrap_or_else(|reason| Some((Level::Unknown, reason.to_string())));
                 if let Some((level, reason)) = problem {
-                    let detail = format!("{}-{}: {reason}", topic_partition.0, topic_partition.1);
+                    let detail = format!("{topic_partition}: {reason}");
                     report.add(level, subject, "offsets", detail);
                 } else {
                     equal += 1;
@@ -244,7 +249,7 @@ impl GroupComparison {
     /// Notes the groups that have yet to pass aborted records that only RIGHT has.
     pub(super) fn add_aborted(&self, pairs: &[PartitionPair], report: &mut Report) {
         for (pair, last) in pairs.iter().filter_map(|it| Some((it, it.last_aborted?))) {
-            let (topic, partition) = &pair.right;
+            let PartitionId { topic, partition } = &pair.right;
             for group in self
                 .names()
                 .filter(|it| find(&self.right, it, &pair.left).is_some_and(|it| it <= last))

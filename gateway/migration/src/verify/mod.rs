@@ -249,10 +249,10 @@ fn compare_identities(clusters: &Clusters, report: &mut Report) {
 /// equal only if all of it is.
 fn add_partitions(pairs: &[PartitionPair], report: &mut Report) {
     let is_right_active = pairs.iter().any(PartitionPair::has_right_moved);
-    for pairs in pairs.chunk_by(|a, b| a.left.0 == b.left.0) {
+    for pairs in pairs.chunk_by(|a, b| a.left.topic == b.left.topic) {
         let (mut equal, mut records) = (0, 0);
         for pair in pairs {
-            let subject = format!("partition {}-{}", pair.left.0, pair.left.1);
+            let subject = format!("partition {}", pair.left);
             if let Some(note) = &pair.note {
                 report.add(Level::Note, &subject, "bounds", note);
             }
@@ -278,7 +278,7 @@ fn add_partitions(pairs: &[PartitionPair], report: &mut Report) {
             };
             report.add(level, subject, "records", detail);
         }
-        let subject = format!("topic {}", pairs[0].left.0);
+        let subject = format!("topic {}", pairs[0].left.topic);
         let records = pluralize(records, "committed record");
         let partitions = pluralize(pairs.len(), "partition");
         if equal == pairs.len() && !report.has_problem(&subject) {

@@ -54,7 +54,7 @@ pub(super) async fn compare(
         return report.leave_out([Omission::all(Reason::Default, "schemas", advice)]);
     };
     let mut outage = None;
-    for pairs in pairs.chunk_by(|a, b| a.left.0 == b.left.0) {
+    for pairs in pairs.chunk_by(|a, b| a.left.topic == b.left.topic) {
         let findings = match outage {
             // Each topic would wait for the timeout.
             Some(failure) => Err(failure),
@@ -67,7 +67,7 @@ pub(super) async fn compare(
             .cloned();
         add(
             report,
-            &format!("topic {}", pairs[0].left.0),
+            &format!("topic {}", pairs[0].left.topic),
             "schemas",
             findings,
         );

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use gateway_client::configs::{self, ConfigMap, Source};
+use gateway_client::topics::PartitionId;
 use gateway_commands::output::{Failure, check};
 use gateway_formats::import;
 use kafka_protocol::error::ResponseError;
@@ -88,13 +89,17 @@ pub(super) async fn compare(
         let cut_over = (left[topic].as_ref().ok())
             .and_then(|it| CutOver::read(it, &clusters.right.cluster, copy, &ends));
         for (topic_partition, _) in clusters.left.cluster.partitions_of(topic).take(counts.1) {
-            let mut pair =
-                PartitionPair::new(topic_partition.clone(), (copy.clone(), topic_partition.1));
+            let mut pair = PartitionPair::new(
+                topic_partition.clone(),
+                PartitionId::new(copy, topic_partition.partition),
+            );
             pair.is_compacted = either(configs::is_compacted);
             // With LogAppendTime, records that were produced again have new timestamps.
             pair.ignores_timestamps = has_append_time && verify.pairing == Match::Content;
-            pair.cut_over =
-                (cut_over.as_ref().and_then(|it| it.end(topic_partition.1))).unwrap_or(0);
+            pair.cut_over = (cut_over
+                .as_ref()
+                .and_then(|it| it.end(topic_partition.partition)))
+            .unwrap_or(0);
             pairs.push(pair);
         }
     }

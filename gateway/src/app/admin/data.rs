@@ -201,11 +201,14 @@ impl DataViews for BrokerData {
     fn commit_offsets<'a>(
         &'a self,
         group: &'a str,
-        offsets: &'a BTreeMap<PartitionId, i64>,
+        offsets: &'a BTreeMap<(String, i32), i64>,
     ) -> BoxFuture<'a, Result<(), Problem>> {
+        let offsets = offsets.iter();
+        let offsets = offsets.map(|((topic, n), offset)| (PartitionId::new(topic, *n), *offset));
+        let offsets: BTreeMap<_, _> = offsets.collect();
         Box::pin(async move {
             let (request, version) = if let Ok(Some(_)) = self.broker.groups().share_group(group) {
-                let request = Box::new(alter_request(group, offsets));
+                let request = Box::new(alter_request(group, &offsets));
                 (ApiRequest::AlterShareGroupOffsets(request), 0)
             } else {
                 let commits = offsets.iter().map(|(tp, offset)| (tp, *offset, ""));

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use clap::Args;
 use gateway_client::remote::ClusterClient;
+use gateway_client::topics::PartitionId;
 use gateway_client::{Client, groups};
 use gateway_commands::connect::ConnectArgs;
 use gateway_commands::monitor::Monitor;
@@ -182,8 +183,8 @@ impl Applier<'_> {
         let committed = groups::committed_offsets(client, group, true).await?;
         let own = committed
             .iter()
-            .filter(|(tp, it)| tp.0 == topic && it.offset >= 0);
-        let offsets: Offsets = own.map(|(tp, it)| (tp.1, it.offset)).collect();
+            .filter(|(tp, it)| tp.topic == topic && it.offset >= 0);
+        let offsets: Offsets = own.map(|(tp, it)| (tp.partition, it.offset)).collect();
         if offsets.is_empty() {
             return rejected(&format!("has no offsets for topic {topic}"));
         }
@@ -193,9 +194,9 @@ impl Applier<'_> {
     async fn commit_to_group(&self, client: &mut Client, offsets: &Offsets) -> Result<(), Failure> {
         let tps: Vec<_> = offsets
             .keys()
-            .map(|it| (self.args.topic.clone(), *it))
+            .map(|it| PartitionId::new(&self.args.topic, *it))
             .collect();
-        let offsets = tps.iter().map(|tp| (tp, offsets[&tp.1], ""));
+        let offsets = tps.iter().map(|tp| (tp, offsets[&tp.partition], ""));
         let rejected = groups::commit(client, &self.group, offsets).await?;
         (rejected.values()).try_for_each(|code| check(*code, || format!("group {}", self.group)))
     }

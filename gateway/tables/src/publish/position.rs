@@ -3,6 +3,7 @@
 
 use gateway_client::cursor::Cursor;
 use gateway_client::remote::ClusterClient;
+use gateway_client::topics::PartitionId;
 use gateway_commands::output::Failure;
 
 /// Reads the broker's position. The caller has fenced earlier relays, so it cannot change.
@@ -10,7 +11,7 @@ pub(super) async fn read(
     remote: &mut ClusterClient,
     topic: &str,
 ) -> Result<Option<String>, Failure> {
-    let tp = (topic.to_owned(), 0);
+    let tp = PartitionId::new(topic, 0);
     // The marker of the previous relay's last transaction may still be on its way.
     let bounds = remote.stable_bounds(&tp).await?;
     let (mut end, mut last) = (bounds.end, None);

@@ -86,11 +86,12 @@ pub(super) fn needs_new_epoch(failure: &Failure) -> bool {
 async fn deletion(client: &Client, tps: &[PartitionId]) -> Failure {
     loop {
         client.sleep(Duration::from_secs(1)).await;
-        let mut topics: Vec<_> = tps.iter().map(|it| it.0.clone()).collect();
+        let mut topics: Vec<_> = tps.iter().map(|it| it.topic.clone()).collect();
         topics.dedup();
         // This request may be cancelled, so it gets a connection of its own.
         if let Ok(cluster) = Cluster::load(&mut client.fork(), Some(&topics), false).await
-            && let Some((topic, _)) = tps.iter().find(|it| !cluster.partitions.contains_key(it))
+            && let Some(PartitionId { topic, .. }) =
+                tps.iter().find(|it| !cluster.partitions.contains_key(it))
         {
             return Failure::Inconclusive(format!("topic {topic} was deleted"));
         }
@@ -200,7 +201,7 @@ impl Producer {
         let mut pending = BTreeMap::new();
         for (topic, batches) in &mut self.topics {
             for (partition, batch) in (0..).zip(batches).filter(|it| !it.1.is_empty()) {
-                pending.insert((topic.clone(), partition), std::mem::take(batch));
+                pending.insert(PartitionId::new(topic, partition), std::mem::take(batch));
             }
         }
         self.pending_len = 0;

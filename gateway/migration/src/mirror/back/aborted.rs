@@ -97,7 +97,7 @@ impl Rollback<'_> {
         .await?;
         let (producer, mut reasons) = (self.writer.sender.session.producer, Vec::new());
         for partition in partitions {
-            let limits = Limits::new(&topics[&partition.id.0], self.target.client.now_ms());
+            let limits = Limits::new(&topics[&partition.id.topic], self.target.client.now_ms());
             let mut cursor = Cursor::new(
                 &mut self.source,
                 &partition.id,

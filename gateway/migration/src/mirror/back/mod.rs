@@ -89,7 +89,7 @@ impl Rollback<'_> {
         let rows = self.topics.keys().map(|topic| MirrorRow {
             topic: topic.clone(),
             partitions: self.source.cluster.partitions_of(topic).count(),
-            copied_bytes: (partitions.iter().filter(|it| it.id.0 == *topic))
+            copied_bytes: (partitions.iter().filter(|it| it.id.topic == *topic))
                 .map(|it| it.copied_bytes)
                 .sum(),
             state: "rolled-back",

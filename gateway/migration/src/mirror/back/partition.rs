@@ -96,7 +96,7 @@ impl Chunk {
 
 impl fmt::Display for Partition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.id.0, self.id.1)
+        write!(f, "{}", self.id)
     }
 }
 

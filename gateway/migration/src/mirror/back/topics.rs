@@ -50,7 +50,7 @@ pub(super) fn check_origins(
 
 impl Rollback<'_> {
     /// The key of a checkpoint. A topic that is recreated on either side has none.
-    pub(super) fn key(&self, (topic, partition): &PartitionId) -> String {
+    pub(super) fn key(&self, PartitionId { topic, partition }: &PartitionId) -> String {
         let [source, target] = [&self.source, &self.target].map(|it| it.cluster.topic_id(topic));
         format!("{topic}/{partition}/{source}/{target}")
     }
@@ -71,7 +71,7 @@ impl Rollback<'_> {
             let (sources, targets) = (sources.await?, targets.await?);
             let fail =
                 |reason| Failure::Rejected(format!("topic {name} {reason}; {RECOPY_ADVICE}"));
-            let has_begun = checkpoints.contains_key(&self.key(&(name.clone(), 0)));
+            let has_begun = checkpoints.contains_key(&self.key(&PartitionId::new(name, 0)));
             if targets.len() > sources.len() && !has_begun {
                 return Err(fail("has more partitions on the original"));
             }
@@ -89,7 +89,10 @@ impl Rollback<'_> {
                 *sum_only = now;
             }
             for (id, source) in sources {
-                let end = cut_over.as_ref().and_then(|it| it.end(id.1)).unwrap_or(0);
+                let end = cut_over
+                    .as_ref()
+                    .and_then(|it| it.end(id.partition))
+                    .unwrap_or(0);
                 let checkpoint = checkpoints.remove(&self.key(&id));
                 partitions.push(Partition {
                     target: targets.get(&id).copied().unwrap_or_default(),
@@ -124,7 +127,11 @@ impl Rollback<'_> {
         });
         let (ids, mut changed) = (self.source.cluster.partition_ids(&names), Vec::new());
         for (id, bounds) in self.source.bounds(&ids).await {
-            let cut_over = || ends.get(&id.0)?.get(usize::try_from(id.1).ok()?).copied();
+            let cut_over = || {
+                ends.get(&id.topic)?
+                    .get(usize::try_from(id.partition).ok()?)
+                    .copied()
+            };
             let copied = checkpoints
                 .get(&self.key(&id))
                 .map(|it| it.source_end)
@@ -132,7 +139,7 @@ impl Rollback<'_> {
             changed.extend(
                 bounds
                     .is_ok_and(|it| it.end > copied.unwrap_or(0))
-                    .then_some(id.0),
+                    .then_some(id.topic),
             );
         }
         changed.dedup();

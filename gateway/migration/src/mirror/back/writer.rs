@@ -62,9 +62,8 @@ impl Writer {
             return Ok(());
         }
         Err(Failure::Rejected(format!(
-            "{}-{}: the copied records do not end at offset {expected_end}; another client may \
-             be writing to the original",
-            id.0, id.1
+            "{id}: the copied records do not end at offset {expected_end}; another client may \
+             be writing to the original"
         )))
     }
 
@@ -73,7 +72,10 @@ impl Writer {
         &mut self,
         checkpoints: impl IntoIterator<Item = (String, &Checkpoint)>,
     ) -> Result<(), Failure> {
-        let (id, mut batch) = ((CHECKPOINT_TOPIC.to_owned(), 0), BatchBuilder::default());
+        let (id, mut batch) = (
+            PartitionId::new(CHECKPOINT_TOPIC, 0),
+            BatchBuilder::default(),
+        );
         for (number, (key, checkpoint)) in (1..).zip(checkpoints) {
             if batch.len() > BATCH_LEN {
                 self.send(&id, std::mem::take(&mut batch)).await?;
@@ -89,7 +91,7 @@ impl Writer {
     /// Waits until the last transaction has all its markers. The coordinator begins no other
     /// transaction before that.
     pub(super) async fn await_markers(&mut self) -> Result<(), Failure> {
-        let id = (CHECKPOINT_TOPIC.to_owned(), 0);
+        let id = PartitionId::new(CHECKPOINT_TOPIC, 0);
         let added = self.sender.session.add_partitions(&mut self.client, [&id]);
         added.await.map_err(|it| it.0)?;
         Ok(self.sender.end(&mut self.client, false).await?)
@@ -105,7 +107,7 @@ impl Writer {
 pub(super) async fn read_checkpoints(
     target: &mut ClusterClient,
 ) -> Result<BTreeMap<String, Checkpoint>, Failure> {
-    let id = (CHECKPOINT_TOPIC.to_owned(), 0);
+    let id = PartitionId::new(CHECKPOINT_TOPIC, 0);
     let mut checkpoints = BTreeMap::new();
     if !target.cluster.topics.contains_key(CHECKPOINT_TOPIC) {
         return Ok(checkpoints);

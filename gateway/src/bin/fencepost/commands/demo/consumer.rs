@@ -74,7 +74,7 @@ impl Consumer {
         })?;
         let topic_partitions = TopicPartition::default()
             .with_topic(TopicName(str_bytes(topic)))
-            .with_partitions(partitions.iter().map(|tp| tp.1).collect());
+            .with_partitions(partitions.iter().map(|tp| tp.partition).collect());
         let assignment =
             ConsumerProtocolAssignment::default().with_assigned_partitions(vec![topic_partitions]);
         let own_assignment = SyncGroupRequestAssignment::default()
@@ -132,11 +132,14 @@ impl Consumer {
 
     /// Ignores a rejected commit, because the user may be experimenting with the group.
     async fn commit(&mut self) -> Result<(), Failure> {
-        let partitions = self.positions.iter().map(|((_, partition), offset)| {
-            OffsetCommitRequestPartition::default()
-                .with_partition_index(*partition)
-                .with_committed_offset(*offset)
-        });
+        let partitions = self
+            .positions
+            .iter()
+            .map(|(PartitionId { partition, .. }, offset)| {
+                OffsetCommitRequestPartition::default()
+                    .with_partition_index(*partition)
+                    .with_committed_offset(*offset)
+            });
         let topic = OffsetCommitRequestTopic::default()
             .with_name(TopicName(str_bytes(self.topic)))
             .with_partitions(partitions.collect());

@@ -9,7 +9,7 @@ use gateway_client::batch_builder::BatchBuilder;
 use gateway_client::leaders::Scope;
 use gateway_client::producer::sender::Sender;
 use gateway_client::producer::session::Session;
-use gateway_client::topics::{Cluster, str_bytes};
+use gateway_client::topics::{Cluster, PartitionId, str_bytes};
 use gateway_client::{Client, ConnectOptions};
 use gateway_commands::output::{Failure, check};
 use kafka_protocol::messages::txn_offset_commit_request::{
@@ -73,7 +73,7 @@ impl Producer {
                 let record = (Some(key.as_bytes()), Some(value.as_bytes()));
                 batch.push(0, self.client.now_ms(), record, &[]);
             }
-            let batches = BTreeMap::from([((self.topic.to_owned(), *partition), batch)]);
+            let batches = BTreeMap::from([(PartitionId::new(self.topic, *partition), batch)]);
             let sent = self.sender.send(&mut self.client, batches).await;
             sent.map_err(|unacked| unacked.reason)?;
             let pause = Duration::from_millis(self.random(pause_ms));

@@ -126,7 +126,7 @@ impl Abort {
     ) -> Result<(AbortedTxn, i16), Failure> {
         let topics = [self.topic.clone()];
         let cluster = Cluster::load_checked(client, Some(&topics)).await?;
-        let tp = (self.topic.clone(), self.partition);
+        let tp = PartitionId::new(&self.topic, self.partition);
         let leader = cluster.leader(&tp)?;
         let open = match self.start_offset {
             Some(start) => Some(open_at(client, leader, &tp, start).await?),

@@ -67,10 +67,9 @@ impl Row for CommittedTxn {
 
 impl Commit {
     pub(super) async fn run(self, connect: &ConnectArgs) -> Result<Vec<CommittedTxn>, Failure> {
-        let (tp, producer) = (
-            self.topic.clone().zip(self.partition),
-            self.producer_id.zip(self.producer_epoch),
-        );
+        let tp = self.topic.as_ref().zip(self.partition);
+        let tp = tp.map(|(topic, partition)| PartitionId::new(topic, partition));
+        let producer = self.producer_id.zip(self.producer_epoch);
         let committed = match (
             tp.zip(self.start_offset),
             self.transactional_id.as_ref().zip(producer),
@@ -109,8 +108,8 @@ impl Commit {
         start: i64,
     ) -> Result<CommittedTxn, Failure> {
         let client = &mut connect.client();
-        let cluster = Cluster::load_checked(client, Some(std::slice::from_ref(&tp.0))).await?;
-        let (leader, name) = (cluster.leader(tp)?, format!("{}-{}", tp.0, tp.1));
+        let cluster = Cluster::load_checked(client, Some(std::slice::from_ref(&tp.topic))).await?;
+        let (leader, name) = (cluster.leader(tp)?, tp.to_string());
         let open = open_at(client, leader, tp, start).await?;
         let producer = open.id_and_epoch()?;
         let Some(outcome) = Outcome::read(&self.admin, connect, tp, producer).await? else {

@@ -107,11 +107,12 @@ impl FindHanging {
             let topic_partitions = coordinated.entry(listing.producer_id).or_default();
             for topic in &state.topics {
                 let name = topic.topic.to_string();
-                topic_partitions.extend(topic.partitions.iter().map(|p| (name.clone(), *p)));
+                topic_partitions
+                    .extend(topic.partitions.iter().map(|p| PartitionId::new(&name, *p)));
             }
         }
         hanging.retain(|open| {
-            let topic_partition = (open.topic.clone(), open.partition);
+            let topic_partition = PartitionId::new(&open.topic, open.partition);
             let coordinated = coordinated.get(&open.producer_id);
             !coordinated.is_some_and(|topic_partitions| topic_partitions.contains(&topic_partition))
         });
@@ -164,7 +165,7 @@ impl FindHanging {
         // Fail if the broker is down or its ID is mistyped, instead of reporting no findings.
         self.broker_id.map(|id| cluster.broker(id)).transpose()?;
         if let (Some(topic), Some(partition)) = (&self.topic, self.partition) {
-            let topic_partition = (topic.clone(), partition);
+            let topic_partition = PartitionId::new(topic, partition);
             cluster.leader(&topic_partition)?;
             return Ok(vec![topic_partition]);
         }
@@ -181,7 +182,7 @@ impl FindHanging {
 
 impl OpenTxn {
     fn topic_partition(&self) -> PartitionId {
-        (self.topic.clone(), self.partition)
+        PartitionId::new(&self.topic, self.partition)
     }
 
     /// Whether it is the same transaction.
@@ -195,8 +196,8 @@ impl ActiveProducer {
     /// The producer's open transaction on a partition, if any.
     fn open_transaction(&self, topic_partition: &PartitionId, now_ms: i64) -> Option<OpenTxn> {
         Some(OpenTxn {
-            topic: topic_partition.0.clone(),
-            partition: topic_partition.1,
+            topic: topic_partition.topic.clone(),
+            partition: topic_partition.partition,
             producer_id: self.producer_id,
             producer_epoch: self.producer_epoch,
             coordinator_epoch: self.latest_coordinator_epoch,

@@ -127,7 +127,7 @@ pub(super) enum Standing {
 pub(super) async fn standing(
     client: &mut Client,
     (pid, epoch): (i64, i16),
-    (topic, partition): &PartitionId,
+    PartitionId { topic, partition }: &PartitionId,
 ) -> Result<Standing, Failure> {
     let (listings, why_missing) = list_by_producers(client, &[pid]).await?;
     if let Some(reason) = why_missing {

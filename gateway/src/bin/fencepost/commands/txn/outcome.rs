@@ -49,7 +49,7 @@ impl Outcome {
     pub(super) async fn read(
         admin: &AdminArgs,
         connect: &ConnectArgs,
-        (topic, partition): &PartitionId,
+        PartitionId { topic, partition }: &PartitionId,
         producer: (i64, i16),
     ) -> Result<Option<Self>, Failure> {
         // The evidence must come from the cluster that gets the marker.

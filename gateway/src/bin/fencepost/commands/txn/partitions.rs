@@ -92,7 +92,7 @@ impl ActiveProducer {
 
 impl DescribeProducers {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<ActiveProducer>, Failure> {
-        let topic_partition = (self.topic.clone(), self.partition);
+        let topic_partition = PartitionId::new(&self.topic, self.partition);
         let cluster = Cluster::load_checked(client, Some(&[self.topic])).await?;
         let address = match self.broker_id {
             Some(id) => cluster.broker(id)?,
@@ -125,8 +125,7 @@ pub(super) async fn open_at(
     all.find(|it| it.current_transaction_start_offset == Some(start))
         .ok_or_else(|| {
             Failure::Rejected(format!(
-                "no open transaction starts at offset {start} on {}-{}",
-                tp.0, tp.1
+                "no open transaction starts at offset {start} on {tp}"
             ))
         })
 }
