@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use blackbox::process::repository;
 
+mod packed;
+
 /// Lines of a file, tests apart.
 const FILE_LINES_MAX: usize = 500;
 /// Columns of a line.
