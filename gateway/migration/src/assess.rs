@@ -353,8 +353,8 @@ async fn sizes(
         // Older brokers respond to a client without permission with an empty list.
         replica_sizes.get(&(metadata.leader, topic_partition.clone())).ok_or_else(|| {
             Failure::Inconclusive(format!(
-                "the size is unknown: DescribeLogDirs omits {topic_partition}; the client needs the \
-                 Describe permission on the cluster"
+                "the size is unknown: DescribeLogDirs omits {topic_partition}; the client needs \
+                 the Describe permission on the cluster"
             ))
         })
     };
