@@ -24,7 +24,7 @@ fi
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 everyday=(tests pipeline)
-e2e=(bench exactly-once security servers schemas stateless console wheel container)
+e2e=(seeds bench exactly-once security servers schemas stateless console wheel container)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
 
 FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")

@@ -18,9 +18,9 @@ def names(program: str, arguments: list[str]) -> set[str]:
     return {it.removesuffix(": test") for it in listing.splitlines() if it.endswith(": test")}
 
 
-def measure(program: str, name: str) -> bool:
+def measure(program: str, flags: list[str], name: str) -> bool:
     began = time.monotonic()
-    command = [program, "--include-ignored", "--exact", name]
+    command = [program, *flags, "--exact", name]
     child = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     _, status, usage = os.wait4(child.pid, 0)
     child.returncode = status
@@ -32,10 +32,11 @@ def measure(program: str, name: str) -> bool:
 
 def main(program: str, arguments: list[str]) -> int:
     selected = names(program, arguments)
-    if "--ignored" not in arguments:
+    flags = [it for it in arguments if it == "--ignored"]
+    if not flags:
         selected -= names(program, ["--ignored"])
     with ThreadPoolExecutor(4) as pool:
-        passed = list(pool.map(partial(measure, program), sorted(selected)))
+        passed = list(pool.map(partial(measure, program, flags), sorted(selected)))
     return 0 if all(passed) else 1
 
 

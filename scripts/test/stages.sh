@@ -153,6 +153,11 @@ stage_pipeline() {
     run_marked pipeline 1
 }
 
+# Every kind of simulated plan, and the search for one planted fault.
+stage_seeds() {
+    run_marked seeds 3
+}
+
 # The benchmarks compile, and their unit tests pass.
 stage_bench() {
     run_tests --bin bench

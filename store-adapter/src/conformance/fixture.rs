@@ -34,11 +34,12 @@ pub fn batch_of(records: u16, bytes: usize, timestamp_ms: i64, fill: u8) -> Batc
     out.put_i32(i32::from(records));
     // Pseudo-random content, so that a swapped or shifted byte is detected.
     let mut state = u32::from(fill).wrapping_mul(0x9e37_79b9) | 1;
-    for _ in 0..body {
+    out.put_bytes(0, body);
+    for byte in &mut out[HEADER_LEN..] {
         state ^= state << 13;
         state ^= state >> 17;
         state ^= state << 5;
-        out.put_u8(state.to_be_bytes()[1]);
+        *byte = (state >> 16 & 0xff) as u8;
     }
     let crc = crc32c::crc32c(&out[21..]);
     out[17..21].copy_from_slice(&crc.to_be_bytes());

@@ -192,7 +192,7 @@ impl Kit {
     pub(crate) async fn until_connections(&self, expected: usize) {
         let reached = async {
             while self.connections() != expected {
-                tokio::task::yield_now().await;
+                Env::real().clock.sleep(Duration::from_millis(1)).await;
             }
         };
         let result = tokio::time::timeout(TIMEOUT, reached).await;

@@ -42,6 +42,7 @@ impl Latencies {
 
 /// The latencies of one second, and the totals at its end.
 #[derive(Debug)]
+#[allow(dead_code, reason = "the soak test reads the rest")]
 pub(super) struct Second {
     pub(super) latencies: Latencies,
     pub(super) sent: u64,
