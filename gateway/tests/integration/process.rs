@@ -179,8 +179,8 @@ mod gateway_addresses {
 
 fn signal(process: &Process, name: &str) {
     let pid = process.child.id().to_string();
-    let killed = Command::new("kill")
-        .args(["-s", name, &pid])
+    let killed = Command::new("sh")
+        .args(["-c", &format!("kill -s {name} {pid}")])
         .status()
         .unwrap();
     assert!(killed.success());

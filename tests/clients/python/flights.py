@@ -2,15 +2,16 @@
 
     flights.py produce BOOTSTRAP TOPIC < LINES        a line: partition TAB value
     flights.py produce-keyed BOOTSTRAP TOPIC < LINES  a line: key TAB value
-    flights.py consume BOOTSTRAP TOPIC PARTITIONS COUNT > LINES
+    flights.py consume BOOTSTRAP TOPIC PARTITIONS [COUNT] > LINES
 
-consume reads every partition from its start, without a group, until COUNT records have come;
-a line it prints is: partition TAB offset TAB key TAB value.
+consume reads every partition from its start, without a group, until COUNT records have come,
+or else to its end; a line it prints is: partition TAB offset TAB key TAB value.
 """
 
 import sys
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer
+from confluent_kafka import TopicPartition
 
 # Outlive a broker that is away for a moment.
 PATIENT = {
@@ -65,7 +66,7 @@ def produce(bootstrap, topic, is_keyed=False):
         sys.exit(f"flights.py: {failures[0]} (and {len(failures) - 1} more)")
 
 
-def consume(bootstrap, topic, partitions, count):
+def consume(bootstrap, topic, partitions, count=sys.maxsize):
     consumer = Consumer(
         PATIENT
         | {
@@ -74,13 +75,18 @@ def consume(bootstrap, topic, partitions, count):
             "group.id": "unused",
             "enable.auto.commit": False,
             "auto.offset.reset": "error",
+            "enable.partition.eof": count == sys.maxsize,
         }
     )
     consumer.assign([TopicPartition(topic, p, OFFSET_BEGINNING) for p in range(partitions)])
     out = sys.stdout.buffer
-    while count > 0:
+    ended = set()
+    while count > 0 and len(ended) < partitions:
         for message in consumer.consume(num_messages=min(count, 10_000), timeout=1):
             if message.error() is not None:
+                if message.error().code() == KafkaError._PARTITION_EOF:
+                    ended.add(message.partition())
+                    continue
                 raise KafkaException(message.error())
             key = message.key() or b""
             head = b"%d\t%d\t" % (message.partition(), message.offset())
@@ -96,8 +102,8 @@ def main(arguments):
             produce(bootstrap, topic)
         case ["produce-keyed", bootstrap, topic]:
             produce(bootstrap, topic, is_keyed=True)
-        case ["consume", bootstrap, topic, partitions, count]:
-            consume(bootstrap, topic, int(partitions), int(count))
+        case ["consume", bootstrap, topic, *numbers]:
+            consume(bootstrap, topic, *map(int, numbers))
         case _:
             sys.exit(__doc__)
 

@@ -379,8 +379,8 @@ async fn layout_kv_databases_are_readable() {
         // A concurrent command must not remove that copy.
         assert!(kv(&["check"]).status.success());
         assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 1);
-        let pid = running.id().to_string();
-        let killed = Command::new("kill").args(["-s", signal, &pid]).status();
+        let kill = format!("kill -s {signal} {}", running.id());
+        let killed = Command::new("sh").args(["-c", &kill]).status();
         assert!(killed.unwrap().success());
         let ended = running.wait().unwrap();
         if signal == "KILL" {

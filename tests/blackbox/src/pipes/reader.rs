@@ -40,6 +40,18 @@ pub(super) fn lines(text: &[u8]) -> anyhow::Result<Vec<Line<'_>>> {
     records.collect()
 }
 
+/// The lines of every record that a new read_committed consumer gets from `topic`.
+pub(super) fn read_to_end(
+    broker: SocketAddr,
+    topic: &str,
+    dir: &Path,
+    deadline: Deadline,
+) -> anyhow::Result<Vec<u8>> {
+    let mut reader = Reader::launch(&format!("final-{topic}"), broker, topic, None, dir)?;
+    reader.running.wait_for_success(deadline)?;
+    Ok(std::fs::read(&reader.seen)?)
+}
+
 /// A running consumer.
 #[derive(Debug)]
 pub(super) struct Reader {
@@ -59,13 +71,26 @@ impl Reader {
         count: usize,
         dir: &Path,
     ) -> anyhow::Result<Self> {
-        let name = format!("reader-{topic}");
+        Self::launch(&format!("reader-{topic}"), broker, topic, Some(count), dir)
+    }
+
+    fn launch(
+        name: &str,
+        broker: SocketAddr,
+        topic: &str,
+        count: Option<usize>,
+        dir: &Path,
+    ) -> anyhow::Result<Self> {
         let seen = dir.join(format!("{name}.out"));
-        let (broker, count) = (broker.to_string(), count.to_string());
-        let args = ["consume", &broker, topic, &PARTITIONS.to_string(), &count];
-        let command = with_args(Client::PythonConfluent.program()?, args);
-        let running =
-            ChildProcess::start(&name, command, Streams::StdoutToFile(seen.clone()), dir)?;
+        let args = [
+            "consume",
+            &broker.to_string(),
+            topic,
+            &PARTITIONS.to_string(),
+        ];
+        let mut command = with_args(Client::PythonConfluent.program()?, args);
+        command.args(count.map(|it| it.to_string()));
+        let running = ChildProcess::start(name, command, Streams::StdoutToFile(seen.clone()), dir)?;
         Ok(Self {
             topic: topic.to_owned(),
             running,

@@ -13,7 +13,7 @@ use super::Client;
 use super::cleanup::{self, Cleanup};
 use super::client::{Pipe, PipeConfig};
 use super::feed::Feed;
-use super::reader::{Reader, lines};
+use super::reader::{Reader, lines, read_to_end};
 use crate::flights::broker::{Broker, Deployment, Kind};
 use crate::flights::clients::Target;
 use crate::flights::deadline::{Deadline, POLL_INTERVAL, pause};
@@ -404,11 +404,8 @@ impl Run<'_> {
         let mut clients = Vec::new();
         for (pipe, reader) in self.pipes.iter().zip(&mut self.readers) {
             let name = pipe.client.name();
-            let consumed = committed(
-                &self.broker,
-                &self.scenario.output(pipe.client),
-                "%p\t%o\t%k\t%s\n",
-            )?;
+            let topic = self.scenario.output(pipe.client);
+            let consumed = read_to_end(self.broker.address(), &topic, self.dir, self.deadline)?;
             let consumed = lines(&consumed)?;
             let mut found: Vec<&[u8]> = consumed.iter().map(|line| line.value).collect();
             found.sort_unstable();
