@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Appends the public Rust items of a release to tests/tests/whitebox/released_api.rs.
+"""Appends the documented Rust items of a release to tests/tests/whitebox/released_api.rs.
 
-Run it at the root of the released commit:
+Hidden items carry no promise, unless that file has them already. Run it at the root of the released
+commit:
 
-    RUSTDOCFLAGS='-Zunstable-options --output-format json --document-hidden-items' \\
-        RUSTC_BOOTSTRAP=1 cargo doc --workspace --lib --no-deps
+    RUSTDOCFLAGS='-Zunstable-options --output-format json' RUSTC_BOOTSTRAP=1 \\
+        cargo doc --workspace --lib --no-deps
     scripts/pin-api.py COMMIT target/doc
 """
 

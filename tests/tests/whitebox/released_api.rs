@@ -1894,3 +1894,109 @@ structs!(store_adapter::volume::memory: Staleness(clock age_max seed), Step(op p
 structs!(store_adapter::volume::owned: CurrentOwner(epoch broker instance));
 structs!(store_adapter::volume::posix: Mount(kind)[..]);
 structs!(store_adapter::volume::sum: ChecksumMismatch);
+
+// Added by 95c3fd0c.
+enums!(coordinator::service::cluster::moves: MoveError{UnknownPartition UnknownBroker(0) NotMoving
+    Moving OlderBroker(0) Rejected(0) NotController Unavailable(0)}, Order{Reassign(0) Rebalance(0)
+    Cancel Forget(0) End(0)});
+enums!(store_adapter::fault: Flaw{ReuseAcknowledged ShareAckBeforeDurable ShareLeaderUnconfirmed
+    CoversBeforeRecovery CompactedFileDropped SourceNotSealed}[_]);
+enums!(store_adapter::server: Server{Postgres(0) S3(0) Archived(0 1)}[_]);
+enums!(store_adapter::store: Probe{Read Write}[_]);
+enums!(store_adapter::store::distance: Residence{Local Downloaded Remote});
+enums!(store_adapter::volume: Shrink{More InUse Done});
+generic!([<T: Send + Sync + 'static, E: std::fmt::Display>(a1: impl Fn(Option<&T>) -> Result<T, E> +
+    Send + Sync + 'static)] <store_adapter::runtime::reload::Reloading<T>>::new::<E>(any(), a1));
+generic!([<T: Send + Sync + 'static>()]
+    <store_adapter::runtime::reload::Reloading<T>>::error(any()));
+generic!([<T: Send + Sync + 'static>()] <store_adapter::runtime::reload::Reloading<T>>::get(any()));
+generic!([<T: Send + Sync + 'static>()]
+    <store_adapter::runtime::reload::Reloading<T>>::reload(any()));
+generic!([<T: Send + Sync + 'static>()]
+    <store_adapter::runtime::reload::Reloading<T>>::reload_on(any(), any()));
+generic!([<T>(a2: impl Future<Output = T>)] <store_adapter::runtime::Env>::within::<T>(any(), any(),
+    a2));
+impl store_adapter::store::archive::Archive for Pinned {
+    fn probe(&self) -> store_adapter::store::StoreFuture<'_, ()> { any() }
+    fn check_outage(&self) -> Result<(), store_adapter::store::StoreError> { any() }
+    fn check_owner(&self) -> store_adapter::store::StoreFuture<'_, ()> { any() }
+    fn verify(&self) -> store_adapter::store::StoreFuture<'_, bool> { any() }
+    fn start(&self) -> store_adapter::store::StoreFuture<'_, ()> { any() }
+    fn due(&self, _: Vec<(store_adapter::ids::LogId,
+        store_adapter::store::archive::LocalRetention)>) -> store_adapter::store::StoreFuture<'_,
+        std::collections::BTreeMap<store_adapter::ids::LogId, i64>> { any() }
+    fn move_records(&self, _: std::collections::BTreeMap<store_adapter::ids::LogId, i64>) ->
+        store_adapter::store::StoreFuture<'_, bool> { any() }
+    fn delete_unused(&self, _: std::time::Duration) -> store_adapter::store::StoreFuture<'_, ()> {
+        any() }
+    fn local_start(&self, _: store_adapter::ids::LogId) -> Option<i64> { any() }
+    fn usage(&self) -> store_adapter::store::archive::Usage { any() }
+    fn topics(&self) -> store_adapter::store::StoreFuture<'_, Vec<uuid::Uuid>> { any() }
+    fn missing_objects(&self) -> store_adapter::store::StoreFuture<'_,
+        Vec<store_adapter::store::archive::MissingObject>> { any() }
+    fn is_original(&self) -> store_adapter::store::StoreFuture<'_, bool> { any() }
+    fn adopt(&self) -> store_adapter::store::StoreFuture<'_, ()> { any() } }
+members!(Pinned as admin_api::TxnViews: with_open_transactions);
+members!(Pinned as admin_api::views::ClusterViews: order, overview, progress);
+members!(Pinned as admin_api::views::DataViews: archive_usage, commit_hanging);
+members!(Pinned as admin_api::views::ExternalViews: history_through);
+members!(Pinned as store_adapter::conformance::Harness: delay_syncs);
+members!(Pinned as store_adapter::remote::Engine: allow_upgrade, ceilings, combines_reads, extent,
+    find_epoch, prepare_moves, probe, summarize);
+members!(Pinned as store_adapter::store::LogStore: allow_upgrade, archive, ceilings, delete_log,
+    erase_compacted, find_epoch, prefetch, prepare_moves, probe, residence);
+members!(Pinned as store_adapter::volume::VolumeFile: shrink_unlinked);
+members!(admin_api::views::Scan: is_waiting);
+members!(coordinator::service::cluster::Assignment: lists_as_live);
+members!(coordinator::service::cluster::ClusterNode: broker_without_archive, obey, report_store,
+    require_archive, set_loads);
+members!(coordinator::service::cluster::Member: is_older_than);
+members!(coordinator::service::cluster::StoreContents: add_generation);
+members!(coordinator::service::cluster::TopicIndex: location, locations, moves, shard_of);
+members!(coordinator::service::cluster::moves::Order: is_dry_run);
+members!(coordinator::volume::format::Location: is_obsolete, pin);
+members!(coordinator::volume::format::StoreReport: is_empty, takes_work);
+members!(gateway::config::Config: inapplicable_keys);
+members!(gateway::topic_config::keys::TopicKey: needs_archive);
+members!(store_adapter::batch::Batch: empty, unchanged);
+members!(store_adapter::ids::LeaderEpoch: sealed, unsealed);
+members!(store_adapter::ids::LogId: generation, in_generation, logical);
+members!(store_adapter::postgres::PostgresConfig: following);
+members!(store_adapter::server::Server: archive);
+members!(store_adapter::store::FetchedBatch: size);
+members!(store_adapter::volume::SpaceWatch: can_spare);
+members!(store_adapter::volume::owned::Area: mark_path);
+members!(store_adapter::volume::owned::Claim: forget_mark, remove_all, target_of);
+paths!(admin_api::views: ArchiveUsage);
+paths!(coordinator::machine::producer: IMPORTED_MS);
+paths!(coordinator::service::cluster: moves);
+paths!(coordinator::service::cluster::moves: BrokerId, Ending, Facts, Load, Loads, LogId,
+    MOVES_PEER_VERSION, MoveError, Order, Overview, Plan, Progress, Rebalance, Step, plan);
+paths!(coordinator::volume::format: Location, Move, StoreReport);
+paths!(gateway: client);
+paths!(store_adapter::conformance: example);
+paths!(store_adapter::conformance::example: InMemory);
+paths!(store_adapter::remote: Extent);
+paths!(store_adapter::runtime: reload);
+paths!(store_adapter::runtime::reload: Reloading, read, watch);
+paths!(store_adapter::store: Probe, archive, distance, generation);
+paths!(store_adapter::store::archive: Archive, LocalRetention, MissingObject, Usage);
+paths!(store_adapter::store::distance: Ceiling, EpochBoundary, Prefetch, Residence);
+paths!(store_adapter::store::generation: COPY_EPOCH, current);
+paths!(store_adapter::tls: verify_es512);
+paths!(store_adapter::volume: Shrink);
+structs!(admin_api: Options(read_tokens tokens needs_token tls audit registry)[..]);
+structs!(admin_api::views: ArchiveUsage(local_bytes remote_bytes backlog_bytes lag_ms));
+structs!(coordinator::service::cluster: Member(id instance health listeners peer version archive
+    lacks_tls store)[..], Membership(store exclusive retention heartbeat_interval session_timeout
+    rebalance polls_sparingly new_secret archive lacks_tls)[..]);
+structs!(coordinator::service::cluster::moves: Ending(copy is_sealed), Facts(sizes is_remote
+    may_upgrade), Load(bytes requests), Overview(loads misplaced), Plan(steps errors raises_format),
+    Progress(copied total problem), Rebalance(execute unpin throttle), Step(log to bytes));
+structs!(coordinator::volume::format: Location(generation attempts replicas moving)[..], Move(shard
+    broker replicas throttle cancelled)[..], StoreReport(error recovering covers)[..]);
+structs!(store_adapter::remote: Extent(last bytes));
+structs!(store_adapter::store::archive: LocalRetention(ms bytes), MissingObject(name contents),
+    Usage(local_bytes archived_bytes backlog_bytes lag_ms));
+structs!(store_adapter::store::distance: Ceiling(name used remedy), EpochBoundary(last_epoch
+    next_offset), Prefetch(response_bytes ahead_bytes max_wait));
