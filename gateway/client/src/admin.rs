@@ -75,8 +75,11 @@ impl Membership {
 impl Admin {
     /// A client without a token.
     pub fn new(address: &str) -> Self {
-        // Accept the web console's URL too, because users paste it.
-        let address = address.trim_start_matches("http://").trim_end_matches('/');
+        // Accept the URL of any page too, because users paste it.
+        let address = address.trim_start_matches("http://");
+        let host_start = address.find("://").map_or(0, |at| at + "://".len());
+        let path = address.match_indices('/').find(|it| it.0 >= host_start);
+        let address = path.map_or(address, |it| &address[..it.0]);
         Self {
             address: address.to_owned(),
             name: address.to_owned(),

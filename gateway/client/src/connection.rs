@@ -39,6 +39,14 @@ pub fn socket_of(stream: &Stream) -> &TcpStream {
     }
 }
 
+/// Describes why a TCP connection could not be opened.
+pub(super) fn connect_error(error: &io::Error) -> String {
+    if error.kind() == ErrorKind::InvalidInput && error.raw_os_error().is_none() {
+        return "the address must be HOST:PORT".to_owned();
+    }
+    error.to_string()
+}
+
 impl Client {
     /// Connects with TLS, if it is configured, and sends no request.
     pub fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Stream, ClientError>> {
@@ -53,8 +61,10 @@ impl Client {
         address: &str,
         security: &Security,
     ) -> Result<Stream, ClientError> {
-        let failed =
-            |error| ClientError::Unreachable(format!("cannot connect to {address}: {error}"));
+        let failed = |error| {
+            let reason = connect_error(&error);
+            ClientError::Unreachable(format!("cannot connect to {address}: {reason}"))
+        };
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let Some(tls) = &security.tls else {
@@ -207,6 +217,12 @@ impl Connection {
         self.stream.write_all(&frame).await.map_err(broken)?;
         self.stream.flush().await.map_err(broken)?;
         let length = self.stream.read_u32().await.map_err(broken)?;
+        if length.to_be_bytes() == *b"HTTP" {
+            return Err(ClientError::Unreachable(format!(
+                "{address} is an HTTP port, such as the admin port; use the port of a Kafka \
+                 listener, by default 9092"
+            )));
+        }
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > RESPONSE_LEN_MAX {
             return Err(ClientError::Unreachable(format!(
@@ -242,8 +258,12 @@ fn connection_lost(address: &str, id: i32, error: &io::Error) -> ClientError {
     );
     ClientError::Unreachable(match (closed, id) {
         // A SASL listener responds to ApiVersions and closes the connection on the next request.
-        (true, 0 | 1) => format!(
+        (true, 1) => format!(
             "{address} closed the connection. It may require SASL or TLS; pass a client config file"
+        ),
+        (true, 0) => format!(
+            "{address} closed the connection. It may require SASL or TLS; pass a client config \
+             file. Or the broker has reached max.connections.per.ip or max.connections"
         ),
         (true, _) => format!("{address} closed the connection"),
         (false, _) => format!("connection to {address} failed: {error}"),

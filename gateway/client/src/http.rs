@@ -19,6 +19,7 @@ use tokio::net::TcpStream;
 use tokio_util::either::Either;
 
 use super::CLIENT_ID;
+use super::connection::connect_error;
 use super::error::ClientError;
 use super::security::Tls;
 use crate::exchange::with_timeout;
@@ -95,7 +96,7 @@ pub async fn stream(
     let tls_address = address.strip_prefix("https://");
     let address = tls_address.unwrap_or(address);
     let stream = TcpStream::connect(address).await;
-    let stream = stream.map_err(|error| failed(&error))?;
+    let stream = stream.map_err(|error| failed(&connect_error(&error)))?;
     let stream = if tls_address.is_some() {
         let is_local = stream.peer_addr().is_ok_and(|it| it.ip().is_loopback());
         let tls = Tls::for_admin_port(is_local).map_err(|error| failed(&error))?;

@@ -172,6 +172,14 @@ impl Client {
         }
     }
 
+    /// Like [`Self::fork`], with another timeout.
+    pub fn fork_with_timeout(&self, timeout: Duration) -> Self {
+        Self {
+            timeout,
+            ..self.fork()
+        }
+    }
+
     /// The `bootstrap.servers` of a client config file.
     pub fn addresses(security: &Security) -> Vec<String> {
         split_addresses(security.bootstrap.as_deref().unwrap_or_default())
@@ -400,9 +408,27 @@ impl Client {
     }
 }
 
-/// Splits a broker list. Like Kafka's clients, accepts the `advertised.listeners` format too.
+/// Splits a broker list. Like Kafka's clients, accepts the `advertised.listeners` format too. Like
+/// kcat, it takes port 9092 for a host name or an IPv4 address without one.
 fn split_addresses(list: &str) -> Vec<String> {
     let addresses = list.split([',', ' ', '\t']).filter(|it| !it.is_empty());
     let bare = addresses.map(|address| address.split_once("://").map_or(address, |it| it.1));
-    bare.map(str::to_owned).collect()
+    let with_port = bare.map(|address| {
+        let address = address.trim_end_matches('/');
+        if address.contains(':') || address.bytes().all(|it| it.is_ascii_digit()) {
+            address.to_owned()
+        } else {
+            format!("{address}:9092")
+        }
+    });
+    with_port.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn addresses_may_be_urls_or_lack_a_port() {
+        let found = super::split_addresses("a:1, SSL://b:2/,c,[::1]:3,4");
+        assert_eq!(found, ["a:1", "b:2", "c:9092", "[::1]:3", "4"]);
+    }
 }

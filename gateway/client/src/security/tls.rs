@@ -127,6 +127,9 @@ impl Tls {
     }
 }
 
+const CLOSED_ADVICE: &str =
+    "; check that the listener uses TLS, and that max.connections.per.ip is not reached";
+
 fn advice(error: &str, trust_advice: &'static str) -> &'static str {
     let known = [
         ("UnknownIssuer", trust_advice),
@@ -135,7 +138,8 @@ fn advice(error: &str, trust_advice: &'static str) -> &'static str {
             "; reissue it with the host as a subject alternative name",
         ),
         ("UnsupportedCertVersion", "; reissue it as X.509 version 3"),
-        ("eof", "; check that the listener uses TLS"),
+        ("eof", CLOSED_ADVICE),
+        ("Connection reset", CLOSED_ADVICE),
     ];
     let found = known.into_iter().find(|(part, _)| error.contains(part));
     found.map_or("", |(_, advice)| advice)

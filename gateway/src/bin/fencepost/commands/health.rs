@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use gateway_client::admin::Admin;
 use gateway_client::http::{self, HttpResponse};
 use gateway_commands::output::{Columns, Failure, Format, Row, help, or_dash, render};
 use serde::Serialize;
@@ -71,7 +72,7 @@ impl Health {
         if self.format == Format::Help {
             return help::<CheckResult>();
         }
-        let address = self.admin.clone().unwrap_or_else(default_address);
+        let address = Admin::new(&self.admin.clone().unwrap_or_else(default_address)).address;
         let timeout = Duration::from_millis(self.timeout);
         let checks = if self.ready {
             ready(&address, timeout).await?

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use gateway::config::{Origin, Settings};
+use gateway::config::{ConfigError, Origin, Settings};
 use gateway_commands::output::Failure;
 use store_adapter::local::{FixedHost, Host, ProcHost};
 use store_adapter::runtime::Env;
@@ -33,9 +33,14 @@ impl fmt::Display for Location {
 pub(crate) fn parse_server(flag: &'static str, url: &str) -> Result<Server, Failure> {
     let mut settings = Settings::default();
     settings.set("state", url, Origin::Flag(flag));
-    let server = settings
-        .state()
-        .map_err(|error| Failure::Usage(error.to_string()))?;
+    let server = settings.state().map_err(|error| match error {
+        // The key only lends its parser, so the error names the flag instead.
+        ConfigError::Value { value, allowed, .. } => {
+            let allowed = allowed.trim_end_matches(", or empty");
+            Failure::Usage(format!("{flag} {value:?}: must be {allowed}"))
+        }
+        error => Failure::Usage(error.to_string()),
+    })?;
     server.ok_or_else(|| Failure::Usage(format!("{flag} needs a URL")))
 }
 
