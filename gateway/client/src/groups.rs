@@ -11,8 +11,8 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     ApiKey, ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DescribeGroupsRequest,
-    GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse,
-    TopicName,
+    GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
+    OffsetFetchResponse, TopicName,
 };
 use kafka_protocol::protocol::Encodable as _;
 use serde::Serialize;
@@ -85,7 +85,7 @@ async fn describe_share_group(
 }
 
 /// Encodes a member's assignment as the classic protocol does.
-fn assignment(topics: impl Iterator<Item = (TopicName, Vec<i32>)>) -> Bytes {
+pub fn assignment(topics: impl Iterator<Item = (TopicName, Vec<i32>)>) -> Bytes {
     let topics = topics.map(|(name, partitions)| {
         TopicPartition::default()
             .with_topic(name)
@@ -278,6 +278,13 @@ pub fn commit_request<'a, 'b>(
         .with_topics(topics)
 }
 
+/// The first error code among the partitions of a response, or 0.
+pub fn commit_error(response: &OffsetCommitResponse) -> i16 {
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let mut codes = partitions.map(|it| it.error_code);
+    codes.find(|code| *code != 0).unwrap_or(0)
+}
+
 /// Commits (partition, offset, metadata) entries for a group without members. Returns the rejected
 /// partitions with their error codes.
 pub async fn commit(
@@ -286,19 +293,12 @@ pub async fn commit(
     offsets: impl IntoIterator<Item = (&PartitionId, i64, &str)>,
 ) -> Result<BTreeMap<PartitionId, i16>, ClientError> {
     let request = commit_request(group, offsets);
-    let first_error = |response: &kafka_protocol::messages::OffsetCommitResponse| {
-        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions
-            .map(|p| p.error_code)
-            .find(|code| *code != 0)
-            .unwrap_or(0)
-    };
     let response = client
         .call_coordinator_with_max_version(
             CoordinatorKey::Group(group),
             COMMIT_VERSION_MAX,
             |_| request.clone(),
-            first_error,
+            commit_error,
         )
         .await?;
     let mut rejected = BTreeMap::new();

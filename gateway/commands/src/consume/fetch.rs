@@ -18,6 +18,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use super::check_write;
 use super::decoded::DecodedRecord;
 use super::format::{Printer, RecordSource};
+use super::member::{Member, Offsets};
 use super::ranges::{Range, out_of_range_message};
 use crate::output::{Failure, check, print_diagnostic};
 
@@ -35,6 +36,8 @@ pub(super) enum StopReason {
     Done,
     /// The output pipe was closed.
     OutputClosed,
+    /// The member of a group has to join it again.
+    Rebalance,
 }
 
 /// The fetch state of one partition.
@@ -75,11 +78,22 @@ enum Step {
 impl Reader {
     pub(super) fn new(
         topic: &str,
-        ranges: &BTreeMap<PartitionId, Range>,
         isolation: Isolation,
         shows_all: bool,
         count: Option<u64>,
     ) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            partitions: BTreeMap::new(),
+            isolation,
+            shows_all,
+            remaining: count,
+            rotation: 0,
+        }
+    }
+
+    /// Replaces the partitions to read.
+    pub(super) fn assign(&mut self, ranges: &BTreeMap<PartitionId, Range>) {
         let partitions = ranges.iter().map(|(PartitionId { partition, .. }, range)| {
             let state = FetchState {
                 next: range.from,
@@ -88,17 +102,17 @@ impl Reader {
             };
             (*partition, state)
         });
-        Self {
-            topic: topic.to_owned(),
-            partitions: partitions.collect(),
-            isolation,
-            shows_all,
-            remaining: count,
-            rotation: 0,
-        }
+        self.partitions = partitions.collect();
     }
 
-    /// Reads until all requested records are printed.
+    /// The positions after the printed records, which may not be flushed yet.
+    pub(super) fn positions(&self) -> Offsets {
+        let partitions = self.partitions.iter();
+        let positions = partitions.map(|(index, it)| (PartitionId::new(&self.topic, *index), it.next));
+        positions.collect()
+    }
+
+    /// Reads until all requested records are printed, or `member` loses its assignment.
     ///
     /// # Errors
     /// If a retriable error persists, unless `retry_forever` is set and the topic still exists.
@@ -107,6 +121,7 @@ impl Reader {
         client: &mut Client,
         printer: &Printer,
         out: &mut impl Write,
+        mut member: Option<&mut Member>,
         retry_forever: bool,
     ) -> Result<StopReason, Failure> {
         let mut retry = client.retry_past_timeout();
@@ -133,6 +148,12 @@ impl Reader {
                     return Ok(StopReason::OutputClosed);
                 }
                 flushed => check_write(flushed)?,
+            }
+            if let Some(member) = member.as_mut().filter(|_| !matches!(step, Step::Ended(_))) {
+                member.printed = self.positions();
+                if !member.keep_alive(client).await? {
+                    return Ok(StopReason::Rebalance);
+                }
             }
             match step {
                 Step::Read | Step::Load(_) => {

@@ -3,11 +3,14 @@
 //! Fetched records are printed in full and flushed before exit, even on a signal. Memory use is
 //! bounded by the size of one Fetch response.
 
+mod assignor;
 mod decoded;
 mod fetch;
 mod format;
+mod member;
 mod ranges;
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 
 use clap::{Args, ValueEnum};
@@ -15,17 +18,23 @@ use fetch::{Reader, StopReason};
 use format::{Layout, Printer, Template};
 use gateway_client::Client;
 use gateway_client::list_offsets::Isolation;
+use gateway_client::retry::RETRY_BACKOFF;
 use gateway_client::topics::{Cluster, PartitionId};
-use ranges::{Bound, Span};
+use member::Member;
+use ranges::{BOUNDS, Bound, Range, Span};
 
 use crate::connect::ConnectArgs;
 use crate::output::bytes::Delimiter;
-use crate::output::{Failure, Running};
+use crate::output::{Failure, Running, print_diagnostic};
 use crate::schemas::DecodeArgs;
 use crate::signals::Signals;
 
 /// How a record of a transaction is printed with `--txn`.
 const TXN_FORMAT: &str = "%t-%p@%o producer %P epoch %E sequence %q %x: %s\\n";
+
+/// kcat would rewind the group instead, but rpk and Kafka's console consumer would not.
+const START_IGNORED: &str = "warning: the group's committed offsets take precedence over --offset; \
+    to move them, use `fencepost group reset-offsets`";
 
 /// The values of `--isolation`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -56,8 +65,12 @@ pub struct Consume {
     /// Topic name
     topic: String,
     /// Read only this partition; can be repeated [default: all]
-    #[arg(short, long = "partition", value_name = "N")]
+    #[arg(short, long = "partition", value_name = "N", value_delimiter = ',')]
     partitions: Vec<i32>,
+    /// Join this consumer group, resume at its committed offsets, and commit the printed records.
+    /// --offset then applies only to partitions without a committed offset
+    #[arg(short = 'G', long, value_name = "ID", conflicts_with = "partitions")]
+    group: Option<String>,
     /// Start position: beginning, end, an offset, -N (N before the end) or s@MS (a timestamp in
     /// milliseconds). Add -o e@MS to stop at a timestamp [default: beginning]
     #[arg(
@@ -74,6 +87,9 @@ pub struct Consume {
     /// Exit after printing N records
     #[arg(short, long, value_name = "N")]
     count: Option<u64>,
+    /// rpk's --count, for which 0 means no limit
+    #[arg(short, long, hide = true, conflicts_with = "count")]
+    num: Option<u64>,
     /// Output format: json, or a format string with %s value, %k key, %h headers, %t topic, %p
     /// partition, %o offset, %T timestamp, %S value length, %R value length as 4 big-endian bytes,
     /// %K key length, %P producer ID, %E producer epoch, %q sequence, %x transaction status. On a
@@ -113,43 +129,119 @@ impl Consume {
         let mut signals = Signals::new()
             .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         let span = Span::new(&self.offsets, self.exit)?;
+        if span.from == Bound::Stored && self.group.is_none() {
+            let reason = format!("--offset stored needs --group; without one, it must be {BOUNDS}");
+            return Err(Failure::Usage(reason));
+        }
         let printer = self.printer()?;
-        let mut client = self.connect.client();
+        let client = &mut self.connect.client();
+        let mut reader = Reader::new(&self.topic, self.isolation(), self.txn, self.count());
+        let mut member = (self.group.as_ref()).map(|group| Member::new(client, group, &self.topic));
         let mut out = io::BufWriter::with_capacity(OUTPUT_BUFFER_LEN, io::stdout().lock());
+        let reading = self.read(
+            client,
+            span,
+            &mut reader,
+            member.as_mut(),
+            &printer,
+            &mut out,
+        );
         let stop_reason = tokio::select! {
             biased;
             _ = signals.next() => Ok(StopReason::Done),
-            stop_reason = self.read(&mut client, span, &printer, &mut out) => stop_reason,
+            stop_reason = reading => stop_reason,
         };
         let flushed = out.flush();
-        match stop_reason? {
-            StopReason::Done => check_write(flushed).map(|()| String::new()),
-            // The reader closed the pipe, as `head` does.
-            StopReason::OutputClosed => Ok(String::new()),
+        let mut committed = Ok(());
+        if let Some(member) = &mut member {
+            if flushed.is_ok() && stop_reason == Ok(StopReason::Done) {
+                member.printed = reader.positions();
+            }
+            committed = tokio::select! {
+                left = member.leave(client) => left,
+                name = signals.next() => {
+                    Err(Failure::Rejected(format!("{name} interrupted the last commit")))
+                }
+            };
         }
+        // The reader may have closed the pipe, as `head` does.
+        if stop_reason? != StopReason::OutputClosed {
+            check_write(flushed)?;
+        }
+        committed.map(|()| String::new())
     }
 
     async fn read(
         &self,
         client: &mut Client,
         span: Span,
+        reader: &mut Reader,
+        member: Option<&mut Member>,
         printer: &Printer,
         out: &mut impl Write,
     ) -> Result<StopReason, Failure> {
-        let isolation = self.isolation.map_or(
-            if self.txn {
-                Isolation::ReadUncommitted
-            } else {
-                Isolation::ReadCommitted
-            },
-            Isolation::from,
-        );
         let selected = self.selected_partitions(client).await?;
-        let ranges = ranges::resolve(client, &self.topic, &selected, span, isolation).await?;
-        let mut reader = Reader::new(&self.topic, &ranges, isolation, self.txn, self.count);
-        let is_endless = span.until.is_none() && self.count.is_none();
+        let is_endless = span.until.is_none() && self.count().is_none();
         let retry_forever = is_endless && self.connect.timeout().is_none();
-        reader.run(client, printer, out, retry_forever).await
+        // Resolved once, so that a rebalance moves neither the start nor the end.
+        let mut ranges = self.resolve(client, &selected, span).await?;
+        let Some(member) = member else {
+            reader.assign(&ranges);
+            return reader.run(client, printer, out, None, retry_forever).await;
+        };
+        let mut is_start_requested =
+            self.offsets.contains(&span.from) && span.from != Bound::Stored;
+        loop {
+            reader.assign(&BTreeMap::new());
+            let assigned = member.join(client, retry_forever).await?;
+            // Partitions may have been added or trimmed since the start.
+            let partitions: Vec<PartitionId> = assigned.keys().cloned().collect();
+            let from = Bound::Beginning;
+            for (tp, range) in self
+                .resolve(client, &partitions, Span { from, ..span })
+                .await?
+            {
+                ranges.entry(tp).or_insert(range).log_start = range.log_start;
+            }
+            if std::mem::take(&mut is_start_requested) && assigned.values().any(Option::is_some) {
+                print_diagnostic(&START_IGNORED);
+            }
+            reader.assign(&ranges::resume(&ranges, &assigned));
+            if assigned.is_empty() && span.until.is_none() {
+                while member.keep_alive(client).await? {
+                    client.sleep(RETRY_BACKOFF).await;
+                }
+                continue;
+            }
+            match reader
+                .run(client, printer, out, Some(member), retry_forever)
+                .await?
+            {
+                StopReason::Rebalance => {}
+                stop_reason => return Ok(stop_reason),
+            }
+        }
+    }
+
+    async fn resolve(
+        &self,
+        client: &mut Client,
+        partitions: &[PartitionId],
+        span: Span,
+    ) -> Result<BTreeMap<PartitionId, Range>, Failure> {
+        ranges::resolve(client, &self.topic, partitions, span, self.isolation()).await
+    }
+
+    fn isolation(&self) -> Isolation {
+        match self.isolation {
+            Some(level) => level.into(),
+            None if self.txn => Isolation::ReadUncommitted,
+            None => Isolation::ReadCommitted,
+        }
+    }
+
+    fn count(&self) -> Option<u64> {
+        self.count.or(self.num.filter(|it| *it != 0))
     }
 
     /// The partitions that are read.

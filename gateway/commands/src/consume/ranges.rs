@@ -7,7 +7,7 @@ use gateway_client::list_offsets::{EARLIEST, Isolation, LATEST, query_offsets};
 use gateway_client::topics::{Cluster, PartitionId, omitted_error};
 use gateway_client::{Client, is_retriable};
 
-use crate::output::{Failure, check};
+use crate::output::{Failure, check, print_diagnostic};
 
 /// A log position as specified with `--offset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +16,8 @@ pub(super) enum Bound {
     Beginning,
     /// The end offset.
     End,
+    /// The committed offset of `--group`, or else the log start offset.
+    Stored,
     /// This offset.
     At(i64),
     /// This many offsets before the end.
@@ -42,6 +44,7 @@ impl FromStr for Bound {
         match text {
             "beginning" | "earliest" | "start" => Ok(Self::Beginning),
             "end" | "latest" => Ok(Self::End),
+            "stored" => Ok(Self::Stored),
             text => match text.as_bytes() {
                 [b's', b'@', ..] => number(text.get(2..).unwrap_or_default()).map(Self::Since),
                 [b'e', b'@', ..] => number(text.get(2..).unwrap_or_default()).map(Self::Until),
@@ -93,6 +96,8 @@ impl Span {
 /// The offsets to read from one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Range {
+    /// The log start offset.
+    pub(super) log_start: i64,
     /// First offset.
     pub(super) from: i64,
     /// Stop offset, exclusive.
@@ -169,7 +174,7 @@ fn range(
     offset_at: impl Fn(i64) -> Option<i64>,
 ) -> Result<Range, Failure> {
     let offset = |bound| match bound {
-        Bound::Beginning => start,
+        Bound::Beginning | Bound::Stored => start,
         Bound::End => end,
         Bound::At(offset) => offset,
         Bound::BeforeEnd(count) => end.saturating_sub(count).max(start),
@@ -183,9 +188,30 @@ fn range(
         )));
     }
     Ok(Range {
+        log_start: start,
         from,
         stop: span.until.map_or(i64::MAX, offset),
     })
+}
+
+/// The ranges of a group member's partitions. Each starts at its committed offset, if there is one.
+pub(super) fn resume(
+    ranges: &BTreeMap<PartitionId, Range>,
+    assigned: &BTreeMap<PartitionId, Option<i64>>,
+) -> BTreeMap<PartitionId, Range> {
+    let resumed = assigned.iter().filter_map(|(tp, committed)| {
+        let range = *ranges.get(tp)?;
+        let wanted = committed.unwrap_or(range.from);
+        let from = wanted.max(range.log_start);
+        if from != wanted {
+            print_diagnostic(&format!(
+                "warning: {}-{}: offset {wanted} was deleted; resuming at {from}",
+                tp.0, tp.1
+            ));
+        }
+        Some((tp.clone(), Range { from, ..range }))
+    });
+    resumed.collect()
 }
 
 /// Returns the error message for an offset that is out of range.
@@ -209,15 +235,7 @@ mod tests {
         ] {
             assert_eq!(text.parse(), Ok(expected));
         }
-        for wrong in [
-            "",
-            "stored",
-            "1x",
-            "--1",
-            "s@",
-            "s@-1",
-            "9223372036854775808",
-        ] {
+        for wrong in ["", "1x", "--1", "s@", "s@-1", "9223372036854775808"] {
             assert!(
                 wrong.parse::<Bound>().unwrap_err().contains("e@MS"),
                 "{wrong}"
