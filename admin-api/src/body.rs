@@ -38,7 +38,15 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
         let bytes: Bytes = to_bytes(body, BODY_MAX)
             .await
             .map_err(|_| Problem::too_large())?;
-        let text = if bytes.is_empty() { &b"{}"[..] } else { &bytes };
+        // Windows editors and shells start a file with a byte order mark.
+        let text = match &bytes[..] {
+            [] => b"{}",
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{', 0, ..] | [0, b'{', ..] => {
+                let reason = "the request body is UTF-16; send it as UTF-8";
+                return Err(Problem::bad_request(reason.to_owned()));
+            }
+            [0xef, 0xbb, 0xbf, text @ ..] | text => text,
+        };
         let content = serde_json::from_slice(text);
         let content = content
             .map_err(|error| Problem::bad_request(format!("invalid request body: {error}")))?;

@@ -15,7 +15,9 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use crate::connect::ConnectArgs;
-use crate::output::{Columns, Failure, Format, Row, Running, check_with_message, help, render};
+use crate::output::{
+    Columns, Failure, Format, Row, Running, check_with_message, help, print_diagnostic, render,
+};
 
 /// Arguments of `fencepost user`.
 #[derive(Debug, Clone, Args)]
@@ -134,9 +136,15 @@ fn read_password(path: &std::path::Path) -> Result<String, Failure> {
         Failure::Usage(format!("{}: {}", path.display(), reason.to_string()))
     };
     let text = read_text(path, 1).map_err(|error| invalid(&error))?;
-    let password = text.trim_end_matches(['\r', '\n']);
-    if password.is_empty() || password.contains(char::is_control) {
+    let (password, rest) = text.split_once(['\r', '\n']).unwrap_or((&text, ""));
+    if password.is_empty() || password.contains(char::is_control) || !rest.trim().is_empty() {
         return Err(invalid(&"must hold one line, the password"));
+    }
+    if password.trim() != password {
+        print_diagnostic(&format!(
+            "warning: {}: the password starts or ends with a space, which clients must send too",
+            path.display()
+        ));
     }
     Ok(password.to_owned())
 }

@@ -27,6 +27,7 @@ pub type Running<'a> = Pin<Box<dyn Future<Output = Result<String, Failure>> + 'a
 pub enum Format {
     /// Aligned columns.
     #[default]
+    #[value(alias = "text")]
     Table,
     /// A table with extra columns, if the command has any.
     Wide,

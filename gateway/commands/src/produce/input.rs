@@ -9,6 +9,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use store_adapter::runtime::Env;
 use tokio::sync::mpsc;
 
+use super::utf16::{self, Utf16};
+use crate::output::print_diagnostic;
+
 /// Maximum size of one read, in bytes.
 const READ_LEN: usize = 64 << 10;
 /// Maximum size of a record, in bytes.
@@ -115,12 +118,15 @@ struct Splitter {
     searched_len: usize,
     /// The input is lines of text, and a byte order mark may still come.
     at_start: bool,
+    /// The input is lines of text, and the first one may still turn out to be UTF-16.
+    checks_encoding: bool,
 }
 
 impl Splitter {
     fn new(delimiter: Vec<u8>) -> Self {
         Self {
             at_start: delimiter.ends_with(b"\n"),
+            checks_encoding: delimiter.ends_with(b"\n"),
             delimiter,
             rest: BytesMut::new(),
             searched_len: 0,
@@ -130,6 +136,17 @@ impl Splitter {
     /// The records that `bytes` completes.
     fn push(&mut self, bytes: &[u8]) -> Chunk {
         self.rest.extend_from_slice(bytes);
+        if self.checks_encoding {
+            self.checks_encoding = !bytes.contains(&b'\n');
+            let advice = utf16::ADVICE;
+            match utf16::detect(&self.rest) {
+                Some(Utf16::Certain) => return Err(format!("the input is UTF-16; {advice}")),
+                Some(Utf16::Likely) => {
+                    print_diagnostic(&format!("warning: the input looks like UTF-16; {advice}"));
+                }
+                None => {}
+            }
+        }
         if self.at_start && self.rest.starts_with(BYTE_ORDER_MARK) {
             self.rest.advance(BYTE_ORDER_MARK.len());
             (self.at_start, self.searched_len) = (false, 0);

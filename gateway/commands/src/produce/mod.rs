@@ -4,6 +4,7 @@
 //! is acknowledged. Memory is bounded: input is read only as fast as it is acknowledged.
 
 mod input;
+mod utf16;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,7 +12,7 @@ use std::io::{self, Read};
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use gateway_client::Client;
 use gateway_client::batch_builder::{BatchBuilder, Header, partition_of};
 use gateway_client::leaders::Scope;
@@ -26,12 +27,27 @@ use store_adapter::runtime::Env;
 
 use crate::connect::ConnectArgs;
 use crate::output::bytes::Delimiter;
-use crate::output::{Columns, Failure, Format, Row, Running, help, or_dash, render};
+use crate::output::{
+    Columns, Failure, Format, Row, Running, help, or_dash, print_diagnostic, render,
+};
 use crate::schemas::{EncodeArgs, Encoders};
 use crate::signals::Signals;
 
 /// Maximum number of queued input chunks to add to one send.
 const CHUNKS_PER_SEND: usize = 8;
+
+/// The values of `--compression`, with their numbers in a batch header.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Codec {
+    None = 0,
+    Gzip = 1,
+    Snappy = 2,
+    Lz4 = 3,
+    Zstd = 4,
+}
+
+/// kcat's value of `--partition` that selects no partition.
+const ANY_PARTITION: i32 = -1;
 
 /// Arguments of `fencepost produce`.
 #[derive(Debug, Clone, Args)]
@@ -44,7 +60,7 @@ pub struct Produce {
     /// Topic name
     topic: String,
     /// Write to this partition [default: chosen by key hash; any partition if there is no key]
-    #[arg(short, long, value_name = "N")]
+    #[arg(short, long, value_name = "N", allow_negative_numbers = true)]
     partition: Option<i32>,
     /// Key for records that have no key in the input
     #[arg(short, long)]
@@ -59,6 +75,15 @@ pub struct Produce {
     /// Add a header to every record; NAME alone gives a null value; can be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = header)]
     headers: Vec<Header>,
+    /// Compress the batches
+    #[arg(
+        short = 'z',
+        long,
+        value_enum,
+        value_name = "CODEC",
+        default_value = "none"
+    )]
+    compression: Codec,
     /// Send empty keys and values as null
     #[arg(short = 'Z', long)]
     null: bool,
@@ -90,10 +115,17 @@ pub struct Produce {
 
 #[allow(clippy::unnecessary_wraps, reason = "the form of a value parser")]
 fn header(text: &str) -> Result<Header, String> {
-    Ok(match text.split_once('=') {
-        Some((name, value)) => (name.into(), Some(value.into())),
-        None => (text.into(), None),
-    })
+    if let Some((name, value)) = text.split_once('=') {
+        return Ok((name.into(), Some(value.into())));
+    }
+    // rpk separates the value with a colon, but a name may contain one too.
+    if let Some((name, value)) = text.split_once(':') {
+        print_diagnostic(&format!(
+            "warning: -H {text} adds a header of that name with a null value; for a value, use \
+             -H {name}={value}"
+        ));
+    }
+    Ok((text.into(), None))
 }
 
 /// What was written to a partition.
@@ -119,7 +151,8 @@ impl Row for SummaryRow {
 
 impl Produce {
     /// Runs the command.
-    pub fn run(self) -> Running<'static> {
+    pub fn run(mut self) -> Running<'static> {
+        self.partition = self.partition.filter(|it| *it != ANY_PARTITION);
         Box::pin(self.execute())
     }
 
@@ -328,6 +361,7 @@ impl Run<'_> {
         }
         self.record_count += 1;
         let batch = self.pending.entry(partition).or_default();
+        batch.codec = args.compression as u8;
         batch.push(
             self.record_count,
             client.now_ms(),
