@@ -32,6 +32,8 @@ use gateway_commands::output::{Failure, terminal};
 use gateway_commands::signals::SignalsWithHangUp;
 use location::Location;
 use recover::Recover;
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
 use scratch::Scratch;
 use shard::Shard;
 use store_adapter::ids::{LogId, ShardId};
@@ -317,6 +319,11 @@ impl OpenedStore {
     }
 }
 
+fn process_exists(pid: u32) -> bool {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    pid.is_some_and(|pid| test_kill_process(pid) != Err(Errno::SRCH))
+}
+
 /// Fails if the brokers' registration files show that one may be running on the volume.
 async fn ensure_stopped(
     volume: &Arc<dyn Volume>,
@@ -344,13 +351,24 @@ async fn ensure_stopped(
             continue;
         }
         let is_local = broker.host == host.name() && broker.boot_id == host.boot_id();
-        let is_running = if is_local {
-            host.is_running(broker.pid, broker.start_time)
-        } else {
+        let namespace = broker.extra.get("pidNamespace").and_then(|it| it.as_str());
+        let is_running = if broker.stopped {
+            false
+        } else if !is_local {
             // A process on another host cannot be checked, so assume that it runs.
             true
+        } else if namespace.is_some_and(|it| it != host.pid_namespace()) {
+            // The process of another container is invisible.
+            watched.push((path, bytes));
+            false
+        } else if broker.start_time == 0 {
+            // Without /proc, only the process ID identifies the broker.
+            watched.push((path, bytes));
+            broker.pid != host.pid() && process_exists(broker.pid)
+        } else {
+            host.is_running(broker.pid, broker.start_time)
         };
-        if is_running && !broker.stopped {
+        if is_running {
             let (id, pid) = (broker.id.0, broker.pid);
             let host = broker.host;
             return Err(Failure::Rejected(format!(
