@@ -28,6 +28,8 @@ pub(crate) use self::pace::CommitDelay;
 #[doc(hidden)]
 pub use self::pace::Pace;
 pub use self::tokio::TokioRuntime;
+#[doc(hidden)]
+pub use self::tokio::on_thread_failure;
 
 /// A boxed future that may move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

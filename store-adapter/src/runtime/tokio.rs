@@ -1,11 +1,21 @@
 //! The production clock, tasks and randomness, on tokio. The simulation substitutes its own.
 
+use std::io;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ::tokio::runtime::Handle;
 use ::tokio::sync::oneshot;
 
 use super::{BoxFuture, Clock, Random, Runtime};
+
+static THREAD_FAILURE_HANDLER: OnceLock<fn(&str, &io::Error)> = OnceLock::new();
+
+/// Sets the function that gets the name of a thread that failed to start, and the error. Without
+/// one, the failure is only logged. Later calls have no effect.
+pub fn on_thread_failure(handler: fn(&str, &io::Error)) {
+    THREAD_FAILURE_HANDLER.get_or_init(|| handler);
+}
 
 /// Real time, tokio tasks, and one OS thread per I/O task, because file operations block.
 #[derive(Debug)]
@@ -66,7 +76,11 @@ impl Runtime for TokioRuntime {
             drop(ended);
         });
         if let Err(error) = started {
-            tracing::error!(%error, name, "failed to start a thread");
+            if let Some(handler) = THREAD_FAILURE_HANDLER.get() {
+                handler(name, &error);
+            } else {
+                tracing::error!(%error, name, "failed to start a thread");
+            }
         }
         Box::pin(async move {
             // Resolved by the sender's drop, at the end of the task or by its panic.

@@ -1,11 +1,13 @@
 //! Command-line arguments.
 
+use std::ffi::OsString;
 use std::path::Path;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use gateway_commands::acl::Acl;
 use gateway_commands::consume::Consume;
 use gateway_commands::group::Group;
+use gateway_commands::output::Failure;
 use gateway_commands::produce::Produce;
 use gateway_commands::topic::Topic;
 use gateway_commands::user::User;
@@ -23,6 +25,7 @@ use crate::commands::proxy::Proxy;
 use crate::commands::store::Store;
 use crate::commands::txn::Txn;
 use crate::commands::volume::VolumeCommand;
+use crate::habits;
 use crate::serve::Serve;
 
 /// The spellings of each flag that selects a command's target: a cluster, admin port or store.
@@ -103,12 +106,10 @@ pub(super) enum Command {
 
 /// The error for a first argument that looks like a command but is unknown. It would otherwise be
 /// treated as the name of a configuration file.
-pub(super) fn unknown_command() -> Option<String> {
-    let word = std::env::args_os().nth(1)?.into_string().ok()?;
-    let program = <Arguments as CommandFactory>::command();
-    let is_known = word == "help" || program.find_subcommand(&word).is_some();
-    if is_known || word.starts_with('-') || word.contains(['.', '/']) || Path::new(&word).is_file()
-    {
+fn unknown_command(program: &clap::Command, words: &[OsString]) -> Option<String> {
+    let word = words.first()?.to_str()?;
+    let is_known = word == "help" || program.find_subcommand(word).is_some();
+    if is_known || word.starts_with('-') || word.contains(['.', '/']) || Path::new(word).is_file() {
         return None;
     }
     let names = program.get_subcommands().map(clap::Command::get_name);
@@ -123,8 +124,8 @@ pub(super) fn unknown_command() -> Option<String> {
 
 /// The error for a flag that names one target before a subcommand and another after it. clap
 /// rejects other repetitions, but here it would ignore the first value.
-pub(super) fn conflicting_targets() -> Option<String> {
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+fn conflicting_targets(words: &[OsString]) -> Option<String> {
+    let words = words.iter().map(|word| word.to_string_lossy().into_owned());
     let words: Vec<String> = words.take_while(|word| word != "--").collect();
     TARGET_FLAGS.iter().find_map(|names| {
         let mut values = words.iter().enumerate().filter_map(|(index, word)| {
@@ -142,6 +143,19 @@ pub(super) fn conflicting_targets() -> Option<String> {
 }
 
 impl Arguments {
+    /// Parses the arguments of this process. An error that clap finds ends it, with code 2.
+    pub(super) fn from_command_line() -> Result<Self, Failure> {
+        let program = <Self as CommandFactory>::command();
+        let mut words = std::env::args_os();
+        let name = words.next().unwrap_or_default();
+        let words = habits::translate(&program, words);
+        let words = words.map_err(|error| Failure::Usage(error.to_string()))?;
+        match unknown_command(&program, &words).or_else(|| conflicting_targets(&words)) {
+            Some(reason) => Err(Failure::Usage(reason)),
+            None => Ok(Self::parse_from([name].into_iter().chain(words))),
+        }
+    }
+
     /// The command to run; the default is `serve`.
     pub(super) fn command(self) -> Command {
         self.command.unwrap_or(Command::Serve(self.serve))
@@ -207,6 +221,29 @@ mod tests {
             .settings(Vec::new())
             .unwrap_err();
         assert_eq!(error, ConfigError::Override("x".to_owned()));
+    }
+
+    #[test]
+    fn port_moves_the_first_listener_and_its_advertised_port() {
+        for (listeners, advertised, expected) in [
+            ("A://[::1]:1,B://:2", "", ["A://[::1]:7,B://:2", ""]),
+            ("C://:3, A://:1", "a://h:1", ["C://:3,A://:7", "a://h:7"]),
+            (
+                "A://:1,B://:2",
+                "B://h:1,A://h:5",
+                ["A://:7,B://:2", "B://h:1,A://h:5"],
+            ),
+        ] {
+            let arguments = [
+                "--port=7",
+                "--override=controller.listener.names=C",
+                &format!("--override=listeners={listeners}"),
+                &format!("--override=advertised.listeners={advertised}"),
+            ];
+            let settings = serve(&arguments).settings(Vec::new()).unwrap();
+            let found = ["listeners", "advertised.listeners"].map(|it| settings.get(it).value);
+            assert_eq!(found, expected);
+        }
     }
 
     #[test]

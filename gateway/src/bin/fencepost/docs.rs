@@ -28,8 +28,8 @@ const HEADER: &str = "# Command line
 | Code | `serve` | Other commands |
 |---|---|---|
 | 0 | Clean shutdown | Success |
-| 1 | Startup failed, another process took over, the state in PostgreSQL was rolled back, \
-or a second signal cut the shutdown short | \
+| 1 | Startup failed, a thread could not be started, another process took over, \
+the state in PostgreSQL was rolled back, or a second signal cut the shutdown short | \
 The operation was rejected or failed, or a check found a problem |
 | 2 | Invalid argument or configuration | Invalid argument or configuration |
 | 3 | | The broker is unreachable, or the connection was lost |
@@ -57,15 +57,39 @@ The `--format` of `consume` takes `json` or a format string instead. That of `as
 `drill` takes `text`, `json`, `junit` or `html`. `store dump` and `store export` always print one
 JSON object per line.
 
-## Options shared with kcat
+## Coming from kcat, rpk or Kafka's scripts
 
-| Command | Options with the same meaning as in kcat |
+A flag of these tools either works, or fails with an error that gives the equivalent, if there is
+one.
+
+| Command | Also accepts |
 |---|---|
-| `produce` | `-b`, `-p`, `-k`, `-K`, `-D`, `-H`, `-Z`, `-c`, `-l`, `-q` |
-| `consume` | `-b`, `-p`, `-o` (except `stored`), `-e`, `-c`, `-f`, `-J`, `-K`, `-D`, `-Z` |
+| `produce` | kcat's `-P`, `-t` and `-F`; `--topic`, `--compression-codec`, `--producer.config` |
+| `consume` | kcat's `-C`, `-t`, `-F`, `-q` and `-u`; rpk's `-n` and `-g`; `--topic`, \
+`--from-beginning`, `--max-messages`, `--isolation-level`, `--consumer.config` |
+| `topic`, `group` | `--topic NAME` and `--group ID` in place of the argument |
+| `txn describe` | The transactional ID as an argument |
+| Kafka clients | `--brokers`; a host without a port means port 9092 |
 
-The topic is a positional argument, so there is no `-t`. Other kcat options, such as `-G`, `-X` and
-`consume -q`, are not supported.
+These spellings mean something else in another tool:
+
+| Spelling | Here | Elsewhere |
+|---|---|---|
+| `consume` without `-o` | From the beginning | Kafka's consumer, `kcat -G`: from the end |
+| `consume -G ID -o OFFSET` | Committed offsets win, with a warning | kcat rewinds the group |
+| `consume -b`, `-f`, `-o +N` | As in kcat | rpk: the balancer, other tokens, a relative offset |
+| `produce -H a:b` | A null header named `a:b`, with a warning | rpk: the same as `-H a=b` |
+| `produce --timeout` | The time to wait for a response | Kafka's producer: `linger.ms` |
+
+## Producing and consuming
+
+`consume --group` reads one topic, with the classic protocol and the `range` assignor. It commits
+every second, before a rebalance and on exit, and only records that it has written to standard
+output. A pipe's reader may not have read them all. After a crash, the uncommitted records are
+printed again.
+
+`produce` passes bytes on unchanged, apart from a UTF-8 byte order mark before the first line. It
+rejects lines that start with a UTF-16 mark.
 
 `produce` is always idempotent and uses `acks=all`. It exits with code 0 only if every record it
 read was acknowledged. With `--txn`, either all records are committed or none are.

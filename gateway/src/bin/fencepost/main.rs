@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `docs` | the test that writes `docs/command-line.md` |
 //! | `arguments` | the list of commands |
+//! | `habits` | the spellings of kcat, rpk and Kafka's tools |
 //! | `commands` | those that need the broker's code |
 //! | `serve` | the broker's process: its log, banner and signals |
 //! | `sources` | flags, environment and file, merged into settings |
@@ -13,12 +14,13 @@ mod arguments;
 mod commands;
 #[cfg(test)]
 mod docs;
+mod habits;
 mod serve;
 mod sources;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 use gateway_commands::output::{self, Failure, Format, Running};
 
 use self::arguments::{Arguments, Command};
@@ -29,11 +31,12 @@ use self::commands::migration::ThisBroker;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Some(reason) = arguments::unknown_command().or_else(arguments::conflicting_targets) {
-        return output::finish(Err(Failure::Usage(reason)));
-    }
-    // Invalid arguments end the process here, with code 2.
-    match Arguments::parse().command() {
+    store_adapter::runtime::on_thread_failure(exit_without_thread);
+    let command = match Arguments::from_command_line() {
+        Ok(arguments) => arguments.command(),
+        Err(failure) => return output::finish(Err(failure)),
+    };
+    match command {
         Command::Serve(serve) if serve.check_config => output::finish(
             commands::configuration::check(&serve.sources, Format::Table),
         ),
@@ -66,6 +69,21 @@ fn main() -> ExitCode {
         Command::Verify(verify) => run_async(verify.run()),
         Command::Volume(volume) => run_async(Box::pin(volume.run())),
     }
+}
+
+/// Ends the process, which would otherwise run on without one of its tasks. A broker recovers from
+/// this as from any crash.
+fn exit_without_thread(name: &str, error: &std::io::Error) {
+    let reason = format!(
+        "failed to start thread {name}: {error}; exiting. Raise the limit on address space \
+         (ulimit -v, LimitAS) or on threads (ulimit -u, TasksMax, pids.max)"
+    );
+    if tracing::enabled!(tracing::Level::ERROR) {
+        tracing::error!("{reason}");
+    } else {
+        output::print_diagnostic(&reason);
+    }
+    std::process::exit(1);
 }
 
 /// Runs an async command on a single-threaded runtime, and prints its outcome.

@@ -23,6 +23,10 @@ pub(super) struct Sources {
     /// Data directory (log.dirs) [default: data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
+    /// Port for Kafka clients: that of the first of the listeners, and its advertised port if the
+    /// two are equal; 0 picks a free one [default: 9092]
+    #[arg(long, value_name = "PORT")]
+    port: Option<u16>,
     /// Broker ID (node.id) [default: 0]
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     broker_id: Option<String>,
@@ -95,6 +99,30 @@ pub(super) fn data_dir_or_default(flag: Option<PathBuf>) -> PathBuf {
     flag.unwrap_or_else(|| environment_settings().get("log.dirs").value.into())
 }
 
+/// Applies `--port`. Malformed listeners are left for the validation to report.
+fn move_first_listener(settings: &mut Settings, port: u16) -> Option<()> {
+    let list = |settings: &Settings, key| -> Vec<String> {
+        let value = settings.get(key).value;
+        value.split(',').map(|it| it.trim().to_owned()).collect()
+    };
+    let name_of = |entry: &str| entry.split(':').next().unwrap_or_default().to_uppercase();
+    let controllers = list(settings, "controller.listener.names");
+    let is_controller = |entry: &str| controllers.iter().any(|it| name_of(it) == name_of(entry));
+    let mut listeners = list(settings, "listeners").into_iter();
+    let first = listeners.find(|it| !is_controller(it))?;
+    let (_, old_port) = first.rsplit_once(':')?;
+    for key in ["listeners", "advertised.listeners"] {
+        let mut entries = list(settings, key);
+        if let Some(entry) = entries.iter_mut().find(|it| name_of(it) == name_of(&first))
+            && let Some(start) = entry.strip_suffix(&format!(":{old_port}"))
+        {
+            *entry = format!("{start}:{port}");
+            settings.set(key, &entries.join(","), Origin::Flag("--port"));
+        }
+    }
+    Some(())
+}
+
 impl Sources {
     /// Merges the settings of all sources. Later sources override earlier ones.
     pub(super) fn settings(
@@ -156,6 +184,9 @@ impl Sources {
         }
         // Resolves config provider placeholders and derived keys.
         settings.complete(&environment);
+        if let Some(port) = self.port {
+            move_first_listener(&mut settings, port);
+        }
         let has_invalid_utf8 = |setting: &Setting| {
             matches!(setting.origin, Origin::Environment(_)) && setting.value.contains('\u{fffd}')
         };
