@@ -4,6 +4,7 @@ mod command;
 mod config_files;
 mod containers;
 mod differential;
+mod first_hour;
 mod install;
 mod kit_on_kafka;
 mod manual;

@@ -1,0 +1,61 @@
+//! Hosts with little address space, or without `/proc`.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use blackbox::gatewayproc::binary;
+use blackbox::process::{Process, read_line};
+use blackbox::wallclock::eventually;
+
+use super::{fencepost, run, spawn};
+
+const SERVE: &str = "serve --admin-listen 127.0.0.1:0 --print-addresses --log error \
+    --override listeners=PLAINTEXT://127.0.0.1:0";
+
+/// Runs `fencepost` in `dir`, after the shell command `setup`. `shell` ends with `sh`.
+fn after(shell: &[&str], setup: &str, dir: &Path, arguments: &str) -> Command {
+    let mut command = Command::new(shell[0]);
+    let script = format!("{setup} && exec \"$0\" {arguments}");
+    command.args(&shell[1..]).args(["-c", &script]);
+    command.arg(binary().unwrap()).current_dir(dir);
+    command
+}
+
+#[test]
+fn a_process_that_cannot_start_a_thread_exits_and_says_why() {
+    let dir = tempfile::tempdir().unwrap();
+    // With stacks of 256 MiB, the limit is reached after a few threads on every machine.
+    let setup = "ulimit -v 2000000 && export RUST_MIN_STACK=268435456 TOKIO_WORKER_THREADS=1";
+    let log = dir.path().join("log");
+    let mut command = after(&["sh"], setup, dir.path(), SERVE);
+    command.stderr(std::fs::File::create(&log).unwrap());
+    let mut broker = Process::new(command.stdout(Stdio::null()).spawn().unwrap());
+    eventually("the broker exits", || !broker.is_running().unwrap());
+    let log = std::fs::read_to_string(log).unwrap();
+    assert_eq!(broker.child().wait().unwrap().code(), Some(1), "{log}");
+    assert!(log.contains("ulimit -v"), "{log}");
+}
+
+#[test]
+fn store_commands_see_a_running_broker_without_proc() {
+    let dir = tempfile::tempdir().unwrap();
+    let without_proc = |arguments| {
+        let shell = ["unshare", "--map-root-user", "--mount", "sh"];
+        after(&shell, "mount -t tmpfs none /proc", dir.path(), arguments)
+    };
+    let probe = without_proc("--version").output();
+    if !probe.is_ok_and(|it| it.status.success()) {
+        return blackbox::skip("hiding /proc needs a user namespace");
+    }
+    let mut broker = spawn(without_proc(SERVE));
+    let stdout = broker.child().stdout.as_mut().unwrap();
+    let addresses = read_line(stdout, Duration::from_mins(2)).unwrap();
+    let addresses: serde_json::Value = serde_json::from_str(&addresses).unwrap();
+    let address = addresses["kafka"].as_str().unwrap();
+    let produce = fencepost(&format!("produce t -b {address} --timeout 60000"));
+    run(produce, b"a\n").assert(0, "");
+    run(without_proc("store export t"), b"").assert(1, "is using this store");
+    broker.kill().unwrap();
+    run(without_proc("store export t"), b"").assert(0, "");
+}
