@@ -108,7 +108,8 @@ impl Reader {
     /// The positions after the printed records, which may not be flushed yet.
     pub(super) fn positions(&self) -> Offsets {
         let partitions = self.partitions.iter();
-        let positions = partitions.map(|(index, it)| (PartitionId::new(&self.topic, *index), it.next));
+        let positions =
+            partitions.map(|(index, it)| (PartitionId::new(&self.topic, *index), it.next));
         positions.collect()
     }
 

@@ -145,7 +145,7 @@ impl Member {
         let own = assignment.remove(&self.topic).unwrap_or_default();
         let committed = groups::committed_offsets(client, &group, true).await?;
         let assigned = own.into_iter().map(|partition| {
-            let tp = (self.topic.clone(), partition);
+            let tp = PartitionId::new(&self.topic, partition);
             let offset = committed.get(&tp).map(|it| it.offset);
             self.committed.extend(offset.map(|it| (tp.clone(), it)));
             (tp, offset)
@@ -293,7 +293,10 @@ async fn load_partitions(
     let topics: Vec<String> = topics.cloned().collect();
     let cluster = Cluster::load(client, Some(&topics), false).await?;
     let with_partitions = topics.into_iter().map(|topic| {
-        let numbers = cluster.partitions_of(&topic).map(|(tp, _)| tp.1).collect();
+        let numbers = cluster
+            .partitions_of(&topic)
+            .map(|(tp, _)| tp.partition)
+            .collect();
         (topic, numbers)
     });
     Ok(with_partitions.collect())

@@ -205,8 +205,7 @@ pub(super) fn resume(
         let from = wanted.max(range.log_start);
         if from != wanted {
             print_diagnostic(&format!(
-                "warning: {}-{}: offset {wanted} was deleted; resuming at {from}",
-                tp.0, tp.1
+                "warning: {tp}: offset {wanted} was deleted; resuming at {from}"
             ));
         }
         Some((tp.clone(), Range { from, ..range }))
