@@ -35,7 +35,7 @@ impl Broker {
             // The caller may have been canceled.
             sender.send(volume.space().await.ok()).unwrap_or_default();
         });
-        drop(self.env.runtime.spawn_io("measure", task));
+        self.env.runtime.spawn_job("measure", task);
         receiver.await.ok().flatten()
     }
 

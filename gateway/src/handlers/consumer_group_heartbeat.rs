@@ -163,7 +163,10 @@ async fn resolve_regex(
         });
         drop(done.send(matched));
     };
-    drop(broker.env().runtime.spawn_io("group-regex", Box::pin(task)));
+    broker
+        .env()
+        .runtime
+        .spawn_job("group-regex", Box::pin(task));
     let resolved = resolved.await;
     let resolved =
         resolved.map_err(|_| to_rejection(&GroupError::CoordinatorNotAvailable.into()))?;

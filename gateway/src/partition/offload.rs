@@ -62,7 +62,7 @@ impl Partition {
             // The request may have been dropped.
             sender.send(verdict).unwrap_or_default();
         });
-        drop(self.deps.env.runtime.spawn_io("validate", task));
+        self.deps.env.runtime.spawn_job("validate", task);
         // The sender is dropped if no thread could be started.
         verdict.await.unwrap_or_else(|_| fallback())
     }

@@ -426,7 +426,7 @@ impl Partition {
             // The request may have been dropped.
             sender.send(found).unwrap_or_default();
         });
-        drop(self.deps.env.runtime.spawn_io("decompress", job));
+        self.deps.env.runtime.spawn_job("decompress", job);
         found.await.ok()
     }
 

@@ -50,6 +50,11 @@ pub trait Runtime: Send + Sync + Debug + 'static {
     fn spawn(&self, name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
     /// Runs `task` where it may block: a thread of its own in production.
     fn spawn_io(&self, name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
+    /// Like `spawn_io`, for one request's work. If no thread can start, `job` is only dropped.
+    #[doc(hidden)]
+    fn spawn_job(&self, name: &str, job: BoxFuture<'static, ()>) {
+        drop(self.spawn_io(name, job));
+    }
 }
 
 /// A source of random numbers, seeded in the simulation.

@@ -87,6 +87,13 @@ impl Runtime for TokioRuntime {
             wait.await.unwrap_or_default();
         })
     }
+
+    fn spawn_job(&self, name: &str, job: BoxFuture<'static, ()>) {
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        if let Err(error) = thread.spawn(|| pollster::block_on(job)) {
+            tracing::error!(%error, name, "failed to start a thread");
+        }
+    }
 }
 
 impl Random for TokioRuntime {
