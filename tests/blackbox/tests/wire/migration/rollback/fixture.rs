@@ -1,4 +1,4 @@
-//! A rollback resumes from the cut-over and rollback topics that release 0.2.0 wrote.
+//! The cut-over and rollback topics that earlier releases wrote keep their meaning.
 
 use blackbox::fixture;
 use blackbox::migration::{expect, expect_text, spawn};
@@ -8,6 +8,20 @@ use blackbox::wallclock::eventually;
 use super::{Move, Node};
 
 const ARCHIVES: [&str; 2] = ["rollback-1/original.tar.gz", "rollback-1/promoted.tar.gz"];
+const CUT_OVER_ARCHIVES: [&str; 2] = ["cut-over-2/original.tar.gz", "cut-over-2/promoted.tar.gz"];
+
+fn pack(both: Move, archives: [&str; 2]) {
+    for (mut node, archive) in [both.old, both.new].into_iter().zip(archives) {
+        node.gateway.stop().unwrap();
+        fixture::pack(archive, node.dir.path(), &["data"]).unwrap();
+    }
+}
+
+fn open(archive: &str) -> Node {
+    let dir = tempfile::tempdir().unwrap();
+    fixture::unpack(archive, dir.path()).unwrap();
+    Node::start_in(dir, None)
+}
 
 /// Leaves the topic `done` rolled back, `begun` copied without its group, and `waiting` promoted.
 async fn write_archives() {
@@ -53,10 +67,7 @@ async fn write_archives() {
         .call(&txn::end_request("late", session, false), 3)
         .await
         .unwrap();
-    for (mut node, archive) in [both.old, both.new].into_iter().zip(ARCHIVES) {
-        node.gateway.stop().unwrap();
-        fixture::pack(archive, node.dir.path(), &["data"]).unwrap();
-    }
+    pack(both, ARCHIVES);
 }
 
 #[tokio::test]
@@ -64,11 +75,7 @@ async fn rollback_format_1_resumes() {
     if fixture::is_updating() {
         Box::pin(write_archives()).await;
     }
-    let [old, new] = ARCHIVES.map(|archive| {
-        let dir = tempfile::tempdir().unwrap();
-        fixture::unpack(archive, dir.path()).unwrap();
-        Node::start_in(dir, None)
-    });
+    let [old, new] = ARCHIVES.map(open);
     assert_eq!(old.values("begun"), "abc");
     let back = format!("mirror --back --from {} --to {}", new.address, old.address);
     expect_text(0, &back, &["moved 2 groups"]);
@@ -80,4 +87,36 @@ async fn rollback_format_1_resumes() {
         assert_eq!(old.read(topic, "read_committed"), records, "{topic}");
         assert_eq!(old.committed(topic, topic).await, offset, "{topic}");
     }
+}
+
+/// Leaves the topic `copy` detached and `moved` promoted, each with a newer record.
+fn write_cut_over_archives() {
+    let both = Move::start();
+    let mirror = format!(
+        "mirror --from {} --to {}",
+        both.old.address, both.new.address
+    );
+    for (topic, flag) in [("copy", "--detach"), ("moved", "--promote")] {
+        both.old.run(&format!("topic create {topic} -p 2"), "");
+        both.old.run(&format!("produce {topic} -p 0"), "a\n");
+        expect(0, &format!("{mirror} --topics {topic} {flag}"));
+        both.new.run(&format!("produce {topic} -p 0"), "b\n");
+    }
+    pack(both, CUT_OVER_ARCHIVES);
+}
+
+#[test]
+fn cut_over_format_2_distinguishes_detached_from_promoted() {
+    if fixture::is_updating() {
+        write_cut_over_archives();
+    }
+    let [old, new] = CUT_OVER_ARCHIVES.map(open);
+    let promote = format!("mirror --to {} --promote --force", new.address);
+    for (topic, state) in [("copy", "detached"), ("moved", "promoted")] {
+        let command = format!("{promote} --topics {topic} --format jsonl");
+        expect_text(0, &command, &[&format!(r#""state":"{state}""#)]);
+    }
+    let back = format!("mirror --back --from {} --to {}", new.address, old.address);
+    expect(0, &format!("{back} --topics moved"));
+    assert_eq!(old.read("moved", "read_committed"), "0:a,1:b,");
 }
