@@ -8,7 +8,9 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic,
+};
 use kafka_protocol::messages::{
     ApiKey, ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DescribeGroupsRequest,
     GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
@@ -177,6 +179,28 @@ pub async fn committed_offsets(
         )
         .await?;
     read_offsets(group, &response)
+}
+
+/// Like [`committed_offsets`] with `require_stable`, for these partitions only.
+pub async fn stable_offsets(
+    client: &mut Client,
+    group: &str,
+    topic: &str,
+    partitions: &[i32],
+) -> Result<BTreeMap<PartitionId, CommittedOffset>, ClientError> {
+    let topic = OffsetFetchRequestTopic::default()
+        .with_name(TopicName(str_bytes(topic)))
+        .with_partition_indexes(partitions.to_vec());
+    let build = |version| {
+        OffsetFetchRequest::default()
+            .with_require_stable(version >= 7)
+            .with_group_id(GroupId(str_bytes(group)))
+            .with_topics(Some(vec![topic.clone()]))
+    };
+    // Version 8 lists groups instead.
+    let key = CoordinatorKey::Group(group);
+    let response = client.call_coordinator_with_max_version(key, 7, build, offset_fetch_error);
+    read_offsets(group, &response.await?)
 }
 
 fn all_topics_of(group: &str) -> OffsetFetchRequestGroup {

@@ -6,6 +6,8 @@ use clap::Args;
 use gateway_client::security::Security;
 use gateway_client::{Client, ConnectOptions};
 
+use crate::output::print_diagnostic;
+
 /// Which cluster, and how long to wait for it.
 #[derive(Debug, Clone, Args)]
 pub struct ConnectArgs {
@@ -32,6 +34,21 @@ impl ConnectArgs {
             bootstrap: self.bootstrap_server.clone(),
             security: self.command_config.clone(),
             timeout: self.timeout(),
+        }
+    }
+
+    /// Warns of each of these keys that `--command-config` has, and names its flag.
+    pub(crate) fn warn_of_ignored_keys(&self, replacements: &[(&str, &str)]) {
+        for (key, flag) in replacements {
+            if self
+                .command_config
+                .as_ref()
+                .is_some_and(|it| it.has_key(key))
+            {
+                print_diagnostic(&format!(
+                    "warning: {key} in the client config is ignored; use {flag}"
+                ));
+            }
         }
     }
 

@@ -44,6 +44,7 @@ pub struct Security {
     pub(super) sasl: Option<Sasl>,
     /// An error here concerns only the commands that use a registry.
     registry: Option<Result<Arc<registry::Access>, String>>,
+    keys: Vec<String>,
     /// The source of `tls` and `sasl` for new connections.
     source: Option<Reloading<Self>>,
 }
@@ -93,6 +94,11 @@ impl Security {
         })
     }
 
+    /// Whether the file has this key, whether or not it is used.
+    pub fn has_key(&self, key: &str) -> bool {
+        self.keys.iter().any(|it| it == key)
+    }
+
     pub fn has_sasl(&self) -> bool {
         self.sasl.is_some()
     }
@@ -132,6 +138,7 @@ impl Security {
             tls: tls.then(|| Tls::new(&properties)).transpose()?,
             sasl: sasl.map_err(|error| format!("{error:#}"))?,
             registry: registry::Access::read(&properties),
+            keys: properties.0.keys().cloned().collect(),
             source: None,
         })
     }

@@ -19,6 +19,7 @@ use super::check_write;
 use super::decoded::DecodedRecord;
 use super::format::{Printer, RecordSource};
 use super::member::{Member, Offsets};
+use super::pipe::{self, Pipe};
 use super::ranges::{Range, out_of_range_message};
 use crate::output::{Failure, check, print_diagnostic};
 
@@ -28,6 +29,15 @@ const MAX_WAIT: Duration = Duration::from_millis(500);
 const FETCH_MAX_BYTES: i32 = 8 << 20;
 /// Maximum bytes per partition in a response.
 const PARTITION_MAX_BYTES: i32 = 1 << 20;
+/// A member of a group prints about this many bytes at a time. They fit into an empty pipe, so a
+/// slow reader cannot block its heartbeats.
+const CHUNK_LEN: usize = 32 << 10;
+/// An estimate of the bytes that a record adds to the output, apart from its key and value.
+const RECORD_OVERHEAD: usize = 32;
+/// The time between checks of a pipe.
+pub(super) const PIPE_INTERVAL: Duration = Duration::from_millis(1);
+/// A reader that needs longer than this for a chunk is slow.
+pub(super) const PIPE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Why reading ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +71,8 @@ pub(super) struct Reader {
     remaining: Option<u64>,
     /// Rotates the partition order in requests, so that no partition starves.
     rotation: usize,
+    /// The bytes that may be printed before the next pause.
+    chunk_left: usize,
 }
 
 /// The outcome of fetching a partition.
@@ -72,6 +84,8 @@ enum Step {
     OutOfRange(i32),
     /// Load this schema, and continue with the same response.
     Load(SchemaId),
+    /// Deliver the output, and continue with the same response.
+    Pause,
     Ended(StopReason),
 }
 
@@ -89,6 +103,7 @@ impl Reader {
             shows_all,
             remaining: count,
             rotation: 0,
+            chunk_left: usize::MAX,
         }
     }
 
@@ -127,6 +142,10 @@ impl Reader {
     ) -> Result<StopReason, Failure> {
         let mut retry = client.retry_past_timeout();
         let mut has_warned = false;
+        // The pipe may still hold records from before a rebalance.
+        if let Some(stop_reason) = self.deliver(client, out, member.as_deref_mut()).await? {
+            return Ok(stop_reason);
+        }
         let topic = [self.topic.clone()];
         let cluster = Cluster::load_checked(client, Some(&topic)).await?;
         let topic_id = cluster.topic_id(&self.topic);
@@ -136,28 +155,23 @@ impl Reader {
             if self.remaining == Some(0) || self.partitions.values().all(|p| p.next >= p.stop) {
                 return Ok(StopReason::Done);
             }
-            let step = match self.fetch_once(client, &leaders, printer, out).await {
+            let fetched = self.fetch_once(client, &leaders, printer, out, member.as_deref_mut());
+            let step = match fetched.await {
                 Ok(step) => step,
                 Err(failure @ (Failure::Unreachable(_) | Failure::TimedOut(_))) => {
                     Step::Retry(failure)
                 }
                 Err(failure) => return Err(failure),
             };
-            // Flush now, because the next step may block or fail.
-            match out.flush() {
-                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
-                    return Ok(StopReason::OutputClosed);
-                }
-                flushed => check_write(flushed)?,
-            }
-            if let Some(member) = member.as_mut().filter(|_| !matches!(step, Step::Ended(_))) {
-                member.printed = self.positions();
-                if !member.keep_alive(client).await? {
-                    return Ok(StopReason::Rebalance);
+            // Deliver now, because the next step may block or fail.
+            if !matches!(step, Step::Ended(reason) if reason != StopReason::Done) {
+                let ended = self.deliver(client, out, member.as_deref_mut()).await?;
+                if let Some(stop_reason) = ended {
+                    return Ok(stop_reason);
                 }
             }
             match step {
-                Step::Read | Step::Load(_) => {
+                Step::Read | Step::Load(_) | Step::Pause => {
                     retry.restart();
                     has_warned = false;
                 }
@@ -192,6 +206,43 @@ impl Reader {
         }
     }
 
+    /// Flushes the output. A member then stays in its group until a pipe's reader has taken it all,
+    /// and only then counts it as printed.
+    async fn deliver(
+        &mut self,
+        client: &mut Client,
+        out: &mut impl Write,
+        mut member: Option<&mut Member>,
+    ) -> Result<Option<StopReason>, Failure> {
+        match out.flush() {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                return Ok(Some(StopReason::OutputClosed));
+            }
+            flushed => check_write(flushed)?,
+        }
+        // A rebalance would repeat the unread records, so a fast reader gets them first.
+        let patience = client.retry_for(PIPE_PATIENCE);
+        while let Some(member) = &mut member {
+            let state = pipe::state().map_err(|error| {
+                Failure::Rejected(format!("failed to check standard output: {error}"))
+            })?;
+            match state {
+                Pipe::Closed => return Ok(Some(StopReason::OutputClosed)),
+                Pipe::Drained => member.printed = self.positions(),
+                Pipe::Unread => client.sleep(PIPE_INTERVAL).await,
+            }
+            let is_due = state == Pipe::Drained || patience.is_expired();
+            if is_due && !member.keep_alive(client).await? {
+                return Ok(Some(StopReason::Rebalance));
+            }
+            if state == Pipe::Drained {
+                self.chunk_left = CHUNK_LEN;
+                break;
+            }
+        }
+        Ok(None)
+    }
+
     /// Sends one Fetch per leader, or two if its partitions need different isolation levels.
     async fn fetch_once(
         &mut self,
@@ -199,6 +250,7 @@ impl Reader {
         leaders: &Leaders,
         printer: &Printer,
         out: &mut impl Write,
+        mut member: Option<&mut Member>,
     ) -> Result<Step, Failure> {
         let cluster = &leaders.cluster;
         let unread = self.partitions.iter().filter(|(_, it)| it.next < it.stop);
@@ -244,6 +296,12 @@ impl Reader {
                         decoder.as_mut(),
                         out,
                     )?;
+                    if matches!(step, Step::Pause) {
+                        match self.deliver(client, out, member.as_deref_mut()).await? {
+                            Some(stop_reason) => break Step::Ended(stop_reason),
+                            None => continue,
+                        }
+                    }
                     let (Step::Load(id), Some(decoder)) = (&step, &mut decoder) else {
                         break step;
                     };
@@ -293,6 +351,7 @@ impl Reader {
             leader,
         };
         let mut remaining = self.remaining;
+        let mut chunk_left = self.chunk_left;
         let (mut printed, mut decoded, mut waiting) = (Ok(()), DecodedRecord::default(), None);
         let show = |record: &FetchedRecord<'_>| {
             if remaining == Some(0) {
@@ -306,7 +365,10 @@ impl Reader {
             }
             printed = printer.print(out, source, record, &decoded);
             remaining = remaining.map(|remaining| remaining - 1);
-            if printed.is_err() || remaining == Some(0) {
+            let fields = record.record.key.into_iter().chain(record.record.value);
+            let len = fields.map(<[u8]>::len).sum::<usize>() + RECORD_OVERHEAD;
+            chunk_left = chunk_left.saturating_sub(len);
+            if printed.is_err() || remaining == Some(0) || chunk_left == 0 {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
@@ -317,6 +379,7 @@ impl Reader {
         let next =
             next.map_err(|reason| Failure::Rejected(format!("{}-{index}, {reason}", self.topic)))?;
         self.remaining = remaining;
+        self.chunk_left = chunk_left;
         match printed {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
                 return Ok(Step::Ended(StopReason::OutputClosed));
@@ -328,6 +391,9 @@ impl Reader {
         self.set_position(index, next, reads_past_lso && next >= lso);
         if self.remaining == Some(0) {
             return Ok(Step::Ended(StopReason::Done));
+        }
+        if chunk_left == 0 {
+            return Ok(Step::Pause);
         }
         Ok(waiting.map_or(Step::Read, |it| Step::Load(it.0)))
     }

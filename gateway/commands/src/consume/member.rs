@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::machine::group::{assigned_partitions, subscribed_topics};
-use gateway_client::groups::{self, COMMIT_VERSION_MAX};
+use gateway_client::groups::{self, COMMIT_VERSION_MAX, CommittedOffset};
 use gateway_client::retry::Retry;
 use gateway_client::topics::{Cluster, PartitionId, str_bytes};
 use gateway_client::{Client, CoordinatorKey};
@@ -143,7 +143,9 @@ impl Member {
         self.session.restart();
         let mut assignment = assigned_partitions(&synced.assignment).unwrap_or_default();
         let own = assignment.remove(&self.topic).unwrap_or_default();
-        let committed = groups::committed_offsets(client, &group, true).await?;
+        let committed = self
+            .stable_offsets(client, Vec::from_iter(own.clone()))
+            .await?;
         let assigned = own.into_iter().map(|partition| {
             let tp = PartitionId::new(&self.topic, partition);
             let offset = committed.get(&tp).map(|it| it.offset);
@@ -151,6 +153,28 @@ impl Member {
             (tp, offset)
         });
         Ok(assigned.collect())
+    }
+
+    /// The committed offsets of these partitions, once no transaction has pending ones.
+    async fn stable_offsets(
+        &mut self,
+        client: &mut Client,
+        partitions: Vec<i32>,
+    ) -> Result<BTreeMap<PartitionId, CommittedOffset>, Failure> {
+        let mut has_warned = false;
+        loop {
+            match groups::stable_offsets(client, &self.group, &self.topic, &partitions).await {
+                Err(error) if error.is(ResponseError::UnstableOffsetCommit) => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        print_diagnostic(&format!("warning: {error}; waiting for the transaction"));
+                    }
+                    // Joining again would rebalance the whole group.
+                    client.sleep(HEARTBEAT_INTERVAL).await;
+                    self.heartbeat(client).await?;
+                }
+                result => return Ok(result?),
+            }
+        }
     }
 
     fn join_request(&self) -> JoinGroupRequest {

@@ -8,19 +8,21 @@ mod decoded;
 mod fetch;
 mod format;
 mod member;
+mod pipe;
 mod ranges;
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 
 use clap::{Args, ValueEnum};
-use fetch::{Reader, StopReason};
+use fetch::{PIPE_INTERVAL, PIPE_PATIENCE, Reader, StopReason};
 use format::{Layout, Printer, Template};
 use gateway_client::Client;
 use gateway_client::list_offsets::Isolation;
 use gateway_client::retry::RETRY_BACKOFF;
 use gateway_client::topics::{Cluster, PartitionId};
 use member::Member;
+use pipe::Pipe;
 use ranges::{BOUNDS, Bound, Range, Span};
 
 use crate::connect::ConnectArgs;
@@ -65,10 +67,17 @@ pub struct Consume {
     /// Topic name
     topic: String,
     /// Read only this partition; can be repeated [default: all]
-    #[arg(short, long = "partition", value_name = "N", value_delimiter = ',')]
+    #[arg(
+        short,
+        long = "partition",
+        value_name = "N",
+        value_delimiter = ',',
+        allow_negative_numbers = true
+    )]
     partitions: Vec<i32>,
     /// Join this consumer group, resume at its committed offsets, and commit the printed records.
-    /// --offset then applies only to partitions without a committed offset
+    /// --offset then applies only to partitions without a committed offset. Limit the output with
+    /// --count, because `head` reads more than it shows
     #[arg(short = 'G', long, value_name = "ID", conflicts_with = "partitions")]
     group: Option<String>,
     /// Start position: beginning, end, an offset, -N (N before the end) or s@MS (a timestamp in
@@ -85,7 +94,7 @@ pub struct Consume {
     #[arg(short, long)]
     exit: bool,
     /// Exit after printing N records
-    #[arg(short, long, value_name = "N")]
+    #[arg(short, long, value_name = "N", allow_negative_numbers = true, value_parser = count)]
     count: Option<u64>,
     /// rpk's --count, for which 0 means no limit
     #[arg(short, long, hide = true, conflicts_with = "count")]
@@ -119,6 +128,15 @@ pub struct Consume {
     schemas: DecodeArgs,
 }
 
+/// For kcat and Kafka's consumer, -1 means no limit.
+fn count(text: &str) -> Result<u64, std::num::ParseIntError> {
+    if text == "-1" {
+        Ok(u64::MAX)
+    } else {
+        text.parse()
+    }
+}
+
 impl Consume {
     /// Runs the command.
     pub fn run(self) -> Running<'static> {
@@ -133,6 +151,11 @@ impl Consume {
             let reason = format!("--offset stored needs --group; without one, it must be {BOUNDS}");
             return Err(Failure::Usage(reason));
         }
+        self.connect.warn_of_ignored_keys(&[
+            ("group.id", "--group"),
+            ("auto.offset.reset", "--offset"),
+            ("isolation.level", "--isolation"),
+        ]);
         let printer = self.printer()?;
         let client = &mut self.connect.client();
         let mut reader = Reader::new(&self.topic, self.isolation(), self.txn, self.count());
@@ -154,15 +177,10 @@ impl Consume {
         let flushed = out.flush();
         let mut committed = Ok(());
         if let Some(member) = &mut member {
-            if flushed.is_ok() && stop_reason == Ok(StopReason::Done) {
+            if flushed.is_ok() && stop_reason == Ok(StopReason::Done) && is_drained(client).await {
                 member.printed = reader.positions();
             }
-            committed = tokio::select! {
-                left = member.leave(client) => left,
-                name = signals.next() => {
-                    Err(Failure::Rejected(format!("{name} interrupted the last commit")))
-                }
-            };
+            committed = member.leave(client).await;
         }
         // The reader may have closed the pipe, as `head` does.
         if stop_reason? != StopReason::OutputClosed {
@@ -201,7 +219,9 @@ impl Consume {
                 .resolve(client, &partitions, Span { from, ..span })
                 .await?
             {
-                ranges.entry(tp).or_insert(range).log_start = range.log_start;
+                let known = ranges.entry(tp).or_insert(range);
+                known.log_start = range.log_start;
+                known.log_end = range.log_end;
             }
             if std::mem::take(&mut is_start_requested) && assigned.values().any(Option::is_some) {
                 print_diagnostic(&START_IGNORED);
@@ -241,7 +261,8 @@ impl Consume {
     }
 
     fn count(&self) -> Option<u64> {
-        self.count.or(self.num.filter(|it| *it != 0))
+        let count = self.count.filter(|it| *it != u64::MAX);
+        count.or(self.num.filter(|it| *it != 0))
     }
 
     /// The partitions that are read.
@@ -250,7 +271,8 @@ impl Consume {
             Cluster::load_checked(client, Some(std::slice::from_ref(&self.topic))).await?;
         let all = cluster.partitions_of(&self.topic).map(|(tp, _)| tp.clone());
         let mut selected: Vec<PartitionId> = all.collect();
-        if !self.partitions.is_empty() {
+        // For kcat, -1 means all.
+        if !matches!(self.partitions[..], [] | [-1]) {
             for partition in &self.partitions {
                 let tp = PartitionId::new(&self.topic, *partition);
                 if !cluster.partitions.contains_key(&tp) {
@@ -283,6 +305,17 @@ impl Consume {
             with_txn_status: self.txn,
             is_terminal: io::stdout().is_terminal(),
         })
+    }
+}
+
+/// Whether the reader of the output takes the rest of it soon.
+async fn is_drained(client: &Client) -> bool {
+    let limit = client.retry_for(PIPE_PATIENCE);
+    loop {
+        match pipe::state() {
+            Ok(Pipe::Unread) if !limit.is_expired() => client.sleep(PIPE_INTERVAL).await,
+            state => return matches!(state, Ok(Pipe::Drained)),
+        }
     }
 }
 

@@ -36,7 +36,7 @@ impl FromStr for Bound {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || format!("must be {BOUNDS}");
+        let invalid = || format!("must be {BOUNDS}; --exit stops at the end");
         let number = |text: &str| match text.parse::<i64>() {
             Ok(number) if number >= 0 => Ok(number),
             _ => Err(invalid()),
@@ -98,6 +98,8 @@ impl Span {
 pub(super) struct Range {
     /// The log start offset.
     pub(super) log_start: i64,
+    /// The end offset, at the isolation level.
+    pub(super) log_end: i64,
     /// First offset.
     pub(super) from: i64,
     /// Stop offset, exclusive.
@@ -189,6 +191,7 @@ fn range(
     }
     Ok(Range {
         log_start: start,
+        log_end: end,
         from,
         stop: span.until.map_or(i64::MAX, offset),
     })
@@ -206,6 +209,12 @@ pub(super) fn resume(
         if from != wanted {
             print_diagnostic(&format!(
                 "warning: {tp}: offset {wanted} was deleted; resuming at {from}"
+            ));
+        } else if from > range.log_end {
+            print_diagnostic(&format!(
+                "warning: {tp}: the committed offset {from} is past the end offset {}; to move it, \
+                 use `fencepost group reset-offsets`",
+                range.log_end
             ));
         }
         Some((tp.clone(), Range { from, ..range }))

@@ -161,6 +161,11 @@ impl Produce {
         if self.format == Format::Help {
             return help::<SummaryRow>();
         }
+        self.connect.warn_of_ignored_keys(&[
+            ("compression.type", "--compression"),
+            ("compression.codec", "--compression"),
+            ("transactional.id", "--txn"),
+        ]);
         let signals = Signals::new()
             .map_err(|error| Failure::Rejected(format!("failed to handle signals: {error}")))?;
         let source: Box<dyn Read + Send> = match &self.file {

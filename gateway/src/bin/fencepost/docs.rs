@@ -64,7 +64,7 @@ one.
 
 | Command | Also accepts |
 |---|---|
-| `produce` | kcat's `-P`, `-t` and `-F`; `--topic`, `--compression-codec`, `--producer.config` |
+| `produce` | kcat's `-P`, `-t` and `-F`; `--topic`, `--producer.config` |
 | `consume` | kcat's `-C`, `-t`, `-F`, `-q` and `-u`; rpk's `-n` and `-g`; `--topic`, \
 `--from-beginning`, `--max-messages`, `--isolation-level`, `--consumer.config` |
 | `topic`, `group` | `--topic NAME` and `--group ID` in place of the argument |
@@ -85,8 +85,9 @@ These spellings mean something else in another tool:
 
 `consume --group` reads one topic, with the classic protocol and the `range` assignor. It commits
 every second, before a rebalance and on exit, and only records that it has written to standard
-output. A pipe's reader may not have read them all. After a crash, the uncommitted records are
-printed again.
+output. On Linux, it also waits until a pipe's reader has read them. Such a reader may read more
+than it handles, as `head` does, so limit the output with `--count`. After a crash, or a rebalance
+while the reader is slow, the uncommitted records are printed again.
 
 `produce` passes bytes on unchanged, apart from a UTF-8 byte order mark before the first line. It
 rejects lines that start with a UTF-16 mark.

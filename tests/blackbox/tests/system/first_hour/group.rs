@@ -1,13 +1,15 @@
 //! `fencepost consume --group`.
 
 use std::fs::File;
+use std::io::Read as _;
 
 use blackbox::process::Process;
+use blackbox::raw::{RawClient, group};
 use blackbox::wallclock::eventually;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
-use super::{Broker, run};
+use super::{Broker, run, spawn};
 
 fn start_broker() -> Broker {
     Broker::start(&["group.initial.rebalance.delay.ms=0"])
@@ -93,4 +95,48 @@ fn members_share_the_partitions_and_print_each_record_once() {
     eventually("both partitions", || second.printed() == "b\nc\nc\n");
     assert!(second.process.terminate().unwrap().success());
     assert_eq!(broker.ok("consume -G g t -e", ""), "");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the unread bytes of a pipe")]
+fn a_stalled_reader_neither_stops_heartbeats_nor_loses_records() {
+    let broker = start_broker();
+    let input = (1000..3000).map(|it| format!("{it:099}\n"));
+    let input: Vec<String> = input.collect();
+    broker.ok("produce t", &input.concat());
+    let mut stalled = spawn(broker.command("consume -G g t"));
+    let pipe = stalled.child().stdout.as_mut().unwrap();
+    pipe.read_exact(&mut [0; 100]).unwrap();
+    // Only a member that still sends heartbeats takes part in this rebalance.
+    let mut second = Member::start(&broker);
+    eventually("a rebalance", || partitions_per_member(&broker) == [0, 1]);
+    assert!(stalled.terminate().unwrap().success());
+    eventually("every record", || second.printed().ends_with(&input[1999]));
+    assert!(second.printed() == input.concat());
+    assert!(second.process.terminate().unwrap().success());
+}
+
+#[test]
+fn ignored_keys_and_an_offset_past_the_end_are_named() {
+    let broker = start_broker();
+    broker.ok("produce t", "a\n");
+    let file = broker.dir.path().join("client.properties");
+    std::fs::write(&file, "group.id=g\ncompression.type=gzip\n").unwrap();
+    for (command, advice) in [
+        ("consume t -e", "use --group"),
+        ("produce t", "use --compression"),
+    ] {
+        run(
+            broker.command(&format!("{command} -F {}", file.display())),
+            b"",
+        )
+        .assert(0, advice);
+    }
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let mut client = RawClient::connect(&broker.gateway.address()).await.unwrap();
+        group::commit(&mut client, "g", ("", -1), "t", &[(0, 9)])
+            .await
+            .unwrap();
+    });
+    run(broker.command("consume -G g t -e"), b"").assert(0, "9 is past the end offset 1");
 }
