@@ -46,7 +46,7 @@ use tokio::sync::oneshot;
 
 use crate::sources::data_dir_or_default;
 
-/// How long an unverifiable registration is watched for changes: two heartbeat intervals.
+/// An unverifiable registration is watched for two of its heartbeat intervals, and at least this.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(2);
 /// Maximum size of a broker registration, in bytes.
 const REGISTRATION_MAX: u64 = 1 << 20;
@@ -335,6 +335,7 @@ async fn ensure_stopped(
         names => names.map_err(|error| to_failure(&error))?,
     };
     let mut watched = Vec::new();
+    let mut wait = HEARTBEAT_WAIT;
     for entry in names {
         let path = brokers_dir().join(&entry.name);
         let bytes = match volume.read(&path, REGISTRATION_MAX).await {
@@ -345,6 +346,11 @@ async fn ensure_stopped(
             watched.push((path, bytes));
             continue;
         };
+        let heartbeat_ms = broker
+            .extra
+            .get("member")
+            .and_then(|it| it["heartbeatMs"].as_u64());
+        wait = wait.max(Duration::from_millis(heartbeat_ms.unwrap_or(0)) * 2);
         // A database may be a copy of the one that the registered process uses.
         if volume.database().is_some() && !broker.stopped {
             watched.push((path, bytes));
@@ -380,7 +386,7 @@ async fn ensure_stopped(
         return Ok(());
     }
     // A running broker keeps rewriting its registration.
-    env.clock.sleep(HEARTBEAT_WAIT).await;
+    env.clock.sleep(wait).await;
     for (path, before) in watched {
         let now = volume.read(&path, REGISTRATION_MAX).await;
         if now.is_ok_and(|now| now != before) {
