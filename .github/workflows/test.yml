@@ -85,6 +85,11 @@ jobs:
       - run: rustup default 1.95
       - run: cargo check --locked -p gateway --no-default-features
       - run: cargo test --locked --workspace --no-fail-fast
+      # The tests of the stages `seeds` and `bench`.
+      - run: >
+          cargo test --locked --workspace --test whitebox --
+          --ignored two_are_deterministic work_moves_only reuse_acknowledged
+      - run: cargo test --locked --workspace --bin bench
 
   # A new advisory needs no change of the code, so it must not fail a pull request.
   advisories:
