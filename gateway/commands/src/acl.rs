@@ -13,7 +13,9 @@ use kafka_protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
 use serde::Serialize;
 
 use crate::connect::ConnectArgs;
-use crate::output::{Columns, Failure, Format, Row, Running, check_with_message, help, render};
+use crate::output::{
+    Columns, Failure, Format, Row, Running, check_with_message, help, print_diagnostic, render,
+};
 
 /// Arguments of `fencepost acl`.
 #[derive(Debug, Clone, Args)]
@@ -62,13 +64,13 @@ enum PatternType {
 #[derive(Debug, Clone, Args)]
 struct Resources {
     /// A topic, or * for all; can be repeated
-    #[arg(long)]
+    #[arg(long, value_delimiter = ',')]
     topic: Vec<String>,
     /// A consumer group, or * for all; can be repeated
-    #[arg(long)]
+    #[arg(long, value_parser = one_name)]
     group: Vec<String>,
     /// A transactional id, or * for all; can be repeated
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = one_name)]
     transactional_id: Vec<String>,
     /// The cluster
     #[arg(long)]
@@ -102,7 +104,7 @@ struct Grants {
     deny_host: Vec<String>,
     /// Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs,
     /// IdempotentWrite or All; can be repeated [default: All]
-    #[arg(long, value_parser = operation, conflicts_with_all = ["producer", "consumer"])]
+    #[arg(long, value_parser = operation, value_delimiter = ',', conflicts_with_all = ["producer", "consumer"])]
     operation: Vec<Operation>,
     /// What a producer needs: Write, Describe and Create on the topics, and Write and Describe on
     /// the transactional ids
@@ -111,6 +113,17 @@ struct Grants {
     /// What a consumer needs: Read and Describe on the topics, and Read on the groups
     #[arg(long, requires_all = ["topic", "group"], conflicts_with = "deny_principal")]
     consumer: bool,
+}
+
+/// rpk splits a name at commas, but that of a group or a transactional ID may contain them.
+#[allow(clippy::unnecessary_wraps, reason = "the form of a value parser")]
+fn one_name(name: &str) -> Result<String, String> {
+    if name.contains(',') {
+        print_diagnostic(&format!(
+            "warning: {name:?} is one name; repeat the flag for several"
+        ));
+    }
+    Ok(name.to_owned())
 }
 
 fn operation(name: &str) -> Result<Operation, &'static str> {

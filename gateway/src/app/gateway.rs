@@ -50,7 +50,10 @@ pub enum StartError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A socket could not be bound.
-    #[error("cannot listen on {address} ({key}): {source}; change it with --override {key}=...")]
+    #[error(
+        "cannot listen on {address} ({key}): {source}; change it with {}--override {key}=...",
+        if *key == "listeners" { "--port or " } else { "" }
+    )]
     Bind {
         /// The config key that specifies the address.
         key: &'static str,

@@ -136,7 +136,7 @@ fn variables_of_kafkas_images_take_effect() {
 
 #[test]
 fn a_mistyped_command_gets_a_suggestion() {
-    let (code, output) = run("topics list", b"", &[]);
+    let (code, output) = run("topci list", b"", &[]);
     assert!(
         code == 2 && output.contains("Did you mean 'topic'?"),
         "{output}"

@@ -8,7 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use gateway::config::{Config, ConfigError, Origin, Settings};
 use gateway_commands::output::Failure;
 
-use crate::serve::{logging, token};
+use crate::serve::{logging, start_runtime, token};
 use crate::sources::{environment, environment_settings, key_and_value};
 
 #[derive(Debug, Clone, Args)]
@@ -90,12 +90,8 @@ pub(super) fn run(
     threads: Option<usize>,
     service: LocalBoxFuture<'_, Result<(), Failure>>,
 ) -> Result<String, Failure> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if let Some(threads) = threads {
-        builder.worker_threads(threads);
-    }
     let failed = |error| Failure::Rejected(format!("failed to start the async runtime: {error}"));
-    let runtime = builder.enable_all().build().map_err(failed)?;
+    let runtime = start_runtime(threads).map_err(failed)?;
     let result = runtime.block_on(service);
     // The thread that reloads tokens would panic without the runtime's timers.
     std::mem::forget(runtime);

@@ -61,15 +61,25 @@ pub(crate) fn run(arguments: &Serve) -> ExitCode {
     }
 }
 
+/// Starts `threads` workers, or one for each core.
+pub(crate) fn start_runtime(threads: Option<usize>) -> std::io::Result<tokio::runtime::Runtime> {
+    // Tokio panics if it cannot start a worker.
+    let built = std::panic::catch_unwind(|| {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        if let Some(threads) = threads {
+            builder.worker_threads(threads);
+        }
+        builder.enable_all().build()
+    });
+    built.unwrap_or_else(|_| Err(std::io::Error::other("failed to start a thread")))
+}
+
 fn serve(config: Config, print_addresses: bool) -> ExitCode {
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
     raise_open_file_limit();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
-    match runtime {
+    match start_runtime(None) {
         Ok(runtime) => {
             let code = runtime.block_on(run_gateway(config, print_addresses).boxed_local());
             // Threads that are still waiting, for example for disk space, would panic if the

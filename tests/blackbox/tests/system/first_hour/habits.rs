@@ -31,6 +31,7 @@ fn the_spellings_of_other_tools_work() {
         ("consume --topic t --from-beginning --max-messages 1", "a\n"),
         ("consume -Cqe -t t", "a\nb\n"),
         ("consume t -n 1 --partitions 0,0", "a\n"),
+        ("consume t -p -1 --max-messages -1 -e", "a\nb\n"),
         ("consume t -n 0 -e", "a\nb\n"),
     ] {
         assert_eq!(broker.ok(arguments, ""), expected, "{arguments}");
@@ -72,4 +73,22 @@ fn produce_compresses_with_each_codec() {
     let lines = dump.lines().map(|it| serde_json::from_str(it).unwrap());
     let stored = lines.filter_map(|it: serde_json::Value| it.get("compression").cloned());
     assert_eq!(stored.collect::<Vec<_>>(), [0, 1, 2, 3, 4], "{dump}");
+}
+
+#[test]
+fn a_list_of_topics_gives_an_acl_for_each() {
+    let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let authorizer = &format!("authorizer.class.name={class}");
+    let broker = Broker::start(&[authorizer, "super.users=User:ANONYMOUS"]);
+    broker.ok(
+        "acl create --deny-principal User:x --operation read,write --topic a,b",
+        "",
+    );
+    assert_eq!(
+        broker
+            .ok("acl list --topic b --format jsonl", "")
+            .lines()
+            .count(),
+        2
+    );
 }
