@@ -139,7 +139,8 @@ stage_build() {
 
 stage_tests() {
     spread_temporary_directories
-    run_tests -- --test-threads 4
+    # Many of the tests mostly wait.
+    run_tests -- --test-threads 6
 }
 
 # librdkafka copies records exactly once, while it and the broker get kill -9.

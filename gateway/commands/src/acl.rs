@@ -104,7 +104,8 @@ struct Grants {
     deny_host: Vec<String>,
     /// Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs,
     /// IdempotentWrite or All; can be repeated [default: All]
-    #[arg(long, value_parser = operation, value_delimiter = ',', conflicts_with_all = ["producer", "consumer"])]
+    #[arg(long, value_parser = operation, value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["producer", "consumer"])]
     operation: Vec<Operation>,
     /// What a producer needs: Write, Describe and Create on the topics, and Write and Describe on
     /// the transactional ids

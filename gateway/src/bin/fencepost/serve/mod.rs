@@ -62,7 +62,7 @@ pub(crate) fn run(arguments: &Serve) -> ExitCode {
 }
 
 /// Starts `threads` workers, or one for each core.
-pub(crate) fn start_runtime(threads: Option<usize>) -> std::io::Result<tokio::runtime::Runtime> {
+pub(crate) fn start_runtime(threads: Option<usize>) -> io::Result<tokio::runtime::Runtime> {
     // Tokio panics if it cannot start a worker.
     let built = std::panic::catch_unwind(|| {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -71,7 +71,7 @@ pub(crate) fn start_runtime(threads: Option<usize>) -> std::io::Result<tokio::ru
         }
         builder.enable_all().build()
     });
-    built.unwrap_or_else(|_| Err(std::io::Error::other("failed to start a thread")))
+    built.unwrap_or_else(|_| Err(io::Error::other("failed to start a thread")))
 }
 
 fn serve(config: Config, print_addresses: bool) -> ExitCode {
