@@ -33,6 +33,8 @@ export FENCEPOST_CACHE CARGO_TARGET_DIR
 # Go and Node, if set-up had to install them.
 export PATH=$FENCEPOST_CACHE/clients/tools/bin:$PATH
 
+# shellcheck source=scripts/test/marked.sh
+source scripts/test/marked.sh
 # shellcheck source=scripts/test/stages.sh
 source scripts/test/stages.sh
 # shellcheck source=scripts/test/long.sh

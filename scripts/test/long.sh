@@ -1,16 +1,11 @@
 # shellcheck shell=bash
 # The stages of `scripts/test.sh full`. Each has a short form, and a long one with FENCEPOST_LONG=1.
 # Tests choose their sizes with `blackbox::scaled`. This file chooses which tests run.
-#
-# A stage with several parts calls `find_marked`, takes tests off that list by name, and ends with
-# `run_rest`, so that every marked test is either run or reported as skipped.
 
 # shellcheck disable=SC2034 # scripts/test.sh reads it.
 full=(stores store-matrix disks simulation resources kafka kafka-tests suites clients frameworks
     share cluster upgrade hosts tables drill rehearsal install containers fresh)
 
-# A failed part of a stage sets this, and the other parts still run.
-part_status=0
 # `make_scratch` sets this.
 scratch=
 
@@ -21,49 +16,6 @@ is_long() {
 # scaled SHORT LONG
 scaled() {
     if is_long; then echo "$2"; else echo "$1"; fi
-}
-
-# take REGEX...
-# Moves the matching names from `marked` to `taken`. Fails if a pattern matches none.
-take() {
-    local pattern name rest
-    taken=()
-    for pattern; do
-        rest=()
-        for name in "${marked[@]}"; do
-            if [[ $name =~ $pattern ]]; then taken+=("$name"); else rest+=("$name"); fi
-        done
-        ((${#rest[@]} < ${#marked[@]})) || { echo "no test matches '$pattern'" >&2; return 1; }
-        marked=("${rest[@]}")
-    done
-}
-
-# run_taken THREADS [CARGO ARGUMENT...]
-run_taken() {
-    local threads=$1
-    shift
-    run_tests "${@:---tests}" -- --test-threads "$threads" --ignored --exact "${taken[@]}" ||
-        part_status=1
-}
-
-# skip_taken REASON
-skip_taken() {
-    local name
-    for name in "${taken[@]}"; do
-        echo "NOT RUN $name: $1"
-    done
-}
-
-# run_matching THREADS REGEX...
-run_matching() {
-    take "${@:2}"
-    run_taken "$1"
-}
-
-# run_rest THREADS
-run_rest() {
-    run_matching "$1" .
-    return "$part_status"
 }
 
 # long_only REGEX...
@@ -204,9 +156,12 @@ stage_resources() {
     scripts/setup-clients.sh packages java
     use_release_broker
     export FENCEPOST_RELEASE_BIN=$FENCEPOST_BIN
-    run_tests --bin bench -- --ignored || part_status=1
     find_marked resources
-    run_rest 1
+    # The soak is paced, and the other tests mostly wait.
+    run_tests --bin bench -- --ignored &
+    local soak=$!
+    run_rest 1 || true
+    wait "$soak" && return "$part_status"
 }
 
 # Apache Kafka's tools against Fencepost, and the wire tests against Apache Kafka.

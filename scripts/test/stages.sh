@@ -1,48 +1,5 @@
 # shellcheck shell=bash
 # The stages of scripts/test.sh, one function each.
-#
-# A test that is slow, or needs more than cargo, carries `#[ignore = "stage NAME: reason"]`. Plain
-# `cargo test` leaves it out, and `run_marked NAME` runs it.
-
-# Every test build takes the whole workspace, which gives all of them the same features.
-workspace=(--locked --workspace)
-
-run_tests() {
-    cargo test "${workspace[@]}" --color never --no-fail-fast "$@"
-}
-
-# Prints "STAGE NAME" for each marked test. libtest prints a reason only when it ignores a test, so
-# this asks it for the ignored ones by name.
-list_marked() {
-    local listing ignored
-    listing=$(run_tests --tests -- --list --ignored 2>/dev/null) || return
-    mapfile -t ignored < <(sed -n 's/: test$//p' <<<"$listing")
-    run_tests --tests -- --exact "${ignored[@]}" 2>/dev/null |
-        sed -n 's/^test \(.*\) \.\.\. ignored, stage \([^:]*\): .*/\2 \1/p'
-}
-
-# Sets `marked` to the names of the tests of a stage.
-find_marked() {
-    mapfile -t marked < <(list_marked | sed -n "s/^$1 //p")
-    ((${#marked[@]} > 0)) || { echo "no test is marked for stage $1" >&2; return 1; }
-}
-
-# run_marked STAGE THREADS [CARGO ARGUMENT...]
-run_marked() {
-    local stage=$1 threads=$2
-    shift 2
-    find_marked "$stage" || return
-    run_tests "${@:---tests}" -- --test-threads "$threads" --ignored --exact "${marked[@]}"
-}
-
-# skip_marked STAGE REASON
-skip_marked() {
-    local name
-    find_marked "$1" 2>/dev/null || marked=("$1")
-    for name in "${marked[@]}"; do
-        echo "NOT RUN $name: $2"
-    done
-}
 
 # Sets `scratch` to a directory that is removed when the stage ends.
 make_scratch() {
