@@ -124,7 +124,7 @@ impl Loader {
                 }
                 Err(GroupFileError::Stale) => {
                     unclaimed.remove(&slot);
-                    self.groups.unload_slot(slot);
+                    self.groups.unload_fenced_slot(slot);
                 }
                 Err(error) => tracing::warn!(
                     %error,
@@ -196,7 +196,7 @@ impl Loader {
                     Ok(Some(group)) => group,
                     Ok(None) => continue,
                     Err(GroupFileError::Stale) => {
-                        self.groups.unload_slot(slot);
+                        self.groups.unload_fenced_slot(slot);
                         return true;
                     }
                     Err(error) => {
@@ -235,7 +235,7 @@ impl Loader {
                 // The file stays marked as unidentified until a writer has read it.
                 Ok(Some(group)) => drop(self.make_cell(slot, &group)),
                 Ok(None) => self.groups.shared.slots.mark_file_identified(&name),
-                Err(GroupFileError::Stale) => self.groups.unload_slot(slot),
+                Err(GroupFileError::Stale) => self.groups.unload_fenced_slot(slot),
                 Err(error) => tracing::debug!(
                     %error,
                     name,

@@ -5,6 +5,13 @@ use super::slots::Phase;
 use super::{GroupCell, GroupError, Groups, Route};
 
 impl Groups {
+    /// Gives up a slot whose files another process has claimed. It stays lost until it is assigned
+    /// at a new epoch.
+    pub(super) fn unload_fenced_slot(&self, slot: u32) {
+        tracing::info!(slot, "another process has taken over this group slot");
+        self.unload_slot(slot);
+    }
+
     /// Gives up a slot. Its groups are no longer served or listed, and their pending requests fail
     /// with `NOT_COORDINATOR (16)` (INV-G1).
     pub(super) fn unload_slot(&self, slot: u32) {

@@ -194,10 +194,7 @@ impl Writer {
                 self.queue
                     .schedule_retry(cell, self.env.clock.monotonic() + wait);
             }
-            IoOutcome::SlotLost => {
-                tracing::info!(slot, "another process has taken over this group slot");
-                self.groups.unload_slot(slot);
-            }
+            IoOutcome::SlotLost => self.groups.unload_fenced_slot(slot),
         }
     }
 

@@ -155,7 +155,7 @@ impl Writer {
         match outcome {
             Ok(()) => return true,
             Err(SlotFileError::Stale) => {
-                state.mark_lost();
+                on_fenced(&mut state);
                 return true;
             }
             Err(SlotFileError::Damaged(reason)) => {
@@ -198,11 +198,7 @@ impl Writer {
                 return true;
             }
             Err(SlotFileError::Stale) => {
-                tracing::info!(
-                    slot = state.number,
-                    "another process has taken over this transaction slot"
-                );
-                state.mark_lost();
+                on_fenced(&mut state);
                 return true;
             }
             Err(SlotFileError::Damaged(reason)) => {
@@ -230,18 +226,20 @@ impl Writer {
     }
 }
 
+fn on_fenced(state: &mut Slot) {
+    tracing::info!(
+        slot = state.number,
+        "another process has taken over this transaction slot"
+    );
+    state.mark_lost();
+}
+
 fn on_owner_checked(slot: &Mutex<Slot>, outcome: Result<(), SlotFileError>) {
     let mut state = slot.lock();
     match outcome {
         _ if state.phase == Phase::Lost => {}
         Ok(()) => state.owner_confirmed(),
-        Err(SlotFileError::Stale) => {
-            tracing::info!(
-                slot = state.number,
-                "another process has taken over this transaction slot"
-            );
-            state.mark_lost();
-        }
+        Err(SlotFileError::Stale) => on_fenced(&mut state),
         Err(error) => {
             tracing::warn!(
                 slot = state.number,
