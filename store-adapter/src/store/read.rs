@@ -76,6 +76,24 @@ pub struct ReadParams {
     pub within: bool,
 }
 
+impl ReadParams {
+    /// The parameters of a read that returns its first batch even if that exceeds `max_bytes`.
+    pub(crate) fn new(from: i64, max_bytes: usize, upto: i64) -> Self {
+        Self {
+            from,
+            max_bytes,
+            upto,
+            within: false,
+        }
+    }
+
+    /// Applies `max_bytes` to the first batch too.
+    pub(crate) fn within(mut self) -> Self {
+        self.within = true;
+        self
+    }
+}
+
 /// Implements [`LogStore::pass_on`] by reading every batch into memory.
 pub fn fetch_by_reading(
     store: &dyn LogStore,

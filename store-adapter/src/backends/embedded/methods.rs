@@ -52,12 +52,7 @@ macro_rules! common_methods {
             max_bytes: usize,
             upto: i64,
         ) -> StoreFuture<'_, Vec<StoredBatch>> {
-            let params = ReadParams {
-                from,
-                max_bytes,
-                upto,
-                within: false,
-            };
+            let params = ReadParams::new(from, max_bytes, upto);
             Box::pin(self.read_batches(id, params))
         }
 
@@ -68,12 +63,7 @@ macro_rules! common_methods {
             max_bytes: usize,
             upto: i64,
         ) -> StoreFuture<'_, Vec<StoredBatch>> {
-            let params = ReadParams {
-                from,
-                max_bytes,
-                upto,
-                within: true,
-            };
+            let params = ReadParams::new(from, max_bytes, upto).within();
             Box::pin(self.read_batches(id, params))
         }
 

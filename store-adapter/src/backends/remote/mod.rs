@@ -335,17 +335,8 @@ impl LogStore for RemoteStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        // `max_bytes` applies even to the first batch.
-        let within = true;
-        Box::pin(self.core.read(
-            id,
-            ReadParams {
-                from,
-                max_bytes,
-                upto,
-                within,
-            },
-        ))
+        let params = ReadParams::new(from, max_bytes, upto).within();
+        Box::pin(self.core.read(id, params))
     }
 
     fn read(
@@ -355,16 +346,8 @@ impl LogStore for RemoteStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        let within = false;
-        Box::pin(self.core.read(
-            id,
-            ReadParams {
-                from,
-                max_bytes,
-                upto,
-                within,
-            },
-        ))
+        let params = ReadParams::new(from, max_bytes, upto);
+        Box::pin(self.core.read(id, params))
     }
 
     fn find_time(&self, id: LogId, from: i64, ms: i64) -> StoreFuture<'_, Option<StoredBatch>> {
