@@ -111,11 +111,7 @@ pub async fn pieces_and_sizes(harness: &dyn Harness) {
         let size = size_of(&fixture).await;
         assert!((900_000..920_000).contains(&size), "{size}");
         for from in [0, 1, 31, 59] {
-            let all = fixture
-                .store
-                .pieces(main_log(), from, u64::MAX)
-                .await
-                .unwrap();
+            let Listings { all, some, parts } = Listings::of(&fixture, from).await;
             let mut next = from;
             for range in &all {
                 assert!(range.base == next && range.last >= range.base, "{range:?}");
@@ -126,13 +122,8 @@ pub async fn pieces_and_sizes(harness: &dyn Harness) {
             assert_eq!(next, 60);
             let bytes: u64 = all.iter().map(|range| range.bytes).sum();
             assert!(from > 0 || bytes == size, "{bytes}");
-            let some = fixture
-                .store
-                .pieces(main_log(), from, 100_000)
-                .await
-                .unwrap();
-            assert!(all.starts_with(&some) && !some.is_empty());
-            if let Some(parts) = fixture.store.parts(main_log(), from) {
+            assert!(all.starts_with(&some) && !some.is_empty(), "{some:?}");
+            if let Some(parts) = parts {
                 assert_parts(&parts, &all);
             }
         }
@@ -148,6 +139,32 @@ pub async fn pieces_and_sizes(harness: &dyn Harness) {
     assert!((440_000..520_000).contains(&size), "{size}");
     let out = fixture.store.pieces(main_log(), 29, 1).await;
     assert_eq!(out, Err(StoreError::OutOfRange { start: 30, end: 60 }));
+}
+
+/// The ranges of the main log from one offset on.
+struct Listings {
+    all: Vec<BatchRange>,
+    /// The first 100,000 bytes.
+    some: Vec<BatchRange>,
+    parts: Option<Vec<BatchRange>>,
+}
+
+impl Listings {
+    /// Starts again if the store regroups its batches meanwhile, as a move to an archive does.
+    async fn of(fixture: &Fixture<'_>, from: i64) -> Self {
+        let pieces = async |min_bytes| {
+            let listed = fixture.store.pieces(main_log(), from, min_bytes);
+            listed.await.unwrap()
+        };
+        loop {
+            let all = pieces(u64::MAX).await;
+            let some = pieces(100_000).await;
+            let parts = fixture.store.parts(main_log(), from);
+            if pieces(u64::MAX).await == all {
+                return Self { all, some, parts };
+            }
+        }
+    }
 }
 
 /// Asserts that the coarser `parts` cover the offsets and bytes of `ranges`. The first part may
