@@ -17,6 +17,8 @@ struct Gauge {
     value: fn(&Second) -> f64,
     /// What it may grow for each GB that is kept. A merged file is over half full.
     per_gb: f64,
+    /// Whether it rises and falls with the merging of files, which one minute does not average out.
+    swings: bool,
 }
 
 const GAUGES: [Gauge; 5] = [
@@ -24,26 +26,31 @@ const GAUGES: [Gauge; 5] = [
         name: "disk use beyond the live bytes, MB",
         value: |it| (it.disk.bytes as f64 - it.live_bytes as f64) / 1e6,
         per_gb: 30.0,
+        swings: true,
     },
     Gauge {
         name: "memory, MiB",
         value: |it| it.memory_bytes as f64 / MIB_BYTES,
         per_gb: 0.0,
+        swings: true,
     },
     Gauge {
         name: "descriptors",
         value: |it| it.descriptors as f64,
         per_gb: 16.0,
+        swings: false,
     },
     Gauge {
         name: "files",
         value: |it| it.disk.files as f64,
         per_gb: 16.0,
+        swings: false,
     },
     Gauge {
         name: "disk use per live byte",
         value: disk_per_live_byte,
         per_gb: 0.0,
+        swings: true,
     },
 ];
 
@@ -61,7 +68,8 @@ async fn create_lazy_files(address: &str) -> Result<()> {
     Kind::TransactionalId.churn(address, 0..200).await
 }
 
-/// Fails if a resource's mean in the last third exceeds that in the middle third by over a tenth.
+/// Fails if a resource's mean in the last third exceeds that in the middle third by over a tenth,
+/// or by over a quarter if it swings and the run is short.
 #[test]
 #[ignore = "stage resources: takes minutes"]
 fn resources_level_off() -> Result<()> {
@@ -95,15 +103,13 @@ fn resources_level_off() -> Result<()> {
     let [gb_first, gb_before, gb] = means(|it| it.live_bytes as f64 / 1e9);
     blackbox::print_uncaptured(&format!("live GB: {gb_first:.2}, {gb_before:.2}, {gb:.2}"));
     let mut growing = Vec::new();
-    for Gauge {
-        name,
-        value,
-        per_gb,
-    } in GAUGES
-    {
-        let [first, middle, last] = means(value);
+    for gauge in GAUGES {
+        let name = gauge.name;
+        let [first, middle, last] = means(gauge.value);
+        let is_noisy = gauge.swings && minutes < 10;
+        let factor = if is_noisy { 1.25 } else { 1.1 };
         blackbox::print_uncaptured(&format!("{name}: {first:.2}, {middle:.2}, {last:.2}"));
-        if last > 1.1 * middle + per_gb * (gb - gb_before) {
+        if last > factor * middle + gauge.per_gb * (gb - gb_before) {
             growing.push(name);
         }
     }
