@@ -46,6 +46,7 @@ impl Supervisor {
         let partitions = i32::try_from(partitions)?;
         loop {
             let client = self.client.take();
+            let is_reused = client.is_some();
             let fetched = self.runtime.block_on(async {
                 let mut client = match client {
                     Some(client) => client,
@@ -59,6 +60,8 @@ impl Supervisor {
                     self.client = Some(client);
                     return Ok(offsets);
                 }
+                // The connection may lead to the coordinator of another group.
+                Err(_) if is_reused => {}
                 Err(error) => deadline.check("committed offsets").context(error)?,
             }
             pause(POLL_INTERVAL);

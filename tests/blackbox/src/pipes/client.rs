@@ -161,6 +161,13 @@ impl Pipe {
         self.restart(config)
     }
 
+    /// Its progress and the end of its log.
+    pub(super) fn describe(&self) -> String {
+        let name = self.client.name();
+        let log = self.running.tail();
+        format!("{name} has committed {:?}\n{log}", self.committed)
+    }
+
     /// Kills it with SIGKILL and restarts it.
     pub(super) fn kill(&mut self, config: &PipeConfig) -> anyhow::Result<()> {
         self.running.kill()?;

@@ -322,12 +322,10 @@ impl Run<'_> {
             for reader in &mut self.readers {
                 reader.check()?;
             }
-            let state = || {
-                let one = |pipe: &Pipe| format!("{} {:?}", pipe.client.name(), pipe.committed);
-                let pipes: Vec<String> = self.pipes.iter().map(one).collect();
-                format!("the end ({}; of {:?})", pipes.join(", "), self.ends)
-            };
-            self.deadline.check(&state())?;
+            self.deadline.check("the end").with_context(|| {
+                let pipes: Vec<String> = self.pipes.iter().map(Pipe::describe).collect();
+                format!("the input ends at {:?}\n{}", self.ends, pipes.join("\n"))
+            })?;
         }
     }
 
