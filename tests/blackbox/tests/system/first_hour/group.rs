@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::Read as _;
 
+use blackbox::loadgen::{Router, TxnProducer};
 use blackbox::process::Process;
 use blackbox::raw::{RawClient, group};
 use blackbox::wallclock::eventually;
@@ -114,6 +115,27 @@ fn a_stalled_reader_neither_stops_heartbeats_nor_loses_records() {
     eventually("every record", || second.printed().ends_with(&input[1999]));
     assert!(second.printed() == input.concat());
     assert!(second.process.terminate().unwrap().success());
+}
+
+#[test]
+fn a_member_waits_for_the_offsets_of_an_open_transaction() {
+    let broker = start_broker();
+    broker.ok("produce t", "a\nb\n");
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let router = Router::new(&broker.gateway.address());
+    let mut producer = runtime.block_on(TxnProducer::init(router, "g")).unwrap();
+    runtime.block_on(producer.send_offset("t", 1)).unwrap();
+    let errors = NamedTempFile::new().unwrap();
+    let mut command = broker.command("consume -G g t -e");
+    command.stderr(errors.reopen().unwrap());
+    let mut member = spawn(command);
+    eventually("the warning", || {
+        let errors = std::fs::read_to_string(&errors).unwrap();
+        errors.contains("waiting for the transaction")
+    });
+    runtime.block_on(producer.end(true)).unwrap();
+    let printed = std::io::read_to_string(member.child().stdout.as_mut().unwrap());
+    assert_eq!(printed.unwrap(), "b\n");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Hosts with little address space, or without `/proc`.
+//! Hosts with little address space, without `/proc`, or with containers.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use blackbox::gatewayproc::binary;
 use blackbox::process::{Process, read_line};
-use blackbox::wallclock::eventually;
+use blackbox::wallclock::{eventually, pause};
 
 use super::{fencepost, run, spawn};
 
@@ -20,6 +20,13 @@ fn after(shell: &[&str], setup: &str, dir: &Path, arguments: &str) -> Command {
     command.args(&shell[1..]).args(["-c", &script]);
     command.arg(binary().unwrap()).current_dir(dir);
     command
+}
+
+fn await_address(broker: &mut Process) -> String {
+    let stdout = broker.child().stdout.as_mut().unwrap();
+    let addresses = read_line(stdout, Duration::from_mins(2)).unwrap();
+    let addresses: serde_json::Value = serde_json::from_str(&addresses).unwrap();
+    addresses["kafka"].as_str().unwrap().to_owned()
 }
 
 #[test]
@@ -49,13 +56,28 @@ fn store_commands_see_a_running_broker_without_proc() {
         return blackbox::skip("hiding /proc needs a user namespace");
     }
     let mut broker = spawn(without_proc(SERVE));
-    let stdout = broker.child().stdout.as_mut().unwrap();
-    let addresses = read_line(stdout, Duration::from_mins(2)).unwrap();
-    let addresses: serde_json::Value = serde_json::from_str(&addresses).unwrap();
-    let address = addresses["kafka"].as_str().unwrap();
+    let address = await_address(&mut broker);
     let produce = fencepost(&format!("produce t -b {address} --timeout 60000"));
     run(produce, b"a\n").assert(0, "");
     run(without_proc("store export t"), b"").assert(1, "is using this store");
     broker.kill().unwrap();
     run(without_proc("store export t"), b"").assert(0, "");
+}
+
+#[test]
+fn store_commands_see_a_slow_heartbeat_from_another_container() {
+    let dir = tempfile::tempdir().unwrap();
+    let shell = "unshare --map-root-user --pid --kill-child --mount-proc sh";
+    let shell: Vec<&str> = shell.split(' ').collect();
+    let probe = after(&shell, "true", dir.path(), "--version").output();
+    if !probe.is_ok_and(|it| it.status.success()) {
+        return blackbox::skip("a PID namespace needs a user namespace");
+    }
+    let serve = format!("{SERVE} --override broker.heartbeat.interval.ms=4000");
+    let mut broker = spawn(after(&shell, "true", dir.path(), &serve));
+    await_address(&mut broker);
+    // The writes of the startup must not count as a heartbeat.
+    pause(Duration::from_millis(500));
+    let export = after(&["sh"], "true", dir.path(), "store export t");
+    run(export, b"").assert(1, "a running broker is writing");
 }
