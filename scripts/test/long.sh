@@ -224,9 +224,9 @@ stage_share() {
 stage_cluster() {
     scripts/setup-clients.sh packages toolchains python java go flights browser servers
     find_marked cluster
-    run_matching 2 ^moves:: grows_to_six
+    run_matching "$(scaled 4 2)" ^moves:: grows_to_six
     use_release_broker
-    run_rest 2
+    run_rest "$(scaled 3 2)"
 }
 
 # Brokers of earlier releases are upgraded one by one under an exactly-once load.
