@@ -332,7 +332,7 @@ stage_install() {
     scripts/test/wheel.sh .
     # In new directories: cargo would take the working tree's build for that of the last commit,
     # and the packages of an earlier run for this one's.
-    local package=(cargo package "${workspace[@]}" --exclude bench --allow-dirty
+    local package=(cargo package --locked --workspace --exclude bench --allow-dirty
         --target-dir "$scratch/package")
     if is_long; then
         cargo install --locked --git "file://$PWD" gateway --root "$scratch/git" \

@@ -10,10 +10,8 @@
 part_status=0
 
 # Every test build takes the whole workspace, which gives all of them the same features.
-workspace=(--locked --workspace)
-
 run_tests() {
-    cargo test "${workspace[@]}" --color never --no-fail-fast "$@"
+    cargo test --locked --workspace --color never --no-fail-fast "$@"
 }
 
 # Prints "STAGE NAME" for each marked test. libtest prints a reason only when it ignores a test, so

@@ -39,7 +39,7 @@ stage_only() {
     if [[ ${only[0]} != unit ]]; then
         target=(--test "${only[0]}")
         # One command builds both, so that they share their features.
-        cargo build "${workspace[@]}" --bin fencepost "${target[@]}"
+        cargo build --locked --workspace --bin fencepost "${target[@]}"
     fi
     run_tests "${target[@]}" -- "${only[@]:1}"
 }
@@ -70,7 +70,7 @@ lint() {
     export CARGO_TARGET_DIR=$CARGO_TARGET_DIR/lint
     check_licenses
     cargo fmt --all --check
-    cargo clippy "${workspace[@]}" --all-targets -- -D warnings
+    cargo clippy --locked --workspace --all-targets -- -D warnings
     # The gateway as users build it, without the features of tests.
     cargo check --locked -p gateway
     echo "PASSED lint"
