@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::flights::deadline::pause;
@@ -45,18 +46,21 @@ pub(super) fn resize(cluster: &mut Cluster, size: usize, data_dir: &Path) -> Res
     for _ in 0..2 {
         cluster.retry("rebalance --execute")?;
     }
+    let shards_max = 5 * size;
+    // A rebalance that had nothing to merge may add a shard, which the next one merges.
+    if in_use(&cluster.status()?["shards"]) > shards_max {
+        cluster.retry("rebalance --execute")?;
+    }
     let status = cluster.status()?;
-    let used = |list: &str| {
-        status[list]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter(|it| it["partitions"] != 0)
-            .count()
-    };
     ensure!(
-        used("members") == size && used("shards") <= 5 * size,
+        in_use(&status["members"]) == size && in_use(&status["shards"]) <= shards_max,
         "{status}"
     );
     cluster.ensure_no_corruption()
+}
+
+/// How many of these brokers or shards have partitions.
+fn in_use(list: &Value) -> usize {
+    let entries = list.as_array().into_iter().flatten();
+    entries.filter(|it| it["partitions"] != 0).count()
 }
