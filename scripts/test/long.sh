@@ -145,7 +145,7 @@ stage_simulation() {
         planted::{fence_judges_markers,owed_dropped,newest_not_kept,gate_left_out,unread_shown} \
         planted::{owed_not_shown,others_not_asked}
     take ^simulation:: ^compaction::compacted_log_matches_the_model
-    # With the settings of the profile `soak`, which would compile every dependency again.
+    # With the settings of the profile `soak`.
     run_taken "$(nproc)" --test whitebox \
         --config profile.dev.opt-level=1 --config profile.dev.incremental=false
     run_rest "$(nproc)"
