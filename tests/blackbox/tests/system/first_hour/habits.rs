@@ -1,10 +1,8 @@
 //! The flags of kcat, rpk and Kafka's tools.
 
-use std::time::Duration;
+use blackbox::process::free_port;
 
-use blackbox::process::{free_port, read_line};
-
-use super::{Broker, fencepost, run, spawn};
+use super::{Broker, await_address, fencepost, run, spawn};
 
 #[test]
 fn port_moves_the_listener() {
@@ -14,10 +12,8 @@ fn port_moves_the_listener() {
     command.arg(format!("--port={}", port.number()));
     command.current_dir(dir.path());
     let mut broker = spawn(command);
-    let stdout = broker.child().stdout.as_mut().unwrap();
-    let addresses = read_line(stdout, Duration::from_mins(2)).unwrap();
-    let address = format!("127.0.0.1:{}", port.number());
-    assert!(addresses.contains(&address), "{addresses}");
+    let address = await_address(&mut broker);
+    assert_eq!(address, format!("127.0.0.1:{}", port.number()));
     let produce = fencepost(&format!("produce t -b {address} --timeout 60000"));
     run(produce, b"a\n").assert(0, "");
 }

@@ -5,10 +5,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use blackbox::gatewayproc::binary;
-use blackbox::process::{Process, read_line};
+use blackbox::process::Process;
 use blackbox::wallclock::{eventually, pause};
 
-use super::{fencepost, run, spawn};
+use super::{await_address, fencepost, run, spawn};
 
 const SERVE: &str = "serve --admin-listen 127.0.0.1:0 --print-addresses --log error \
     --override listeners=PLAINTEXT://127.0.0.1:0";
@@ -20,13 +20,6 @@ fn after(shell: &[&str], setup: &str, dir: &Path, arguments: &str) -> Command {
     command.args(&shell[1..]).args(["-c", &script]);
     command.arg(binary().unwrap()).current_dir(dir);
     command
-}
-
-fn await_address(broker: &mut Process) -> String {
-    let stdout = broker.child().stdout.as_mut().unwrap();
-    let addresses = read_line(stdout, Duration::from_mins(2)).unwrap();
-    let addresses: serde_json::Value = serde_json::from_str(&addresses).unwrap();
-    addresses["kafka"].as_str().unwrap().to_owned()
 }
 
 #[test]

@@ -8,9 +8,10 @@ mod mistakes;
 
 use std::io::{Seek as _, Write as _};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
-use blackbox::process::Process;
+use blackbox::process::{Process, read_line};
 use tempfile::TempDir;
 
 #[derive(Debug)]
@@ -49,6 +50,14 @@ fn run(mut command: Command, input: &[u8]) -> Outcome {
 
 fn spawn(mut command: Command) -> Process {
     Process::new(command.stdout(Stdio::piped()).spawn().unwrap())
+}
+
+/// The Kafka address of a broker that runs with `--print-addresses`.
+fn await_address(broker: &mut Process) -> String {
+    let stdout = broker.child().stdout.as_mut().unwrap();
+    let addresses = read_line(stdout, Duration::from_mins(2)).unwrap();
+    let addresses: serde_json::Value = serde_json::from_str(&addresses).unwrap();
+    addresses["kafka"].as_str().unwrap().to_owned()
 }
 
 struct Broker {
