@@ -1,6 +1,6 @@
 //! The client inventory: what each Kafka client has requested. The gateway collects it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -72,6 +72,9 @@ pub struct KafkaClient {
     pub groups: BTreeSet<String>,
     /// Its transactional ids.
     pub transactional_ids: BTreeSet<String>,
+    /// What each of its transactional ids has used.
+    #[serde(default)]
+    pub transactions: BTreeMap<String, TransactionalUse>,
     /// `read_committed` or `read_uncommitted`.
     pub isolation_levels: BTreeSet<String>,
     /// 0, 1, or -1 for `all`.
@@ -83,6 +86,16 @@ pub struct KafkaClient {
     pub transaction_timeout_ms: Option<i32>,
     /// Whether names are missing or cut because of a size limit.
     pub truncated: bool,
+}
+
+/// What the transactions of one transactional id have used.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct TransactionalUse {
+    /// The topics that they wrote.
+    pub topics: BTreeSet<String>,
+    /// The groups whose offsets they committed.
+    pub groups: BTreeSet<String>,
 }
 
 /// The versions in which a client used an API.
@@ -135,6 +148,11 @@ impl KafkaClient {
         self.consumed_topics.extend(other.consumed_topics);
         self.groups.extend(other.groups);
         self.transactional_ids.extend(other.transactional_ids);
+        for (id, used) in other.transactions {
+            let own = self.transactions.entry(id).or_default();
+            own.topics.extend(used.topics);
+            own.groups.extend(used.groups);
+        }
         self.isolation_levels.extend(other.isolation_levels);
         self.acks.extend(other.acks);
         self.assignors.extend(other.assignors);

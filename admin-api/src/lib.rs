@@ -37,11 +37,14 @@
 //! | `client` | the client inventory |
 //! | `fault` | fault injection rules |
 //! | `problem` | error responses |
+//! | `checks` | the rule for irreversible actions |
 
 mod access;
 mod app;
 mod audit;
 mod body;
+#[doc(hidden)]
+pub mod checks;
 #[doc(hidden)]
 pub mod client;
 mod console;
@@ -82,6 +85,8 @@ use futures_util::future::BoxFuture;
 use listener::BoundedListener;
 #[doc(hidden)]
 pub use listener::Sleep;
+#[doc(hidden)]
+pub use model::outcome::TxnOutcome;
 use params::PathParams;
 #[doc(hidden)]
 pub use problem::Problem;

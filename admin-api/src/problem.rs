@@ -9,13 +9,16 @@ use coordinator::machine::txn::TxnError;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::checks::{Check, Policy};
+
 /// An error response, in the problem details format of RFC 9457.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Problem {
     /// Problem type: a path on this port that explains it.
     #[serde(rename = "type")]
-    kind: String,
+    #[schema(value_type = String)]
+    kind: Box<str>,
     /// HTTP status code.
     status: u16,
     /// Short name of the problem type.
@@ -33,8 +36,13 @@ pub struct Problem {
     #[serde(skip_serializing_if = "Option::is_none")]
     retriable: Option<bool>,
     /// The rejected parameters or body fields.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    invalid_params: Vec<InvalidParam>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    #[schema(value_type = Vec<InvalidParam>)]
+    invalid_params: Box<[InvalidParam]>,
+    /// The checks of an action, if they stopped it.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    #[schema(value_type = Vec<Check>)]
+    checks: Box<[Check]>,
     #[serde(skip)]
     also: ExtraHeader,
 }
@@ -142,14 +150,15 @@ pub(crate) struct InvalidParam {
 impl Problem {
     fn new(status: StatusCode, title: &'static str, detail: impl Into<String>) -> Self {
         Self {
-            kind: format!("/problems/{}", slug(title)),
+            kind: format!("/problems/{}", slug(title)).into(),
             status: status.as_u16(),
             title,
             detail: detail.into(),
             kafka_error_code: None,
             kafka_error_name: None,
             retriable: None,
-            invalid_params: Vec::new(),
+            invalid_params: Box::default(),
+            checks: Box::default(),
             also: ExtraHeader::None,
         }
     }
@@ -181,10 +190,10 @@ impl Problem {
         let reason = reason.into();
         let detail = format!("{name}: {reason}");
         let mut problem = Self::new(StatusCode::BAD_REQUEST, "Invalid parameter", detail);
-        problem.invalid_params.push(InvalidParam {
+        problem.invalid_params = Box::new([InvalidParam {
             name: name.to_owned(),
             reason,
-        });
+        }]);
         problem
     }
 
@@ -218,6 +227,24 @@ impl Problem {
     /// 409: the request conflicts with the current state.
     pub fn conflict(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, "Conflict", detail)
+    }
+
+    /// Fails if a check stops an action: with 503 if a retry may help, and otherwise with 409.
+    pub(crate) fn enforce(checks: &[Check], policy: &Policy) -> Result<(), Self> {
+        let mut obstacles = checks.iter().filter(|it| policy.stops(it));
+        let Some(first) = obstacles.clone().min_by_key(|it| it.unreachable) else {
+            return Ok(());
+        };
+        let advice = first.overridden_by.as_ref();
+        let advice = advice.map(|it| format!("; {it}=true overrides this"));
+        let detail = format!("{first}{}", advice.unwrap_or_default());
+        let mut problem = if obstacles.all(|it| it.unreachable) {
+            Self::retry_later(detail)
+        } else {
+            Self::conflict(detail)
+        };
+        problem.checks = checks.into();
+        Err(problem)
     }
 
     /// 412: the resource has changed since the caller read it.
@@ -281,6 +308,11 @@ impl Problem {
             | GroupError::NotCoordinator => Self::retry_later(error.to_string()),
             error => Self::bad_request(error.to_string()),
         }
+    }
+
+    /// Whether a check stopped the action, so that nothing has changed.
+    pub(crate) fn has_checks(&self) -> bool {
+        !self.checks.is_empty()
     }
 
     /// The HTTP status.

@@ -86,7 +86,8 @@ impl Sighting<'_> {
     }
 }
 
-type Names = fn(&mut KafkaClient) -> &mut BTreeSet<String>;
+/// Selects a list of names; `None` if the client has no room for it.
+type Names<'a> = &'a dyn Fn(&mut KafkaClient) -> Option<&mut BTreeSet<String>>;
 
 impl Inventory {
     pub(crate) fn new(clock: &Arc<dyn Clock>) -> Self {
@@ -145,9 +146,12 @@ impl Inventory {
         }
         if let Some(request) = seen.request {
             record_settings(client, request);
+            if let Some(id) = request.transactional_id() {
+                self.add_transactional_id(entry, id);
+            }
             let entry = RefCell::new(entry);
             let add =
-                |names: Names, name: &str| self.add_name(&mut entry.borrow_mut(), names, name);
+                |names: Names<'_>, name: &str| self.add_name(&mut entry.borrow_mut(), names, name);
             visit_names(request, seen.topic_names, &add);
         }
     }
@@ -177,15 +181,26 @@ impl Inventory {
         });
         if let Some(peer) = seen.peer {
             let address = peer.ip().to_canonical().to_string();
-            self.add_name(&mut entry.lock(), |it| &mut it.addresses, &address);
+            self.add_name(&mut entry.lock(), &|it| Some(&mut it.addresses), &address);
         }
         Arc::clone(entry)
     }
 
-    fn add_name(&self, entry: &mut Entry, names: Names, name: &str) {
+    fn add_transactional_id(&self, entry: &mut Entry, id: &str) {
+        self.add_name(entry, &|it| Some(&mut it.transactional_ids), id);
+        let client = &mut entry.client;
+        if client.transactional_ids.contains(id) && !client.transactions.contains_key(id) {
+            client.transactions.entry(id.to_owned()).or_default();
+        }
+    }
+
+    fn add_name(&self, entry: &mut Entry, names: Names<'_>, name: &str) {
         entry.client.truncated |= name.len() > NAME_LEN_MAX;
         let name = shorten(name);
-        if name.is_empty() || entry.is_evicted || names(&mut entry.client).contains(name) {
+        if name.is_empty()
+            || entry.is_evicted
+            || names(&mut entry.client).is_none_or(|it| it.contains(name))
+        {
             return;
         }
         let bytes = name.len() + NAME_OVERHEAD;
@@ -198,7 +213,9 @@ impl Inventory {
         }
         entry.name_bytes += bytes;
         self.name_bytes.fetch_add(bytes, Relaxed);
-        names(&mut entry.client).insert(name.to_owned());
+        if let Some(names) = names(&mut entry.client) {
+            names.insert(name.to_owned());
+        }
     }
 }
 
@@ -229,21 +246,24 @@ fn record_settings(client: &mut KafkaClient, request: &ApiRequest) {
 }
 
 /// Calls `add` with each name in a request, and the list that it belongs in.
-fn visit_names(request: &ApiRequest, topic_names: &dyn TopicNames, add: &dyn Fn(Names, &str)) {
-    let (groups, consumed): (Names, Names) = (|it| &mut it.groups, |it| &mut it.consumed_topics);
-    if let Some(id) = request.transactional_id() {
-        add(|it| &mut it.transactional_ids, id);
-    }
+fn visit_names(request: &ApiRequest, topic_names: &dyn TopicNames, add: &dyn Fn(Names<'_>, &str)) {
+    let groups: Names<'_> = &|it| Some(&mut it.groups);
+    let consumed: Names<'_> = &|it| Some(&mut it.consumed_topics);
+    let id = request.transactional_id().map_or("", |it| it.as_str());
     if let Some(group) = request.group() {
         add(groups, group);
+        add(&|it| Some(&mut it.transactions.get_mut(id)?.groups), group);
     }
     request.any_topic_name(topic_names, &|name| {
         match request {
-            ApiRequest::Produce(_) => add(|it| &mut it.produced_topics, name),
+            ApiRequest::Produce(_) => {
+                add(&|it| Some(&mut it.produced_topics), name);
+                add(&|it| Some(&mut it.transactions.get_mut(id)?.topics), name);
+            }
             ApiRequest::Fetch(_) | ApiRequest::ShareFetch(_) => add(consumed, name),
             _ => {}
         }
-        add(|it| &mut it.topics, name);
+        add(&|it| Some(&mut it.topics), name);
         false
     });
     match request {

@@ -97,11 +97,10 @@ pub(super) fn partitions(topics: &[TopicPartitions]) -> Markup {
 /// A state as text, in the color of its meaning.
 pub(super) fn badge(state: &str) -> Markup {
     let tone = match state {
-        "CompleteCommit" | "committed" | "Stable" | "alive" | "healthy" => "good",
+        "CompleteCommit" | "committed" | "Stable" | "alive" | "healthy" | "holds" => "good",
         "Ongoing" | "ongoing" | "open" => "info",
-        "CompleteAbort" | "aborted" | "hanging" | "dead" | "overdue" | "not ready" | "blocked" => {
-            "bad"
-        }
+        "CompleteAbort" | "aborted" | "hanging" | "dead" | "overdue" | "not ready" | "blocked"
+        | "fails" => "bad",
         "mirror" | "mirrored" | "staged" => "special",
         "Empty" | "Dead" | "ignored" | "controller" | "responding" => "plain",
         _ if state.ends_with("marker") => "plain",

@@ -16,6 +16,7 @@ use tower::ServiceExt as _;
 
 use crate::app::App;
 use crate::audit::{self, OnBehalfOf};
+use crate::checks::Check;
 use crate::params::encode_segment;
 use crate::views::ExternalViews;
 
@@ -32,6 +33,8 @@ pub(super) struct PageError {
     pub(super) status: u16,
     pub(super) title: String,
     pub(super) detail: String,
+    #[serde(default)]
+    pub(super) checks: Vec<Check>,
 }
 
 impl PageError {
@@ -40,6 +43,7 @@ impl PageError {
             status,
             title: title.to_owned(),
             detail: detail.to_string(),
+            checks: Vec::new(),
         }
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Discards, OpenTxn, Source, Transaction};
+use crate::checks::Check;
 use crate::fault::Fault;
 
 /// A partition that receives an abort marker.
@@ -57,6 +58,9 @@ pub(crate) struct AbortOutcome {
     /// being written. `would-abort`: the dry run succeeded. `fenced`, only on a polled cluster: the
     /// producer was fenced, but may have ended the transaction first; see its history.
     pub(crate) outcome: String,
+    /// The checks that preceded it.
+    #[serde(default)]
+    pub(crate) checks: Vec<Check>,
     /// The effects of the abort.
     pub(crate) plan: AbortPlan,
     /// The transactional id before the abort.
@@ -64,6 +68,15 @@ pub(crate) struct AbortOutcome {
     /// The transactional id after the abort. Absent in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) after: Option<Transaction>,
+}
+
+/// The checks of an action that has not been requested.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub(crate) struct CheckList {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    /// Empty if there is nothing to abort.
+    pub(crate) checks: Vec<Check>,
 }
 
 /// A transactional id that a pass failed to complete.
@@ -171,6 +184,9 @@ pub(crate) struct HangingAbort {
     pub(crate) dry_run: bool,
     /// `aborted`, `would-abort`, `committed` or `would-commit`.
     pub(crate) outcome: String,
+    /// The checks that preceded it.
+    #[serde(default)]
+    pub(crate) checks: Vec<Check>,
     /// The transaction before the request.
     pub(crate) transaction: OpenTxn,
     /// Number of offsets from its first record to the high watermark.
@@ -211,6 +227,9 @@ pub(crate) struct OffsetReset {
     pub(crate) dry_run: bool,
     /// `reset` or `would-reset`.
     pub(crate) outcome: String,
+    /// The checks that preceded it.
+    #[serde(default)]
+    pub(crate) checks: Vec<Check>,
     /// The offsets, ordered by topic and partition.
     pub(crate) offsets: Vec<OffsetChange>,
     /// The additional effect on a share group.

@@ -10,7 +10,7 @@ mod cluster;
 mod groups;
 mod history;
 mod moves;
-mod outcome;
+pub(crate) mod outcome;
 mod partitions;
 mod records;
 mod shared;

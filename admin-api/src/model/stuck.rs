@@ -80,7 +80,7 @@ pub(crate) struct Finding {
     pub(crate) client: Option<ClientView>,
     /// What happens next if no one intervenes.
     pub(crate) next: Next,
-    /// The outcome of a hanging transaction.
+    /// The outcome of a hanging transaction, or of the older records that an ongoing one may hold.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) outcome: Option<TxnOutcome>,
     /// Offsets from the transaction's first record to the high watermark, over all its partitions.

@@ -14,6 +14,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use serde::{Deserialize, Serialize};
 
+use super::inherited;
 use super::outcome::{Case, TIME_MAX, TOO_SLOW};
 use super::proof::Batches;
 use super::remedy::{Target, describe_blocking_txn, remedies};
@@ -30,6 +31,8 @@ use crate::views::{OFFSETS_TOPIC, PartitionView, TxnViews};
 const OPEN_TXNS_MAX: usize = 1000;
 /// Maximum rechecks of partitions that change while they are examined.
 const RECHECKS_MAX: usize = 3;
+/// Healthy transactions block consumers too, but for less than this.
+pub(crate) const STALLED_MS: i64 = 5_000;
 
 /// A transaction that is open on a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -150,6 +153,15 @@ impl CoordinatorState {
 
     pub(crate) fn transactional_id(&self, pid: i64) -> Option<String> {
         self.owners.get(&pid).map(|it| it.id.clone())
+    }
+
+    /// Replaces the `known` outcome of an ongoing transaction's older records with a worse one.
+    pub(crate) async fn add_inherited(&self, app: &App, pid: i64, known: &mut Option<TxnOutcome>) {
+        if let Some(owner) = self.owners.get(&pid) {
+            let inherited = inherited::outcome(app, &owner.id, &owner.entry.0).await;
+            let both = inherited.into_iter().chain(known.take());
+            *known = both.max_by_key(TxnOutcome::urgency);
+        }
     }
 
     pub(crate) async fn of_producers(app: &App, pids: BTreeSet<i64>) -> Result<Self, Problem> {
@@ -450,5 +462,15 @@ pub(crate) async fn explain(app: &App, topic: String, partition: i32) -> Result<
     let read_snapshot = move |app: &App| PartitionSnapshot::read(&*app.gateway, &topic, partition);
     let mut snapshots = [app.run_blocking(read_snapshot).await??];
     let coordinators = CoordinatorState::fetch_consistent(app, &mut snapshots).await?;
-    Ok(coordinators.lso_view(app, &snapshots[0]).await)
+    let mut view = coordinators.lso_view(app, &snapshots[0]).await;
+    let is_stalled = |it: &&mut OpenTxn| {
+        it.standing == Standing::Ongoing && it.age_ms >= Some(STALLED_MS) && it.outcome.is_none()
+    };
+    if let Some(holder) = view.holder.as_mut().filter(is_stalled) {
+        coordinators
+            .add_inherited(app, holder.producer_id, &mut holder.outcome)
+            .await;
+        view.remedies = coordinators.remedies(&*app.gateway, &snapshots[0], holder);
+    }
+    Ok(view)
 }

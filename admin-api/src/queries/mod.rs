@@ -11,6 +11,7 @@ pub(crate) mod faults;
 pub(crate) mod forwarded;
 pub(crate) mod groups;
 pub(crate) mod health;
+pub(crate) mod inherited;
 pub(crate) mod offsets;
 pub(crate) mod outcome;
 pub(crate) mod passes;

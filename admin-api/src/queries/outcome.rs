@@ -19,7 +19,7 @@ pub(super) const TOO_SLOW: &str = "it took too long; retry";
 /// Other partitions of a transaction that are searched for its marker.
 const OTHERS_MAX: usize = 4;
 /// By how much a leader's clock may trail the coordinator's.
-const CLOCK_SKEW_MS: i64 = 1_000;
+pub(super) const CLOCK_SKEW_MS: i64 = 1_000;
 
 /// What a producer has open on a partition.
 pub(super) struct Case<'a> {
@@ -33,13 +33,13 @@ pub(super) struct Case<'a> {
 }
 
 enum Unproven {
-    Doubt(String),
+    Doubt(Doubt),
     Unread(Problem),
 }
 
 impl From<Doubt> for Unproven {
     fn from(doubt: Doubt) -> Self {
-        Self::Doubt(doubt.to_string())
+        Self::Doubt(doubt)
     }
 }
 
@@ -52,34 +52,42 @@ impl From<Problem> for Unproven {
 impl Case<'_> {
     pub(super) async fn outcome(&self) -> TxnOutcome {
         let mut evidence = Vec::new();
-        let (result, complete) = match self.prove(&mut evidence).await {
-            Ok(commits) => (TxnResult::of(commits), true),
-            Err(Unproven::Doubt(reason)) => {
-                evidence.push(reason);
-                (TxnResult::Unknown, true)
-            }
-            Err(Unproven::Unread(problem)) => {
-                evidence.extend(TxnOutcome::unread(problem.detail()).evidence);
-                (TxnResult::Unknown, problem.status() < 500)
-            }
-        };
         let Batches { pid, epoch, .. } = self.batches;
-        let needs_fencing = self
-            .owner
-            .is_some_and(|(_, it)| (it.pid.0, it.epoch.0) == (pid, epoch));
-        TxnOutcome {
-            result,
-            evidence,
-            complete,
-            needs_fencing,
-        }
+        let entry = self.owner.map(|it| it.1).filter(|it| it.pid.0 == pid);
+        let needs_fencing = entry.is_some_and(|it| it.epoch.0 == epoch);
+        // A producer that begins another transaction in the same epoch has not failed.
+        let mut points_to_commit = entry.is_some_and(|it| {
+            it.state.prepared().or(it.state.completed()) == Some(true)
+                || it.state == TxnState::Ongoing && needs_fencing
+        });
+        let mut outcome = match self.prove(&mut evidence, &mut points_to_commit).await {
+            Ok(commits) => TxnOutcome {
+                result: TxnResult::of(commits),
+                evidence: Vec::new(),
+                ..TxnOutcome::doubt(String::new())
+            },
+            Err(Unproven::Doubt(doubt)) => TxnOutcome {
+                suggests_commit: points_to_commit && doubt == Doubt::Incomplete,
+                ..TxnOutcome::doubt(doubt.to_string())
+            },
+            Err(Unproven::Unread(problem)) => TxnOutcome {
+                suggests_commit: points_to_commit && problem.status() < 500,
+                ..(&problem).into()
+            },
+        };
+        outcome.evidence.splice(..0, evidence);
+        outcome.needs_fencing = needs_fencing;
+        outcome
     }
 
-    /// Whether every open batch committed, or else aborted.
-    async fn prove(&self, evidence: &mut Vec<String>) -> Result<bool, Unproven> {
-        let unknown_id =
-            || Unproven::Doubt("No coordinator knows this producer any more.".to_owned());
-        let (id, entry) = self.owner.ok_or_else(unknown_id)?;
+    /// Whether every open batch committed, or else aborted. The last decision on the partition, if
+    /// the log has it, replaces `points_to_commit`.
+    async fn prove(
+        &self,
+        evidence: &mut Vec<String>,
+        points_to_commit: &mut bool,
+    ) -> Result<bool, Unproven> {
+        let (id, entry) = self.owner.ok_or(Doubt::UnknownProducer)?;
         evidence.push(format!(
             "The coordinator's state is {}, at epoch {}.",
             entry.state.name(),
@@ -95,6 +103,7 @@ impl Case<'_> {
         let decision = log.last_decision(self.batches);
         let commits = decision.and_then(is_commit);
         if let Some((decision, commits)) = decision.zip(commits) {
+            *points_to_commit = commits;
             evidence.push(format!(
                 "The coordinator's log shows that the last transaction of epoch {last_epoch} on \
                  this partition {} at {}.",
@@ -152,61 +161,26 @@ impl Case<'_> {
         match list.records.first().and_then(|it| it.producer_epoch) {
             Some(epoch) => Ok(epoch),
             None if list.next_offset.is_none() => Ok(self.batches.epoch),
-            None => Err(Unproven::Doubt(
-                "Its first records were deleted, and the next were not found.".to_owned(),
-            )),
+            None => Err(Doubt::Deleted.into()),
         }
     }
 
     async fn coordinator_log(&self, id: &str, entry: &TxnEntry) -> Result<CoordinatorLog, Problem> {
-        let transitions = self.transitions(id).await?;
+        let mut log = read_log(self.app, id, self.batches.pid, self.batches.epoch).await?;
         let (topic, partition) = self.batches.partition;
         let is_open_here = entry.state == TxnState::Ongoing
             && entry
                 .partitions
                 .get(topic)
                 .is_some_and(|it| it.contains(&partition));
-        let is_current = !is_open_here
+        log.is_current = !is_open_here
             && entry.epoch.0 == self.batches.epoch
-            && transitions.last().is_some_and(|it| {
+            && log.transitions.last().is_some_and(|it| {
                 it.txn_seq > entry.txn_seq
                     || it.txn_seq == entry.txn_seq
                         && (is_commit(it).is_some() || it.to == entry.state.name())
             });
-        Ok(CoordinatorLog {
-            transitions,
-            is_current,
-            is_numbered: self.app.gateway.external().is_none(),
-        })
-    }
-
-    async fn transitions(&self, id: &str) -> Result<Vec<HistoryEntry>, Problem> {
-        let views = &self.app.gateway;
-        if let Some(coordinator) = self.app.other_coordinator(id) {
-            let (mut all, mut token) = (Vec::new(), Some(String::new()));
-            while let Some(page) = token {
-                let path = format!(
-                    "transactions/{}/history?limit=1000{page}",
-                    encode_segment(id)
-                );
-                let older: History = self.app.get_from_peer(coordinator, &path).await?;
-                all.splice(..0, older.transitions);
-                token = older
-                    .next_page_token
-                    .map(|it| format!("&page_token={}", encode_segment(&it)));
-            }
-            return Ok(all);
-        }
-        let mut lines = match views.external() {
-            Some(cluster) => {
-                cluster
-                    .history_through(id, self.batches.pid, self.batches.epoch)
-                    .await?
-            }
-            None => views.history(id).await.map_err(Problem::retry_later)?.lines,
-        };
-        dedup_transitions(&mut lines);
-        Ok(HistoryEntry::all(&lines))
+        Ok(log)
     }
 
     async fn check_other_partitions(
@@ -258,4 +232,41 @@ impl Case<'_> {
                 && (self.batches.is_ended_by(decision) || it.timestamp_ms >= decision.at_ms)
         }))
     }
+}
+
+/// The transitions of an ID, at least up to the end of an epoch.
+pub(super) async fn read_log(
+    app: &App,
+    id: &str,
+    pid: i64,
+    epoch: i16,
+) -> Result<CoordinatorLog, Problem> {
+    let views = &app.gateway;
+    let mut transitions = Vec::new();
+    if let Some(coordinator) = app.other_coordinator(id) {
+        let mut token = Some(String::new());
+        while let Some(page) = token {
+            let path = format!(
+                "transactions/{}/history?limit=1000{page}",
+                encode_segment(id)
+            );
+            let older: History = app.get_from_peer(coordinator, &path).await?;
+            transitions.splice(..0, older.transitions);
+            token = older
+                .next_page_token
+                .map(|it| format!("&page_token={}", encode_segment(&it)));
+        }
+    } else {
+        let mut lines = match views.external() {
+            Some(cluster) => cluster.history_through(id, pid, epoch).await?,
+            None => views.history(id).await.map_err(Problem::retry_later)?.lines,
+        };
+        dedup_transitions(&mut lines);
+        transitions = HistoryEntry::all(&lines);
+    }
+    Ok(CoordinatorLog {
+        transitions,
+        is_current: false,
+        is_numbered: views.external().is_none(),
+    })
 }

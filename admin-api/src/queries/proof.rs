@@ -27,6 +27,10 @@ pub(super) struct CoordinatorLog {
 /// Why the outcome is not proven.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Doubt {
+    #[error("No coordinator knows this producer any more.")]
+    UnknownProducer,
+    #[error("Its first records were deleted, and the next were not found.")]
+    Deleted,
     #[error("The coordinator's log does not have all transactions of that epoch.")]
     Incomplete,
     #[error("No transaction of that epoch included this partition.")]
@@ -90,6 +94,40 @@ impl CoordinatorLog {
             .last()
     }
 
+    /// Whether no transition is missing between two.
+    fn is_unbroken(&self, pair: &[HistoryEntry]) -> bool {
+        let begins = pair[1].to == TxnState::Ongoing.name() && pair[0].to != pair[1].to;
+        !pair[1].gap_before
+            && (!self.is_numbered || pair[1].txn_seq == pair[0].txn_seq + u64::from(begins))
+    }
+
+    /// The last decision to commit on the partition, from the epoch of `batches` up to the ongoing
+    /// transaction `txn_seq`.
+    pub(super) fn last_commit(
+        &self,
+        batches: Batches<'_>,
+        txn_seq: u64,
+    ) -> Result<Option<&HistoryEntry>, Doubt> {
+        let is_open = |it: &HistoryEntry| it.to == TxnState::Ongoing.name();
+        let mut all = self.transitions.iter();
+        let end = all.rposition(|it| is_open(it) && it.txn_seq == txn_seq);
+        let pairs = self.transitions[..=end.ok_or(Doubt::Incomplete)?].windows(2);
+        for pair in pairs.rev().take_while(|it| self.is_unbroken(it)) {
+            let before = &pair[0];
+            let after = &pair[1];
+            if before.producer_id != batches.pid || before.producer_epoch < batches.epoch {
+                return Ok(None);
+            }
+            if is_open(before) && is_commit(after) == Some(true) && batches.is_in(after) {
+                return Ok(Some(after));
+            }
+            if before.to == TxnState::Empty.name() && batches.has_epoch(before) {
+                return Ok(None);
+            }
+        }
+        Err(Doubt::Incomplete)
+    }
+
     fn has_whole_epoch(&self, batches: Batches<'_>) -> bool {
         let (all, is_inside) = (&self.transitions, |it: &HistoryEntry| batches.has_epoch(it));
         let (Some(first), Some(last)) = (
@@ -103,11 +141,7 @@ impl CoordinatorLog {
         else {
             return false;
         };
-        let follows = |pair: &[HistoryEntry]| {
-            let begins = pair[1].to == TxnState::Ongoing.name() && pair[0].to != pair[1].to;
-            !pair[1].gap_before
-                && (!self.is_numbered || pair[1].txn_seq == pair[0].txn_seq + u64::from(begins))
-        };
+        let follows = |pair| self.is_unbroken(pair);
         all[first..=last].iter().all(is_inside)
             && all[start..all.len().min(last + 2)].windows(2).all(follows)
             && (last + 1 < all.len() || self.is_current)

@@ -10,6 +10,8 @@ use crate::views::TxnViews;
 /// The body template of a request that requires a reason.
 const REASON_BODY: &str = r#"{"reason":"WHY"}"#;
 
+const UNPROVEN: &str = "Without a proof, --strict stops the command; omit it to accept that risk.";
+
 /// Accompanies advice to abort a hanging transaction whose outcome is not proven. **Internal: it is
 /// public only for the `fencepost` binary.**
 pub const HANGING_ABORT_WARNING: &str = "A hanging transaction may have committed, and lost only \
@@ -102,7 +104,8 @@ impl Target<'_> {
         let (topic, partition, offset) = self.first_record?;
         let (address, topic) = (shell_quote(&views.kafka_address())?, shell_quote(topic)?);
         let flags = format!("--topic {topic} --partition {partition} --start-offset {offset}");
-        Some(format!("fencepost txn -b {address} {verb} {flags}"))
+        let strict = if verb == "abort" { " --strict" } else { "" };
+        Some(format!("fencepost txn -b {address} {verb} {flags}{strict}"))
     }
 
     fn fence_command(&self, views: &dyn TxnViews) -> Option<String> {
@@ -138,12 +141,16 @@ fn hanging_remedies(txn: &Target<'_>, views: &dyn TxnViews) -> Vec<Remedy> {
         Some(outcome) if outcome.result == TxnResult::Aborted => {
             vec![marker("abort", &format!("It aborted, so {abort}"))]
         }
-        Some(outcome) if !outcome.complete => {
+        Some(outcome) if outcome.suggests_commit => vec![Remedy::text_only(
+            "It may have committed, so do not abort it. A proof needs the coordinator's log: Read \
+             on __transaction_state, or the admin port of a Fencepost broker.",
+        )],
+        Some(outcome) if outcome.is_unreachable() => {
             vec![Remedy::text_only("Retry until the evidence can be read.")]
         }
         _ => vec![marker(
             "abort",
-            &format!("{HANGING_ABORT_WARNING} If it did not commit, {abort}"),
+            &format!("{HANGING_ABORT_WARNING} If it did not commit, {abort} {UNPROVEN}"),
         )],
     }
 }
@@ -163,6 +170,12 @@ pub(crate) fn remedies(
              transaction, which committed and lost its marker here.",
             )]
         }
+        Standing::Ongoing if txn.outcome.is_some_and(|it| it.suggests_commit) => {
+            vec![Remedy::text_only(
+                "Let the producer commit before its timeout. The open records are older than this \
+                 transaction, and may be committed. Its marker also decides those.",
+            )]
+        }
         Standing::Ongoing => {
             let id = encode_segment(txn.id.unwrap_or_default());
             let body =
@@ -176,7 +189,10 @@ pub(crate) fn remedies(
                 Remedy {
                     body: Some(body.to_string()),
                     command: txn.command("abort", views),
-                    ..Remedy::request(text, format!("POST /api/v1/transactions/{id}/abort"))
+                    ..Remedy::request(
+                        text,
+                        format!("POST /api/v1/transactions/{id}/abort?strict=true"),
+                    )
                 },
             ]
         }

@@ -6,6 +6,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,9 @@ use crate::views::OFFSETS_TOPIC;
 
 /// Maximum producers that one broker examines.
 const PRODUCERS_MAX: usize = 1000;
+/// Ongoing transactions of a list that are searched for older records. On a polled cluster, each
+/// takes a read of the transaction log. An abort always makes its own search.
+const INHERITED_MAX: usize = 4;
 
 /// One broker's findings.
 #[derive(Debug, Serialize, Deserialize)]
@@ -427,7 +431,19 @@ pub(crate) async fn add_outcomes(app: &App, findings: &mut [Finding]) -> Result<
                 None => Some(TxnOutcome::unread(TOO_SLOW)),
             }
         });
-        finding.outcome = outcomes.max_by_key(|it| (it.is_committed(), !it.complete));
+        finding.outcome = outcomes.max_by_key(TxnOutcome::urgency);
+    }
+    let ongoing = findings.iter_mut();
+    let ongoing = ongoing.filter(|it| it.cause == Standing::Ongoing);
+    let oldest: Vec<_> = ongoing.take(INHERITED_MAX).collect();
+    let pids = oldest.iter().map(|it| it.producer_id).collect();
+    let owners = CoordinatorState::of_producers(app, pids).await?;
+    let oldest = oldest.into_iter();
+    join_all(oldest.map(|it| owners.add_inherited(app, it.producer_id, &mut it.outcome))).await;
+    for finding in findings
+        .iter_mut()
+        .filter(|it| lacks_marker(it) || it.remedies.is_empty())
+    {
         let target = Target {
             id: finding.transactional_id.as_deref(),
             producer_id: finding.producer_id,
@@ -441,29 +457,4 @@ pub(crate) async fn add_outcomes(app: &App, findings: &mut [Finding]) -> Result<
         finding.remedies = remedies(finding.cause, &target, None, &*app.gateway);
     }
     Ok(())
-}
-
-/// Whether the marker of an ID's ongoing transaction will also decide records that have committed.
-pub(crate) async fn inherits_commit(app: &App, id: &str) -> Result<bool, Problem> {
-    let search = Search {
-        transactional_id: Some(id.to_owned()),
-        ..Search::default()
-    };
-    let mut findings = search_brokers(app, &search, &mut Vec::new())
-        .await?
-        .0
-        .findings;
-    findings.retain(|it| it.cause == Standing::Ongoing);
-    add_outcomes(app, &mut findings).await?;
-    let mut outcomes = findings.iter().filter_map(|it| it.outcome.as_ref());
-    if outcomes.clone().any(TxnOutcome::is_committed) {
-        return Ok(true);
-    }
-    if outcomes.any(|it| !it.complete) {
-        return Err(Problem::retry_later(
-            "the abort would also discard an earlier transaction, whose outcome could not be \
-             read; retry, or pass force=true",
-        ));
-    }
-    Ok(false)
 }

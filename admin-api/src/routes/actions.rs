@@ -8,23 +8,25 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header::IF_MATCH;
 use axum::http::{HeaderMap, HeaderValue, Uri};
-use coordinator::machine::txn::{TxnEntry, TxnError, view_of};
+use coordinator::machine::txn::{TxnEntry, TxnError, TxnState, view_of};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
 use crate::app::App;
 use crate::audit::{AuditedRequest, Effect};
 use crate::body::{Body, validate_reason};
+use crate::checks::{FORCE, Policy};
 use crate::model::{
-    AbortOutcome, AbortPlan, MarkedPartition, PassOutcome, Source, Transaction, reported_state,
+    AbortOutcome, AbortPlan, CheckList, MarkedPartition, PassOutcome, Source, Transaction,
+    reported_state,
 };
 use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::detail::{find, partitions_of};
+use crate::queries::inherited::abort_checks;
 use crate::queries::passes::{PassKind, PassRequest, run_local};
 use crate::queries::record_search::{count, covers, open_records};
 use crate::queries::remote::Query;
-use crate::queries::stuck::inherits_commit;
 
 const UNCONDITIONAL: &str = "Kafka has no conditional abort. The transaction is checked again just \
     before its id is fenced, but if it ends in between, the abort may hit its successor.";
@@ -65,6 +67,7 @@ pub(crate) struct RunRequest {
         ("id" = String, Path, description = "Transactional id, percent-encoded."),
         ("dry_run" = Option<bool>, Query, description = "Report the effects without aborting."),
         ("force" = Option<bool>, Query, description = "Abort even records that have committed."),
+        ("strict" = Option<bool>, Query, description = "Stop at a check that is unknown."),
         ("If-Match" = Option<String>, Header, description = "Abort only if the `ETag` matches.")
     ),
     request_body = AbortRequest,
@@ -73,7 +76,7 @@ pub(crate) struct RunRequest {
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 409, body = Problem, content_type = "application/problem+json",
-            description = "No transaction is open, or its outcome is already decided."),
+            description = "No transaction is open, it is already decided, or a check stops it."),
         (status = 412, body = Problem, content_type = "application/problem+json",
             description = "The producer id, epoch, `txnSeq` or `ETag` does not match."),
         (status = 413, body = Problem, content_type = "application/problem+json"),
@@ -88,7 +91,7 @@ pub(crate) async fn abort(
     headers: HeaderMap,
     body: Body<AbortRequest>,
 ) -> ApiResult<AbortOutcome> {
-    let params = Params::read(&uri, &["dry_run", "force"])?;
+    let params = Params::read(&uri, &["dry_run", FORCE, "strict"])?;
     let dry_run = params.flag("dry_run")?;
     let audit = AuditedRequest {
         caller: body.caller,
@@ -100,7 +103,7 @@ pub(crate) async fn abort(
     let abort = Abort {
         id,
         dry_run,
-        force: params.flag("force")?,
+        policy: Policy::new(params.flag("strict")?).with(FORCE, params.flag(FORCE)?),
         headers,
         request: body.content,
     };
@@ -109,11 +112,36 @@ pub(crate) async fn abort(
     app.run_to_completion(task).await?.map(Json)
 }
 
+/// Get the checks that an abort of a transactional id would make.
+///
+/// Unlike a dry run, this needs only read access, and is not audited.
+#[utoipa::path(
+    get,
+    path = "/api/v1/transactions/{id}/checks",
+    tag = "transactions",
+    params(("id" = String, Path, description = "Transactional id, percent-encoded.")),
+    responses(
+        (status = 200, body = CheckList),
+        (status = 404, body = Problem, content_type = "application/problem+json")
+    )
+)]
+pub(crate) async fn checks(
+    State(app): State<App>,
+    PathParams(id): PathParams<String>,
+    uri: Uri,
+) -> ApiResult<CheckList> {
+    Params::read(&uri, &[])?;
+    Ok(Json(CheckList {
+        checks: abort_checks(&app, &id, &find(&app, &id)?).await,
+        source: Source::owner(&*app.gateway),
+    }))
+}
+
 /// A parsed abort request.
 struct Abort {
     id: String,
     dry_run: bool,
-    force: bool,
+    policy: Policy,
     headers: HeaderMap,
     request: AbortRequest,
 }
@@ -131,7 +159,8 @@ impl Abort {
                 let status = problem.status();
                 // The abort may have reached the coordinator, so a server error leaves it
                 // uncertain.
-                let unknown = status >= 500 && audit.state_before.is_some();
+                let unknown =
+                    status >= 500 && audit.state_before.is_some() && !problem.has_checks();
                 let effect = if unknown {
                     Effect::Unknown
                 } else {
@@ -169,12 +198,8 @@ impl Abort {
         if self.dry_run || external.is_some() {
             validate(app, &entry, self.pid_epoch(&entry))?;
         }
-        if !self.force && inherits_commit(app, &self.id).await? {
-            return Err(Problem::conflict(
-                "the abort would also discard an earlier transaction, which committed and lost a \
-                 marker; let the producer commit, or pass force=true",
-            ));
-        }
+        let checks = abort_checks(app, &self.id, &entry).await;
+        Problem::enforce(&checks, &self.policy)?;
         let plan = plan(app, &entry, self.dry_run).await;
         let (outcome, after) = if self.dry_run {
             ("would-abort", None)
@@ -191,6 +216,7 @@ impl Abort {
             source,
             dry_run: self.dry_run,
             outcome: outcome.to_owned(),
+            checks,
             plan,
             before,
             after,
@@ -272,7 +298,7 @@ fn validate(app: &App, entry: &TxnEntry, pid_epoch: (i64, i16)) -> Result<(), Pr
         TxnError::ProducerFenced
     } else if reported_state(entry).prepared().is_some() {
         TxnError::ConcurrentTransactions
-    } else if entry.state != coordinator::machine::txn::TxnState::Ongoing {
+    } else if entry.state != TxnState::Ongoing {
         TxnError::InvalidTxnState
     } else {
         return Ok(());

@@ -9,7 +9,8 @@ use utoipa::ToSchema;
 use crate::app::App;
 use crate::audit::AuditedRequest;
 use crate::body::{Body, validate_reason};
-use crate::model::{HangingAbort, OpenTxn, Standing, TxnResult};
+use crate::checks::{FORCE, Policy};
+use crate::model::{HangingAbort, Standing, TxnResult};
 use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
 use crate::queries::explain::explain;
@@ -34,8 +35,8 @@ pub(crate) struct HangingAbortRequest {
 ///
 /// If its outcome is `unknown`, it may have committed, and the abort then discards its records.
 ///
-/// The response is 409 if the transaction is not hanging or is proven to have committed, and 412 if
-/// the producer has no open transaction at `startOffset`.
+/// The response is 409 if the transaction is not hanging or a check stops the abort, and 412 if the
+/// producer has no open transaction at `startOffset`.
 #[utoipa::path(
     post,
     path = "/api/v1/topics/{topic}/partitions/{partition}/producers/{producer}/abort",
@@ -45,6 +46,7 @@ pub(crate) struct HangingAbortRequest {
         ("partition" = i32, Path, description = "Partition number."),
         ("producer" = i64, Path, description = "Producer id."),
         ("dry_run" = Option<bool>, Query, description = "Report the effects without aborting."),
+        ("strict" = Option<bool>, Query, description = "Stop at a check that is unknown."),
         ("force" = Option<bool>, Query, description = "Abort whatever the evidence shows.")
     ),
     request_body = HangingAbortRequest,
@@ -63,8 +65,8 @@ pub(crate) async fn abort(
     uri: Uri,
     body: Body<HangingAbortRequest>,
 ) -> ApiResult<HangingAbort> {
-    let params = Params::read(&uri, &["dry_run", "force"])?;
-    let action = if params.flag("force")? {
+    let params = Params::read(&uri, &["dry_run", FORCE, "strict"])?;
+    let action = if params.flag(FORCE)? {
         Action::ForcedAbort
     } else {
         Action::Abort
@@ -75,6 +77,7 @@ pub(crate) async fn abort(
         pid,
         offset: body.content.start_offset,
         action,
+        is_strict: params.flag("strict")?,
         dry_run: params.flag("dry_run")?,
     };
     ending.run_audited(app, body).await
@@ -117,6 +120,7 @@ pub(crate) async fn commit(
         pid,
         offset: body.content.start_offset,
         action: Action::Commit,
+        is_strict: true,
         dry_run,
     };
     ending.run_audited(app, body).await
@@ -136,6 +140,7 @@ struct Ending {
     pid: i64,
     offset: i64,
     action: Action,
+    is_strict: bool,
     dry_run: bool,
 }
 
@@ -175,41 +180,6 @@ impl Ending {
         app.run_to_completion(task).await?.map(Json)
     }
 
-    /// Returns the warning for a dry run, or why the evidence does not allow the marker.
-    fn check(&self, txn: &OpenTxn, is_polled: bool) -> Result<Option<&'static str>, Problem> {
-        let (Standing::Hanging, Some(outcome)) = (txn.standing, &txn.outcome) else {
-            let status = txn.standing.name();
-            return Err(Problem::conflict(format!(
-                "the transaction is not hanging; its standing is {status}"
-            )));
-        };
-        let detail = |reason| {
-            format!(
-                "{reason}. {}",
-                outcome.evidence.join(" ").trim_end_matches('.')
-            )
-        };
-        let reason = match (self.action, outcome.result) {
-            (Action::Abort | Action::Commit, _) if !outcome.complete => {
-                return Err(Problem::retry_later(detail("no marker was written")));
-            }
-            (Action::Abort, TxnResult::Committed) => {
-                "the transaction committed; commit it, or pass force=true to discard its records"
-            }
-            (Action::Commit, TxnResult::Aborted | TxnResult::Unknown) => {
-                "the transaction is not proven to have committed"
-            }
-            // Only a Fencepost broker can make the marker depend on the producer's state.
-            (Action::Commit, _) if is_polled && outcome.needs_fencing => {
-                "first fence the producer with `fencepost txn force-terminate`"
-            }
-            (Action::Commit, _) => return Ok(Some(COMMIT_WARNING)),
-            (_, TxnResult::Aborted) => return Ok(None),
-            _ => return Ok(Some(HANGING_ABORT_WARNING)),
-        };
-        Err(Problem::conflict(detail(reason)))
-    }
-
     /// The producer's state is read before the evidence, and the marker is written only if that
     /// state is unchanged. So the marker cannot end records that the evidence does not cover.
     async fn run(&self, app: &App) -> Result<HangingAbort, Problem> {
@@ -236,9 +206,26 @@ impl Ending {
             let detail = format!("producer {pid} has no open transaction at offset {offset}");
             return Err(Problem::precondition_failed(detail));
         };
-        let warning = self.check(&transaction, view.source.is_polled())?;
-        let (data, commits, mut records) =
-            (app.gateway.data(), self.action == Action::Commit, None);
+        let (Standing::Hanging, Some(evidence)) = (transaction.standing, &transaction.outcome)
+        else {
+            let status = transaction.standing.name();
+            return Err(Problem::conflict(format!(
+                "the transaction is not hanging; its standing is {status}"
+            )));
+        };
+        let commits = self.action == Action::Commit;
+        let (checks, warning) = if commits {
+            let checks = evidence.commit_checks(!view.source.is_polled());
+            (checks, Some(COMMIT_WARNING))
+        } else {
+            let is_proven = evidence.result == TxnResult::Aborted;
+            let warning = (!is_proven).then_some(HANGING_ABORT_WARNING);
+            (evidence.abort_checks(), warning)
+        };
+        let policy = Policy::new(self.is_strict).with(FORCE, self.action == Action::ForcedAbort);
+        Problem::enforce(&checks, &policy)?;
+        let data = app.gateway.data();
+        let mut records = None;
         let outcome = if dry_run {
             let query = RecordQuery::of_producer(pid, offset, Some(view.high_watermark));
             records = Some(count(app, vec![(view.topic, view.partition, query)]).await);
@@ -258,6 +245,7 @@ impl Ending {
             source: view.source,
             dry_run,
             outcome: outcome.to_owned(),
+            checks,
             transaction,
             discards: records.filter(|_| !commits),
             commits: records.filter(|_| commits),

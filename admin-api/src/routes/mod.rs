@@ -47,6 +47,7 @@ fn router_and_document() -> (Router<App>, OpenApi) {
         .routes(routes!(detail::one))
         .routes(routes!(transactions::history))
         .routes(routes!(actions::abort))
+        .routes(routes!(actions::checks))
         .routes(routes!(partitions::lso))
         .routes(routes!(partitions::producers))
         .routes(routes!(shared::marker_queue))

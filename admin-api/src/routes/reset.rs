@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 use crate::app::App;
 use crate::audit::AuditedRequest;
 use crate::body::{Body, validate_reason};
+use crate::checks::{Check, Policy, no_staged_offsets};
 use crate::model::{OffsetChange, OffsetReset, Source};
 use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, Problem};
@@ -180,11 +181,13 @@ impl ResetRequest {
     async fn run(&self, app: &App, id: &str, dry_run: bool) -> Result<OffsetReset, Problem> {
         self.validate(dry_run)?;
         let group = Group::read(app, id)?;
-        if group.member_count() != Some(0) {
-            return Err(Problem::conflict(
-                "the group has members; stop its consumers first",
-            ));
-        }
+        let members = (group.member_count() != Some(0))
+            .then(|| "the group has members; stop its consumers first".to_owned());
+        let mut checks = Check::unless(
+            "group-idle",
+            Vec::from_iter(members),
+            "the group has no members",
+        );
         let selected = self.select(app, &group);
         let mut is_staged = group.staged_offsets().next().is_some();
         let external = app.gateway.external().filter(|_| !group.is_share());
@@ -193,11 +196,8 @@ impl ResetRequest {
                 .is_staged(id, selected.keys().cloned().collect())
                 .await?;
         }
-        if is_staged {
-            return Err(Problem::conflict(
-                "a transaction has staged offsets for the group; wait for it, or abort it",
-            ));
-        }
+        checks.extend(no_staged_offsets(id, is_staged));
+        Problem::enforce(&checks, &Policy::default())?;
         let selected = selected?;
         let topics = selected.keys().map(|it| it.0.clone()).collect();
         let logs = &TopicOffsets::fetch(app, topics).await?;
@@ -220,6 +220,7 @@ impl ResetRequest {
             source: Source::owner(&*app.gateway),
             dry_run,
             outcome: if dry_run { "would-reset" } else { "reset" }.to_owned(),
+            checks,
             offsets,
             warning: group.is_share().then(|| SHARE_WARNING.to_owned()),
         })

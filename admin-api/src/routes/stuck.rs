@@ -8,11 +8,9 @@ use crate::app::App;
 use crate::model::Findings;
 use crate::params::Params;
 use crate::problem::ApiResult;
+use crate::queries::explain::STALLED_MS;
 use crate::queries::search::Search;
 use crate::queries::stuck::{add_outcomes, find};
-
-/// The default minimum age. Healthy transactions block consumers too, but briefly.
-const MIN_AGE_MS: i64 = 5_000;
 
 /// List the transactions that block `read_committed` consumers, with causes and remedies.
 #[utoipa::path(
@@ -45,7 +43,7 @@ pub(crate) async fn stuck(State(app): State<App>, uri: Uri) -> ApiResult<Finding
         ],
     )?;
     let search = Search {
-        min_age_ms: params.number("min_age_ms")?.unwrap_or(MIN_AGE_MS),
+        min_age_ms: params.number("min_age_ms")?.unwrap_or(STALLED_MS),
         transactional_id: params.single("transactional_id")?.map(str::to_owned),
         group: params.single("group")?.map(str::to_owned),
         topic: params.single("topic")?.map(str::to_owned),

@@ -34,7 +34,7 @@ async fn the_list_shows_the_oldest_first_and_keeps_its_filters_in_links() {
 }
 
 #[tokio::test]
-async fn findings_are_bounded_and_take_five_passes_over_the_ids() {
+async fn findings_are_bounded_and_take_six_passes_over_the_ids() {
     let broker = Arc::new(FakeBroker::new());
     for n in 5..1_200 {
         let at = ("orders".to_owned(), n);
@@ -49,6 +49,6 @@ async fn findings_are_bounded_and_take_five_passes_over_the_ids() {
         .json();
     assert_eq!(found["findings"].as_array().unwrap().len(), 100);
     assert_eq!(found["truncated"], true);
-    // Three for the findings, and two for all their outcomes.
-    assert_eq!(broker.visits.load(Ordering::SeqCst), 5);
+    // Three for the findings, and three for all their outcomes.
+    assert_eq!(broker.visits.load(Ordering::SeqCst), 6);
 }

@@ -325,6 +325,13 @@ const BAD_REQUESTS: &[(&str, &str, &str, u16, &str)] = &[
     ("GET", "/api/v1/stuck?all", "", 400, "all"),
     ("GET", "/api/v1/hanging?all", "", 400, "all"),
     ("GET", "/api/v1/summary/transactions?all", "", 400, "all"),
+    (
+        "GET",
+        "/api/v1/transactions/open/checks?all",
+        "",
+        400,
+        "all",
+    ),
     ("GET", "/api/v1/events/transactions?all", "", 400, "all"),
     (
         "GET",

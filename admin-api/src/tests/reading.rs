@@ -229,7 +229,7 @@ async fn the_last_stable_offset_is_explained() {
     );
     assert_eq!(
         open["remedies"][1]["request"],
-        "POST /api/v1/transactions/open/abort"
+        "POST /api/v1/transactions/open/abort?strict=true"
     );
     let deciding = get_lso(1).await;
     assert_eq!(deciding["holder"]["standing"], "deciding");
@@ -241,7 +241,7 @@ async fn the_last_stable_offset_is_explained() {
     let remedy = &hostile["remedies"][1];
     assert_eq!(
         remedy["request"],
-        format!("POST {}/abort", path_of_segment(HOSTILE))
+        format!("POST {}/abort?strict=true", path_of_segment(HOSTILE))
     );
     assert!(!remedy["command"].as_str().unwrap().contains(HOSTILE));
     let hanging = get_lso(3).await;
@@ -249,7 +249,8 @@ async fn the_last_stable_offset_is_explained() {
     assert_eq!(hanging["holder"]["next"]["action"], "nothing");
     assert_eq!(
         hanging["remedies"][0]["command"],
-        "fencepost txn -b 127.0.0.1:9092 abort --topic orders --partition 3 --start-offset 0"
+        "fencepost txn -b 127.0.0.1:9092 abort --topic orders --partition 3 --start-offset 0 \
+         --strict"
     );
     let quiet = get_lso(4).await;
     assert_eq!((&quiet["heldBack"], quiet.get("holder")), (&json!(0), None));

@@ -154,9 +154,11 @@ impl Admin {
             401 => "missing or invalid token; pass --admin-token-file",
             _ => body["detail"].as_str().unwrap_or("unexpected response"),
         };
+        let text = format!("{}: {detail} ({status})", self.name);
         match status {
             400 => ClientError::Usage(detail.to_owned()),
-            _ => ClientError::Rejected(format!("{}: {detail} ({status})", self.name)),
+            404 => ClientError::NotFound(text),
+            _ => ClientError::Rejected(text),
         }
     }
 

@@ -207,12 +207,13 @@ pub async fn configured_groups(client: &mut Client) -> Result<Vec<String>, Clien
     Ok(groups.map(|it| it.resource_name.to_string()).collect())
 }
 
-/// Sets configs of a resource of type `kind`. An error message starts with `context`.
+/// Sets or only validates configs of a resource of type `kind`. An error starts with `context`.
 pub async fn set(
     client: &mut Client,
     kind: i8,
     name: &str,
     configs: &BTreeMap<String, String>,
+    validate_only: bool,
     context: &str,
 ) -> Result<(), ClientError> {
     let configs = configs.iter().map(|(key, value)| {
@@ -224,7 +225,9 @@ pub async fn set(
         .with_resource_type(kind)
         .with_resource_name(str_bytes(name))
         .with_configs(configs.collect());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(vec![resource])
+        .with_validate_only(validate_only);
     for it in client.call(None, |_| request).await?.responses {
         check_with_message(it.error_code, it.error_message.as_ref(), || {
             context.to_owned()

@@ -156,7 +156,7 @@ impl Connection {
         let address = &self.address;
         let unsupported = || {
             let name = ApiKey::try_from(key).map_or("API".to_owned(), |api| format!("{api:?}"));
-            ClientError::Rejected(format!(
+            ClientError::NotFound(format!(
                 "{address} supports no compatible version of {name} (key {key})"
             ))
         };

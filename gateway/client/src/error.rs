@@ -13,6 +13,9 @@ pub enum ClientError {
     /// The request was rejected without an error code, or its response cannot be used.
     #[error("{0}")]
     Rejected(String),
+    /// The broker does not have the API, or the admin API does not have the path.
+    #[error("{0}")]
+    NotFound(String),
     /// The caller's input is invalid.
     #[error("{0}")]
     Usage(String),
@@ -33,6 +36,13 @@ impl ClientError {
     /// Whether the broker responded with this error.
     pub fn is(&self, wanted: ResponseError) -> bool {
         matches!(self, Self::Kafka { error, .. } if *error == wanted)
+    }
+
+    /// Whether this client can never get a response: the API or an ACL is missing.
+    pub fn is_withheld(&self) -> bool {
+        matches!(self, Self::NotFound(_))
+            || self.is(ResponseError::UnsupportedVersion)
+            || self.is_unauthorized()
     }
 
     /// Whether an ACL is missing.

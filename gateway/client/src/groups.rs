@@ -145,6 +145,45 @@ async fn describe_consumer_group(
     ))
 }
 
+/// The topics that are assigned to the members of those groups that batched requests can describe.
+/// `decode` reads the assignment of a classic member.
+pub async fn batched_assignments(
+    client: &mut Client,
+    groups: &[GroupListing],
+    decode: impl Fn(&DescribedGroup) -> Vec<String>,
+) -> BTreeMap<String, Vec<String>> {
+    let mut found = BTreeMap::new();
+    for batch in batches(groups) {
+        let address = Some(&*batch[0].coordinator);
+        let ids = |kinds: &[&str]| {
+            let groups = batch.iter();
+            let groups = groups.filter(|it| kinds.contains(&&*it.kind.to_lowercase()));
+            groups.map(|it| GroupId(str_bytes(&it.group))).collect()
+        };
+        let request = DescribeGroupsRequest::default().with_groups(ids(&["", "classic"]));
+        let classic = client.call(address, |_| request).await.into_iter();
+        let classic = classic.flat_map(|it| it.groups);
+        let classic = classic.filter(|it| it.error_code == 0);
+        found.extend(classic.map(|it| (it.group_id.to_string(), decode(&it))));
+        let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids(&["consumer"]));
+        let described = client.call(address, |_| request).await.into_iter();
+        let described = described.flat_map(|it| it.groups);
+        for group in described.filter(|it| it.error_code == 0) {
+            let members = group.members.iter();
+            let topics = members.flat_map(|it| &it.assignment.topic_partitions);
+            let topics = topics.map(|it| it.topic_name.to_string()).collect();
+            found.insert(group.group_id.to_string(), topics);
+        }
+    }
+    found
+}
+
+/// The groups that one request may name.
+fn batches(groups: &[GroupListing]) -> impl Iterator<Item = &[GroupListing]> {
+    let by_coordinator = groups.chunk_by(|a, b| a.coordinator == b.coordinator);
+    by_coordinator.flat_map(|it| it.chunks(100))
+}
+
 /// An offset that a group has committed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CommittedOffset {
@@ -218,8 +257,7 @@ pub async fn batched_offsets(
     require_stable: bool,
 ) -> BTreeMap<String, BTreeMap<PartitionId, CommittedOffset>> {
     let mut found = BTreeMap::new();
-    let by_coordinator = groups.chunk_by(|a, b| a.coordinator == b.coordinator);
-    for batch in by_coordinator.flat_map(|it| it.chunks(100)) {
+    for batch in batches(groups) {
         let request = OffsetFetchRequest::default()
             .with_require_stable(require_stable)
             .with_groups(batch.iter().map(|it| all_topics_of(&it.group)).collect());

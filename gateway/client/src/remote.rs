@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use gateway_formats::guard::UNKNOWN_TAGS_MAX;
+use kafka_protocol::messages::describe_producers_response::ProducerState;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::protocol::StrBytes;
@@ -19,12 +20,15 @@ use super::produce::Produce;
 use super::retry::Retry;
 use super::topic_ids::TOPIC_ID_VERSION;
 use super::topics::{Cluster, PartitionId, omitted_error};
+use super::transactions::producers_request;
 use super::{Client, ConnectOptions, is_retriable};
 
 /// Bytes of a Fetch response, unless its first batch is larger.
 const FETCH_LEN: i32 = 4 << 20;
 /// How long a Fetch waits for new records.
 const POLL_WAIT_MS: i32 = 100;
+/// Partitions in one DescribeProducers request.
+const PRODUCERS_PARTITIONS_MAX: usize = 1_000;
 const UNKNOWN_TOPIC: i16 = 3;
 const LEADER_NOT_AVAILABLE: i16 = 5;
 const OFFSET_NOT_AVAILABLE: i16 = 78;
@@ -273,6 +277,34 @@ impl ClusterClient {
                 Ok(replies.collect())
             };
         self.call_leaders(tps.into_iter().collect(), send).await
+    }
+
+    /// The producers that each partition remembers. `tps` must be sorted.
+    pub async fn producers<'a>(
+        &mut self,
+        tps: impl IntoIterator<Item = &'a PartitionId>,
+    ) -> PerPartition<Vec<ProducerState>> {
+        let send = async |client: &mut Client, _: &Cluster, leader: &str, tps: &[&PartitionId]| {
+            let mut replies = Vec::new();
+            for tps in tps.chunks(PRODUCERS_PARTITIONS_MAX) {
+                let tps: Vec<_> = tps.iter().copied().cloned().collect();
+                let request = producers_request(&tps);
+                for topic in client.call(Some(leader), |_| request).await?.topics {
+                    replies.extend(topic.partitions.into_iter().map(|it| {
+                        let tp = PartitionId::new(&topic.name, it.partition_index);
+                        (tp, it.error_code, None, it.active_producers)
+                    }));
+                }
+            }
+            Ok(replies)
+        };
+        let tps: Vec<_> = tps.into_iter().collect();
+        let mut outcomes = self.call_leaders(tps.clone(), send).await;
+        for tp in tps {
+            let outcome = outcomes.entry(tp.clone());
+            outcome.or_insert_with(|| Err(omitted_error(tp)));
+        }
+        outcomes
     }
 
     /// Fetches from these offsets, which may be at the end of their logs.

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
+use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use kafka_protocol::messages::{
     DescribeProducersRequest, DescribeTransactionsRequest, DescribeTransactionsResponse,
-    InitProducerIdRequest, WriteTxnMarkersRequest,
+    InitProducerIdRequest, ListTransactionsRequest, WriteTxnMarkersRequest,
 };
 
 use super::error::{ClientError, check};
@@ -94,6 +95,21 @@ impl SlotProbe {
 pub fn describe_request(ids: &[impl AsRef<str>]) -> DescribeTransactionsRequest {
     let ids = ids.iter().map(|id| str_bytes(id.as_ref()).into());
     DescribeTransactionsRequest::default().with_transactional_ids(ids.collect())
+}
+
+/// The transactional IDs of every broker.
+pub async fn list_all(client: &mut Client) -> Result<Vec<TransactionState>, ClientError> {
+    let mut all = Vec::new();
+    for address in client.brokers().await?.values() {
+        let build = |_| ListTransactionsRequest::default();
+        let response = client.call_when_loaded(address, build, |it| it.error_code);
+        let response = response.await?;
+        check(response.error_code, || {
+            format!("ListTransactions on {address}")
+        })?;
+        all.extend(response.transaction_states);
+    }
+    Ok(all)
 }
 
 /// `tps` must be sorted.

@@ -74,7 +74,12 @@ async fn id_denial(
     acls: &[AclCreation],
 ) -> Result<Option<String>, ClientError> {
     let request = describe_request(&sample_names(acls, TRANSACTIONAL_ID));
-    let ids = client.call(None, |_| request).await?.transaction_states;
+    let ids = match client.call(None, |_| request).await {
+        Err(error) if error.is_withheld() => {
+            return Ok(Some(format!("transactional ids may be hidden: {error}")));
+        }
+        response => response?.transaction_states,
+    };
     let denied = ids
         .iter()
         .find(|it| it.error_code == ResponseError::TransactionalIdAuthorizationFailed.code());
@@ -138,6 +143,14 @@ pub async fn hidden_topics(
                 .flat_map(|it| &it.topics)
                 .map(|it| it.name.to_string()),
         );
+    }
+    // Redpanda denies the request with empty directories, and without an error.
+    if cluster
+        .partitions
+        .keys()
+        .any(|it| !names.contains(&it.topic))
+    {
+        return Ok(None);
     }
     names.retain(|it| !cluster.topics.contains_key(it));
     // The others were just created or deleted.

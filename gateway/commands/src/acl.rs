@@ -180,6 +180,21 @@ fn to_row(acl: &AclCreation) -> AclRow {
     }
 }
 
+/// An ACL in words, with all that identifies it.
+pub fn describe(acl: &AclCreation) -> String {
+    let it = to_row(acl);
+    format!(
+        "{} {} on {} {} {:?} for {:?} from {}",
+        it.permission,
+        it.operation,
+        it.pattern_type,
+        it.resource_type,
+        it.name,
+        it.principal,
+        it.host
+    )
+}
+
 impl Acl {
     /// Runs the command.
     pub fn run(self) -> Running<'static> {

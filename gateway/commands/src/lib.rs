@@ -4,6 +4,7 @@
 #![allow(missing_docs, missing_debug_implementations, reason = "internal")]
 
 pub mod acl;
+pub mod checks;
 pub mod connect;
 pub mod consume;
 pub mod faults;

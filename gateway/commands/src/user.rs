@@ -149,6 +149,12 @@ fn read_password(path: &std::path::Path) -> Result<String, Failure> {
     Ok(password.to_owned())
 }
 
+/// The user and mechanism of every credential.
+pub async fn describe_all(client: &mut Client) -> Result<impl Iterator<Item = String>, Failure> {
+    let all = list(client, None).await?.into_iter();
+    Ok(all.map(|it| format!("{} of user {:?}", it.mechanism, it.user)))
+}
+
 async fn list(client: &mut Client, user: Option<&str>) -> Result<Vec<Credential>, Failure> {
     let users = user.map(|it| vec![UserName::default().with_name(str_bytes(it))]);
     let request = DescribeUserScramCredentialsRequest::default().with_users(users);

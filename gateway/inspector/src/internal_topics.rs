@@ -1,53 +1,15 @@
-//! Decodes the records of Kafka's internal topics. Their formats only gain tagged fields (KIP-915).
-
-use std::ops::ControlFlow;
+//! Decodes the records of `__transaction_state`.
 
 use bytes::Buf as _;
 use coordinator::machine::txn::{TxnEntry, TxnState};
-use gateway_client::batches::{self, FetchedRecord, ReadOptions};
 use gateway_client::compact;
-use kafka_protocol::messages::fetch_response::PartitionData;
+use gateway_client::internal_topics::{count, string};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 /// Sets the start of a transaction, -1 for none. It also stands in for the transaction's number.
 pub(super) fn set_start(entry: &mut TxnEntry, start_ms: i64) {
     entry.start_ms = (start_ms >= 0).then_some(start_ms);
     entry.txn_seq = u64::try_from(start_ms).unwrap_or(0);
-}
-
-/// Visits the fetched records from `position` on, except markers. Returns the next position.
-pub(super) fn visit(
-    data: PartitionData,
-    position: i64,
-    mut visitor: impl FnMut(&FetchedRecord<'_>),
-) -> Result<i64, String> {
-    let options = ReadOptions {
-        position,
-        end_offset: i64::MAX,
-        last_stable_offset: 0,
-        aborted: Vec::new(),
-        shows_all: false,
-    };
-    batches::read(data.records.unwrap_or_default(), &options, |record| {
-        visitor(record);
-        ControlFlow::Continue(())
-    })
-}
-
-/// The length of an array; 0 for null.
-fn count(bytes: &mut &[u8], is_flexible: bool) -> Option<usize> {
-    if is_flexible {
-        return compact::count(bytes);
-    }
-    Some(usize::try_from(bytes.try_get_i32().ok()?).unwrap_or(0))
-}
-
-fn string<'a>(bytes: &mut &'a [u8], is_flexible: bool) -> Option<&'a str> {
-    if is_flexible {
-        return compact::string(bytes);
-    }
-    let len = usize::from(bytes.try_get_u16().ok()?);
-    std::str::from_utf8(bytes.split_off(..len)?).ok()
 }
 
 /// The transactional ID in a `TransactionLogKey`; `None` for another type of key.
@@ -86,37 +48,6 @@ pub(super) fn txn_value(mut bytes: &[u8]) -> Option<TxnEntry> {
     entry.last_update_ms = bytes.try_get_i64().ok()?;
     set_start(&mut entry, bytes.try_get_i64().ok()?);
     Some(entry)
-}
-
-/// An offset commit in `__consumer_offsets`.
-pub(super) struct OffsetCommit<'a> {
-    pub(super) group: &'a str,
-    pub(super) topic: &'a str,
-    pub(super) partition: i32,
-    pub(super) offset: i64,
-    pub(super) leader_epoch: i32,
-    pub(super) metadata: &'a str,
-}
-
-/// Decodes an `OffsetCommitKey` and its value; `None` for another type of record.
-pub(super) fn offset_commit<'a>(
-    mut key: &'a [u8],
-    mut value: &'a [u8],
-) -> Option<OffsetCommit<'a>> {
-    key.try_get_u16().ok().filter(|version| *version <= 1)?;
-    let version = value.try_get_i16().ok()?;
-    Some(OffsetCommit {
-        group: string(&mut key, false)?,
-        topic: string(&mut key, false)?,
-        partition: key.try_get_i32().ok()?,
-        offset: value.try_get_i64().ok()?,
-        leader_epoch: if version >= 3 {
-            value.try_get_i32().ok()?
-        } else {
-            -1
-        },
-        metadata: string(&mut value, version >= 4)?,
-    })
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_client::error::{ClientError, check};
 use gateway_client::fetch::{Fetch, OFFSET_OUT_OF_RANGE};
+use gateway_client::internal_topics::visit;
 use gateway_client::list_offsets::Isolation;
 use gateway_client::topics::PartitionId;
 use gateway_client::transactions::{TXN_TOPIC, slot_of};
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 
 use super::HistoryScope;
 use super::history::History;
-use super::internal_topics::{txn_key, txn_value, visit};
+use super::internal_topics::{txn_key, txn_value};
 use super::snapshot::Snapshot;
 
 const FETCH: Fetch = Fetch {

@@ -123,6 +123,9 @@ async function dryRun(page, action, within = page) {
 }
 
 async function submit(page, action, reason) {
+  for (const risk of await page.getByLabel("Committed records may be lost").all()) {
+    await risk.check();
+  }
   await page.getByLabel("Reason").fill(reason);
   const response = page.waitForResponse((it) => it.request().method() === "POST");
   await page.getByRole("button", { name: action, exact: true }).click();

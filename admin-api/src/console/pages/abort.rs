@@ -5,9 +5,12 @@
 use axum::body::Bytes;
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
+use crate::checks::{Check, Verdict};
 use crate::console::components::{
-    client, detail_heading, group_link, partition_link, producer, truncated_list, txn_path,
+    badge, client, detail_heading, group_link, partition_link, producer, truncated_list, txn_path,
 };
 use crate::console::layout::{Page, STUCK, render};
 use crate::console::page_request::{PageError, PageRequest, url};
@@ -36,6 +39,29 @@ pub(super) fn button(id: &str, (pid, epoch): (i64, i16), txn_seq: u64) -> Markup
 pub(super) struct Confirmation {
     /// Absent in the first step.
     pub(super) reason: Option<String>,
+    /// The [`risks`] that the user has accepted.
+    #[serde(default)]
+    accepted: String,
+}
+
+/// Names the checks that do not hold, so that a confirmation covers only what the page showed.
+fn risks(checks: &[Check]) -> String {
+    let open = checks.iter().filter(|it| !it.holds());
+    let names = open.map(|it| format!("{}:{}", it.name, it.result.name()));
+    names.collect::<Vec<_>>().join(",")
+}
+
+fn check_list(checks: &[Check]) -> Markup {
+    html! {
+        h3 { "Checks" }
+        ul.checks {
+            @for check in checks {
+                li {
+                    (badge(check.result.name())) " " code { (check.name) } ": " (check.detail) "."
+                }
+            }
+        }
+    }
 }
 
 impl Confirmation {
@@ -43,15 +69,63 @@ impl Confirmation {
         serde_urlencoded::from_bytes(body).unwrap_or_default()
     }
 
+    /// Aborts, if the user has given a reason and accepted every check that does not hold.
+    /// Otherwise does a dry run, which no check stops.
+    pub(super) async fn abort<T: DeserializeOwned>(
+        &self,
+        request: &PageRequest,
+        path: &str,
+        body: Value,
+    ) -> Result<T, PageError> {
+        let post = async |query| request.post(&format!("{path}?{query}"), body.clone()).await;
+        if self.has_reason() {
+            match post("strict=true").await {
+                Err(error) if error.checks.is_empty() => return Err(error),
+                Err(error) if risks(&error.checks) != self.accepted => {}
+                Err(_) if self.accepted.contains(":fails") => return post("force=true").await,
+                Err(error) if error.status == 409 => return post("strict=false").await,
+                // With `force`, the evidence that is read next could not stop the abort.
+                Err(_) => {}
+                done => return done,
+            }
+        }
+        post("dry_run=true&force=true").await
+    }
+
     pub(super) fn has_reason(&self) -> bool {
         self.reason.as_ref().is_some_and(|it| !it.trim().is_empty())
     }
 
-    /// The form that asks for the reason, and posts it to `action`.
-    pub(super) fn form(&self, action: &str, label: &str, cancel_url: &str) -> Markup {
+    /// The form that shows the checks, asks for the reason, and posts it to `action`.
+    pub(super) fn form(
+        &self,
+        action: &str,
+        label: &str,
+        cancel_url: &str,
+        checks: &[Check],
+    ) -> Markup {
+        let risks = risks(checks);
+        let has_reason = self.has_reason();
+        let has_failed = checks.iter().any(|it| it.result == Verdict::Fails);
         html! {
             form.confirm method="post" action=(action) {
-                @if self.reason.is_some() { p.notice.bad role="alert" { "Enter a reason." } }
+                @if !checks.is_empty() { (check_list(checks)) }
+                @if self.reason.is_some() {
+                    p.notice.bad role="alert" {
+                        @if has_reason { "Nothing was changed. Review the checks, and confirm." }
+                        @else { "Enter a reason." }
+                    }
+                }
+                @if !has_failed && checks.iter().any(|it| it.unreachable) {
+                    p.notice.bad { "The abort cannot continue until that evidence can be read." }
+                } @else if !risks.is_empty() {
+                    label.accept {
+                        input type="checkbox" name="accepted" value=(risks) required;
+                        @if has_failed { "Override the failed check. " }
+                        @else { "Continue although a check is unknown. " }
+                        "Committed records may be lost."
+                    }
+                }
                 label {
                     "Reason, for the audit log"
                     input name="reason" required maxlength="256" autocomplete="off";
@@ -72,6 +146,7 @@ impl Confirmation {
         verb: &str,
         name: &str,
         effects: &Markup,
+        checks: &[Check],
         cancel_url: &str,
     ) -> Page {
         let (title, noun) = (format!("{verb} transaction"), verb.to_lowercase());
@@ -84,7 +159,7 @@ impl Confirmation {
                     ul.effects { (effects) }
                     p { strong { "This cannot be undone." } }
                 }
-                (self.form(&request.with_param("", ""), &title, cancel_url))
+                (self.form(&request.with_param("", ""), &title, cancel_url, checks))
             }
         };
         Page::fixed(&title, body)
@@ -119,18 +194,14 @@ pub(super) async fn respond(request: &PageRequest, outcome: Result<Step, PageErr
 pub(crate) async fn transaction(request: PageRequest, body: Bytes) -> Response {
     let (confirmation, id) = (Confirmation::read(&body), request.path_param("id"));
     let outcome = async {
-        let path = format!(
-            "transactions/{}/abort?dry_run={}",
-            encode_segment(id),
-            !confirmation.has_reason()
-        );
+        let path = format!("transactions/{}/abort", encode_segment(id));
         let body = serde_json::json!({
             "producerId": integer_param(&request, "producer_id")?,
             "producerEpoch": integer_param(&request, "producer_epoch")?,
             "txnSeq": integer_param(&request, "txn_seq")?,
             "reason": confirmation.reason,
         });
-        let result: AbortOutcome = request.post(&path, body).await?;
+        let result: AbortOutcome = confirmation.abort(&request, &path, body).await?;
         let page = txn_path(id);
         if result.dry_run {
             return Ok(Step::Confirm(confirmation.page(
@@ -138,6 +209,7 @@ pub(crate) async fn transaction(request: PageRequest, body: Bytes) -> Response {
                 "Abort",
                 id,
                 &effects(&result),
+                &result.checks,
                 &page,
             )));
         }

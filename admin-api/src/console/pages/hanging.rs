@@ -53,10 +53,14 @@ async fn submit(request: &PageRequest, body: &[u8], verb: &str) -> Result<Step, 
     let pid = integer_param(request, "producer_id")?;
     let offset = integer_param(request, "start_offset")?;
     let partition_path = format!("topics/{}/partitions/{partition}", encode_segment(topic));
-    let (action, dry_run) = (verb.to_lowercase(), !confirmation.has_reason());
-    let path = format!("{partition_path}/producers/{pid}/{action}?dry_run={dry_run}");
+    let path = format!("{partition_path}/producers/{pid}/{}", verb.to_lowercase());
     let body = serde_json::json!({ "startOffset": offset, "reason": confirmation.reason });
-    let result: HangingAbort = request.post(&path, body).await?;
+    let result: HangingAbort = if verb == "Abort" {
+        confirmation.abort(request, &path, body).await?
+    } else {
+        let path = format!("{path}?dry_run={}", !confirmation.has_reason());
+        request.post(&path, body).await?
+    };
     if !result.dry_run {
         return Ok(Step::Done(format!("/ui/{partition_path}?offset={offset}")));
     }
@@ -66,6 +70,7 @@ async fn submit(request: &PageRequest, body: &[u8], verb: &str) -> Result<Step, 
         verb,
         &name,
         &effects(&result),
+        &result.checks,
         STUCK.1,
     )))
 }
@@ -81,7 +86,6 @@ fn effects(result: &HangingAbort) -> Markup {
         li {
             "Write " (marker) " marker for producer "
             (producer(txn.producer_id, txn.producer_epoch)) " to this partition only."
-            @if let Some(outcome) = &txn.outcome { (evidence(outcome)) }
         }
         li {
             "Make " code { "read_committed" } " consumers " (reaction) " its records from offset "

@@ -84,9 +84,10 @@ pub(crate) async fn submit(request: PageRequest, body: Bytes) -> Response {
         PATH,
         FIELDS.iter().filter_map(|name| Some((*name, field(name)?))),
     );
-    let form = confirmation.form(&action, "Reset offsets", &group_path(id));
     render(&request, GROUPS, async {
-        Ok(dry_run_page(id, &result?, &form))
+        let plan = result?;
+        let form = confirmation.form(&action, "Reset offsets", &group_path(id), &plan.checks);
+        Ok(dry_run_page(id, &plan, &form))
     })
     .await
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use admin_api::checks::no_staged_offsets;
 use clap::Args;
 use gateway_client::list_offsets::{EARLIEST, LATEST, offsets_at};
 use gateway_client::remote::all;
@@ -12,11 +13,13 @@ use gateway_formats::text::read_text;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
+use kafka_protocol::error::ResponseError;
 use serde::Serialize;
 
 use super::plan::{self, Plan};
 use super::scope::{self, Topics};
 use super::{GroupArgs, partial_result};
+use crate::checks::{Policy, require};
 use crate::output::{Columns, Failure, Format, Row, check, or_dash, print_diagnostic, render};
 
 /// Maximum size of a `--from-file` file, in MiB.
@@ -224,7 +227,15 @@ impl Reset {
         target: &Target,
     ) -> Result<(Vec<ResetRow>, Option<Failure>), Failure> {
         let is_share = require_inactive(client, group, self.groups.share).await?;
-        let committed = current_offsets(client, group, is_share).await?;
+        // These two would overwrite a staged offset with one computed from its predecessor.
+        let is_relative = matches!(target, Target::Current | Target::Shift(_));
+        let committed = current_offsets(client, group, is_share, is_relative && self.execute).await;
+        let is_staged = committed
+            .as_ref()
+            .is_err_and(|it| it.is(ResponseError::UnstableOffsetCommit));
+        let checks = no_staged_offsets(group, is_staged);
+        require(&checks, &Policy::default(), "its offsets were not reset")?;
+        let committed = committed?;
         let from_file = match target {
             Target::FromFile(plan) => plan.offsets_for(group),
             _ => BTreeMap::new(),
@@ -321,13 +332,13 @@ async fn current_offsets(
     client: &mut Client,
     group: &str,
     is_share: bool,
+    require_stable: bool,
 ) -> Result<BTreeMap<PartitionId, Option<i64>>, Failure> {
     if is_share {
         let offsets = all(share_groups::offsets(client, group).await?)?;
         return Ok(offsets.into_iter().map(|(tp, it)| (tp, it.start)).collect());
     }
-    // `false` is OffsetFetch's `require_stable`.
-    let offsets = groups::committed_offsets(client, group, false).await?;
+    let offsets = groups::committed_offsets(client, group, require_stable).await?;
     Ok(offsets
         .into_iter()
         .map(|(tp, it)| (tp, Some(it.offset)))

@@ -111,7 +111,7 @@ impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Kafka { error, text } => Self::Kafka { error, text },
-            ClientError::Rejected(reason) => Self::Rejected(reason),
+            ClientError::Rejected(reason) | ClientError::NotFound(reason) => Self::Rejected(reason),
             ClientError::Usage(reason) => Self::Usage(reason),
             ClientError::Unreachable(reason) => Self::Unreachable(reason),
             ClientError::TimedOut(reason) => Self::TimedOut(reason),

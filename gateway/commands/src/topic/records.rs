@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use gateway_client::Client;
-use gateway_client::list_offsets::{EARLIEST, LATEST, offsets_at};
+use gateway_client::remote::{Bounds, ClusterClient, all};
 use gateway_client::topics::{Cluster, PartitionId, str_bytes};
 use gateway_formats::text::read_text;
 use kafka_protocol::messages::delete_records_request::{
@@ -15,10 +15,12 @@ use kafka_protocol::messages::{DeleteRecordsRequest, TopicName};
 use serde::{Deserialize, Serialize};
 
 use super::{Outcome, missing_result};
+use crate::checks::{Check, Policy, require};
 use crate::output::{Columns, Failure, Row, check};
 
 /// The DeleteRecords offset that means the high watermark.
 const HIGH_WATERMARK: i64 = -1;
+const ALLOW_UNSTABLE: &str = "allow-unstable";
 /// Maximum size of the offset file, in MiB.
 const FILE_MIB_MAX: u64 = 16;
 
@@ -53,6 +55,10 @@ pub(super) struct DeleteRecords {
     /// Show the new log start offsets without deleting records
     #[arg(long)]
     dry_run: bool,
+    /// Also delete records from an open transaction's first on, which no read_committed consumer
+    /// has read
+    #[arg(long)]
+    allow_unstable: bool,
 }
 
 fn before(text: &str) -> Result<i64, String> {
@@ -89,36 +95,34 @@ impl Row for DeletionRow {
 impl DeleteRecords {
     pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<DeletionRow>, Failure> {
         let (cluster, targets) = self.target_offsets(client).await?;
-        let leaders = cluster.leaders();
         // Fail before any deletion if a partition is unknown or has no leader.
         for topic_partition in targets.keys() {
             cluster.leader(topic_partition)?;
         }
-        let starts = offsets_at(client, &leaders, targets.keys(), EARLIEST).await?;
-        let ends = offsets_at(client, &leaders, targets.keys(), LATEST).await?;
+        let mut remote = ClusterClient {
+            client: client.fork(),
+            cluster: cluster.clone().into(),
+        };
+        let bounds = all(remote.bounds(targets.keys()).await)?;
+        let policy = Policy::default().with(ALLOW_UNSTABLE, self.allow_unstable);
+        require(&checks(&targets, &bounds), &policy, "nothing was deleted")?;
         let mut outcome = Outcome::new();
         for (topic_partition, offset) in &targets {
-            let lookup = |offsets: &BTreeMap<PartitionId, Option<i64>>| {
-                offsets.get(topic_partition).copied().flatten().unwrap_or(0)
+            let Bounds { start, end, .. } = bounds[topic_partition];
+            // Records that arrive from now on were not checked.
+            let offset = if *offset == HIGH_WATERMARK {
+                end
+            } else {
+                *offset
             };
-            let (start, end) = (lookup(&starts), lookup(&ends));
-            let result = if *offset > end {
-                Err(Failure::Rejected(format!(
-                    "offset {offset} is past the end of {topic_partition}, which is at {end}"
-                )))
-            } else if self.dry_run {
-                let low = if *offset == HIGH_WATERMARK {
-                    end
-                } else {
-                    *offset
-                };
-                Ok(low.max(start))
+            let result = if self.dry_run {
+                Ok(offset.max(start))
             } else {
                 delete(
                     client,
                     cluster.leader(topic_partition)?,
                     topic_partition,
-                    *offset,
+                    offset,
                 )
                 .await
             };
@@ -167,6 +171,36 @@ impl DeleteRecords {
             .map(|topic_partition| (topic_partition, offset));
         Ok((cluster, targets.collect()))
     }
+}
+
+/// An offset past the end shows that the offsets were meant for another log.
+fn checks(
+    targets: &BTreeMap<PartitionId, i64>,
+    bounds: &BTreeMap<PartitionId, Bounds>,
+) -> Vec<Check> {
+    let mut outside = Vec::new();
+    let mut unstable = Vec::new();
+    for (id, &offset) in targets {
+        let Bounds { stable, end, .. } = bounds[id];
+        if offset > end {
+            outside.push(format!(
+                "offset {offset} is past the end of {id}, which is at {end}"
+            ));
+        } else if stable < end && (offset > stable || offset == HIGH_WATERMARK) {
+            unstable.push(format!(
+                "{id} has an open transaction from offset {stable}, which could commit without \
+                 its records"
+            ));
+        }
+    }
+    let mut checks = Check::unless("within-log", outside, "every offset is within its log");
+    let stable = Check::unless("stable", unstable, "no open transaction loses records");
+    checks.extend(
+        stable
+            .into_iter()
+            .map(|it| it.overridden_by(ALLOW_UNSTABLE)),
+    );
+    checks
 }
 
 /// Sends DeleteRecords for one partition, and returns its new low watermark.

@@ -7,12 +7,12 @@ use admin_api::views::OFFSETS_TOPIC;
 use coordinator::machine::group::offsets::{StagedOffset, StagedTxn};
 use coordinator::machine::producer::ProducerEntry;
 use gateway_client::error::ClientError;
+use gateway_client::internal_topics::{offset_commit, visit};
 use gateway_client::list_offsets::Isolation;
 use gateway_client::topics::PartitionId;
 use store_adapter::ids::ProducerId;
 
 use super::Poll;
-use crate::internal_topics::{offset_commit, visit};
 use crate::snapshot::Snapshot;
 
 /// Bytes that are read from a transaction's first offset commit on, in steps until its last.

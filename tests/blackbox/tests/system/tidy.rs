@@ -137,7 +137,10 @@ fn crates_depend_only_on_what_the_graph_allows() {
             "gateway-client",
             vec!["gateway-formats", "gateway-schemas", "store-adapter"],
         ),
-        ("gateway-commands", vec!["gateway-client", "coordinator"]),
+        (
+            "gateway-commands",
+            vec!["gateway-client", "admin-api", "coordinator"],
+        ),
         ("gateway-inspector", vec!["gateway-client", "admin-api"]),
         (
             "gateway-migration",

@@ -53,7 +53,7 @@ async fn open_transaction_appears_in_every_endpoint() {
     );
     assert_eq!(lso["holder"]["transactionalId"], HOSTILE.0);
     assert_eq!(lso["holder"]["standing"], "ongoing");
-    let request = format!("POST {path}/abort");
+    let request = format!("POST {path}/abort?strict=true");
     assert_eq!(lso["remedies"][1]["request"], request);
     let producers = site
         .json("/api/v1/topics/orders/partitions/0/producers")

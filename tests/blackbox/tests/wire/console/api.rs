@@ -203,7 +203,7 @@ async fn finding_names_the_blocked_groups_and_offsets() {
 async fn a_remedy_aborts_only_the_transaction_of_its_finding() {
     let mut site = Console::start(&[]).await;
     let session = site.open_txn("x", "a=0 a=1 a=2").await;
-    let trim = "topic delete-records t -p 0 --before 2";
+    let trim = "topic delete-records t -p 0 --before 2 --allow-unstable";
     site.gateway.command(trim, "").unwrap();
     let find = |site: &Console| site.json("stuck?min_age_ms=0")["findings"][0].take();
     let stale = find(&site);
@@ -214,7 +214,8 @@ async fn a_remedy_aborts_only_the_transaction_of_its_finding() {
     site.write("x", next, 0, "a=4").await;
     let abort = |finding: &serde_json::Value, code| {
         let command = finding["remedies"][1]["command"].as_str().unwrap();
-        expect(code, command.trim_start_matches("fencepost "));
+        let command = command.trim_start_matches("fencepost ");
+        expect(code, &format!("{command} --admin {}", site.admin));
     };
     abort(&stale, 1);
     let (path, body) = (
@@ -313,7 +314,18 @@ async fn only_a_hanging_transaction_can_be_aborted_on_its_partition() {
     let action = super::pages::action(&site.get("/ui/stuck?min_age_ms=0").body, "abort-hanging");
     assert!(site.submit(&action, "").body.contains("This was a dry run"));
     assert_eq!(site.json("hanging")["findings"][0]["heldBack"], 1);
-    assert_eq!(site.submit(&action, "reason=orphan").status, 303);
+    for unconfirmed in [
+        "reason=orphan",
+        "reason=orphan&accepted=not-committed:fails",
+    ] {
+        let page = site.submit(&action, unconfirmed).body;
+        assert!(
+            page.contains("Continue although a check is unknown"),
+            "{page}"
+        );
+    }
+    let confirmed = "reason=orphan&accepted=not-committed:unknown";
+    assert_eq!(site.submit(&action, confirmed).status, 303);
     assert_eq!(abort("t", late.0, 1), 412);
     let labels = pluck(&site.json(RECORDS)["records"], "status");
     assert_eq!(labels, json!(["open", "aborted", "marker"]));

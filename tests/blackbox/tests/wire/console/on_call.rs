@@ -192,7 +192,11 @@ async fn group_names_its_blocker(site: &mut Console) {
 
     let abort = action(&site.get("/ui/transactions/slow").body, "abort");
     assert!(site.submit(&abort, "").body.contains("3 records"));
-    assert_eq!(site.submit(&abort, "reason=why").status, 303);
+    assert_eq!(
+        site.submit(&abort, "reason=why&accepted=own-records:unknown")
+            .status,
+        303
+    );
     site.await_text("/ui/stuck?min_age_ms=0", "No stuck consumers.");
     assert!(!site.get("/ui/groups").body.contains(">blocked<"));
 }
@@ -250,7 +254,10 @@ async fn aborts_through_the_kafka_protocol_are_audited_with_their_principal() {
     for verb in [
         fence,
         fence,
-        "abort --topic t --partition 1 --start-offset 0",
+        &format!(
+            "abort --topic t --partition 1 --start-offset 0 --admin {}",
+            site.admin
+        ),
     ] {
         expect(
             0,

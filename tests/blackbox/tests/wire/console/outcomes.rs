@@ -185,7 +185,10 @@ async fn a_transaction_whose_records_were_deleted_is_listed() {
     site.write_with_version(9, "x", (7, 0), (0, "k=late")).await;
     site.commit("g", 1).await;
     site.gateway
-        .command("topic delete-records t -p 0 --before 1", "")
+        .command(
+            "topic delete-records t -p 0 --before 1 --allow-unstable",
+            "",
+        )
         .unwrap();
     for path in ["hanging", "stuck?min_age_ms=0&group=g"] {
         assert_eq!(

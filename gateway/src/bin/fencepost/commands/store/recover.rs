@@ -8,6 +8,7 @@ use clap::Args;
 use coordinator::service::cluster::{StoreContents, recover};
 use coordinator::volume::format::{AssignmentFile, Format as _, decode};
 use coordinator::volume::layout::StateFile;
+use gateway_commands::checks::{Check, Policy, Verdict, require};
 use gateway_commands::output::{Columns, Failure, Format, Row, help, render};
 use serde::Serialize;
 use store_adapter::ids::{LogId, OwnerEpoch, ProducerEpoch, ShardId};
@@ -22,6 +23,9 @@ use super::location::{Location, host_for};
 use super::producers::{Scan, scan};
 use super::shard::{Shard, cluster_id, parse_server};
 use super::{archive, ensure_stopped, to_failure};
+
+const ORIGINAL_IS_GONE: &str = "original-is-gone";
+const ACCEPT_MISSING: &str = "accept-missing-objects";
 
 #[derive(Debug, Clone, Args)]
 #[group(skip)]
@@ -147,24 +151,17 @@ impl Recover {
         let Some(name) = server.archive() else {
             return Ok(Vec::new());
         };
-        if archive::call(env, server, |it| it.is_original()).await? && !self.original_is_gone {
-            return Err(to_failure(&format!(
-                "a cluster has used {name}, and this recovery would take it away from that \
-                 cluster; name a copy under another bucket or prefix, or pass --original-is-gone"
-            )));
-        }
+        let is_original = archive::call(env, server, |it| it.is_original()).await?;
         let missing = archive::missing_objects(env, server).await?;
-        if let Some(first) = missing
-            .first()
-            .filter(|_| self.execute && !self.accept_missing_objects)
-        {
-            return Err(to_failure(&format!(
-                "the archive lacks objects, {} in all, such as {}; copy the prefix after the dump, \
-                 or pass --accept-missing-objects",
-                missing.len(),
-                first.path
-            )));
-        }
+        let first_missing = missing.first().filter(|_| self.execute);
+        let checks = archive_checks(
+            is_original.then_some(&name),
+            first_missing.map(|it| (&*it.path, missing.len())),
+        );
+        let policy = Policy::default()
+            .with(ORIGINAL_IS_GONE, self.original_is_gone)
+            .with(ACCEPT_MISSING, self.accept_missing_objects);
+        require(&checks, &policy, "nothing was changed")?;
         let missing = missing.into_iter().map(|it| Change {
             kind: "object",
             name: it.path,
@@ -210,6 +207,26 @@ impl Recover {
             }),
         }
     }
+}
+
+/// `used` is the archive's name if a cluster has used it. `missing` has the first of the objects
+/// that it lacks, and their number.
+fn archive_checks(used: Option<&String>, missing: Option<(&str, usize)>) -> Vec<Check> {
+    let used = used.map(|name| {
+        let detail = format!(
+            "a cluster has used {name}, and this recovery would take it away from that cluster; \
+             name a copy under another bucket or prefix"
+        );
+        Check::new("archive-unused", Verdict::Fails, detail).overridden_by(ORIGINAL_IS_GONE)
+    });
+    let missing = missing.map(|(first, count)| {
+        let detail = format!(
+            "the archive lacks objects, {count} in all, such as {first}; copy the prefix after the \
+             dump"
+        );
+        Check::new("archive-whole", Verdict::Fails, detail).overridden_by(ACCEPT_MISSING)
+    });
+    used.into_iter().chain(missing).collect()
 }
 
 /// Fails if brokers run on another state in the store's own schema. Recovering a copy of that state

@@ -5,15 +5,16 @@ use clap::Args;
 use gateway_client::Client;
 use gateway_client::topics::{Cluster, PartitionId};
 use gateway_client::transactions::{producers, write_marker};
+use gateway_commands::checks::{Check, FORCE, Verdict};
 use gateway_commands::connect::ConnectArgs;
 use gateway_commands::output::{Columns, Failure, Row, check, print_diagnostic};
-use kafka_protocol::messages::DescribeTransactionsRequest;
+use kafka_protocol::messages::ApiKey;
 use serde::Serialize;
 
-use super::ids::{Standing, standing};
-use super::outcome::Outcome;
+use super::ids::{Gap, Standing, standing};
+use super::outcome::{hanging_outcome, unchecked, unknown};
 use super::partitions::{ActiveProducer, open_at};
-use crate::commands::connect::AdminArgs;
+use super::terminate::{Safeguards, fence};
 
 /// Transient errors after which an abort has had no effect: `NOT_LEADER_OR_FOLLOWER (6)`,
 /// `COORDINATOR_LOAD_IN_PROGRESS (14)` and `COORDINATOR_NOT_AVAILABLE (15)`.
@@ -21,7 +22,6 @@ use crate::commands::connect::AdminArgs;
 /// possibly with a commit.
 const RETRIABLE_ERRORS: [i16; 3] = [6, 14, 15];
 const CONCURRENT_TRANSACTIONS: i16 = 51;
-const UNCHECKED: &str = "it may have committed, so nothing was aborted; retry, or pass --force";
 
 /// Arguments of `fencepost txn abort`.
 #[derive(Debug, Clone, Args)]
@@ -55,11 +55,8 @@ pub(super) struct Abort {
         allow_negative_numbers = true
     )]
     coordinator_epoch: Option<i32>,
-    /// Abort without checking whether the transaction committed
-    #[arg(long)]
-    force: bool,
     #[command(flatten)]
-    admin: AdminArgs,
+    safeguards: Safeguards,
 }
 
 /// The transaction that was aborted.
@@ -71,6 +68,7 @@ pub(super) struct AbortedTxn {
     producer_id: i64,
     producer_epoch: i16,
     coordinator_epoch: i32,
+    outcome: &'static str,
 }
 
 impl Row for AbortedTxn {
@@ -80,25 +78,37 @@ impl Row for AbortedTxn {
         ("PRODUCER-ID", |it| it.producer_id.to_string()),
         ("PRODUCER-EPOCH", |it| it.producer_epoch.to_string()),
         ("COORDINATOR-EPOCH", |it| it.coordinator_epoch.to_string()),
+        ("OUTCOME", |it| it.outcome.to_owned()),
     ];
 }
 
-/// False before Kafka 3.0, and for a client that may write markers but not read the topic.
-async fn has_evidence(
-    client: &mut Client,
-    leader: &str,
-    tp: &PartitionId,
-) -> Result<bool, Failure> {
-    let has_evidence = client
-        .supports::<DescribeTransactionsRequest>(Some(leader), 0)
-        .await?
-        && !producers(client, leader, tp)
-            .await
-            .is_err_and(|it| it.is_unauthorized());
-    if !has_evidence {
-        print_diagnostic(&"warning: this client cannot check whether the transaction committed");
-    }
-    Ok(has_evidence)
+/// False before Kafka 3.0.
+async fn can_describe(client: &mut Client, leader: &str) -> Result<bool, Failure> {
+    let versions = client.versions(leader).await?;
+    let apis = [ApiKey::ListTransactions, ApiKey::DescribeTransactions];
+    Ok(apis.iter().all(|it| versions.contains_key(&(*it as i16))))
+}
+
+/// Whether a marker for one partition leaves no transaction able to commit without its records.
+/// Kafka accepts a marker for any transaction.
+fn not_live(standing: &Standing) -> Check {
+    let (result, detail) = match standing {
+        Standing::Abandoned => (Verdict::Holds, "no coordinator will commit it".to_owned()),
+        Standing::Unknown(reason @ Gap::Unavailable) => {
+            let detail = format!("it may be live: {reason}");
+            return Check::unreachable("not-live", detail).overridden_by(FORCE);
+        }
+        Standing::Unknown(reason) => (Verdict::Unknown, format!("it may be live: {reason}")),
+        Standing::Committing => (Verdict::Fails, "it is being committed".to_owned()),
+        Standing::Ongoing(id) => (
+            Verdict::Fails,
+            format!(
+                "transactional ID {id} could still commit without these records; abort all of its \
+                 transaction with --start-offset"
+            ),
+        ),
+    };
+    Check::new("not-live", result, detail).overridden_by(FORCE)
 }
 
 impl Abort {
@@ -134,67 +144,75 @@ impl Abort {
         };
         let txn = self.transaction(open.as_ref())?;
         let producer = (txn.producer_id, txn.producer_epoch);
-        // Kafka accepts a marker for any transaction. One that its coordinator knows would then be
-        // committed without its records on this partition.
-        if self.start_offset.is_some() {
-            match standing(client, producer, &tp).await? {
-                Standing::Ongoing(terminate) => {
-                    terminate.run(client).await?;
+        let force = self.safeguards.force;
+        let standing = if open.is_none() && force {
+            Standing::Unknown(Gap::Withheld("the evidence was not read".to_owned()))
+        } else if open.is_some() || can_describe(client, leader).await? {
+            standing(client, producer, &tp).await?
+        } else {
+            Standing::Unknown(Gap::Withheld(
+                "the broker does not describe transactions".to_owned(),
+            ))
+        };
+        match (&standing, &open) {
+            (Standing::Committing, _) => return Ok((txn, CONCURRENT_TRANSACTIONS)),
+            (Standing::Ongoing(id), Some(open)) => {
+                self.safeguards.check_ongoing(connect, id).await?;
+                open.require_still_open(client, leader, &tp).await?;
+                if !self.safeguards.dry_run {
+                    fence(client, id).await?;
                     print_diagnostic(
                         &"the transaction was ongoing; fenced its producer and aborted all of it",
                     );
-                    return Ok((txn, 0));
                 }
-                Standing::Committing => return Ok((txn, CONCURRENT_TRANSACTIONS)),
-                Standing::Unknown(reason) => {
-                    return Err(Failure::Rejected(format!(
-                        "the transaction may be live, so nothing was aborted: {reason}. If you \
-                         know that it hangs, name it with --producer-id. {HANGING_ABORT_WARNING}"
-                    )));
-                }
-                Standing::Abandoned => {}
+                return Ok((txn, 0));
             }
-        }
-        if !self.force && has_evidence(client, leader, &tp).await? {
-            if open.is_none()
-                && matches!(standing(client, producer, &tp).await?, Standing::Committing)
-            {
-                return Ok((txn, CONCURRENT_TRANSACTIONS));
+            (Standing::Unknown(reason), Some(_)) => {
+                return Err(Failure::Rejected(format!(
+                    "the transaction may be live, so nothing was aborted: {reason}. If you know \
+                     that it hangs, name it with --producer-id. {HANGING_ABORT_WARNING}"
+                )));
             }
-            self.check_outcome(connect, &tp, producer).await?;
+            _ => {}
         }
+        let mut checks = vec![not_live(&standing)];
+        let outcome = self.outcome_checks(connect, client, (leader, &tp), producer);
+        checks.extend(outcome.await.map_err(|it| unchecked(&it))?);
+        self.safeguards.enforce(&checks)?;
         if let Some(open) = open {
             open.require_unchanged(client, leader, &tp).await?;
+        }
+        if self.safeguards.dry_run {
+            return Ok((txn, 0));
         }
         let code =
             write_marker(client, leader, &tp, producer, txn.coordinator_epoch, false).await?;
         Ok((txn, code))
     }
 
-    /// Fails if the transaction committed, or if a retry could show that.
-    async fn check_outcome(
+    async fn outcome_checks(
         &self,
         connect: &ConnectArgs,
-        tp: &PartitionId,
+        client: &mut Client,
+        (leader, tp): (&str, &PartitionId),
         producer: (i64, i16),
-    ) -> Result<(), Failure> {
-        match Outcome::read(&self.admin, connect, tp, producer).await {
-            Ok(Some(it)) if it.is_committed() => {
-                return Err(it.reject(
-                    "the transaction committed, so nothing was aborted; use `fencepost txn \
-                     commit`, or --force to discard its records",
-                ));
+    ) -> Result<Vec<Check>, Failure> {
+        let reason = if self.safeguards.force {
+            "the evidence was not read"
+        } else if !can_describe(client, leader).await?
+            || producers(client, leader, tp)
+                .await
+                .is_err_and(|it| it.is_withheld())
+        {
+            "this client cannot check whether the transaction committed"
+        } else {
+            let admin = &self.safeguards.admin;
+            match Box::pin(hanging_outcome(admin, connect, tp, producer)).await? {
+                Some(outcome) => return Ok(outcome.abort_checks()),
+                None => "the transaction is not known to hang, so it has no outcome",
             }
-            Ok(Some(it)) if !it.complete => return Err(it.reject(UNCHECKED)),
-            Ok(Some(it)) => print_diagnostic(&format!(
-                "its outcome is {}. {}",
-                it.result,
-                it.evidence.join(" ")
-            )),
-            Ok(None) => {}
-            Err(reason) => return Err(reason.with_text(format!("{reason}; {UNCHECKED}"))),
-        }
-        Ok(())
+        };
+        Ok(vec![unknown("not-committed", reason)])
     }
 
     /// The transaction that the arguments name. `open` is the one at --start-offset.
@@ -216,6 +234,11 @@ impl Abort {
             producer_id,
             producer_epoch,
             coordinator_epoch: coordinator_epoch.max(0),
+            outcome: if self.safeguards.dry_run {
+                "would-abort"
+            } else {
+                "aborted"
+            },
         })
     }
 }

@@ -6,13 +6,14 @@ use gateway_client::producer::session::END_TXN_VERSION_MAX;
 use gateway_client::topics::{Cluster, PartitionId, str_bytes};
 use gateway_client::transactions::write_marker;
 use gateway_client::{Client, CoordinatorKey};
+use gateway_commands::checks::{Policy, enforce};
 use gateway_commands::connect::ConnectArgs;
 use gateway_commands::output::{Columns, Failure, Row, check, print_diagnostic};
 use kafka_protocol::messages::EndTxnRequest;
 use serde::Serialize;
 
 use super::ids::describe;
-use super::outcome::Outcome;
+use super::outcome::hanging_outcome;
 use super::partitions::open_at;
 use crate::commands::connect::AdminArgs;
 
@@ -112,23 +113,12 @@ impl Commit {
         let (leader, name) = (cluster.leader(tp)?, tp.to_string());
         let open = open_at(client, leader, tp, start).await?;
         let producer = open.id_and_epoch()?;
-        let Some(outcome) = Outcome::read(&self.admin, connect, tp, producer).await? else {
+        let Some(outcome) = hanging_outcome(&self.admin, connect, tp, producer).await? else {
             let reason = "the transaction is not known to hang; see `fencepost txn explain`";
             return Err(Failure::Rejected(reason.to_owned()));
         };
-        if !outcome.is_committed() {
-            return Err(outcome.reject(&format!(
-                "its outcome is {}, so nothing was committed",
-                outcome.result
-            )));
-        }
-        if outcome.needs_fencing {
-            return Err(outcome.reject(
-                "its producer could still add records; stop it, and fence it with `fencepost txn \
-                 force-terminate`",
-            ));
-        }
-        outcome.evidence.iter().for_each(|it| print_diagnostic(it));
+        let checks = outcome.commit_checks(false);
+        enforce(&checks, &Policy::new(true), "nothing was committed")?;
         open.require_unchanged(client, leader, tp).await?;
         if !self.dry_run {
             let code =

@@ -1,6 +1,7 @@
 //! `fencepost txn explain`: queries the admin API for transactions that block `read_committed`
 //! consumers, and prints them with the suggested remedies.
 
+use admin_api::TxnOutcome;
 use clap::Args;
 use gateway_client::admin::{Admin, url_encode};
 use gateway_commands::connect::ConnectArgs;
@@ -8,7 +9,7 @@ use gateway_commands::output::{Columns, Failure, Format, Row, printable, render}
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::outcome::{Outcome, get_with_outcomes};
+use super::outcome::get_with_evidence;
 use crate::commands::connect::AdminArgs;
 use crate::commands::health;
 
@@ -45,7 +46,7 @@ pub(super) struct Finding {
     partitions: Vec<Value>,
     groups: Vec<Value>,
     remedies: Vec<Value>,
-    outcome: Option<Outcome>,
+    outcome: Option<TxnOutcome>,
 }
 
 impl Row for Finding {
@@ -85,8 +86,10 @@ impl Finding {
             )
         }));
         if let Some(outcome) = &self.outcome {
-            lines.push(format!("  outcome: {}", outcome.result));
-            lines.extend(outcome.evidence.iter().map(|it| format!("      {it}")));
+            let indents = ["  outcome: "]
+                .into_iter()
+                .chain(std::iter::repeat("      "));
+            lines.extend(indents.zip(outcome.lines()).map(|it| [it.0, it.1].concat()));
         }
         for remedy in &self.remedies {
             lines.push(format!("  - {}", text(&remedy["text"])));
@@ -166,7 +169,7 @@ impl Explain {
         let is_exact = self.transactional_id.is_some() || self.partition.is_some();
         let age = self.min_age_ms.or(is_exact.then_some(0));
         let age = age.map(|it| format!("min_age_ms={it}")).unwrap_or_default();
-        let response = get_with_outcomes(
+        let response = get_with_evidence(
             &admin,
             connect,
             &format!("stuck?{age}{filters}"),

@@ -1,5 +1,4 @@
-//! The `fencepost txn` subcommands that call coordinators: `list`, `describe` and
-//! `force-terminate`.
+//! The `fencepost txn` subcommands that query coordinators: `list` and `describe`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,17 +10,13 @@ use gateway_client::{Client, CoordinatorKey};
 use gateway_commands::output::{Columns, Failure, Row, check};
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
 use kafka_protocol::messages::{
-    DescribeTransactionsResponse, InitProducerIdRequest, InitProducerIdResponse,
-    ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
+    DescribeTransactionsResponse, ListTransactionsRequest, ListTransactionsResponse, ProducerId,
 };
 use serde::Serialize;
 
 use super::or_none;
 
 const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
-const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
-/// A timeout, in milliseconds, that every broker allows.
-const FALLBACK_TIMEOUT_MS: i32 = 1_000;
 /// The slots to probe if the cluster does not list its transaction log. That many IDs also reach
 /// every slot of a smaller log, and those of Fencepost, which has another hash.
 const UNLISTED_SLOTS: u32 = 961;
@@ -63,12 +58,21 @@ impl List {
     }
 }
 
+/// Why a transactional ID may be missing from the lists.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Gap {
+    #[error("{0}")]
+    Withheld(String),
+    #[error("a transaction coordinator is moving or unavailable; retry later")]
+    Unavailable,
+}
+
 /// Lists the transactional IDs of these producers. Also returns why an ID may be missing, if one
 /// may. Retries while a coordinator is moving.
 pub(super) async fn list_by_producers(
     client: &mut Client,
     producers: &[i64],
-) -> Result<(Vec<TxnListing>, Option<String>), Failure> {
+) -> Result<(Vec<TxnListing>, Option<Gap>), Failure> {
     let has_all = |rows: &[TxnListing]| {
         let is_listed = |pid: &i64| rows.iter().any(|it| it.producer_id == *pid);
         producers.iter().all(is_listed)
@@ -79,7 +83,7 @@ pub(super) async fn list_by_producers(
         return Ok((rows, None));
     }
     if let Some(reason) = Visibility::test_ids(client).await? {
-        return Ok((rows, Some(reason)));
+        return Ok((rows, Some(Gap::Withheld(reason))));
     }
     let mut retry = client.retry();
     loop {
@@ -88,8 +92,7 @@ pub(super) async fn list_by_producers(
             return Ok((rows, None));
         }
         if !retry.again().await {
-            let reason = "a transaction coordinator is moving or unavailable; retry later";
-            return Ok((rows, Some(reason.to_owned())));
+            return Ok((rows, Some(Gap::Unavailable)));
         }
     }
 }
@@ -115,13 +118,12 @@ async fn list_with_probe(
 
 /// What the coordinators know of a transaction that is open on a partition.
 pub(super) enum Standing {
-    /// With the command that aborts it.
-    Ongoing(ForceTerminate),
+    /// With its transactional ID.
+    Ongoing(String),
     Committing,
     /// No coordinator will commit it.
     Abandoned,
-    /// Its transactional ID may be missing from the lists, for this reason.
-    Unknown(String),
+    Unknown(Gap),
 }
 
 pub(super) async fn standing(
@@ -145,9 +147,9 @@ pub(super) async fn standing(
             continue;
         }
         match state.transaction_state.as_str() {
-            "Ongoing" if (state.producer_id.0, state.producer_epoch) == (pid, epoch) => {
-                let transactional_id = listing.transactional_id;
-                return Ok(Standing::Ongoing(ForceTerminate { transactional_id }));
+            // A partition rejects only a marker with an older epoch.
+            "Ongoing" if state.producer_id.0 == pid && state.producer_epoch <= epoch => {
+                return Ok(Standing::Ongoing(listing.transactional_id));
             }
             "PrepareCommit" => return Ok(Standing::Committing),
             _ => {}
@@ -299,77 +301,4 @@ pub(super) async fn describe(client: &mut Client, id: &str) -> Result<Transactio
 /// Whether the coordinator has no such id.
 pub(super) fn is_missing(state: &TransactionState) -> bool {
     state.error_code == TRANSACTIONAL_ID_NOT_FOUND
-}
-
-/// Arguments of `fencepost txn force-terminate`.
-#[derive(Debug, Clone, Args)]
-pub(super) struct ForceTerminate {
-    /// Transactional ID
-    #[arg(
-        long,
-        alias = "transactionalId",
-        value_name = "ID",
-        allow_hyphen_values = true
-    )]
-    transactional_id: String,
-}
-
-/// The result of `force-terminate`.
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct FencedProducer {
-    transactional_id: String,
-    producer_id: i64,
-    producer_epoch: i16,
-}
-
-impl Row for FencedProducer {
-    const COLUMNS: Columns<Self> = &[
-        ("TRANSACTIONAL-ID", |it| it.transactional_id.clone()),
-        ("PRODUCER-ID", |it| it.producer_id.to_string()),
-        ("PRODUCER-EPOCH", |it| it.producer_epoch.to_string()),
-    ];
-}
-
-impl ForceTerminate {
-    /// Fences the producer with InitProducerId, as Kafka's tool does. That request would create a
-    /// missing ID, so the ID is described first. It also sets the transaction timeout, so the
-    /// current timeout is sent unless the broker no longer allows it.
-    pub(super) async fn run(self, client: &mut Client) -> Result<Vec<FencedProducer>, Failure> {
-        let id = &self.transactional_id;
-        let state = describe(client, id).await?;
-        check(state.error_code, || format!("transactional ID {id}"))?;
-        let mut response = init_producer_id(client, id, state.transaction_timeout_ms).await?;
-        if response.error_code == INVALID_TRANSACTION_TIMEOUT {
-            response = init_producer_id(client, id, FALLBACK_TIMEOUT_MS).await?;
-        }
-        check(response.error_code, || format!("transactional ID {id}"))?;
-        Ok(vec![FencedProducer {
-            transactional_id: id.clone(),
-            producer_id: response.producer_id.0,
-            producer_epoch: response.producer_epoch,
-        }])
-    }
-}
-
-/// Sends InitProducerId for `id` as a new producer.
-async fn init_producer_id(
-    client: &mut Client,
-    id: &str,
-    timeout_ms: i32,
-) -> Result<InitProducerIdResponse, Failure> {
-    client
-        .call_coordinator(
-            CoordinatorKey::Transaction(id),
-            |_| {
-                InitProducerIdRequest::default()
-                    .with_transactional_id(Some(TransactionalId(str_bytes(id))))
-                    .with_transaction_timeout_ms(timeout_ms)
-                    .with_producer_id(ProducerId(-1))
-                    .with_producer_epoch(-1)
-            },
-            |response: &InitProducerIdResponse| response.error_code,
-        )
-        .await
-        .map_err(Failure::from)
 }

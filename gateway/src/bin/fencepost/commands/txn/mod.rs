@@ -8,6 +8,7 @@ mod history;
 mod ids;
 mod outcome;
 mod partitions;
+mod terminate;
 
 use clap::{Args, Subcommand};
 use explain::Explain;
@@ -15,11 +16,12 @@ use gateway_commands::connect::ConnectArgs;
 use gateway_commands::output::{Failure, Format, help, render};
 use hanging::FindHanging;
 use history::{History, Watch};
-use ids::{Describe, ForceTerminate, List};
+use ids::{Describe, List};
 use partitions::DescribeProducers;
 
 use self::abort::Abort;
 use self::commit::Commit;
+use self::terminate::ForceTerminate;
 
 /// Arguments of `fencepost txn`.
 #[derive(Debug, Clone, Args)]
@@ -46,8 +48,8 @@ enum Verb {
     FindHanging(FindHanging),
     /// Abort a hanging transaction on one partition; with Fencepost and no authorizer, run it on
     /// the broker's host. If --start-offset names an ongoing transaction, this acts like
-    /// force-terminate. It rejects a proven commit. If the outcome is unknown, it may have
-    /// committed, and the abort then discards committed records or offsets
+    /// force-terminate. It stops if the evidence points to a commit. If the outcome is unknown, it
+    /// may have committed, and an abort without --strict then discards committed records or offsets
     Abort(Abort),
     /// Write the missing marker of a hanging transaction that is proven to have committed, with
     /// the rights of abort. Or commit the ongoing transaction of a dead application's checkpoint
@@ -79,7 +81,7 @@ impl Txn {
             Verb::FindHanging(verb) => hanging::report(&verb.run(client).await?, format),
             Verb::Abort(verb) => render(&Box::pin(verb.run(&self.connect)).await?, format),
             Verb::Commit(verb) => render(&Box::pin(verb.run(&self.connect)).await?, format),
-            Verb::ForceTerminate(verb) => render(&verb.run(client).await?, format),
+            Verb::ForceTerminate(verb) => render(&Box::pin(verb.run(&self.connect)).await?, format),
             Verb::Explain(verb) => verb.run(&self.connect, format).await,
             Verb::History(verb) => render(&verb.run(&self.connect).await?, format),
             Verb::Watch(verb) => verb.run(&self.connect, format).await,
@@ -96,7 +98,7 @@ impl Verb {
             Self::FindHanging(_) => help::<hanging::OpenTxn>(),
             Self::Abort(_) => help::<abort::AbortedTxn>(),
             Self::Commit(_) => help::<commit::CommittedTxn>(),
-            Self::ForceTerminate(_) => help::<ids::FencedProducer>(),
+            Self::ForceTerminate(_) => help::<terminate::FencedProducer>(),
             Self::Explain(_) => help::<explain::Finding>(),
             Self::History(_) | Self::Watch(_) => help::<history::Transition>(),
         }

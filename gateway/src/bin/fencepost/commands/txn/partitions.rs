@@ -84,6 +84,17 @@ impl ActiveProducer {
         Err(Failure::Rejected(reason.to_owned()))
     }
 
+    /// Fails if the transaction has ended since this state was read.
+    pub(super) async fn require_still_open(
+        &self,
+        client: &mut Client,
+        leader: &str,
+        tp: &PartitionId,
+    ) -> Result<(), Failure> {
+        let start = self.current_transaction_start_offset.unwrap_or(-1);
+        open_at(client, leader, tp, start).await.map(drop)
+    }
+
     /// The coordinator epoch for a marker; 0 if the partition has seen none.
     pub(super) fn coordinator_epoch(&self) -> i32 {
         self.latest_coordinator_epoch.max(0)
