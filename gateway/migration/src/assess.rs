@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use admin_api::client::ClientList;
 use bytes::Bytes;
 use clap::Args;
+use gateway_client::ConnectOptions;
 use gateway_client::batches::split;
 use gateway_client::configs::{self, ConfigMap};
 use gateway_client::cursor::SLOW_STORAGE_HINT;
@@ -13,42 +15,22 @@ use gateway_client::list_offsets::Isolation;
 use gateway_client::remote::{Bounds, ClusterClient, all};
 use gateway_client::security::Security;
 use gateway_client::topics::{Cluster, PartitionId, PartitionMetadata};
-use gateway_client::{Client, ConnectOptions};
 use gateway_commands::output::{Failure, Running, check};
-use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsRequest};
+use kafka_protocol::messages::DescribeLogDirsRequest;
 
 use super::mirror::BATCH_LEN_MAX;
 use super::portable::portable;
 use super::report::{Level, Report, Reporting};
 use super::select::Selection;
-use super::{TIMEOUT_MS, as_inconclusive, assess_clients, assess_groups, pluralize};
+use super::{
+    TIMEOUT_MS, as_inconclusive, assess_clients, assess_cluster, assess_groups, pluralize,
+};
 use crate::assess_schemas::registry_note;
 use crate::broker::Broker;
-use crate::left_out::{Omission, Reason};
+use crate::left_out::{Hidden, Omission, Reason};
+use crate::links::LinkArgs;
 
-/// Broker configs that applications depend on.
-const BROKER_KEYS: [&str; 18] = [
-    "transaction.max.timeout.ms",
-    "group.min.session.timeout.ms",
-    "group.max.session.timeout.ms",
-    "group.consumer.session.timeout.ms",
-    "group.consumer.heartbeat.interval.ms",
-    "group.consumer.assignors",
-    "group.consumer.max.size",
-    "group.share.session.timeout.ms",
-    "group.share.heartbeat.interval.ms",
-    "group.share.record.lock.duration.ms",
-    "group.share.delivery.count.limit",
-    "group.share.partition.max.record.locks",
-    "group.share.max.size",
-    "group.share.max.share.sessions",
-    "offsets.retention.minutes",
-    METADATA_LIMIT,
-    "auto.create.topics.enable",
-    "num.partitions",
-];
 pub(super) const METADATA_LIMIT: &str = "offset.metadata.max.bytes";
-const SECURITY_DISABLED: i16 = 54;
 /// The largest batch that every store accepts.
 const PORTABLE_BATCH_LEN_MAX: usize = 16 << 20;
 const BATCH_LIMITS: &str =
@@ -60,12 +42,8 @@ pub struct Assess {
     /// Bootstrap address of the cluster
     #[arg(required_unless_present = "clients")]
     source: Option<String>,
-    /// Assess the clients in a saved /api/v1/clients, or at the URL of a proxy or broker
-    #[arg(long, value_name = "FILE_OR_URL")]
-    clients: Option<String>,
-    /// File containing the admin API token for that URL
-    #[arg(long, value_name = "FILE", requires = "clients")]
-    admin_token_file: Option<String>,
+    #[command(flatten)]
+    links: LinkArgs,
     #[command(flatten)]
     selection: Selection,
     /// Java or librdkafka properties file with TLS and SASL settings
@@ -98,20 +76,20 @@ impl Assess {
 
     async fn execute(self, fencepost: &dyn Broker) -> Result<String, Failure> {
         self.reporting.clear_output()?;
-        let subject = self.source.as_ref().or(self.clients.as_ref());
+        let subject = self.source.as_ref().or(self.links.clients.as_ref());
         let title = format!("fencepost assess {}", subject.map_or("", String::as_str));
         // The report's labels for `Level::Fail`, `Unknown`, `Note` and `Pass`.
         let mut report = Report::new(title, ["blocks", "unknown", "changes", "works"]);
-        if let Some(place) = &self.clients {
-            let inventory = assess_clients::load(place, self.admin_token_file.as_deref()).await;
-            assess_clients::assess(fencepost, &inventory.map_err(as_inconclusive)?, &mut report);
+        let inventory = self.links.inventory().await.map_err(as_inconclusive)?;
+        if let Some(inventory) = &inventory {
+            assess_clients::assess(fencepost, inventory, &mut report);
         }
         if let Some(source) = &self.source {
-            Box::pin(self.assess(fencepost, source, &mut report))
+            Box::pin(self.assess(fencepost, source, inventory.as_ref(), &mut report))
                 .await
                 .map_err(as_inconclusive)?;
         }
-        if self.clients.is_none() {
+        if self.links.clients.is_none() {
             report.leave_out([Omission::all(Reason::Default, "clients", "pass --clients")]);
         }
         report.leave_out([match self.source {
@@ -133,6 +111,7 @@ impl Assess {
         &self,
         fencepost: &dyn Broker,
         address: &str,
+        inventory: Option<&ClientList>,
         report: &mut Report,
     ) -> Result<(), Failure> {
         let security = self.command_config.as_ref();
@@ -140,7 +119,11 @@ impl Assess {
             &mut ClusterClient::open(&ConnectOptions::to(address, security, self.timeout)).await?;
         report.add_property("clusterId", &source.cluster.id);
         let topics = self.selection.checked_topics(source).await?;
-        report.leave_out(self.selection.omitted_topics(source).await?);
+        let hidden = Hidden::find(source).await?;
+        report.leave_out(
+            self.selection
+                .omitted_topics(&source.cluster, &hidden, false),
+        );
         if security.is_some_and(Security::is_secured) {
             let reason = "clients use TLS or SASL, so set them up on Fencepost; \
                        SCRAM passwords cannot be copied, and Kerberos is not supported";
@@ -153,25 +136,31 @@ impl Assess {
         let all_configs = source.with_retries(async |it| configs::by_topic(it, &topics).await);
         let all_configs = all_configs.await?;
         let sizes = sizes(source, &topics).await;
-        let total = sizes
-            .clone()
-            .map(|sizes| vec![total_size(&sizes, &all_configs)]);
+        let total = match &sizes {
+            Ok(Some(sizes)) => Ok(vec![total_size(sizes, &all_configs)]),
+            Ok(None) => {
+                let reason = "the size to copy is unknown: the source has no DescribeLogDirs";
+                Ok(vec![(Level::Note, reason.to_owned())])
+            }
+            Err(reason) => Err(reason.clone()),
+        };
         let broker = configs::for_any_broker(&mut source.client).await;
         for (check, findings) in [
             ("replication", Ok(replication(&source.cluster))),
-            ("acls", acls(&mut source.client).await),
-            ("quotas", quotas(&mut source.client).await),
+            ("acls", assess_cluster::acls(&mut source.client).await),
+            ("quotas", assess_cluster::quotas(&mut source.client).await),
+            ("users", Ok(assess_cluster::users(&mut source.client).await)),
             (
                 "configs",
                 broker
-                    .map(|it| broker_configs(fencepost, &it))
+                    .map(|it| assess_cluster::broker_configs(fencepost, &it))
                     .map_err(Failure::from),
             ),
             ("size", total),
         ] {
             add(report, "cluster", check, findings);
         }
-        let sizes = sizes.unwrap_or_default();
+        let sizes = sizes.ok().flatten().unwrap_or_default();
         for (topic, configs) in all_configs {
             let subject = format!("topic {topic}");
             let size = sizes.get(&topic).copied().filter(|_| is_local(&configs));
@@ -188,6 +177,9 @@ impl Assess {
         {
             add(report, "cluster", "groups", Err(reason));
         }
+        let topics = topics.into_iter().collect();
+        let links = self.links.gather(source, &hidden, inventory, &topics);
+        Box::pin(links).await.report(&topics, report);
         Ok(())
     }
 }
@@ -200,70 +192,6 @@ fn replication(cluster: &Cluster) -> Vec<(Level, String)> {
         .iter()
         .map(|count| (Level::Note, reason(count)))
         .collect()
-}
-
-async fn acls(client: &mut Client) -> Findings {
-    let response = client
-        .call(None, |_| gateway_client::acls::match_all())
-        .await?;
-    if response.error_code != SECURITY_DISABLED {
-        check(response.error_code, || "DescribeAcls".to_owned())?;
-    }
-    Ok(vec![
-        match response.resources.iter().map(|it| it.acls.len()).sum() {
-            0_usize => (Level::Pass, "there are no ACLs".to_owned()),
-            count => (
-                Level::Note,
-                format!(
-                    "{}: set authorizer.class.name, and run mirror with --acls",
-                    pluralize(count, "ACL")
-                ),
-            ),
-        },
-    ])
-}
-
-async fn quotas(client: &mut Client) -> Findings {
-    let response = client
-        .call(None, |_| DescribeClientQuotasRequest::default())
-        .await?;
-    check(response.error_code, || "DescribeClientQuotas".to_owned())?;
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for quota in response.entries.iter().flatten().flat_map(|it| &it.values) {
-        *counts.entry(quota.key.as_str()).or_default() += 1;
-    }
-    let findings = counts.into_iter().map(|(key, count)| {
-        let effect = match key {
-            "producer_byte_rate" | "consumer_byte_rate" => {
-                "supported, but not copied; use kafka-configs on Fencepost"
-            }
-            _ => "no effect on Fencepost",
-        };
-        (
-            Level::Note,
-            format!("{} of {key}: {effect}", pluralize(count, "quota")),
-        )
-    });
-    Ok(or_pass(findings.collect(), "there are no quotas"))
-}
-
-fn broker_configs(fencepost: &dyn Broker, source: &ConfigMap) -> Vec<(Level, String)> {
-    let differing = BROKER_KEYS.into_iter().filter_map(|key| {
-        let default = fencepost.default_config(key);
-        let reason = match configs::value(source, key) {
-            Some(value) if value == default => return None,
-            Some(value) => {
-                format!("{key} is {value}; set it on Fencepost, whose default is {default}")
-            }
-            // Older brokers do not have these group types.
-            None if key.starts_with("group.consumer.") || key.starts_with("group.share.") => {
-                return None;
-            }
-            None => format!("{key} is not reported; Fencepost's default is {default}"),
-        };
-        Some((Level::Note, reason))
-    });
-    or_pass(differing.collect(), "timeouts and defaults are the same")
 }
 
 fn topic_configs(fencepost: &dyn Broker, source: &ConfigMap) -> Vec<(Level, String)> {
@@ -291,7 +219,7 @@ fn topic_configs(fencepost: &dyn Broker, source: &ConfigMap) -> Vec<(Level, Stri
     )
 }
 
-fn or_pass(findings: Vec<(Level, String)>, reason: &str) -> Vec<(Level, String)> {
+pub(super) fn or_pass(findings: Vec<(Level, String)>, reason: &str) -> Vec<(Level, String)> {
     if findings.is_empty() {
         vec![(Level::Pass, reason.to_owned())]
     } else {
@@ -330,7 +258,14 @@ fn total_size(
 async fn sizes(
     source: &mut ClusterClient,
     topics: &[String],
-) -> Result<BTreeMap<String, i64>, Failure> {
+) -> Result<Option<BTreeMap<String, i64>>, Failure> {
+    if !source
+        .client
+        .supports::<DescribeLogDirsRequest>(None, 0)
+        .await?
+    {
+        return Ok(None);
+    }
     let mut replica_sizes = BTreeMap::new();
     for (id, address) in &source.cluster.brokers {
         let request = DescribeLogDirsRequest::default().with_topics(None);
@@ -362,7 +297,7 @@ async fn sizes(
         let bytes: Result<i64, Failure> = source.cluster.partitions_of(topic).map(size).sum();
         Ok((topic.clone(), bytes?))
     };
-    topics.iter().map(sum).collect()
+    topics.iter().map(sum).collect::<Result<_, _>>().map(Some)
 }
 
 /// Checks for open transactions, and checks the format and size of each partition's first batch.

@@ -19,8 +19,19 @@ pub struct Addresses {
     pub admin: String,
 }
 
+/// A broker config that takes effect.
+#[derive(Debug)]
+pub struct ConfigKey {
+    /// Its name.
+    pub name: &'static str,
+    /// Whether Apache Kafka has it too.
+    pub is_kafkas: bool,
+}
+
 /// The rules of the broker, and the means to start one.
 pub trait Broker {
+    /// The broker configs that take effect.
+    fn config_keys(&self) -> Vec<ConfigKey>;
     /// The default value of a broker config.
     fn default_config(&self, key: &str) -> String;
     /// The oldest version of an API, if it is supported.

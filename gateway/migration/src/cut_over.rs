@@ -16,6 +16,8 @@ use gateway_formats::import::{COPIED_CONFIG, SOURCE_CONFIG};
 /// `TOPIC/detached` or `TOPIC/promoted` has the same value, and the other one an empty array.
 pub(super) const ENDS_TOPIC: &str = "__fencepost_cut_over";
 pub(super) const CHECKPOINT_TOPIC: &str = "__fencepost_rollback";
+/// The transactional ID of all rollbacks, so that each fences the one before.
+pub(super) const ROLLBACK_ID: &str = "fencepost-rollback";
 
 /// The ends of each topic, in the order of its partitions.
 pub(super) type Ends = BTreeMap<String, Vec<i64>>;

@@ -2,15 +2,89 @@
 
 use std::fmt;
 
+use admin_api::views::OFFSETS_TOPIC;
 use gateway_client::remote::ClusterClient;
+use gateway_client::topics::Cluster;
 use gateway_client::visibility::{Visibility, hidden_topics};
+use gateway_commands::checks::{Check, Verdict};
 use gateway_commands::output::Failure;
+use kafka_protocol::messages::DescribeAclsRequest;
 use serde::Serialize;
 
-use crate::select::{self, Selection, Unselected};
+use crate::listed;
+use crate::select::{self, Selection, Unselected, is_internal};
 
-/// Names in a line of text. JSON has all of them.
-const NAMES_MAX: usize = 20;
+/// The topics that a cluster hides from this client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Hidden {
+    Known(Vec<String>),
+    /// It may also hide groups.
+    Unknown,
+}
+
+impl Hidden {
+    pub(super) async fn find(remote: &mut ClusterClient) -> Result<Self, Failure> {
+        let cluster = &remote.cluster.clone();
+        let find = remote.with_retries(async |client| {
+            if let Some(names) = hidden_topics(client, cluster).await? {
+                return Ok(Self::Known(names));
+            }
+            // A managed cluster may have rules that no Kafka API shows.
+            let shows_all = client.supports::<DescribeAclsRequest>(None, 0).await?
+                && !Visibility::test(client, cluster).await?.may_hide_topics;
+            Ok(if shows_all {
+                Self::Known(Vec::new())
+            } else {
+                Self::Unknown
+            })
+        });
+        Ok(find.await?)
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        match self {
+            Self::Known(names) => names.iter(),
+            Self::Unknown => [].iter(),
+        }
+    }
+
+    pub(super) fn has_topics(&self) -> bool {
+        *self == Self::Unknown || self.names().any(|it| !is_internal(it))
+    }
+}
+
+/// ListGroups succeeds without the groups of a partition that has no leader.
+fn unlisted_groups(cluster: &Cluster) -> Option<Omission> {
+    let mut offline = cluster.partitions_of(OFFSETS_TOPIC);
+    let (id, _) = offline.find(|it| cluster.leader(it.0).is_err())?;
+    let detail = format!("{id} has no leader; retry when it has one");
+    Some(Omission {
+        inconclusive: true,
+        ..Omission::all(Reason::Offline, "any groups without a coordinator", &detail)
+    })
+}
+
+/// The check that a selection has all the topics and groups that the user means.
+pub(super) fn visibility_checks(omissions: &[Omission]) -> Vec<Check> {
+    const NAME: &str = "all-visible";
+    let checks = omissions.iter().filter_map(|it| match it.reason {
+        Reason::Offline => Some(Check::unreachable(NAME, it.to_string())),
+        Reason::Hidden if it.names.is_empty() => {
+            Some(Check::new(NAME, Verdict::Unknown, it.to_string()))
+        }
+        Reason::Hidden => Some(Check::new(NAME, Verdict::Fails, it.to_string())),
+        _ => None,
+    });
+    let mut checks: Vec<_> = checks.collect();
+    if checks.is_empty() {
+        checks.push(Check::new(
+            NAME,
+            Verdict::Holds,
+            "no selected topic or group is hidden",
+        ));
+    }
+    checks
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -18,6 +92,7 @@ pub(super) enum Reason {
     Filter,
     Default,
     Hidden,
+    Offline,
     Unsupported,
 }
 
@@ -39,15 +114,12 @@ impl fmt::Display for Omission {
             Reason::Filter => "by a filter",
             Reason::Default => "by default",
             Reason::Hidden => "as hidden by ACLs",
+            Reason::Offline => "as offline",
             Reason::Unsupported => "as unsupported",
         };
         write!(f, "left out {reason}: {}", self.kind)?;
-        let (shown, rest) = self.names.split_at(self.names.len().min(NAMES_MAX));
-        if !shown.is_empty() {
-            write!(f, " {}", shown.join(", "))?;
-        }
-        if !rest.is_empty() {
-            write!(f, " and {} more", rest.len())?;
+        if !self.names.is_empty() {
+            write!(f, " {}", listed(&self.names))?;
         }
         write!(f, " ({})", self.detail)
     }
@@ -81,14 +153,13 @@ impl Omission {
 }
 
 impl Selection {
-    pub(super) async fn omitted_topics(
+    /// With `is_strict`, topics and groups that may be hidden make the result inconclusive.
+    pub(super) fn omitted_topics(
         &self,
-        remote: &mut ClusterClient,
-    ) -> Result<Vec<Omission>, Failure> {
-        let cluster = &remote.cluster.clone();
-        let hidden = remote
-            .with_retries(async |it| hidden_topics(it, cluster).await)
-            .await?;
+        cluster: &Cluster,
+        hidden: &Hidden,
+        is_strict: bool,
+    ) -> Vec<Omission> {
         let mut omissions = Vec::new();
         for (why, reason, detail) in [
             (
@@ -107,35 +178,37 @@ impl Selection {
                 "each cluster keeps its own",
             ),
         ] {
-            let all = cluster.topics.keys().chain(hidden.iter().flatten());
+            let all = cluster.topics.keys().chain(hidden.names());
             let names = all
                 .filter(|it| self.why_unselected(it) == Some(why))
                 .cloned()
                 .collect();
             omissions.extend(Omission::of(reason, "topics", names, detail));
         }
-        if let Some(mut names) = hidden {
-            names.retain(|it| self.why_unselected(it).is_none());
-            let detail =
-                "allow Describe, DescribeConfigs and Read on them, or pass --exclude-topics";
-            omissions.extend(
-                Omission::of(Reason::Hidden, "topics", names, detail).map(|it| Omission {
-                    inconclusive: true,
-                    ..it
-                }),
-            );
-        } else if remote
-            .with_retries(async |it| Visibility::test(it, cluster).await)
-            .await?
-            .may_hide_topics
-        {
-            omissions.push(Omission::all(
-                Reason::Hidden,
-                "any topics and groups that this client may not describe",
-                "to find them, allow Describe on the cluster",
-            ));
+        let selected = hidden
+            .names()
+            .filter(|it| self.why_unselected(it).is_none());
+        let detail = "allow Describe, DescribeConfigs and Read on them, or pass --exclude-topics";
+        let known = Omission::of(
+            Reason::Hidden,
+            "topics",
+            selected.cloned().collect(),
+            detail,
+        );
+        omissions.extend(known.map(|it| Omission {
+            inconclusive: true,
+            ..it
+        }));
+        if *hidden == Hidden::Unknown {
+            let kind = "any topics and groups that this client may not describe";
+            let detail = "to find them, allow Describe on the cluster";
+            omissions.push(Omission {
+                inconclusive: is_strict,
+                ..Omission::all(Reason::Hidden, kind, detail)
+            });
         }
-        Ok(omissions)
+        omissions.extend(unlisted_groups(cluster));
+        omissions
     }
 
     /// `is_covered` tells whether the command has dealt with a selected group.

@@ -1,7 +1,9 @@
 //! The commands that test and perform a migration from another Kafka cluster. **Internal.**
 
+mod access;
 mod assess;
 mod assess_clients;
+mod assess_cluster;
 mod assess_groups;
 mod assess_schemas;
 mod broker;
@@ -9,23 +11,27 @@ mod cut_over;
 mod drill;
 mod group_configs;
 mod left_out;
+mod links;
 mod mirror;
 mod portable;
 mod report;
 mod select;
+mod stale_keys;
 mod verify;
 
 use std::time::Duration;
 
 pub use assess::Assess;
-pub use broker::{Addresses, Broker};
+pub use broker::{Addresses, Broker, ConfigKey};
 pub use drill::Drill;
-use gateway_commands::output::Failure;
+use gateway_commands::output::{Failure, joined};
 pub use mirror::Mirror;
 pub use verify::Verify;
 
 /// Pairs of connections that copy or compare at the same time.
 const WORKERS: usize = 4;
+/// Names in a line of text.
+const NAMES_MAX: usize = 20;
 /// The default of `--timeout`, long enough for a failover.
 const TIMEOUT_MS: u64 = 30_000;
 
@@ -62,6 +68,16 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 fn pluralize(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// Names for a line of text, of which only the first are shown.
+fn listed(names: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
+    let mut names = names.into_iter();
+    let shown = joined(names.by_ref().take(NAMES_MAX), ", ");
+    match names.count() {
+        0 => shown,
+        rest => format!("{shown} and {rest} more"),
+    }
 }
 
 fn shell_words(words: &[String]) -> String {

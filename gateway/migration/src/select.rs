@@ -33,10 +33,10 @@ pub(super) struct Selection {
 
 /// The text of each pattern, and a regular expression that matches it against a whole name.
 #[derive(Debug, Clone)]
-struct Patterns(Vec<(String, Regex)>);
+pub(super) struct Patterns(Vec<(String, Regex)>);
 
 impl Patterns {
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
         // A comma in braces belongs to a repetition, such as `{1,3}`.
         let mut in_braces = false;
         let parts = text.split(|c| {
@@ -55,7 +55,7 @@ impl Patterns {
         parts.map(compile).collect::<Result<_, _>>().map(Self)
     }
 
-    fn matches(&self, name: &str) -> bool {
+    pub(super) fn matches(&self, name: &str) -> bool {
         self.0.iter().any(|(_, regex)| regex.is_match(name))
     }
 
@@ -99,6 +99,11 @@ pub(super) fn share_notes(offsets: &StartOffsets) -> Vec<String> {
     notes
 }
 
+/// Whether each cluster keeps its own topic of this name.
+pub(super) fn is_internal(topic: &str) -> bool {
+    INTERNAL_TOPICS.contains(&topic) || [ENDS_TOPIC, CHECKPOINT_TOPIC].contains(&topic)
+}
+
 /// Why a topic is not selected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unselected {
@@ -110,7 +115,7 @@ pub(super) enum Unselected {
 impl Selection {
     pub(super) fn why_unselected(&self, topic: &str) -> Option<Unselected> {
         let mut patterns = self.topics.iter().flat_map(|it| &it.0);
-        if INTERNAL_TOPICS.contains(&topic) || [ENDS_TOPIC, CHECKPOINT_TOPIC].contains(&topic) {
+        if is_internal(topic) {
             Some(Unselected::Internal)
         } else if self
             .exclude_topics
@@ -271,6 +276,28 @@ impl Selection {
         let names = remote.with_retries(configs::configured_groups).await?;
         Ok(names.into_iter().filter(|it| self.has_group(it)).collect())
     }
+}
+
+/// The groups that pass `is_wanted` and have members.
+pub(super) async fn active_groups(
+    remote: &mut ClusterClient,
+    is_wanted: &dyn Fn(&str) -> bool,
+) -> Result<Vec<String>, Failure> {
+    let mut active = Vec::new();
+    for GroupListing { group, state, .. } in list(remote).await? {
+        let has_members = match state.as_str() {
+            _ if !is_wanted(&group) => false,
+            "Empty" | "Dead" => false,
+            // Kafka before 2.6 lists no states.
+            "" => {
+                let described = remote.with_retries(async |it| groups::describe(it, &group).await);
+                !described.await?.members.is_empty()
+            }
+            _ => true,
+        };
+        active.extend(has_members.then_some(group));
+    }
+    Ok(active)
 }
 
 pub(super) async fn list(remote: &mut ClusterClient) -> Result<Vec<GroupListing>, Failure> {

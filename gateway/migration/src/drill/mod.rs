@@ -46,6 +46,7 @@ use crate::broker::Broker;
 
 /// Arguments of `fencepost drill`.
 #[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "flags")]
 pub struct Drill {
     /// Also run on this test cluster, through a proxy, and compare the two
     #[arg(long, value_name = "HOST:PORT")]
@@ -108,6 +109,9 @@ pub struct Drill {
     /// Accept duplicated output records
     #[arg(long)]
     at_least_once: bool,
+    /// Fail, and not only warn, if a fault changes the order of a key's records
+    #[arg(long)]
+    check_order: bool,
     /// How long the output must stay unchanged before a run is complete [default: 3s; most crash
     /// points end as soon as the output is right]
     #[arg(long, value_name = "TIME", value_parser = duration)]
@@ -140,6 +144,11 @@ impl Drill {
         if self.command_config.is_some() && self.against.is_none() && registry.is_none() {
             return Err(Failure::Usage(
                 "--command-config needs --against or a schema registry".to_owned(),
+            ));
+        }
+        if self.check_order && self.compare != Compare::All {
+            return Err(Failure::Usage(
+                "--check-order needs --compare all".to_owned(),
             ));
         }
         let input = Input::read(&self, &connect, registry)
@@ -206,7 +215,8 @@ impl Drill {
         for (name, side) in keys.iter().zip(sides.iter().rev()) {
             report.add_property(name, &side.cluster_id);
         }
-        if self.add_row(&mut report, None, &outcomes) == Level::Unknown {
+        self.add_row(&mut report, None, &outcomes);
+        if outcomes.iter().any(|it| it.output.is_none()) {
             return Ok(report);
         }
         let mut cycle = Vec::new();

@@ -1,7 +1,7 @@
 //! An application's committed output as a multiset of records. `fencepost drill` compares the
 //! output under a fault with that of a run without faults, to find lost and duplicated records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use clap::ValueEnum;
@@ -11,6 +11,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::Drill;
+use crate::pluralize;
 
 /// Stands for the topic of the lines that `--check` prints. It is not a valid topic name.
 pub(super) const SINK: &str = "the sink";
@@ -61,12 +62,21 @@ impl fmt::Display for Difference {
     }
 }
 
+/// The distinct records of one key, in the order in which each first appears.
+#[derive(Debug, Clone, Default)]
+struct Sequence {
+    topic: String,
+    records: Vec<u128>,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Output {
     /// The count and description of each record, keyed by the hash of its topic, key and value.
     records: BTreeMap<u128, Counted>,
     /// For [`Compare::LastPerKey`], the hash of each key's latest record.
     latest: BTreeMap<u128, u128>,
+    /// By the hash of the topic and key.
+    sequences: BTreeMap<u128, Sequence>,
     pub(super) has_sink_lines: bool,
 }
 
@@ -87,6 +97,11 @@ impl Output {
                 .latest
                 .insert(hash([Some(topic.as_bytes()), key]), record);
             replaced.and_then(|replaced| self.records.remove(&replaced));
+        } else if key.is_some() && !self.records.contains_key(&record) {
+            let sequence = self.sequences.entry(hash([Some(topic.as_bytes()), key]));
+            let sequence = sequence.or_default();
+            topic.clone_into(&mut sequence.topic);
+            sequence.records.push(record);
         }
         let preview = |bytes: Option<&[u8]>| {
             let start =
@@ -103,6 +118,39 @@ impl Output {
 
     pub(super) fn len(&self) -> u64 {
         self.records.values().map(|it| it.count).sum()
+    }
+
+    fn reordered<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (&'a Sequence, &'a Sequence)> {
+        let pairs = self.sequences.iter();
+        let pairs = pairs.filter_map(|(key, it)| Some((it, other.sequences.get(key)?)));
+        pairs.filter(|(own, other)| own.records != other.records)
+    }
+
+    /// Keeps the order only of the topics that have the same one in `other`. Returns whether a key
+    /// with several records remains.
+    pub(super) fn keep_order_of(&mut self, other: &Self) -> bool {
+        let unordered: BTreeSet<_> = self.reordered(other).map(|it| it.0.topic.clone()).collect();
+        self.sequences
+            .retain(|_, it| it.records.len() > 1 && !unordered.contains(&it.topic));
+        !self.sequences.is_empty()
+    }
+
+    /// Describes the keys whose records are those of `expected`, in another order.
+    pub(super) fn reordering(&self, expected: &Self) -> Option<String> {
+        let (own, other) = self.reordered(expected).next()?;
+        let (early, _) = own
+            .records
+            .iter()
+            .zip(&other.records)
+            .find(|it| it.0 != it.1)?;
+        let keys = pluralize(self.reordered(expected).count(), "key");
+        let Counted { topic, preview, .. } = &self.records[early];
+        Some(format!(
+            "the records of {keys} are reordered; one that is early is {topic}: {preview}"
+        ))
     }
 
     /// How this output differs from `expected`, with an example of each kind.

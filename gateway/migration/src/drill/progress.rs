@@ -28,6 +28,18 @@ pub(super) struct State {
     pub(super) committed: BTreeMap<PartitionId, i64>,
 }
 
+impl State {
+    /// Whether each partition of `topics` that has records is committed at its last one.
+    pub(super) fn is_one_behind(&self, topics: &BTreeSet<String>) -> bool {
+        let mut fed = self
+            .bounds
+            .iter()
+            .filter(|(id, it)| it.end > 0 && topics.contains(&id.topic));
+        !self.committed.is_empty()
+            && fed.all(|(id, it)| self.committed.get(id) == Some(&(it.end - 1)))
+    }
+}
+
 /// Whether this is an internal topic that Kafka Streams both writes and reads.
 fn is_repartition(topic: &str) -> bool {
     topic.ends_with("-repartition")

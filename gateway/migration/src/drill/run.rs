@@ -79,6 +79,8 @@ pub(super) struct RunResult {
     pub(super) output: Result<Output, String>,
     /// The verdict to report if the output is correct.
     pub(super) verdict: Verdict,
+    /// A run without faults is stuck, with exactly the last record of each partition uncommitted.
+    pub(super) is_one_behind: bool,
     pub(super) cluster_id: String,
     pub(super) trace: Trace,
     dir: TempDir,
@@ -162,9 +164,12 @@ impl<'a> Run<'a> {
         {
             *stuck = format!("{stuck}. {advice}");
         }
+        let is_stuck = run.is_baseline && output.is_err();
+        let is_one_behind = is_stuck && run.state().await?.is_one_behind(&input.topics);
         let trace = run.tracer.state.lock().trace.clone();
         Ok(RunResult {
             output,
+            is_one_behind,
             trace,
             verdict: run.verdict,
             cluster_id: run.remote.cluster.id.clone(),

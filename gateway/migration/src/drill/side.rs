@@ -109,6 +109,15 @@ impl<'a> Side<'a> {
         } else if result.trace.fault_at == result.trace.first_cycle_at {
             result.verdict.detail += "; only the first cycle had this step";
         }
+        if result.verdict.level == Level::Pass
+            && matches!(preset, Preset::Hold | Preset::SlowResponse)
+        {
+            let detail = &mut result.verdict.detail;
+            *detail = format!(
+                "{detail}; the delay was {hold_time:?}, so a longer timeout of the application was \
+                 not tested, and needs --hold-time"
+            );
+        }
         Ok(result)
     }
 
@@ -145,11 +154,19 @@ impl<'a> Side<'a> {
             format!("{what}. {why}")
         });
         // Correct output is not always a pass: the fault may never have fired.
-        let Verdict { level, mut detail } = match problem {
-            Some(reason) => Verdict::new(Level::Fail, reason),
-            None => result.verdict.clone(),
-        };
         let output = result.output.clone().ok();
+        let reordering = output.as_ref().and_then(|it| it.reordering(&self.expected));
+        let Verdict { level, mut detail } = match (problem, reordering) {
+            (Some(reason), _) => Verdict::new(Level::Fail, reason),
+            (None, Some(reason)) if self.drill.check_order => Verdict::new(Level::Fail, reason),
+            (None, Some(reason)) => {
+                let warning = format!("warning: {reason}; --check-order makes that a failure");
+                print_diagnostic(&warning);
+                let Verdict { level, detail } = &result.verdict;
+                Verdict::new(*level, format!("{detail}; {warning}"))
+            }
+            (None, None) => result.verdict.clone(),
+        };
         if level <= Level::Unknown {
             detail = format!("{detail}. {}", result.keep_logs());
         }
@@ -173,6 +190,11 @@ impl<'a> Side<'a> {
             self.cycle.learn(&result.trace.events);
             self.cluster_id.clone_from(&result.cluster_id);
             let reason = match (&result.output, &first) {
+                (Err(stuck), _) if result.is_one_behind => format!(
+                    "{stuck}. Likely mistake: the application commits the offset of the last \
+                     record that it processed, not of the next one, so each restart repeats a \
+                     record"
+                ),
                 (Err(stuck), _) => format!("stuck without any fault: {stuck}"),
                 (Ok(output), _) if self.drill.check.is_some() && !output.has_sink_lines => {
                     "the --check command printed nothing".to_owned()
@@ -187,15 +209,17 @@ impl<'a> Side<'a> {
                 (Ok(output), Some(first)) => match output.compare(first, false) {
                     None => {
                         self.expected = output.clone();
-                        let detail = format!(
-                            "two runs gave the same {}",
-                            pluralize(output.len(), "record")
-                        );
-                        return Ok(Outcome {
-                            level: Level::Pass,
-                            detail,
-                            output: result.output.ok(),
-                        });
+                        if self.expected.keep_order_of(first) || !self.drill.check_order {
+                            let records = pluralize(output.len(), "record");
+                            return Ok(Outcome {
+                                level: Level::Pass,
+                                detail: format!("two runs gave the same {records}"),
+                                output: result.output.ok(),
+                            });
+                        }
+                        "--check-order needs a key with several records, in a topic that has the \
+                         same order in two runs without faults"
+                            .to_owned()
                     }
                     Some(reason) if self.drill.check.is_some() && self.drill.reset.is_none() => {
                         format!(
@@ -209,9 +233,14 @@ impl<'a> Side<'a> {
                     ),
                 },
             };
+            let level = if result.is_one_behind {
+                Level::Fail
+            } else {
+                Level::Unknown
+            };
             let detail = format!("{reason}. {}", result.keep_logs());
             return Ok(Outcome {
-                level: Level::Unknown,
+                level,
                 detail,
                 output: None,
             });

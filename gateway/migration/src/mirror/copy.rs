@@ -102,6 +102,33 @@ impl Worker<'_> {
         copies.iter().all(|copy| copy.active_log().is_some())
     }
 
+    /// For a dry run: takes the records as copied, unless the bounds of the logs rule that out.
+    pub(super) async fn assume_copied(&mut self, copies: Vec<&mut PartitionCopy>) -> bool {
+        let ids = copies.iter().map(|it| &it.topic_partition);
+        let known = self.target.cluster.clone();
+        let existing = ids.clone().filter(|it| known.partitions.contains_key(it));
+        let mut targets = self.target.bounds(existing).await;
+        let mut sources = self.source.bounds(ids).await;
+        for copy in copies {
+            let target = copy.take_result(&mut targets).unwrap_or_default();
+            copy.source_bounds = copy.take_result(&mut sources).unwrap_or_default();
+            copy.caught_up_ms = (target.end > 0).then_some(0);
+            let log = copy.log.insert(TargetLog {
+                start: target.start,
+                end: target.end,
+                last: None,
+                verified_epoch: None,
+            });
+            let end = copy.source_bounds.end;
+            let whole = TargetLog { end, ..*log };
+            if let Some(Err(reason)) = self.next_step(copy) {
+                copy.stop(&reason);
+            }
+            copy.log = Some(whole);
+        }
+        true
+    }
+
     /// `None` if the copy has stopped.
     fn next_step(&self, copy: &PartitionCopy) -> Option<Result<Step, String>> {
         let epoch = self.source.cluster.leader_epoch(&copy.topic_partition);

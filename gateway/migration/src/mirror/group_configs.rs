@@ -56,6 +56,7 @@ impl Run<'_> {
         name: &str,
         mut pending: Configs,
     ) -> Result<Vec<(bool, String)>, Failure> {
+        let dry_run = self.arguments.dry_run;
         loop {
             let (count, mut rejected) = (pending.len(), Vec::new());
             for (key, value) in std::mem::take(&mut pending) {
@@ -63,7 +64,7 @@ impl Run<'_> {
                 let affects_delivery = DELIVERY_KEYS.contains(&key.as_str());
                 let config = Configs::from([(key, value)]);
                 let set = self.target.with_retries(async |it| {
-                    configs::set(it, GROUP_RESOURCE, name, &config, &context).await
+                    configs::set(it, GROUP_RESOURCE, name, &config, dry_run, &context).await
                 });
                 if let Err(failure) = set.await.map_err(Failure::from) {
                     if failure.is_transient() {

@@ -3,6 +3,7 @@
 //! resumes an earlier one. The source is only read. [`back`] copies in the other direction.
 
 mod back;
+mod checks;
 mod copy;
 mod group_configs;
 mod offsets;
@@ -17,11 +18,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::future::join_all;
+use futures_util::future::{FutureExt as _, join_all};
 use gateway_client::remote::ClusterClient;
 use gateway_client::security::Security;
 use gateway_client::topics::PartitionId;
-use gateway_client::{ConnectOptions, acls, configs};
+use gateway_client::{ConnectOptions, configs};
 use gateway_commands::monitor::MonitorArgs;
 use gateway_commands::output::{
     Columns, Failure, Format, MESSAGE_SEPARATOR, Row, Running, help, joined, print_diagnostic,
@@ -38,13 +39,19 @@ use self::progress::Progress;
 use self::topics::Topic;
 pub(super) use self::topics::create;
 use super::select::Selection;
-use super::{TIMEOUT_MS, WORKERS, timeout_as_unreachable};
+use super::{TIMEOUT_MS, WORKERS, duration, timeout_as_unreachable};
+use crate::access::{copy_acls, copy_quotas};
 use crate::broker::Broker;
 use crate::cut_over::{Ends, read_ends, was_detached};
+use crate::left_out::{Hidden, visibility_checks};
+use crate::links::{LinkArgs, Survey};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between refreshes of topics, configs and group offsets with `--follow`.
 const SYNC_INTERVAL: Duration = Duration::from_secs(2);
+/// Memory for the keys of compacted partitions. A larger partition is read several times.
+const KEY_MEMORY: usize = 128 << 20;
+const SKIP_DELETED: &str = "skip-deleted";
 
 /// Arguments of `fencepost mirror`.
 #[derive(Debug, Clone, Args)]
@@ -65,21 +72,39 @@ pub struct Mirror {
     #[arg(long, group = "mode")]
     detach: bool,
     /// Cut over: check that the source is idle and fully copied, then make the topics writable
-    #[arg(long, group = "mode")]
+    #[arg(long, groups = ["mode", "final"])]
     promote: bool,
     /// Roll back: copy the records committed since the cut-over from Fencepost (--from) into the
     /// original topics (--to), and move the groups there
-    #[arg(long, group = "mode", conflicts_with_all = ["force", "acls"])]
+    #[arg(long, groups = ["mode", "final"], conflicts_with_all = ["force", "acls", "quotas"])]
     back: bool,
     /// Promote without contacting the source, and abort the copied transactions that are open
     #[arg(long, requires = "promote", conflicts_with_all = ["follow", "detach"])]
     force: bool,
+    /// Show the checks of --promote or --back, and change nothing
+    #[arg(long, requires = "final")]
+    dry_run: bool,
+    /// Also stop if a check is unknown, as when this client lacks a permission
+    #[arg(long)]
+    strict: bool,
+    /// Continue even if a transactional producer would be split between the clusters
+    #[arg(long, requires = "final")]
+    allow_split: bool,
+    /// How long --promote and --back watch the source for new records and group offsets. It must
+    /// exceed the commit interval of consumers that assign their own partitions
+    #[arg(long, value_name = "TIME", default_value = "6s", value_parser = duration)]
+    quiet_time: Duration,
+    #[command(flatten)]
+    links: LinkArgs,
     /// Continue even if the source has deleted records that were not copied
     #[arg(long)]
     skip_deleted: bool,
     /// First add all ACLs of the source to the target, whichever topics are selected
     #[arg(long, conflicts_with = "force")]
     acls: bool,
+    /// First set all client quotas of the source on the target
+    #[arg(long, conflicts_with = "force")]
+    quotas: bool,
     /// Properties file with the TLS and SASL settings of the source
     #[arg(long, value_name = "FILE", value_parser = Security::read)]
     from_config: Option<Security>,
@@ -119,6 +144,7 @@ impl Row for MirrorRow {
 struct Run<'a> {
     arguments: &'a Mirror,
     progress: &'a Progress,
+    survey: &'a Survey,
     fencepost: &'a dyn Broker,
     source: ClusterClient,
     target: ClusterClient,
@@ -173,10 +199,7 @@ impl Mirror {
                     &"warning: --force ignores --from, and promotes mirrors of any source",
                 );
             }
-            return render(
-                &promote::force_promote(&self.selection, &mut target).await?,
-                self.format,
-            );
+            return render(&self.force_promote(&mut target).await?, self.format);
         };
         let mut source = ClusterClient::open(&connect(from, &self.from_config)).await?;
         if source.cluster.id == target.cluster.id {
@@ -186,7 +209,17 @@ impl Mirror {
             );
             return Err(Failure::Usage(reason));
         }
-        let omissions = Box::pin(self.omissions(&mut source, &target.cluster)).await?;
+        let hidden = Hidden::find(&mut source).await?;
+        let omissions = Box::pin(self.omissions(&mut source, &target.cluster, &hidden)).await?;
+        let survey = &Survey {
+            arguments: self.links.clone(),
+            inventory: self.links.inventory().await?,
+            visibility: visibility_checks(&omissions),
+            hidden,
+        };
+        if self.promote || self.back || self.strict {
+            self.stop_early(&survey.visibility)?;
+        }
         if self.follow {
             for omission in &omissions {
                 print_diagnostic(omission);
@@ -200,9 +233,16 @@ impl Mirror {
                 .collect(),
         );
         let rows = if self.back {
-            Box::pin(back::run(self, fencepost, source, target, progress)).await?
+            Box::pin(back::run(
+                self,
+                fencepost,
+                [source, target],
+                survey,
+                progress,
+            ))
+            .await?
         } else {
-            Box::pin(self.copy(fencepost, source, target, progress)).await?
+            Box::pin(self.copy(fencepost, [source, target], survey, progress)).await?
         };
         omissions
             .iter()
@@ -218,16 +258,10 @@ impl Mirror {
     async fn copy(
         &self,
         fencepost: &dyn Broker,
-        mut source: ClusterClient,
-        mut target: ClusterClient,
+        [source, target]: [ClusterClient; 2],
+        survey: &Survey,
         progress: &Progress,
     ) -> Result<Vec<MirrorRow>, Failure> {
-        if self.acls {
-            let all = acls::list(&mut source.client, acls::match_all()).await?;
-            acls::create(&mut target.client, &all).await?;
-            print_diagnostic(&format!("copied {}", super::pluralize(all.len(), "ACL")));
-        }
-
         let worker = |_| Worker {
             source: source.fork(),
             target: target.fork(),
@@ -238,6 +272,7 @@ impl Mirror {
             workers: (0..WORKERS).map(worker).collect(),
             arguments: self,
             progress,
+            survey,
             fencepost,
             source,
             target,
@@ -263,14 +298,28 @@ impl Mirror {
 
 impl Run<'_> {
     async fn execute(&mut self) -> Result<(), Failure> {
-        if self.arguments.follow {
+        let arguments = self.arguments;
+        if arguments.promote && !arguments.dry_run {
+            arguments.stop_early(&Box::pin(self.split_checks()).await?)?;
+        }
+        if arguments.acls && !arguments.dry_run {
+            Box::pin(copy_acls(&mut self.source.client, &mut self.target.client)).await?;
+        }
+        if arguments.quotas && !arguments.dry_run {
+            Box::pin(copy_quotas(
+                &mut self.source.client,
+                &mut self.target.client,
+            ))
+            .await?;
+        }
+        if arguments.follow {
             return self.follow().await;
         }
         self.catch_up().await?;
-        if self.arguments.promote && !self.mirrors().is_empty() {
-            return self.cut_over().await;
+        if arguments.promote && !self.mirrors().is_empty() {
+            return Box::pin(self.cut_over()).await;
         }
-        if self.arguments.promote || self.arguments.detach {
+        if (arguments.promote || arguments.detach) && !arguments.dry_run {
             self.make_writable().await?;
         }
         Ok(())
@@ -350,7 +399,11 @@ impl Run<'_> {
             .map(|(worker, assignment)| {
                 worker.source.cluster = self.source.cluster.clone();
                 worker.target.cluster = self.target.cluster.clone();
-                Box::pin(worker.copy_to_end(assignment))
+                if self.arguments.dry_run {
+                    Box::pin(worker.assume_copied(assignment)).left_future()
+                } else {
+                    Box::pin(worker.copy_to_end(assignment)).right_future()
+                }
             });
         let is_complete = join_all(tasks).await.into_iter().all(|complete| complete);
         let mut failures: Vec<_> = self
@@ -385,7 +438,12 @@ impl Run<'_> {
 
     fn rows(&self, ends: &Ends) -> Vec<MirrorRow> {
         let rows = self.topics.iter().map(|(name, topic)| {
-            let topic_partitions = || self.target.cluster.partitions_of(name);
+            let side = if self.arguments.dry_run {
+                &self.source
+            } else {
+                &self.target
+            };
+            let topic_partitions = || side.cluster.partitions_of(name);
             MirrorRow {
                 topic: name.clone(),
                 partitions: topic_partitions().count(),
@@ -396,6 +454,7 @@ impl Run<'_> {
                     topic.is_promoted,
                     was_detached(ends, name).unwrap_or(self.arguments.detach),
                 ) {
+                    (false, _) if self.arguments.dry_run => "would-promote",
                     (false, _) => "mirror",
                     (true, false) => "promoted",
                     (true, true) => "detached",

@@ -50,6 +50,7 @@ impl Run<'_> {
         &mut self,
         groups: &BTreeMap<String, GroupOffsets>,
     ) -> Result<Vec<String>, Failure> {
+        let dry_run = self.arguments.dry_run;
         let mut skipped = Vec::new();
         let copied = self.already_copied(groups).await?;
         for (name, group) in groups.iter().filter(|it| !copied.contains_key(it.0)) {
@@ -94,10 +95,15 @@ impl Run<'_> {
             if to_commit.is_empty() {
                 continue;
             }
-            let commit = self
-                .target
-                .with_retries(async |it| groups::commit(it, name, to_commit.clone()).await);
-            match commit.await?.into_values().next() {
+            let commit = self.target.with_retries(async |client| {
+                if dry_run {
+                    let members = groups::describe(client, name).await?.members;
+                    return Ok(members.first().map(|_| GROUP_ACTIVE_ERRORS[0]));
+                }
+                let rejected = groups::commit(client, name, to_commit.clone()).await?;
+                Ok(rejected.into_values().next())
+            });
+            match commit.await? {
                 Some(code) if GROUP_ACTIVE_ERRORS.contains(&code) => {
                     let reason = format!(
                         "group {name} is active on the target, so its offsets are not copied"

@@ -1,102 +1,59 @@
 //! The cut-over of `fencepost mirror`: promotes mirrors (read-only copies of source topics) to
 //! ordinary, writable topics. It cannot be undone.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use gateway_client::configs;
-use gateway_client::groups::describe;
 use gateway_client::remote::{Bounds, ClusterClient, all};
 use gateway_client::topics::PartitionId;
+use gateway_commands::checks::{Check, FORCE, enforce, require};
 use gateway_commands::output::{Failure, MESSAGE_SEPARATOR, print_diagnostic};
 use gateway_formats::import::{ABORT_TAG, ACKS, COPIED_CONFIG, PROMOTED_CONFIG, SOURCE_CONFIG};
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 
 use super::topics::set_configs;
-use super::{MirrorRow, Run};
+use super::{Mirror, MirrorRow, Run};
 use crate::cut_over::{CutOver, read_ends, was_detached};
-use crate::select::Selection;
 
-/// How long the source's end offsets must remain unchanged.
-const QUIET_PERIOD: Duration = Duration::from_secs(5);
 /// Maximum number of reasons to print.
 const REASONS_MAX: usize = 20;
 
 impl Run<'_> {
     /// Promotes the mirrors, which have just caught up, if no client still uses the source.
     pub(super) async fn cut_over(&mut self) -> Result<(), Failure> {
+        let arguments = self.arguments;
         let mirrors = self.mirrors();
-        self.source.client.sleep(QUIET_PERIOD).await;
-        let mut reasons = self.unfinished_partitions(&mirrors).await?;
-        let mut new_topics = self
-            .arguments
-            .selection
-            .matching_topics(&self.source.cluster);
-        new_topics.retain(|name| !self.topics.contains_key(name));
-        reasons.extend(
-            new_topics
-                .iter()
-                .map(|it| format!("topic {it} was just created")),
-        );
-        // Each group's committed offsets. `true` is OffsetFetch's `require_stable`.
-        let groups = self
-            .arguments
-            .selection
-            .groups(&mut self.source, &mirrors, true)
-            .await?;
-        let selection = &self.arguments.selection;
-        let share_groups = selection.share_groups(&mut self.source, &mirrors).await?;
-        for name in groups.keys().chain(share_groups.keys()) {
-            let described = self
-                .source
-                .with_retries(async |it| describe(it, name).await)
-                .await?;
-            if !described.members.is_empty() {
-                reasons.push(format!("group {name} still has members on the source"));
-            }
-            let failure = groups.get(name).and_then(|it| it.as_ref().err());
-            reasons.extend(failure.map(|reason| format!("group {name}: {reason}")));
+        let before = self.positions(&mirrors).await?;
+        let mut checks = self.survey.visibility.clone();
+        checks.extend(Box::pin(self.split_checks()).await?);
+        checks.extend(Box::pin(self.offset_checks(&before)).await?);
+        let has_offsets = |it: &str| before.has_group(it);
+        let readers = arguments.reader_checks(&mut self.source, &mirrors, &has_offsets);
+        checks.extend(Box::pin(readers).await?);
+        Box::pin(arguments.await_quiet_time(&self.source, &mirrors)).await?;
+        let mut idle = Box::pin(self.idle_checks(&mirrors, &before)).await?;
+        let compacted = self.compacted(&mirrors);
+        if !compacted.is_empty() && (arguments.dry_run || idle.iter().all(Check::holds)) {
+            checks.extend(Box::pin(self.key_checks(&compacted)).await?);
+            // That may have taken long.
+            idle = Box::pin(self.idle_checks(&mirrors, &before)).await?;
         }
-        let advice = "nothing was promoted; stop those clients and run the command again. \
-                      If a transaction stays open, see `fencepost txn explain`";
-        fail_if_any(reasons, advice)?;
-        let advice = "nothing was promoted, because those groups would resume at other records; \
-                      correct their offsets or configs, or leave them out with --groups";
-        let mut reasons = self.commit_offsets(&groups).await?;
-        reasons.extend(Box::pin(self.copy_group_configs(&groups, &share_groups)).await?);
-        reasons.extend(Box::pin(self.copy_start_offsets(&share_groups)).await?);
-        // An offset that was copied and then deleted on the source also blocks the cut-over.
-        reasons.extend(self.target_only_offsets(&groups).await?);
-        fail_if_any(reasons, advice)?;
+        checks.extend(idle);
+        enforce(&checks, &arguments.policy(), "nothing was promoted")?;
+        if arguments.dry_run {
+            return Ok(());
+        }
         self.make_writable().await?;
         let advice = "the topics are promoted, but a client still used the source; its last \
-                      records are not on the target";
-        fail_if_any(self.unfinished_partitions(&mirrors).await?, advice)
-    }
-
-    /// How the source's partitions differ from their copies.
-    async fn unfinished_partitions(&mut self, topics: &[String]) -> Result<Vec<String>, Failure> {
-        self.source.refresh().await?;
-        // A partition that the source no longer lists is an error.
-        let copied = self.copies.keys();
-        let copied =
-            copied.filter(|topic_partition| topics.binary_search(&topic_partition.topic).is_ok());
-        let listed = self.source.cluster.partition_ids(topics);
-        let topic_partitions: BTreeSet<&PartitionId> = copied.chain(&listed).collect();
-        let bounds = all(self.source.bounds(topic_partitions).await)?;
-        let reasons = bounds.iter().filter_map(|(topic_partition, bounds)| {
-            let copied = self
-                .copies
-                .get(topic_partition)
-                .and_then(|copy| copy.log)
-                .map(|log| log.end);
-            if copied != Some(bounds.end) {
-                return Some(format!("{topic_partition} is still being written to"));
-            }
-            open_transaction(topic_partition, bounds)
-        });
-        Ok(reasons.collect())
+                      records or offsets are not on the target";
+        let late = Box::pin(self.idle_checks(&mirrors, &before)).await;
+        let late = late.map_err(|it| {
+            it.with_text(format!(
+                "the topics are promoted, but the last check failed: {it}"
+            ))
+        })?;
+        require(&late, &arguments.policy(), advice)
     }
 
     pub(super) async fn make_writable(&mut self) -> Result<(), Failure> {
@@ -109,7 +66,7 @@ impl Run<'_> {
     }
 }
 
-fn open_transaction(tp: &PartitionId, bounds: &Bounds) -> Option<String> {
+pub(super) fn open_transaction(tp: &PartitionId, bounds: &Bounds) -> Option<String> {
     let offset = bounds.stable;
     (offset < bounds.end).then(|| format!("{tp} has an open transaction from offset {offset}"))
 }
@@ -123,32 +80,44 @@ pub(super) fn fail_if_any(mut reasons: Vec<String>, advice: &str) -> Result<(), 
     Err(Failure::Rejected(reasons.join(MESSAGE_SEPARATOR)))
 }
 
-/// Promotes the target's selected mirrors as they are, without contacting the source.
-pub(super) async fn force_promote(
-    selection: &Selection,
-    target: &mut ClusterClient,
-) -> Result<Vec<MirrorRow>, Failure> {
-    let names = selection.required_topics(target).await?;
-    let mut mirrors = Vec::new();
-    for (name, configs) in target
-        .with_retries(async |it| configs::by_topic(it, &names).await)
-        .await?
-    {
-        mirrors.extend(configs?.contains_key(SOURCE_CONFIG).then_some(name));
+impl Mirror {
+    /// Promotes the target's selected mirrors as they are, without contacting the source.
+    pub(super) async fn force_promote(
+        &self,
+        target: &mut ClusterClient,
+    ) -> Result<Vec<MirrorRow>, Failure> {
+        let names = self.selection.required_topics(target).await?;
+        let mut mirrors = Vec::new();
+        for (name, configs) in target
+            .with_retries(async |it| configs::by_topic(it, &names).await)
+            .await?
+        {
+            mirrors.extend(configs?.contains_key(SOURCE_CONFIG).then_some(name));
+        }
+        if mirrors.is_empty() {
+            return Err(Failure::Usage(
+                "none of the selected topics on the target is a mirror".to_owned(),
+            ));
+        }
+        let check = Check::unreachable("source-idle", "the source is not contacted");
+        enforce(
+            &[check.overridden_by(FORCE)],
+            &self.policy(),
+            "nothing was promoted",
+        )?;
+        let (earlier, state) = if self.dry_run {
+            (BTreeMap::new(), "would-promote")
+        } else {
+            (promote(target, &mirrors, false).await?, "promoted")
+        };
+        let rows = mirrors.into_iter().map(|topic| MirrorRow {
+            partitions: target.cluster.partitions_of(&topic).count(),
+            state: earlier.get(&topic).unwrap_or(&state),
+            topic,
+            copied_bytes: 0,
+        });
+        Ok(rows.collect())
     }
-    if mirrors.is_empty() {
-        return Err(Failure::Usage(
-            "none of the selected topics on the target is a mirror".to_owned(),
-        ));
-    }
-    let earlier = promote(target, &mirrors, false).await?;
-    let rows = mirrors.into_iter().map(|topic| MirrorRow {
-        partitions: target.cluster.partitions_of(&topic).count(),
-        state: earlier.get(&topic).unwrap_or(&"promoted"),
-        topic,
-        copied_bytes: 0,
-    });
-    Ok(rows.collect())
 }
 
 /// Marks the topics as promoted, then aborts their open copied transactions. A promoted topic

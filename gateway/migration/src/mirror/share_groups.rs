@@ -105,7 +105,7 @@ impl Run<'_> {
         if !is_supported.await? {
             return Ok(Some(UNSUPPORTED));
         }
-        if offsets.is_empty() {
+        if offsets.is_empty() || self.arguments.dry_run {
             return Ok(None);
         }
         let set =

@@ -161,7 +161,7 @@ impl Run<'_> {
         on_target: Option<&ConfigMap>,
     ) -> Result<bool, Failure> {
         let PortableConfigs {
-            configs: mut to_set,
+            configs: to_set,
             skipped,
             ..
         } = portable(self.fencepost, source);
@@ -169,36 +169,8 @@ impl Run<'_> {
             self.progress
                 .warn(&format!("topic {name}: a config is not copied: {reason}"));
         }
-        let count = |remote: &ClusterClient| {
-            i32::try_from(remote.cluster.partitions_of(name).count()).unwrap_or(i32::MAX)
-        };
-        let partitions = count(&self.source);
-        let Some(on_target) = on_target else {
-            self.copies
-                .retain(|topic_partition, _| topic_partition.topic != name);
-            to_set.insert(
-                SOURCE_CONFIG.to_owned(),
-                identity(&self.source.cluster, name),
-            );
-            return create(&mut self.target, name, partitions, &to_set)
-                .await
-                .map(|()| false);
-        };
-        let is_set = |key: &String, value: &String| {
-            on_target
-                .get(key)
-                .is_some_and(|it| it.source == Source::Topic && it.value.as_ref() == Some(value))
-        };
-        to_set.retain(|key, value| !is_set(key, value));
-        if !to_set.is_empty() {
-            return set_configs(&mut self.target, name, &to_set)
-                .await
-                .map(|()| false);
-        }
-        if count(&self.target) < partitions {
-            return add_partitions(&mut self.target, name, partitions)
-                .await
-                .map(|()| false);
+        if !self.arguments.dry_run && self.change_topic(name, to_set, on_target).await? {
+            return Ok(false);
         }
         let retention =
             portable::value(source, "delete.retention.ms").and_then(|it| it.parse().ok());
@@ -211,6 +183,43 @@ impl Run<'_> {
                 .entry(topic_partition.clone())
                 .or_insert_with(new)
                 .delete_retention_ms = delete_retention_ms;
+        }
+        Ok(true)
+    }
+
+    /// Returns whether a change was needed.
+    async fn change_topic(
+        &mut self,
+        name: &str,
+        mut to_set: Configs,
+        on_target: Option<&ConfigMap>,
+    ) -> Result<bool, Failure> {
+        let count = |remote: &ClusterClient| {
+            i32::try_from(remote.cluster.partitions_of(name).count()).unwrap_or(i32::MAX)
+        };
+        let partitions = count(&self.source);
+        let Some(on_target) = on_target else {
+            self.copies
+                .retain(|topic_partition, _| topic_partition.topic != name);
+            to_set.insert(
+                SOURCE_CONFIG.to_owned(),
+                identity(&self.source.cluster, name),
+            );
+            create(&mut self.target, name, partitions, &to_set).await?;
+            return Ok(true);
+        };
+        let is_set = |key: &String, value: &String| {
+            on_target
+                .get(key)
+                .is_some_and(|it| it.source == Source::Topic && it.value.as_ref() == Some(value))
+        };
+        to_set.retain(|key, value| !is_set(key, value));
+        if !to_set.is_empty() {
+            set_configs(&mut self.target, name, &to_set).await?;
+        } else if count(&self.target) < partitions {
+            add_partitions(&mut self.target, name, partitions).await?;
+        } else {
+            return Ok(false);
         }
         Ok(true)
     }
@@ -289,7 +298,8 @@ pub(super) async fn set_configs(
     configs: &Configs,
 ) -> Result<(), Failure> {
     let context = format!("topic {name} on the target");
-    let set = target
-        .with_retries(async |it| configs::set(it, TOPIC_RESOURCE, name, configs, &context).await);
+    let set = target.with_retries(async |it| {
+        configs::set(it, TOPIC_RESOURCE, name, configs, false, &context).await
+    });
     Ok(set.await?)
 }

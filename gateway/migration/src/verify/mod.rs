@@ -1,6 +1,7 @@
 //! `fencepost verify`: checks that a cluster (RIGHT) is a correct copy of a reference cluster
 //! (LEFT), with the same topics, records and group offsets. Neither is written to.
 
+mod access;
 mod group_configs;
 mod groups;
 mod partition;
@@ -26,12 +27,14 @@ pub(super) use self::table::Table;
 use super::report::{Level, Report, Reporting, write_file};
 use super::select::Selection;
 use super::{TIMEOUT_MS, WORKERS, as_inconclusive, duration, pluralize};
-use crate::left_out::{Omission, Reason};
+use crate::access::Kind;
+use crate::left_out::{Hidden, Omission, Reason};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Arguments of `fencepost verify`.
 #[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "flags")]
 pub struct Verify {
     /// Bootstrap address of the reference cluster
     left: String,
@@ -48,6 +51,18 @@ pub struct Verify {
     /// How long RIGHT may take to catch up
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     settle: Duration,
+    /// Also compare all ACLs
+    #[arg(long)]
+    acls: bool,
+    /// Also compare all client quotas
+    #[arg(long)]
+    quotas: bool,
+    /// Also compare the names and mechanisms of all SCRAM users
+    #[arg(long)]
+    users: bool,
+    /// Be inconclusive if LEFT may hide topics or groups from this client
+    #[arg(long)]
+    strict: bool,
     /// Include the keys and values of differing records in the report
     #[arg(long)]
     show_records: bool,
@@ -179,6 +194,17 @@ impl Verify {
         if let Some(path) = &self.offsets_out {
             write_file(path, &plan)?;
         }
+        for (kind, is_wanted) in [
+            (Kind::Acls, self.acls),
+            (Kind::Quotas, self.quotas),
+            (Kind::Users, self.users),
+        ] {
+            if is_wanted {
+                Box::pin(access::compare(kind, clusters, &mut report)).await;
+            } else {
+                report.leave_out([kind.omission()]);
+            }
+        }
         Box::pin(self.add_omissions(clusters, &groups, &mut report)).await?;
         Ok(report)
     }
@@ -190,7 +216,8 @@ impl Verify {
         report: &mut Report,
     ) -> Result<(), Failure> {
         let (Clusters { left, right }, selection) = (clusters, &self.selection);
-        report.leave_out(selection.omitted_topics(left).await?);
+        let hidden = Hidden::find(left).await?;
+        report.leave_out(selection.omitted_topics(&left.cluster, &hidden, self.strict));
         report.leave_out(
             selection
                 .omitted_groups(left, &|it| groups.contains(it))
@@ -211,7 +238,7 @@ impl Verify {
             extra,
             "only RIGHT lists them",
         ));
-        let kinds = "ACLs, users, quotas, broker configs and transactional ids";
+        let kinds = "broker configs and transactional ids";
         report.leave_out([Omission::all(Reason::Unsupported, kinds, "not compared")]);
         Ok(())
     }

@@ -6,8 +6,9 @@ use std::ops::RangeInclusive;
 use gateway_client::batch_builder::{BatchBuilder, Producer};
 use gateway_client::configs::{self, ConfigMap};
 use gateway_client::cursor::{Cursor, Entry};
+use gateway_commands::checks::Check;
 use gateway_commands::output::{Failure, joined, print_diagnostic};
-use store_adapter::ids::Sequence;
+use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 
 use super::Rollback;
 use super::partition::Partition;
@@ -51,7 +52,7 @@ impl Limits {
     }
 
     /// The size of a record in a batch of its own, if that exceeds the limit.
-    fn excess_len(&self, entry: &Entry, producer: Producer) -> Option<usize> {
+    fn excess_len(&self, entry: &Entry) -> Option<usize> {
         let (key, value) = (entry.key.as_deref(), entry.value.as_deref());
         let headers = entry
             .headers
@@ -65,6 +66,11 @@ impl Limits {
         if len + len / 4 + 256 <= self.batch_len {
             return None;
         }
+        let producer = Producer {
+            id: ProducerId(0),
+            epoch: ProducerEpoch(0),
+            is_transactional: true,
+        };
         let mut batch = BatchBuilder::default();
         batch.push(0, entry.timestamp, (key, value), &entry.headers);
         let lens = self.codec.into_iter().chain([entry.codec]).map(|codec| {
@@ -86,18 +92,19 @@ impl Limits {
 
 impl Rollback<'_> {
     /// Reads the records to copy, and describes those that the original would reject.
-    pub(super) async fn unacceptable_records(
+    pub(super) async fn record_checks(
         &mut self,
         partitions: &[Partition],
-    ) -> Result<Vec<String>, Failure> {
-        let topics = read_configs(
-            &mut self.target,
-            &self.topics.keys().cloned().collect::<Vec<_>>(),
-        )
-        .await?;
-        let (producer, mut reasons) = (self.writer.sender.session.producer, Vec::new());
+    ) -> Result<Vec<Check>, Failure> {
+        let mut names: Vec<_> = self.topics.keys().cloned().collect();
+        names.retain(|it| self.target.cluster.topics.contains_key(it));
+        let topics = read_configs(&mut self.target, &names).await?;
+        let mut reasons = Vec::new();
         for partition in partitions {
-            let limits = Limits::new(&topics[&partition.id.topic], self.target.client.now_ms());
+            // In a dry run, a new topic would get the configs that it has on Fencepost.
+            let topic = &partition.id.topic;
+            let configs = topics.get(topic).unwrap_or(&self.topics[topic]);
+            let limits = Limits::new(configs, self.target.client.now_ms());
             let mut cursor = Cursor::new(
                 &mut self.source,
                 &partition.id,
@@ -107,7 +114,7 @@ impl Rollback<'_> {
             .with_headers();
             let (mut largest, mut violation) = (None, None);
             while let Some(entry) = cursor.next_committed().await? {
-                largest = largest.max(limits.excess_len(&entry, producer).zip(Some(entry.offset)));
+                largest = largest.max(limits.excess_len(&entry).zip(Some(entry.offset)));
                 violation = violation.or(limits.violation(&entry).zip(Some(entry.offset)));
             }
             let describe = |problem: &str, offset| {
@@ -121,7 +128,11 @@ impl Rollback<'_> {
             }));
             reasons.extend(violation.map(|(problem, offset)| describe(problem, offset)));
         }
-        Ok(reasons)
+        Ok(Check::unless(
+            "records-fit",
+            reasons,
+            "the original accepts every record",
+        ))
     }
 
     /// Warns of the aborted records that earlier runs have left.

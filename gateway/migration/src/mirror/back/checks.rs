@@ -1,25 +1,73 @@
 //! The checks that stop a rollback: clients that are still running, records that others wrote to
 //! the original, and records that are gone.
 
-use gateway_client::cursor::{Cursor, Entry, hash};
+use std::collections::{BTreeMap, BTreeSet};
+
+use gateway_client::cursor::Cursor;
 use gateway_client::remote::all;
+use gateway_commands::checks::Check;
 use gateway_commands::output::Failure;
 
 use super::Rollback;
-use super::partition::{Partition, RECOPY_ADVICE, SKIP_ADVICE};
+use super::partition::{Checkpoint, Partition, RECOPY_ADVICE, SKIP_ADVICE};
+use crate::cut_over::Ends;
+use crate::links::Offset;
+use crate::mirror::KEY_MEMORY;
 use crate::pluralize;
-use crate::verify::Table;
-
-/// Memory for the keys of a compacted partition. A larger one is read several times.
-const KEY_TABLE_LEN: usize = 128 << 20;
+use crate::stale_keys::{self, Log};
 
 impl Rollback<'_> {
-    /// The reasons to stop. They are checked before the copy, and again before the groups move.
+    /// Whether the selection holds all that its applications wrote, and their groups can resume.
+    pub(super) async fn split_checks(
+        &mut self,
+        ends: &Ends,
+        checkpoints: &BTreeMap<String, Checkpoint>,
+    ) -> Result<Vec<Check>, Failure> {
+        let changed = self.changed_topics(ends, checkpoints).await;
+        let names = self.source.cluster.topics.keys();
+        let moved = names.filter(|it| changed.binary_search(it).is_err());
+        let moved = moved.cloned().collect();
+        let ids = self.source.cluster.partitions.keys();
+        let earlier = ids.filter_map(|id| Some((id.clone(), checkpoints.get(&self.key(id))?)));
+        let earlier: BTreeMap<_, _> = earlier.collect();
+        let selection = &self.arguments.selection;
+        let topics = &self.topics;
+        let arrives = |it: &Offset<'_>| {
+            let checkpoint = earlier.get(it.id);
+            // Without new records, a topic has the same offsets on both sides.
+            let is_same = checkpoint.is_none() && changed.binary_search(&it.id.topic).is_err();
+            selection.has_group(it.group) && topics.contains_key(&it.id.topic)
+                || checkpoint.is_some_and(|found| found.moved.get(it.group) == Some(&it.source))
+                || is_same && it.target >= Some(it.source)
+        };
+        let clusters = [&mut self.source, &mut self.target];
+        let check = self
+            .survey
+            .check(clusters, topics.keys().cloned().collect(), &moved, &arrives);
+        let (checks, warnings) = Box::pin(check).await?;
+        for warning in warnings {
+            self.progress.warn(&warning);
+        }
+        Ok(checks)
+    }
+
+    /// These are checked before the copy, and again before the groups move.
     pub(super) async fn obstacles(
         &mut self,
         partitions: &[Partition],
-    ) -> Result<Vec<String>, Failure> {
-        let mut reasons = self.active_groups(partitions).await?;
+    ) -> Result<Vec<Check>, Failure> {
+        let active = self.active_groups(partitions).await?;
+        let mut checks = Check::unless("consumers-stopped", active, "no group has members");
+        let names: Vec<_> = self.topics.keys().cloned().collect();
+        let groups = partitions.iter().flat_map(|it| it.groups.source.keys());
+        let groups: BTreeSet<_> = groups.map(String::as_str).collect();
+        let has_offsets = |it: &str| groups.contains(it);
+        checks.extend(
+            self.arguments
+                .reader_checks(&mut self.source, &names, &has_offsets)
+                .await?,
+        );
+        let mut reasons = Vec::new();
         for partition in partitions {
             let mut found = partition.obstacles(self.arguments.skip_deleted);
             if found.is_empty() {
@@ -28,15 +76,37 @@ impl Rollback<'_> {
             }
             reasons.extend(found.iter().map(|it| format!("{partition}: {it}")));
         }
-        Ok(reasons)
+        let otherwise = "the records and offsets continue those of the original";
+        checks.extend(Check::unless("logs-continue", reasons, otherwise));
+        Ok(checks)
     }
 
-    /// Reads the bounds and groups again after the copy. Returns the changes on the source.
-    pub(super) async fn refresh(
+    /// The checks between the copy and the move of the groups.
+    pub(super) async fn final_checks(
         &mut self,
         partitions: &mut [Partition],
-    ) -> Result<Vec<String>, Failure> {
-        self.writer.await_markers().await?;
+    ) -> Result<Vec<Check>, Failure> {
+        let mut checks = Vec::new();
+        if partitions.iter().any(|it| it.is_compacted) && !self.arguments.skip_deleted {
+            let mut reasons = Vec::new();
+            for partition in &*partitions {
+                reasons.extend(Box::pin(self.lost_tombstones(partition)).await?);
+            }
+            checks = Check::unless("keys-equal", reasons, "no deleted key returns");
+        }
+        let topics: Vec<_> = self.topics.keys().cloned().collect();
+        Box::pin(self.arguments.await_quiet_time(&self.source, &topics)).await?;
+        let changes = Box::pin(self.refresh(partitions)).await?;
+        let otherwise = format!(
+            "nothing was written or committed for {:?}",
+            self.arguments.quiet_time
+        );
+        checks.extend(Check::unless("clients-stopped", changes, &otherwise));
+        Ok(checks)
+    }
+
+    /// Reads the bounds and groups again. Returns the changes on the source.
+    async fn refresh(&mut self, partitions: &mut [Partition]) -> Result<Vec<String>, Failure> {
         let layout = |it: &Self| {
             let topics = it.arguments.selection.matching_topics(&it.source.cluster);
             let ids = it.source.cluster.partition_ids(&topics);
@@ -55,7 +125,11 @@ impl Rollback<'_> {
             .collect();
         self.read_groups(partitions).await?;
         let sources = all(self.source.bounds(partitions.iter().map(|it| &it.id)).await)?;
-        let targets = all(self.target.bounds(partitions.iter().map(|it| &it.id)).await)?;
+        // A dry run has created no partitions.
+        let known = self.target.cluster.clone();
+        let ids = partitions.iter().map(|it| &it.id);
+        let ids = ids.filter(|it| !self.arguments.dry_run || known.partitions.contains_key(it));
+        let targets = all(self.target.bounds(ids).await)?;
         let mut reasons = Vec::new();
         for (partition, groups) in partitions.iter_mut().zip(groups) {
             let source = sources[&partition.id];
@@ -64,7 +138,10 @@ impl Rollback<'_> {
                     "{partition} is still in use on Fencepost; stop its clients"
                 ));
             }
-            (partition.source, partition.target) = (source, targets[&partition.id]);
+            (partition.source, partition.target) = (
+                source,
+                targets.get(&partition.id).copied().unwrap_or_default(),
+            );
             partition.has_begun = true;
         }
         Ok(reasons)
@@ -133,41 +210,21 @@ impl Rollback<'_> {
 
     /// Finds the keys that have a value on the target after the copy, but no record on the source.
     /// Compaction has removed their tombstones.
-    pub(super) async fn lost_tombstones(
-        &mut self,
-        partition: &Partition,
-    ) -> Result<Option<String>, Failure> {
+    async fn lost_tombstones(&mut self, partition: &Partition) -> Result<Option<String>, Failure> {
         let Partition { id, checkpoint, .. } = partition;
-        let is_unchanged = checkpoint.source_end == checkpoint.cut_over;
-        if !partition.is_compacted || is_unchanged || self.arguments.skip_deleted {
+        let is_unchanged = partition.source.end == checkpoint.cut_over;
+        if !partition.is_compacted || is_unchanged || partition.target.end == 0 {
             return Ok(None);
         }
-        self.writer.await_markers().await?;
         let source = all(self.source.bounds([id]).await)?[id];
         let target = all(self.target.bounds([id]).await)?[id];
         // Retention also removes keys. Their records can be told apart only before the cut-over.
         if source.start > checkpoint.cut_over {
             return Ok(None);
         }
-        let (mut table, mut lost) = (Table::<bool>::new(KEY_TABLE_LEN), 0);
-        loop {
-            for (remote, bounds, is_target) in [
-                (&mut self.target, target, true),
-                (&mut self.source, source, false),
-            ] {
-                let range = bounds.start.max(source.start)..bounds.stable;
-                let mut cursor = Cursor::new(remote, id, range, true);
-                while let Some(Entry { key, value, .. }) = cursor.next_committed().await? {
-                    if let Some(is_lost) = key.and_then(|key| table.entry(hash([Some(&*key)]))) {
-                        *is_lost = is_target && value.is_some();
-                    }
-                }
-            }
-            lost += table.take().filter(|is_lost| *is_lost).count();
-            if !table.advance() {
-                break;
-            }
-        }
+        let sides = [(&mut self.source, source), (&mut self.target, target)];
+        let [original, copy] = sides.map(|(remote, bounds)| Log { remote, bounds });
+        let lost = stale_keys::count(id, original, copy, false, KEY_MEMORY).await?;
         Ok((lost > 0).then(|| {
             format!(
                 "{partition}: compaction on Fencepost has removed the tombstones of {} that the \

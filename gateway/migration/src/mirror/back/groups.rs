@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use gateway_client::groups::describe;
 use gateway_commands::output::{Failure, print_diagnostic};
 
 use super::Rollback;
 use super::partition::{Groups, Partition};
+use super::writer::Writer;
 use crate::pluralize;
-use crate::select::{GroupOffsets, Selection};
+use crate::select::{GroupOffsets, Selection, active_groups};
 
 impl Rollback<'_> {
     /// Updates the group offsets of `partitions`.
@@ -69,28 +69,31 @@ impl Rollback<'_> {
         &mut self,
         partitions: &[Partition],
     ) -> Result<Vec<String>, Failure> {
-        let names: BTreeSet<&String> = (partitions.iter())
+        let names: BTreeSet<&str> = (partitions.iter())
             .flat_map(|it| it.groups.source.keys().chain(it.groups.target.keys()))
+            .map(String::as_str)
             .collect();
         let mut reasons = Vec::new();
         for (side, remote) in [
             ("Fencepost", &mut self.source),
             ("the original", &mut self.target),
         ] {
-            for name in &names {
-                let group = remote.with_retries(async |it| describe(it, name).await);
-                if !group.await?.members.is_empty() {
-                    reasons.push(format!(
-                        "group {name} still has members on {side}; stop them"
-                    ));
-                }
-            }
+            let active = active_groups(remote, &|it| names.contains(it))
+                .await?
+                .into_iter();
+            reasons.extend(
+                active.map(|it| format!("group {it} still has members on {side}; stop them")),
+            );
         }
         Ok(reasons)
     }
 
     /// Moves all groups and marks the partitions as done, atomically.
-    pub(super) async fn finish(&mut self, partitions: &mut [Partition]) -> Result<(), Failure> {
+    pub(super) async fn finish(
+        &self,
+        writer: &mut Writer,
+        partitions: &mut [Partition],
+    ) -> Result<(), Failure> {
         let mut by_group: BTreeMap<&String, Vec<_>> = BTreeMap::new();
         for partition in &*partitions {
             for (name, commit) in partition.groups_to_move() {
@@ -101,7 +104,7 @@ impl Rollback<'_> {
                 by_group.entry(name).or_default().extend(entry);
             }
         }
-        let (moved, writer) = (pluralize(by_group.len(), "group"), &mut self.writer);
+        let moved = pluralize(by_group.len(), "group");
         for (name, offsets) in by_group {
             (writer
                 .sender
@@ -117,11 +120,11 @@ impl Rollback<'_> {
             (checkpoint.moved).extend(groups.map(|(name, it)| (name.clone(), it.offset)));
             checkpoint.is_done = true;
         }
-        self.commit(partitions).await?;
-        self.writer.await_markers().await?;
+        self.commit(writer, partitions).await?;
+        writer.await_markers().await?;
         print_diagnostic(&format!(
-            "moved {moved}; confirm with `fencepost verify --match content`, and empty the state \
-             directories of Kafka Streams applications"
+            "moved {moved}; confirm with `fencepost verify --strict --match content`, and empty \
+             the state directories of Kafka Streams applications"
         ));
         Ok(())
     }

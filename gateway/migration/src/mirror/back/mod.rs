@@ -10,22 +10,23 @@ mod topics;
 mod writer;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::rc::Rc;
 
 use gateway_client::configs::{self, ConfigMap};
 use gateway_client::cursor::Cursor;
 use gateway_client::remote::ClusterClient;
+use gateway_commands::checks::enforce;
 use gateway_commands::output::{Failure, MESSAGE_SEPARATOR, print_diagnostic};
 use gateway_formats::import::HOSTS_CONFIG;
 
 use self::partition::{Chunk, Partition};
-use self::writer::Writer;
-use super::promote::fail_if_any;
+use self::writer::{Writer, read_checkpoints};
 use super::{Mirror, MirrorRow, Progress};
 use crate::broker::Broker;
+use crate::cut_over::read_ends;
+use crate::links::Survey;
 
-/// The least time for which the source must remain unchanged.
-const QUIET_PERIOD: Duration = Duration::from_secs(2);
+const NOTHING_COPIED: &str = "this run has copied nothing";
 const RESUME: &str = "the rollback is incomplete; run the command again to resume";
 
 struct Rollback<'a> {
@@ -33,7 +34,7 @@ struct Rollback<'a> {
     fencepost: &'a dyn Broker,
     source: ClusterClient,
     target: ClusterClient,
-    writer: Writer,
+    survey: &'a Survey,
     /// The selected topics, with their configs on the source.
     topics: BTreeMap<String, ConfigMap>,
     progress: &'a Progress,
@@ -42,8 +43,8 @@ struct Rollback<'a> {
 pub(super) async fn run(
     arguments: &Mirror,
     fencepost: &dyn Broker,
-    mut source: ClusterClient,
-    target: ClusterClient,
+    [mut source, target]: [ClusterClient; 2],
+    survey: &Survey,
     progress: &Progress,
 ) -> Result<Vec<MirrorRow>, Failure> {
     let broker = source.with_retries(configs::for_any_broker).await?;
@@ -55,35 +56,53 @@ pub(super) async fn run(
     let topics = topics::read_configs(&mut source, &names).await?;
     topics::check_origins(&topics, &target.cluster.id)?;
     progress.monitor.set_statuses(Some(Vec::new()));
+    // A dry run must not fence another run.
+    let mut writer = None;
+    if !arguments.dry_run {
+        writer = Some(Writer::begin(&target).await?);
+    }
     let mut rollback = Rollback {
-        writer: Writer::begin(&target).await?,
         arguments,
         fencepost,
         source,
         target,
+        survey,
         topics,
         progress,
     };
     let rows = tokio::select! {
-        rows = Box::pin(rollback.execute()) => rows,
+        rows = Box::pin(rollback.execute(writer.as_mut())) => rows,
         never = progress.show() => match never {},
     };
-    rollback.writer.abort().await;
+    if let Some(writer) = writer {
+        writer.abort().await;
+    }
     rows
 }
 
 impl Rollback<'_> {
-    async fn execute(&mut self) -> Result<Vec<MirrorRow>, Failure> {
-        let mut partitions = Box::pin(self.read_partitions()).await?;
+    /// Without a writer, it is a dry run.
+    async fn execute(&mut self, writer: Option<&mut Writer>) -> Result<Vec<MirrorRow>, Failure> {
+        self.target.refresh().await?;
+        let mut checkpoints = read_checkpoints(&mut self.target).await?;
+        let ends = read_ends(&mut self.source).await;
+        let mut checks = self.survey.visibility.clone();
+        checks.extend(Box::pin(self.split_checks(&ends, &checkpoints)).await?);
+        let mut partitions = Box::pin(self.read_partitions(&ends, &mut checkpoints)).await?;
         self.read_groups(&mut partitions).await?;
         // The applications may be using the finished partitions on the target again.
         partitions.retain(|it| !it.is_finished());
         if !partitions.is_empty() {
-            let quiet_until = self.source.client.monotonic() + QUIET_PERIOD;
-            let reasons = Box::pin(self.obstacles(&partitions)).await?;
-            fail_if_any(reasons, "this run has copied nothing")?;
-            (Box::pin(self.roll_back(&mut partitions, quiet_until)).await)
-                .map_err(|it| with_advice(&it))?;
+            checks.extend(Box::pin(self.obstacles(&partitions)).await?);
+            if writer.is_none() {
+                checks.extend(Box::pin(self.record_checks(&partitions)).await?);
+                checks.extend(Box::pin(self.final_checks(&mut partitions)).await?);
+            }
+            enforce(&checks, &self.arguments.policy(), NOTHING_COPIED)?;
+            if let Some(writer) = writer {
+                let done = Box::pin(self.roll_back(writer, &mut partitions)).await;
+                done.map_err(|it| with_advice(&it))?;
+            }
         }
         Box::pin(self.warn_of_share_groups()).await?;
         let rows = self.topics.keys().map(|topic| MirrorRow {
@@ -92,45 +111,54 @@ impl Rollback<'_> {
             copied_bytes: (partitions.iter().filter(|it| it.id.topic == *topic))
                 .map(|it| it.copied_bytes)
                 .sum(),
-            state: "rolled-back",
+            state: if self.arguments.dry_run {
+                "would-roll-back"
+            } else {
+                "rolled-back"
+            },
         });
         Ok(rows.collect())
     }
 
     async fn roll_back(
         &mut self,
+        writer: &mut Writer,
         partitions: &mut [Partition],
-        quiet_until: Duration,
     ) -> Result<(), Failure> {
         Box::pin(self.create_topics()).await?;
-        let reasons = Box::pin(self.unacceptable_records(partitions)).await?;
-        fail_if_any(reasons, "this run has copied nothing")?;
+        writer.sender.leaders.cluster = Rc::clone(&self.target.cluster);
+        let policy = self.arguments.policy();
+        enforce(
+            &Box::pin(self.record_checks(partitions)).await?,
+            &policy,
+            NOTHING_COPIED,
+        )?;
         Box::pin(self.warn_of_aborted_copies(partitions)).await?;
         for partition in &mut *partitions {
             partition.checkpoint.is_done = false;
         }
         // From here on, the target's end offsets no longer show where the cut-over was.
-        self.commit(partitions).await?;
+        self.commit(writer, partitions).await?;
         let remaining = (partitions.iter()).map(|it| it.source.end - it.checkpoint.source_end);
         self.progress.remaining.set(remaining.sum());
         for partition in &mut *partitions {
-            Box::pin(self.copy(partition)).await?;
+            Box::pin(self.copy(writer, partition)).await?;
         }
-        let mut reasons = Vec::new();
-        for partition in &*partitions {
-            reasons.extend(Box::pin(self.lost_tombstones(partition)).await?);
-        }
-        let client = &self.source.client;
-        (client.sleep(quiet_until.saturating_sub(client.monotonic()))).await;
-        reasons.extend(Box::pin(self.refresh(partitions)).await?);
-        reasons.extend(Box::pin(self.obstacles(partitions)).await?);
-        fail_if_any(reasons, "no group was moved")?;
-        Box::pin(self.finish(partitions)).await
+        writer.await_markers().await?;
+        let mut checks = Box::pin(self.final_checks(partitions)).await?;
+        let obstacles = Box::pin(self.obstacles(partitions)).await?.into_iter();
+        checks.extend(obstacles.filter(|it| !it.holds()));
+        enforce(&checks, &policy, "no group was moved")?;
+        Box::pin(self.finish(writer, partitions)).await
     }
 
     /// Copies one chunk per transaction. A chunk is read first, so that a slow source cannot make
     /// the transaction time out.
-    async fn copy(&mut self, partition: &mut Partition) -> Result<(), Failure> {
+    async fn copy(
+        &mut self,
+        writer: &mut Writer,
+        partition: &mut Partition,
+    ) -> Result<(), Failure> {
         let (id, source) = (partition.id.clone(), partition.source);
         if let Some(deleted) = partition.deleted() {
             print_diagnostic(&format!("warning: {partition}: {deleted}"));
@@ -149,11 +177,10 @@ impl Rollback<'_> {
             let (before, bytes) = (partition.checkpoint.source_end, chunk.len as u64);
             partition.advance(&chunk);
             let checkpoint = &partition.checkpoint;
-            (self
-                .writer
-                .append(&id, chunk.batches, checkpoint.target_end))
-            .await?;
-            self.writer.commit([(key.clone(), checkpoint)]).await?;
+            writer
+                .append(&id, chunk.batches, checkpoint.target_end)
+                .await?;
+            writer.commit([(key.clone(), checkpoint)]).await?;
             partition.copied_bytes += bytes;
             self.progress.bytes.update(|it| it + bytes);
             (self.progress.remaining).update(|it| it - (checkpoint.source_end - before));
@@ -162,11 +189,11 @@ impl Rollback<'_> {
     }
 
     /// Commits the transaction, with the checkpoints of `partitions`.
-    async fn commit(&mut self, partitions: &[Partition]) -> Result<(), Failure> {
+    async fn commit(&self, writer: &mut Writer, partitions: &[Partition]) -> Result<(), Failure> {
         let checkpoints = partitions
             .iter()
             .map(|it| (self.key(&it.id), &it.checkpoint));
-        self.writer.commit(checkpoints.collect::<Vec<_>>()).await
+        writer.commit(checkpoints.collect::<Vec<_>>()).await
     }
 }
 

@@ -2,18 +2,18 @@
 //! original cluster lacks.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use gateway_client::configs::{self, ConfigMap, Source};
 use gateway_client::remote::{ClusterClient, all};
 use gateway_client::topics::PartitionId;
 use gateway_commands::output::{Failure, check, print_diagnostic};
 use gateway_formats::import::SOURCE_CONFIG;
+use kafka_protocol::error::ResponseError;
 
 use super::Rollback;
 use super::partition::{Checkpoint, Partition, RECOPY_ADVICE};
-use super::writer::read_checkpoints;
-use crate::cut_over::{CHECKPOINT_TOPIC, CutOver, Ends, read_ends};
+use crate::cut_over::{CHECKPOINT_TOPIC, CutOver, Ends};
+use crate::listed;
 use crate::mirror::promote::fail_if_any;
 use crate::mirror::topics::{add_partitions, create};
 use crate::portable::{self, Configs, RETENTION, portable};
@@ -55,11 +55,11 @@ impl Rollback<'_> {
         format!("{topic}/{partition}/{source}/{target}")
     }
 
-    pub(super) async fn read_partitions(&mut self) -> Result<Vec<Partition>, Failure> {
-        self.target.refresh().await?;
-        let mut checkpoints = read_checkpoints(&mut self.target).await?;
-        let ends = read_ends(&mut self.source).await;
-        self.warn_of_unselected(&ends, &checkpoints).await;
+    pub(super) async fn read_partitions(
+        &mut self,
+        ends: &Ends,
+        checkpoints: &mut BTreeMap<String, Checkpoint>,
+    ) -> Result<Vec<Partition>, Failure> {
         let mut partitions = Vec::new();
         for (name, configs) in &self.topics {
             let [sources, targets] = [&mut self.source, &mut self.target].map(async |remote| {
@@ -75,7 +75,7 @@ impl Rollback<'_> {
             if targets.len() > sources.len() && !has_begun {
                 return Err(fail("has more partitions on the original"));
             }
-            let mut cut_over = CutOver::read(configs, &self.target.cluster, name, &ends);
+            let mut cut_over = CutOver::read(configs, &self.target.cluster, name, ends);
             if let Some(sum_only) = cut_over.as_mut().filter(|it| it.end(0).is_none())
                 && !has_begun
             {
@@ -114,12 +114,13 @@ impl Rollback<'_> {
         Ok(partitions)
     }
 
-    /// A group that moves back would not produce its output in such a topic again.
-    async fn warn_of_unselected(
+    /// The unselected topics with records that only Fencepost has. A group that moves back would
+    /// not produce its output in such a topic again.
+    pub(super) async fn changed_topics(
         &mut self,
         ends: &Ends,
         checkpoints: &BTreeMap<String, Checkpoint>,
-    ) {
+    ) -> Vec<String> {
         let mut names = Selection::default().matching_topics(&self.source.cluster);
         names.retain(|it| {
             let is_new = !self.target.cluster.topics.contains_key(it);
@@ -138,7 +139,7 @@ impl Rollback<'_> {
                 .or_else(cut_over);
             changed.extend(
                 bounds
-                    .is_ok_and(|it| it.end > copied.unwrap_or(0))
+                    .map_or(true, |it| it.end > copied.unwrap_or(0))
                     .then_some(id.topic),
             );
         }
@@ -150,6 +151,7 @@ impl Rollback<'_> {
                 changed.join(", ")
             ));
         }
+        changed
     }
 
     pub(super) async fn create_topics(&mut self) -> Result<(), Failure> {
@@ -181,8 +183,29 @@ impl Rollback<'_> {
                 warn("the original has LogAppendTime, so the copied records get new timestamps");
             }
         }
-        self.writer.sender.leaders.cluster = Rc::clone(&self.target.cluster);
         Ok(())
+    }
+}
+
+/// A cluster without tiered storage rejects a topic that enables it.
+async fn create_untiered_if_needed(
+    target: &mut ClusterClient,
+    name: &str,
+    partitions: i32,
+    configs: &Configs,
+) -> Result<(), Failure> {
+    let is_tiering =
+        |key: &&String| key.starts_with("remote.") || key.starts_with("local.retention.");
+    let mut local = configs.clone();
+    local.retain(|key, _| !is_tiering(&key));
+    match create(target, name, partitions, configs).await {
+        Err(reason) if reason.is(ResponseError::InvalidConfig) && local != *configs => {
+            create(target, name, partitions, &local).await?;
+            let keys = listed(configs.keys().filter(is_tiering));
+            print_diagnostic(&format!("warning: created without {keys}: {reason}"));
+            Ok(())
+        }
+        outcome => outcome,
     }
 }
 
@@ -196,7 +219,7 @@ async fn ensure_topic(
     let total = i32::try_from(count).unwrap_or(i32::MAX);
     let retry = target.retry();
     match target.cluster.partitions_of(name).count() {
-        0 => create(target, name, total, configs).await?,
+        0 => create_untiered_if_needed(target, name, total, configs).await?,
         found if found < count => add_partitions(target, name, total).await?,
         _ => {}
     }

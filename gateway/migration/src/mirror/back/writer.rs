@@ -16,10 +16,7 @@ use gateway_commands::output::Failure;
 use kafka_protocol::error::ResponseError as Code;
 
 use super::partition::Checkpoint;
-use crate::cut_over::CHECKPOINT_TOPIC;
-
-/// All runs share it, so that each fences the one before.
-const TRANSACTIONAL_ID: &str = "fencepost-rollback";
+use crate::cut_over::{CHECKPOINT_TOPIC, ROLLBACK_ID};
 
 pub(super) struct Writer {
     pub(super) client: Client,
@@ -31,7 +28,7 @@ impl Writer {
     pub(super) async fn begin(target: &ClusterClient) -> Result<Self, Failure> {
         let mut client = target.client.fork();
 
-        let mut session = Session::begin_transactional(&mut client, TRANSACTIONAL_ID).await?;
+        let mut session = Session::begin_transactional(&mut client, ROLLBACK_ID).await?;
         // The next run takes a new epoch instead, and reads the outcome from the checkpoints.
         session.retries_end = false;
         let sender = Sender::new(session, Cluster::clone(&target.cluster), Scope::Cluster);

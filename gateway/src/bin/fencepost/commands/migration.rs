@@ -5,18 +5,28 @@ use std::process::Command;
 use std::sync::Arc;
 
 use gateway::api::api_table;
+use gateway::config::keys::{self as broker_keys, Effect, kafka};
 use gateway::config::{Config, Origin, Settings, TopicRules};
 use gateway::proxy::{Mode, Sandbox};
 use gateway::topic_config::keys::{self, Use};
 use gateway::topic_config::resolve;
 use gateway_client::ConnectOptions;
 use gateway_client::tap::Tap;
-use gateway_migration::{Addresses, Broker};
+use gateway_migration::{Addresses, Broker, ConfigKey};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) struct ThisBroker;
 
 impl Broker for ThisBroker {
+    fn config_keys(&self) -> Vec<ConfigKey> {
+        let used = broker_keys::all().filter(|it| it.effect == Effect::Used);
+        let keys = used.map(|it| ConfigKey {
+            name: it.name,
+            is_kafkas: kafka::find(it.name).is_some(),
+        });
+        keys.collect()
+    }
+
     fn default_config(&self, key: &str) -> String {
         Settings::default().get(key).value
     }
