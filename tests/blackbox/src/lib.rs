@@ -20,6 +20,7 @@ pub mod migration;
 pub mod oracle;
 pub mod pipes;
 pub mod process;
+pub mod producer;
 pub mod proxy;
 pub mod raw;
 pub mod secured;

@@ -23,6 +23,7 @@ mod hint_filter;
 mod loads;
 mod machine;
 mod migration;
+mod promotion;
 mod results;
 mod security;
 mod standalone;
@@ -110,6 +111,15 @@ pub(crate) enum Tool {
         #[arg(long, default_value_t = 16)]
         partitions: i32,
     },
+    /// Measures the checks of `mirror --promote`.
+    Promotion {
+        /// Topics of ten partitions, each with a group.
+        #[arg(long, default_value_t = 1000)]
+        topics: u32,
+        /// The `fencepost` binary of another release.
+        #[arg(long)]
+        peer: Option<PathBuf>,
+    },
     /// Measures `SASL_SSL` beside Kafka, the cost of ACLs, and a burst of failed sign-ins.
     Security,
     /// Measures the PostgreSQL and S3 stores beside plain requests to the same server.
@@ -139,6 +149,9 @@ pub(crate) fn main(args: Args) -> Result<String> {
         Some(Tool::Consumers) => consumers::measure(&args),
         Some(Tool::Console) => console::measure(&args),
         Some(Tool::Migration { mib, partitions }) => migration::measure(&args, mib, partitions),
+        Some(Tool::Promotion { topics, ref peer }) => {
+            promotion::measure(&args, topics, peer.as_deref())
+        }
         Some(Tool::Stores {
             ref only,
             no_broker,

@@ -8,12 +8,12 @@ use blackbox::console::Console;
 use blackbox::migration::{command, expect};
 use blackbox::oracle::{KafkaNode, start_cluster};
 use blackbox::process::{Port, Process, free_port, output};
+use blackbox::producer::VERIFICATION;
 use blackbox::raw::txn::Dialect;
 use blackbox::secured::{PASSWORD, Secured, certificates};
 use blackbox::wallclock::eventually;
 use tempfile::TempDir;
 
-use super::producer::VERIFICATION;
 use super::{metadata, start_console};
 
 const USERS: [&str; 4] = ["console", "no-ids", "denied", "no-read"];

@@ -2,31 +2,23 @@
 
 mod cluster;
 mod outcomes;
-mod producer;
 mod secured;
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use blackbox::console::Console;
 use blackbox::gatewayproc::binary;
 use blackbox::http::Response;
 use blackbox::oracle::{KAFKA_VERSION, start_cluster};
+use blackbox::producer::{Producer, VERIFICATION, block_on};
 use blackbox::raw::txn::Dialect;
 use blackbox::raw::{RawClient, ops};
 use blackbox::wallclock::{eventually, poll_until};
 use kafka_protocol::messages::{ListGroupsRequest, MetadataRequest, MetadataResponse};
-use producer::{Producer, VERIFICATION};
 use serde_json::{Value, json};
-use tokio::runtime::Runtime;
 
 const STUCK: &str = "stuck?min_age_ms=0";
 const ALL_CLEAR: &str = "No stuck consumers.";
-
-fn block_on<T>(future: impl Future<Output = T>) -> T {
-    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
-    RUNTIME.block_on(future)
-}
 
 fn start_console(arguments: &str) -> Console {
     Console::start(&binary().unwrap(), arguments).unwrap()

@@ -4,12 +4,12 @@ use blackbox::cluster::TOKEN;
 use blackbox::console::Console;
 use blackbox::migration::{expect, expect_text};
 use blackbox::oracle::KafkaNode;
+use blackbox::producer::{Producer, VERIFICATION};
 use blackbox::raw::txn::Dialect::{self, V1, V2};
 use blackbox::raw::{RawClient, group};
 use blackbox::wallclock::eventually;
 use serde_json::{Value, json};
 
-use super::producer::{Producer, VERIFICATION};
 use super::{abort_by_marker, await_finding, await_route, block_on, expect_status, start_console};
 use crate::console::browse;
 use crate::migration::{kafka, kcat};
@@ -117,7 +117,7 @@ fn lost_markers_and_late_writes_get_their_true_outcomes() {
     }
     expect(
         0,
-        &format!("topic delete-records deleted -p 0 --before 5 -b {address}"),
+        &format!("topic delete-records deleted -p 0 --before 5 --allow-unstable -b {address}"),
     );
 
     expect(

@@ -16,6 +16,7 @@ use blackbox::console::Console;
 use blackbox::http::encoded;
 use blackbox::loadgen::Router;
 use blackbox::process::{Process, output};
+use blackbox::producer::Producer;
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::txn::Dialect;
 use blackbox::raw::{RawClient, group, ops};
@@ -24,7 +25,6 @@ use blackbox::wallclock::{eventually, now_ms, pause};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
-use super::producer::Producer;
 use super::{
     ALL_CLEAR, STUCK, abort_by_fencing, abort_by_marker, assert_matches, await_all_clear,
     await_finding, await_match, await_route, block_on, expect_status, includes, metadata,

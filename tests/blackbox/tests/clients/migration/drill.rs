@@ -303,3 +303,44 @@ fn crash_points_that_were_not_tried_are_named() {
         &["the cycle is not stable"],
     );
 }
+
+#[test]
+#[ignore = "stage drill: needs librdkafka"]
+fn a_commit_of_the_last_offset_fails_without_any_fault() {
+    let send = "producer.send_offsets_to_transaction(positions,";
+    let behind = "positions = [it for it in positions if it.offset > 0]
+        for it in positions:
+            it.offset -= 1";
+    let script = changed_example(send, &format!("{behind}\n        {send}"));
+    let drill = drill_script(script.path(), "--stuck-after 8s", "");
+    fails(1, &drill, &["not of the next one"]);
+}
+
+#[test]
+#[ignore = "stage drill: needs librdkafka"]
+fn a_fault_that_reorders_a_key_warns_or_fails() {
+    let restarted = "\n    started = sys.argv[0] + os.environ['KAFKA_BOOTSTRAP_SERVERS']
+    if os.path.exists(started) and open(started).read() != str(os.getpid()):
+        records.reverse()
+    else:
+        with open(started, 'w') as file:
+            file.write(str(os.getpid()))
+    for record in records:\n        producer.produce";
+    let dir = tempfile::tempdir().unwrap();
+    let script = dir.path().join("app.py");
+    let changed = changed_example(
+        "\n    for record in records:\n        producer.produce",
+        restarted,
+    );
+    std::fs::copy(&changed, &script).unwrap();
+    let drill = |flags| drill_script(&script, &format!("--preset kill-at-commit {flags}"), "");
+    expect_text(0, &drill(""), &["warning: the records of", "are reordered"]);
+    fails(1, &drill("--check-order"), &["are reordered"]);
+}
+
+#[test]
+#[ignore = "stage drill: needs librdkafka"]
+fn a_pass_states_how_long_the_request_was_held() {
+    let flags = "--preset hold --step EndTxn --hold-time 1s";
+    expect_text(0, &drill(flags, ""), &["the delay was 1s"]);
+}

@@ -346,6 +346,8 @@ fn kafka_streams_stops_on_kafka_and_resumes_on_fencepost() {
             .unwrap();
     };
     count_on(from, 2_000);
+    let set = "--topics counter-counts-changelog,counter-words-repartition,counts:";
+    expect_text(0, &format!("assess {from}"), &[set]);
     // The group has not consumed this input, and keeps its member until the session times out.
     run(command(""), &format!("produce words -b {from}"), &words);
     let promote = format!("mirror --from {from} --to {to} --promote");

@@ -37,7 +37,7 @@ async fn every_report_names_the_topics_and_groups_that_it_skips() {
     expect(0, &format!("{mirror} --detach --topics .*,__.*"));
     assert_eq!(target.read("__connect_offsets", "read_committed"), "0:a,");
     let back = format!(
-        "mirror --back --from {} --to {}",
+        "mirror --back --quiet-time 0 --from {} --to {}",
         target.address, source.address
     );
     expect_text(
@@ -60,15 +60,16 @@ fn a_topic_that_acls_hide_is_inconclusive_until_it_is_excluded() {
 async fn a_cut_over_reports_uncommitted_readers_and_earlier_copies() {
     let (source, target, mirror, _) = source_and_target();
     source.run("topic create t", "");
-    expect(0, &format!("{mirror} --detach"));
     group::join(&mut source.connect().await, "new", "", "t", 60_000)
         .await
         .unwrap();
     expect_text(
         0,
-        &format!("{mirror} --promote"),
+        &format!("{mirror} --promote --dry-run"),
         &["group new has members on the source"],
     );
+    expect(1, &format!("{mirror} --promote --strict"));
+    expect(0, &format!("{mirror} --detach"));
     let force = format!(
         "mirror --to {} --promote --force --format jsonl",
         target.address

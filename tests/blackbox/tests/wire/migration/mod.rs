@@ -1,6 +1,7 @@
 //! `assess`, `mirror`, `verify` and `fault` between Fencepost brokers. These tests run on Fencepost
 //! only; `clients/migration` has those with Apache Kafka.
 
+mod evidence;
 mod faults;
 mod left_out;
 mod mirror;
@@ -10,6 +11,7 @@ mod search;
 mod share_groups;
 mod sources;
 mod verify;
+mod withheld;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -102,7 +104,7 @@ fn source_and_target() -> (Node, Node, String, String) {
     let (source, target) = (Node::start(), Node::start());
     let (from, to) = (&source.address, &target.address);
     let (mirror, verify) = (
-        format!("mirror --from {from} --to {to}"),
+        format!("mirror --from {from} --to {to} --quiet-time 1"),
         format!("verify {from} {to} --settle 0"),
     );
     (source, target, mirror, verify)

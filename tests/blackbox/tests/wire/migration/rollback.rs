@@ -24,7 +24,7 @@ impl Move {
         let (from, to) = (&new.address, &old.address);
         Self {
             detach: format!("{mirror} --detach"),
-            back: format!("mirror --back --from {from} --to {to}"),
+            back: format!("mirror --back --quiet-time 2 --from {from} --to {to}"),
             verify: format!("verify {from} {to} --match content --settle 0"),
             old,
             new,
@@ -42,7 +42,7 @@ impl Move {
             resumed.recv().ok();
         });
         let (from, to) = (&proxy.address, &self.old.address);
-        let back = format!("mirror --back --from {from} --to {to} --topics {topic}");
+        let back = format!("mirror --back --quiet-time 2 --from {from} --to {to} --topics {topic}");
         let run = std::thread::spawn(move || expect_text(1, &back, &[message]));
         eventually("the copy has begun", || has_paused.try_recv().is_ok());
         meanwhile();

@@ -323,7 +323,10 @@ async fn search_moves(seeds: Range<u64>) {
     }
     expect(
         0,
-        &format!("mirror --back --from {} --to {}", new.address, old.address),
+        &format!(
+            "mirror --back --quiet-time 0 --from {} --to {}",
+            new.address, old.address
+        ),
     );
     assert_same_records_left(&topics, [&new, &old]).await;
 }

@@ -116,7 +116,7 @@ async fn start_offsets_move_to_the_target_and_back() {
     target.run("produce t --txn a", "e\n");
     target.run("produce t", "f\n");
     target.set_start("s", 6);
-    let back = format!("mirror --back --from {to} --to {from}");
+    let back = format!("mirror --back --quiet-time 0 --from {to} --to {from}");
     expect_text(0, &back, &["share group s is not moved"]);
     let file = target.dir.path().join("offsets.csv").display().to_string();
     let verify = format!("verify {to} {from} --match content --settle 0 --offsets-out {file}");
@@ -187,7 +187,7 @@ fn unset_offsets_and_a_target_without_share_groups_are_reported() {
     target.run("group delete s", "");
     old.rewrite(|_: &ApiVersionsRequest, it| it.api_keys.retain(|api| api.api_key < 76));
     let promote = format!(
-        "mirror --promote --from {} --to {}",
+        "mirror --promote --quiet-time 0 --from {} --to {}",
         source.address, old.address
     );
     expect_text(
@@ -222,7 +222,7 @@ async fn configs_that_affect_delivery_must_be_equal() {
     });
     let from = &proxy.address;
     expect_text(1, &format!("assess {from}"), &["dead-letter topics"]);
-    let promote = format!("mirror --promote --from {from} --to {to}");
+    let promote = format!("mirror --promote --quiet-time 0 --from {from} --to {to}");
     expect_text(
         1,
         &promote,

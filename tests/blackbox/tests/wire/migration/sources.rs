@@ -23,12 +23,12 @@ use crate::kit;
 const COMPACT: &str = "-c cleanup.policy=compact";
 
 /// As [`super::source_and_target`], with the source behind a proxy.
-fn proxied() -> (Node, Arc<Proxy>, Node, String, String) {
+pub(super) fn proxied() -> (Node, Arc<Proxy>, Node, String, String) {
     let (source, target) = (Node::start(), Node::start());
     let proxy = Proxy::start(&source.address);
     let (from, to) = (&proxy.address, &target.address);
     let (mirror, verify) = (
-        format!("mirror --from {from} --to {to}"),
+        format!("mirror --from {from} --to {to} --quiet-time 1"),
         format!("verify {from} {to} --settle 0"),
     );
     (source, proxy, target, mirror, verify)

@@ -77,7 +77,10 @@ async fn rollback_format_1_resumes() {
     }
     let [old, new] = ARCHIVES.map(open);
     assert_eq!(old.values("begun"), "abc");
-    let back = format!("mirror --back --from {} --to {}", new.address, old.address);
+    let back = format!(
+        "mirror --back --quiet-time 0 --from {} --to {}",
+        new.address, old.address
+    );
     expect_text(0, &back, &["moved 2 groups"]);
     for (topic, records, offset) in [
         ("done", "0:a,1:b,2:c,4:x,", 5),
@@ -116,7 +119,10 @@ fn cut_over_format_2_distinguishes_detached_from_promoted() {
         let command = format!("{promote} --topics {topic} --format jsonl");
         expect_text(0, &command, &[&format!(r#""state":"{state}""#)]);
     }
-    let back = format!("mirror --back --from {} --to {}", new.address, old.address);
+    let back = format!(
+        "mirror --back --quiet-time 0 --from {} --to {}",
+        new.address, old.address
+    );
     expect(0, &format!("{back} --topics moved"));
     assert_eq!(old.read("moved", "read_committed"), "0:a,1:b,");
 }

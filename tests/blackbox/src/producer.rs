@@ -1,47 +1,60 @@
 //! A transactional producer that can leave a transaction hanging.
 
-use blackbox::loadgen::{Router, TxnProducer};
-use blackbox::migration::spec;
-use blackbox::raw::batch::BatchSpec;
-use blackbox::raw::ops;
-use blackbox::raw::route::Role;
-use blackbox::raw::txn::{self, Dialect};
-use blackbox::wallclock::now_ms;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use crate::loadgen::{Router, TxnProducer};
+use crate::migration::spec;
+use crate::raw::batch::BatchSpec;
+use crate::raw::ops;
+use crate::raw::route::Role;
+use crate::raw::txn::{self, Dialect};
+use crate::wallclock::now_ms;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, GroupId, TransactionalId, TxnOffsetCommitRequest,
 };
-
-use super::block_on;
+use tokio::runtime::Runtime;
 
 /// Since Kafka 3.6, a broker otherwise rejects the write of [`Producer::hanging`].
-pub(super) const VERIFICATION: &str = "transaction.partition.verification.enable";
+pub const VERIFICATION: &str = "transaction.partition.verification.enable";
+
+/// Runs a future from a thread that has no runtime.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
+    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+    RUNTIME.block_on(future)
+}
 
 /// Writes to partition 0 of one topic.
-pub(super) struct Producer {
-    pub(super) inner: TxnProducer,
+#[derive(Debug)]
+pub struct Producer {
+    /// Its ID, session and connections.
+    pub inner: TxnProducer,
     /// The timestamp of its records, if it is not the current time.
-    pub(super) timestamp_ms: Option<i64>,
-    topic: &'static str,
-    pub(super) dialect: Dialect,
-    sequence: i32,
+    pub timestamp_ms: Option<i64>,
+    topic: String,
+    /// The protocol of its next requests.
+    pub dialect: Dialect,
+    /// By topic.
+    sequences: BTreeMap<String, i32>,
 }
 
 impl Producer {
-    pub(super) fn new(address: &str, id: &str, topic: &'static str, dialect: Dialect) -> Self {
+    /// Fences earlier producers of this ID.
+    pub fn new(address: &str, id: &str, topic: &str, dialect: Dialect) -> Self {
         Self {
             inner: block_on(TxnProducer::init(Router::new(address), id)).unwrap(),
             timestamp_ms: None,
-            topic,
+            topic: topic.to_owned(),
             dialect,
-            sequence: 0,
+            sequences: BTreeMap::new(),
         }
     }
 
     /// Commits `before` at offset 0. A delayed write then arrives at offset 2, after the marker.
-    pub(super) fn hanging(address: &str, id: &str, topic: &'static str) -> Self {
+    pub fn hanging(address: &str, id: &str, topic: &str) -> Self {
         let mut producer = Self::new(address, id, topic, Dialect::V1);
         producer.send("k=before");
         producer.commit().unwrap();
@@ -52,7 +65,7 @@ impl Producer {
     }
 
     /// Commits `before` at offset 0, and leaves two records open from offset 2.
-    pub(super) fn slow(address: &str, id: &str, topic: &'static str, dialect: Dialect) -> Self {
+    pub fn slow(address: &str, id: &str, topic: &str, dialect: Dialect) -> Self {
         let mut producer = Self::new(address, id, topic, dialect);
         producer.send("k=before");
         producer.commit().unwrap();
@@ -61,48 +74,54 @@ impl Producer {
     }
 
     /// Adds records such as `key=value` to the transaction.
-    pub(super) fn send(&mut self, records: &str) {
+    pub fn send(&mut self, records: &str) {
         if self.dialect == Dialect::V1 {
-            let TxnProducer {
-                router,
-                id,
-                session,
-            } = &mut self.inner;
-            let request = txn::add_request(id, *session, self.topic, 0);
-            let call = router.call(Role::Txn(id), (&request, txn::ADD_VERSION), |it| {
-                it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
-            });
-            assert_eq!(block_on(call).unwrap().0, 0);
+            self.add_partition();
         }
         self.write(records);
     }
 
-    /// Sends only the Produce request.
-    pub(super) fn write(&mut self, records: &str) {
+    /// Sends only the AddPartitionsToTxn request.
+    pub fn add_partition(&mut self) {
         let TxnProducer {
             router,
             id,
             session,
         } = &mut self.inner;
+        let request = txn::add_request(id, *session, &self.topic, 0);
+        let call = router.call(Role::Txn(id), (&request, txn::ADD_VERSION), |it| {
+            it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        });
+        assert_eq!(block_on(call).unwrap().0, 0);
+    }
+
+    /// Sends only the Produce request.
+    pub fn write(&mut self, records: &str) {
+        let TxnProducer {
+            router,
+            id,
+            session,
+        } = &mut self.inner;
+        let sequence = self.sequences.entry(self.topic.clone()).or_default();
         let batch = BatchSpec {
             producer_id: session.0,
             producer_epoch: session.1,
-            base_sequence: self.sequence,
+            base_sequence: *sequence,
             attributes: txn::TRANSACTIONAL,
             timestamp_ms: self.timestamp_ms.unwrap_or_else(now_ms),
             ..spec(records)
         };
-        self.sequence += i32::try_from(batch.records.len()).unwrap();
-        let request = txn::produce_request(id, self.topic, 0, batch.build());
+        *sequence += i32::try_from(batch.records.len()).unwrap();
+        let request = txn::produce_request(id, &self.topic, 0, batch.build());
         let version = if self.dialect == Dialect::V1 { 9 } else { 12 };
-        let call = router.call(Role::Partition(self.topic, 0), (&request, version), |it| {
+        let call = router.call(Role::Partition(&self.topic, 0), (&request, version), |it| {
             it.responses[0].partition_responses[0].error_code
         });
         assert_eq!(block_on(call).unwrap().0, 0);
     }
 
     /// Adds an offset of partition 0 to the transaction.
-    pub(super) fn stage(&mut self, group: &'static str, topic: &str, offset: i64) {
+    pub fn stage(&mut self, group: &str, topic: &str, offset: i64) {
         let TxnProducer {
             router,
             id,
@@ -111,7 +130,7 @@ impl Producer {
         if self.dialect == Dialect::V1 {
             let request = AddOffsetsToTxnRequest::default()
                 .with_transactional_id(TransactionalId(id.clone().into()))
-                .with_group_id(GroupId(group.into()))
+                .with_group_id(GroupId(group.to_owned().into()))
                 .with_producer_id(session.0.into())
                 .with_producer_epoch(session.1);
             let call = router.call(Role::Txn(id), (&request, 3), |it| it.error_code);
@@ -121,7 +140,7 @@ impl Producer {
     }
 
     /// Sends only the TxnOffsetCommit request.
-    pub(super) fn write_offset(&mut self, group: &'static str, topic: &str, offset: i64) {
+    pub fn write_offset(&mut self, group: &str, topic: &str, offset: i64) {
         let TxnProducer {
             router,
             id,
@@ -133,7 +152,7 @@ impl Producer {
             .with_partitions(vec![partition]);
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(TransactionalId(id.clone().into()))
-            .with_group_id(GroupId(group.into()))
+            .with_group_id(GroupId(group.to_owned().into()))
             .with_producer_id(session.0.into())
             .with_producer_epoch(session.1)
             .with_topics(vec![topic]);
@@ -144,18 +163,20 @@ impl Producer {
         assert_eq!(block_on(call).unwrap().0, 0);
     }
 
-    /// Writes to another topic from now on, which this epoch must not have written yet.
-    pub(super) fn switch_to(&mut self, topic: &'static str) {
-        (self.topic, self.sequence) = (topic, 0);
+    /// Writes to another topic from now on.
+    pub fn switch_to(&mut self, topic: &str) {
+        topic.clone_into(&mut self.topic);
     }
 
-    pub(super) fn commit(&mut self) -> anyhow::Result<()> {
+    /// Commits the transaction.
+    pub fn commit(&mut self) -> anyhow::Result<()> {
         self.end(true)
     }
 
-    pub(super) fn end(&mut self, commit: bool) -> anyhow::Result<()> {
+    /// Commits or aborts the transaction.
+    pub fn end(&mut self, commit: bool) -> anyhow::Result<()> {
         if self.dialect == Dialect::V2 {
-            self.sequence = 0;
+            self.sequences.clear();
             return block_on(self.inner.end(commit));
         }
         let TxnProducer {
