@@ -39,16 +39,8 @@ pub(super) fn button(id: &str, (pid, epoch): (i64, i16), txn_seq: u64) -> Markup
 pub(super) struct Confirmation {
     /// Absent in the first step.
     pub(super) reason: Option<String>,
-    /// The [`risks`] that the user has accepted.
-    #[serde(default)]
-    accepted: String,
-}
-
-/// Names the checks that do not hold, so that a confirmation covers only what the page showed.
-fn risks(checks: &[Check]) -> String {
-    let open = checks.iter().filter(|it| !it.holds());
-    let names = open.map(|it| format!("{}:{}", it.name, it.result.name()));
-    names.collect::<Vec<_>>().join(",")
+    /// The worst result of a check that the user has accepted.
+    accepted: Option<Verdict>,
 }
 
 fn check_list(checks: &[Check]) -> Markup {
@@ -79,14 +71,14 @@ impl Confirmation {
     ) -> Result<T, PageError> {
         let post = async |query| request.post(&format!("{path}?{query}"), body.clone()).await;
         if self.has_reason() {
-            match post("strict=true").await {
-                Err(error) if error.checks.is_empty() => return Err(error),
-                Err(error) if risks(&error.checks) != self.accepted => {}
-                Err(_) if self.accepted.contains(":fails") => return post("force=true").await,
-                Err(error) if error.status == 409 => return post("strict=false").await,
-                // With `force`, the evidence that is read next could not stop the abort.
-                Err(_) => {}
-                done => return done,
+            let query = match self.accepted {
+                Some(Verdict::Fails) => "force=true",
+                Some(Verdict::Unknown) => "strict=false",
+                Some(Verdict::Holds) | None => "strict=true",
+            };
+            match post(query).await {
+                Err(error) if !error.checks.is_empty() => {}
+                outcome => return outcome,
             }
         }
         post("dry_run=true&force=true").await
@@ -104,9 +96,13 @@ impl Confirmation {
         cancel_url: &str,
         checks: &[Check],
     ) -> Markup {
-        let risks = risks(checks);
         let has_reason = self.has_reason();
         let has_failed = checks.iter().any(|it| it.result == Verdict::Fails);
+        let risk = if has_failed {
+            Verdict::Fails
+        } else {
+            Verdict::Unknown
+        };
         html! {
             form.confirm method="post" action=(action) {
                 @if !checks.is_empty() { (check_list(checks)) }
@@ -118,9 +114,9 @@ impl Confirmation {
                 }
                 @if !has_failed && checks.iter().any(|it| it.unreachable) {
                     p.notice.bad { "The abort cannot continue until that evidence can be read." }
-                } @else if !risks.is_empty() {
+                } @else if !checks.iter().all(Check::holds) {
                     label.accept {
-                        input type="checkbox" name="accepted" value=(risks) required;
+                        input type="checkbox" name="accepted" value=(risk.name()) required;
                         @if has_failed { "Override the failed check. " }
                         @else { "Continue although a check is unknown. " }
                         "Committed records may be lost."

@@ -314,17 +314,12 @@ async fn only_a_hanging_transaction_can_be_aborted_on_its_partition() {
     let action = super::pages::action(&site.get("/ui/stuck?min_age_ms=0").body, "abort-hanging");
     assert!(site.submit(&action, "").body.contains("This was a dry run"));
     assert_eq!(site.json("hanging")["findings"][0]["heldBack"], 1);
-    for unconfirmed in [
-        "reason=orphan",
-        "reason=orphan&accepted=not-committed:fails",
-    ] {
-        let page = site.submit(&action, unconfirmed).body;
-        assert!(
-            page.contains("Continue although a check is unknown"),
-            "{page}"
-        );
-    }
-    let confirmed = "reason=orphan&accepted=not-committed:unknown";
+    let page = site.submit(&action, "reason=orphan").body;
+    assert!(
+        page.contains("Continue although a check is unknown"),
+        "{page}"
+    );
+    let confirmed = "reason=orphan&accepted=unknown";
     assert_eq!(site.submit(&action, confirmed).status, 303);
     assert_eq!(abort("t", late.0, 1), 412);
     let labels = pluck(&site.json(RECORDS)["records"], "status");

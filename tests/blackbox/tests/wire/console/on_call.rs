@@ -193,8 +193,7 @@ async fn group_names_its_blocker(site: &mut Console) {
     let abort = action(&site.get("/ui/transactions/slow").body, "abort");
     assert!(site.submit(&abort, "").body.contains("3 records"));
     assert_eq!(
-        site.submit(&abort, "reason=why&accepted=own-records:unknown")
-            .status,
+        site.submit(&abort, "reason=why&accepted=unknown").status,
         303
     );
     site.await_text("/ui/stuck?min_age_ms=0", "No stuck consumers.");

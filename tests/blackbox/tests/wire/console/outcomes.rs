@@ -86,6 +86,12 @@ async fn a_proven_commit_gets_its_marker_and_is_aborted_only_by_force() {
             .contains("abort")
     );
     post(0, "abort", 409);
+    let form = format!(
+        "/ui/abort-hanging?topic=t&partition=0&producer_id={}&start_offset=0",
+        sessions[0].0
+    );
+    let page = site.submit(&form, "reason=r&accepted=unknown").body;
+    assert!(page.contains("Override the failed check"), "{page}");
     assert_eq!(post(0, "commit?dry_run=true", 200)["commits"]["records"], 1);
     post(0, "commit", 200);
     post(0, "commit", 412);
