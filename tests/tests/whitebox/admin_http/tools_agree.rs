@@ -340,8 +340,12 @@ async fn assert_aborts_are_visible(tools: &Tools, (open, hang): (Session, Sessio
     let command = lso_report["remedies"][0]["command"].as_str().unwrap();
     let args = "abort --topic hang --partition 0 --start-offset 0";
     let address = tools.site.0.addresses().kafka.clone();
-    assert_eq!(command, format!("fencepost txn -b {address} {args}"));
-    let ended = move || run_fencepost_tool(&address, args).unwrap();
+    assert_eq!(
+        command,
+        format!("fencepost txn -b {address} {args} --strict")
+    );
+    let args = format!("{args} --admin {}", tools.site.0.addresses().admin);
+    let ended = move || run_fencepost_tool(&address, &args).unwrap();
     let ended = tokio::task::spawn_blocking(ended).await.unwrap();
     assert!(ended.status.success(), "{ended:?}");
     assert_eq!(tools.hanging(&["hang"]).await, Rows::new());

@@ -25,7 +25,7 @@ use tokio::net::TcpListener;
 use super::{
     Session, add, await_state, connect, describe, id_of, init_request, init_with, new_session,
 };
-use crate::kit::{P, Target, skipped_on_kafka, text};
+use crate::kit::{P, Target, on_kafka, skipped_on_kafka, text};
 use crate::tools::tool;
 use crate::transactions::send;
 
@@ -409,7 +409,14 @@ async fn hanging_transactions_are_found_and_aborted() {
     let (code, stderr) =
         run_failing(&target, "abort --topic t68 --partition 0 --start-offset 7").await;
     assert_eq!(code, 1, "{stderr}");
-    let rows = fencepost_rows(&target, "abort --topic t68 --partition 0 --start-offset 0").await;
+    let mut abort = "abort --topic t68 --partition 0 --start-offset 0".to_owned();
+    if !on_kafka() {
+        abort = format!(
+            "{abort} --admin {}",
+            target.gateway(|it, _| it.admin_address())
+        );
+    }
+    let rows = fencepost_rows(&target, &abort).await;
     assert_eq!(rows[0]["producerId"], session.0.to_string());
     assert!(kafka_tool_rows(&target, &of_broker).await.is_empty());
     // Kafka's tool aborts the next one.
