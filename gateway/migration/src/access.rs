@@ -67,8 +67,11 @@ impl Kind {
     }
 
     /// Nothing is deleted, because the target may have items of its own.
-    async fn report_copy(self, source: &mut Client, target: &mut Client) -> Result<(), Failure> {
-        let original = self.read(source).await?;
+    async fn report_copy(
+        self,
+        original: BTreeSet<String>,
+        target: &mut Client,
+    ) -> Result<(), Failure> {
         let copy = self.read(target).await?;
         let count = original.intersection(&copy).count();
         print_diagnostic(&format!("copied {}", pluralize(count, self.noun())));
@@ -83,17 +86,21 @@ impl Kind {
 }
 
 pub(super) async fn copy_acls(source: &mut Client, target: &mut Client) -> Result<(), Failure> {
-    acls::create(target, &acls::list(source, acls::match_all()).await?).await?;
-    Kind::Acls.report_copy(source, target).await
+    let all = acls::list(source, acls::match_all()).await?;
+    acls::create(target, &all).await?;
+    let original = all.iter().map(acl::describe).collect();
+    Kind::Acls.report_copy(original, target).await
 }
 
 pub(super) async fn copy_quotas(source: &mut Client, target: &mut Client) -> Result<(), Failure> {
-    let rejected = quotas::set(target, &quotas::list(source).await?).await?;
+    let all = quotas::list(source).await?;
+    let rejected = quotas::set(target, &all).await?;
     if let Some(denial) = rejected.iter().find(|it| it.is_withheld()) {
         return Err(denial.clone().into());
     }
     if !rejected.is_empty() {
         print_diagnostic(&format!("warning: not copied: {}", listed(rejected)));
     }
-    Kind::Quotas.report_copy(source, target).await
+    let original = all.iter().flat_map(quotas::describe).collect();
+    Kind::Quotas.report_copy(original, target).await
 }

@@ -1,6 +1,7 @@
 //! The checks of `fencepost assess` that concern the whole cluster: access and broker defaults.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use gateway_client::configs::{ConfigMap, Source};
 use gateway_client::error::ClientError;
@@ -25,7 +26,7 @@ const OWN_KEYS: [&str; 9] = [
     "security.inter.broker.protocol",
 ];
 
-fn unsupported(items: &str, error: &ClientError) -> Vec<(Level, String)> {
+fn unchecked(items: &str, error: &dyn Display) -> Vec<(Level, String)> {
     vec![(
         Level::Note,
         format!("the {items} were not checked: {error}"),
@@ -34,7 +35,7 @@ fn unsupported(items: &str, error: &ClientError) -> Vec<(Level, String)> {
 
 pub(super) async fn acls(client: &mut Client) -> Findings {
     let count = match read_acls(client).await {
-        Err(error @ ClientError::NotFound(_)) => return Ok(unsupported("ACLs", &error)),
+        Err(error @ ClientError::NotFound(_)) => return Ok(unchecked("ACLs", &error)),
         all => all?.len(),
     };
     let advice = "set authorizer.class.name, and run mirror with --acls";
@@ -45,7 +46,7 @@ pub(super) async fn acls(client: &mut Client) -> Findings {
 
 pub(super) async fn quotas(client: &mut Client) -> Findings {
     let all = match quotas::list(client).await {
-        Err(error @ ClientError::NotFound(_)) => return Ok(unsupported("quotas", &error)),
+        Err(error @ ClientError::NotFound(_)) => return Ok(unchecked("quotas", &error)),
         all => all?,
     };
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -65,11 +66,13 @@ pub(super) async fn quotas(client: &mut Client) -> Findings {
 
 pub(super) async fn users(client: &mut Client) -> Vec<(Level, String)> {
     let advice = "a password cannot be copied, so set it again with `fencepost user set`";
-    let details = match Kind::Users.read(client).await {
-        Ok(users) => users.iter().map(|it| format!("{it}: {advice}")).collect(),
-        Err(reason) => vec![format!("the SCRAM users were not checked: {reason}")],
+    let users = match Kind::Users.read(client).await {
+        Ok(users) => users,
+        Err(reason) => return unchecked("SCRAM users", &reason),
     };
-    let findings = details.into_iter().map(|it| (Level::Note, it));
+    let findings = users
+        .iter()
+        .map(|it| (Level::Note, format!("{it}: {advice}")));
     or_pass(findings.collect(), "there are no SCRAM users")
 }
 

@@ -8,7 +8,7 @@ use gateway_client::transactions::{producers, write_marker};
 use gateway_commands::checks::{Check, FORCE, Verdict};
 use gateway_commands::connect::ConnectArgs;
 use gateway_commands::output::{Columns, Failure, Row, check, print_diagnostic};
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
 use serde::Serialize;
 
 use super::ids::{Gap, Standing, standing};
@@ -84,9 +84,13 @@ impl Row for AbortedTxn {
 
 /// False before Kafka 3.0.
 async fn can_describe(client: &mut Client, leader: &str) -> Result<bool, Failure> {
-    let versions = client.versions(leader).await?;
-    let apis = [ApiKey::ListTransactions, ApiKey::DescribeTransactions];
-    Ok(apis.iter().all(|it| versions.contains_key(&(*it as i16))))
+    let leader = Some(leader);
+    Ok(client
+        .supports::<ListTransactionsRequest>(leader, 0)
+        .await?
+        && client
+            .supports::<DescribeTransactionsRequest>(leader, 0)
+            .await?)
 }
 
 /// Whether a marker for one partition leaves no transaction able to commit without its records.
