@@ -52,6 +52,8 @@ pub(super) struct Move {
     /// The topics that stay on the source, without those that an earlier run has moved.
     rest: Names,
     may_hide_topics: bool,
+    /// Then `rest` has records that the target lacks.
+    is_rollback: bool,
     /// The groups that have offsets on `topics`.
     readers: Names,
     /// The groups that could not resume on the target, and the end of a sentence that says why.
@@ -136,8 +138,8 @@ impl Links {
         by_topics.into_iter().map(describe).collect()
     }
 
-    /// Idempotent producers that would be split, and later stages that would lose their input.
-    fn warnings(&self, step: &Move) -> Vec<String> {
+    /// Describes the groups whose input would move without their output.
+    fn stranded(&self, step: &Move) -> Vec<String> {
         let mut stranded = BTreeMap::new();
         for producer in self.writers(&step.rest, true) {
             if producer.topics.is_disjoint(&step.topics) {
@@ -152,7 +154,27 @@ impl Links {
                 listed(topics)
             )
         });
-        stranded.chain(self.splits(step, false)).collect()
+        stranded.collect()
+    }
+
+    /// Idempotent producers that would be split, and later stages that would lose their input.
+    fn warnings(&self, step: &Move) -> Vec<String> {
+        let mut warnings = self.splits(step, false);
+        if !step.is_rollback {
+            warnings.extend(self.stranded(step));
+        }
+        warnings
+    }
+
+    /// A group that moves back does not produce its output again. Once it has written to the
+    /// original, that output can no longer be copied there.
+    fn rollback_checks(&self, step: &Move) -> Vec<Check> {
+        let mut gaps = Vec::new();
+        if !step.readers.is_empty() && self.writers(&step.rest, true).next().is_some() {
+            gaps.extend(&self.group_gaps);
+        }
+        let otherwise = "no group that moves leaves transactional output behind";
+        checks("outputs-follow", self.stranded(step), &gaps, otherwise)
     }
 
     /// A transactional producer's topics move in one run, and its groups can resume on the target.
@@ -194,6 +216,9 @@ impl Links {
         let otherwise = "the groups of the transactional producers can resume on the target";
         let unready = unready.into_values().collect();
         all.extend(checks("inputs-ready", unready, &gaps, otherwise));
+        if step.is_rollback {
+            all.extend(self.rollback_checks(step));
+        }
         all
     }
 

@@ -15,6 +15,7 @@ use crate::select::{Selection, active_groups, is_internal};
 /// What a run knows of its source before it starts.
 pub(crate) struct Survey {
     pub(crate) arguments: LinkArgs,
+    pub(crate) is_rollback: bool,
     pub(crate) hidden: Hidden,
     /// Whether something that is selected may be hidden.
     pub(crate) visibility: Vec<Check>,
@@ -50,15 +51,20 @@ impl Survey {
             topics,
             rest,
             may_hide_topics,
+            is_rollback: self.is_rollback,
             ..Move::default()
         };
         Box::pin(step.add_groups(source, target, arrives)).await?;
         let mut links = Links::default();
         if step.may_split() {
             let inventory = self.inventory.as_ref();
+            let mut written = step.topics.clone();
+            if step.is_rollback && !step.readers.is_empty() {
+                written.extend(step.rest.iter().cloned());
+            }
             let gather = self
                 .arguments
-                .gather(source, &self.hidden, inventory, &step.topics);
+                .gather(source, &self.hidden, inventory, &written);
             links = Box::pin(gather).await;
         }
         Ok((links.checks(&step), links.warnings(&step)))

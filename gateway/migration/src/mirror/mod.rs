@@ -213,6 +213,7 @@ impl Mirror {
         let omissions = Box::pin(self.omissions(&mut source, &target.cluster, &hidden)).await?;
         let survey = &Survey {
             arguments: self.links.clone(),
+            is_rollback: self.back,
             inventory: self.links.inventory().await?,
             visibility: visibility_checks(&omissions),
             hidden,

@@ -92,6 +92,14 @@ fn a_pipeline_moves_stage_by_stage_and_never_half_a_stage() {
     expect_text(1, &format!("{back} --topics invoices,orders"), &[split]);
     let stale = "uses group billing, whose offset on orders-0 is not on the target";
     expect_text(1, &format!("{back} --topics invoices,ledger"), &[stale]);
+    let input = format!("mirror --back --from {from} --to {to} --quiet-time 0 --topics orders");
+    let stranded = "outputs-follow fails: group billing";
+    expect_text(1, &format!("{input} {}", clients(&target)), &[stranded]);
+    expect_text(
+        1,
+        &format!("{input} --strict"),
+        &["outputs-follow is unknown"],
+    );
     let state = || source.run("topic list", "") + &source.run("txn list", "");
     let before = state();
     expect_text(
