@@ -111,6 +111,15 @@ impl Process {
         Ok(self.child.try_wait()?.is_none())
     }
 
+    /// A counter of `/proc/PID/io`, such as `write_bytes`.
+    pub fn io_count(&self, name: &str) -> Result<u64> {
+        let io = std::fs::read_to_string(format!("/proc/{}/io", self.pid()))?;
+        let mut values = io
+            .lines()
+            .filter_map(|it| it.strip_prefix(name)?.strip_prefix(": "));
+        Ok(values.next().context("no I/O accounting")?.parse()?)
+    }
+
     /// User and system time of all its threads so far, in seconds.
     pub fn cpu_seconds(&self) -> Result<f64> {
         let path = format!("/proc/{}/stat", self.pid());

@@ -1,24 +1,18 @@
 //! The loads of the summary table, and one run of each.
 
-use std::collections::VecDeque;
 use std::fmt;
-use std::fs::{File, Metadata};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::client::{Client, loadgen};
 use super::driver::{Driver, Workload};
 use super::subject::{Cost, Running, Subject};
 use super::transactions::{self, INPUT};
 use super::{commits, compaction};
-use blackbox::wallclock::{now, pause};
 
 pub(super) const PARTITIONS: i32 = 16;
-/// Fencepost skips the checksum of a batch that it wrote or verified within this time.
-const VERIFIED_TTL: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Load {
@@ -35,7 +29,6 @@ pub(super) enum Load {
     /// Codec, batch size in KiB, and connections.
     Produce(&'static str, usize, usize),
     Fetch,
-    CatchUp,
     /// The small Produce requests that accompany a compaction, on an idle broker.
     Probe,
     /// Partitions, and records per batch.
@@ -59,7 +52,6 @@ impl Load {
             Self::Produce("none", kib, _) => format!("produce, {kib} KiB batches"),
             Self::Produce(codec, kib, _) => format!("produce, {kib} KiB {codec} batches"),
             Self::Fetch => "fetch from the page cache".to_owned(),
-            Self::CatchUp => format!("cold read of 1 partition in {PARTITIONS}"),
             Self::Probe => "small Produce requests without compaction".to_owned(),
             Self::Compact(1, records) => format!("compaction, {records} records per batch"),
             Self::Compact(partitions, records) => {
@@ -82,10 +74,7 @@ impl Load {
 
     /// Whether writes bound its rate, so that Kafka's fsync setting matters.
     pub(super) fn writes(self) -> bool {
-        !matches!(
-            self,
-            Self::Fetch | Self::CatchUp | Self::Probe | Self::Compact(..)
-        )
+        !matches!(self, Self::Fetch | Self::Probe | Self::Compact(..))
     }
 }
 
@@ -128,8 +117,6 @@ pub(super) struct BenchBroker {
     /// How many times smaller than usual the data sets are.
     shrink: u32,
     runs: u32,
-    /// The partitions of the cold read, and when each was last written or read, oldest first.
-    cold: VecDeque<(i32, Instant)>,
     /// The topics that fetch loads have filled.
     filled: Vec<&'static str>,
 }
@@ -144,19 +131,8 @@ impl BenchBroker {
             broker,
             shrink: if quick { 16 } else { 1 },
             runs: 0,
-            cold: VecDeque::new(),
             filled: Vec::new(),
         })
-    }
-
-    /// Writes the data that should be old when `load` runs.
-    pub(super) fn prepare(&mut self, load: Load) -> Result<()> {
-        if load == Load::CatchUp {
-            // Enough for one run, so that it rarely waits for a verification to expire.
-            self.fill("cold", 6_000)?;
-            self.cold = (0..PARTITIONS).map(|index| (index, now())).collect();
-        }
-        Ok(())
     }
 
     /// Runs a load once, and leaves no work for the disk that would slow the next broker down.
@@ -198,38 +174,14 @@ impl BenchBroker {
                 // Since the last round, the pages may have left the cache.
                 self.fetch("warm", &format!("--partitions {PARTITIONS}"))?;
                 let all = format!("--partitions {PARTITIONS} --connections 4 --repeat {span}");
-                self.fetch("warm", &all).map(|(sample, _)| sample)
+                self.fetch("warm", &all)
             }
-            Load::CatchUp => repeat(span.time / self.shrink, || self.cold_read()),
             Load::Probe => compaction::baseline(&mut self.broker, span.time),
             Load::Compact(partitions, per_batch) => self.compact((partitions, per_batch), span),
         }?;
-        self.settle(if load.counts_bytes() { 300 } else { 50 })?;
+        self.broker
+            .settle(if load.counts_bytes() { 300 } else { 50 })?;
         Ok(sample)
-    }
-
-    fn settle(&mut self, ms: u64) -> Result<()> {
-        // Kafka unlinks a deleted topic's files in the background.
-        pause(Duration::from_millis(ms));
-        // Fencepost frees its large unlinked files in steps.
-        let is_unfreed = |it: &Metadata| it.nlink() == 0 && it.len() > 1 << 20;
-        let deadline = now() + Duration::from_secs(10);
-        while self.broker.open_files()?.iter().any(is_unfreed) && now() < deadline {
-            pause(Duration::from_millis(50));
-        }
-        Ok(rustix::fs::syncfs(File::open(self.broker.dir())?)?)
-    }
-
-    /// Reads the least recently read partition from the disk.
-    fn cold_read(&mut self) -> Result<(Sample, f64)> {
-        let (index, verified) = self.cold.pop_front().context("no cold partition")?;
-        if self.shrink == 1 && !self.broker.subject.is_kafka() {
-            pause(VERIFIED_TTL.saturating_sub(now() - verified));
-        }
-        evict(self.broker.dir())?;
-        let read = self.fetch("cold", &format!("--partitions {} --last-only", index + 1));
-        self.cold.push_back((index, now()));
-        read
     }
 
     fn compact(&mut self, shape: (i32, i64), span: RunTime) -> Result<Sample> {
@@ -238,7 +190,7 @@ impl BenchBroker {
             self.runs += 1;
             let topic = format!("compacted-{}", self.runs);
             let part = compaction::run(&mut self.broker, &topic, shape, records, &mut latencies)?;
-            self.settle(300).map(|()| part)
+            self.broker.settle(300).map(|()| part)
         })?;
         sample.p99_ms = p99_ms(&mut latencies);
         Ok(sample)
@@ -277,19 +229,17 @@ impl BenchBroker {
         Ok(())
     }
 
-    /// Also returns the measured seconds.
-    fn fetch(&mut self, topic: &str, options: &str) -> Result<(Sample, f64)> {
+    fn fetch(&mut self, topic: &str, options: &str) -> Result<Sample> {
         let before = self.broker.usage()?;
         let command = format!("fetch --topic {topic} {options}");
         let report = loadgen(&self.broker.address(), &command)?;
         ensure!(report.records > 0, "{topic}: no records were fetched");
         let megabytes = report.all_records as f64 * 1024.0 / 1e6;
-        let sample = Sample {
+        Ok(Sample {
             rate: report.mb_per_second,
             p99_ms: Some(report.latency_ms.p99),
             cost: self.broker.usage()?.per(&before, megabytes),
-        };
-        Ok((sample, report.seconds))
+        })
     }
 }
 
@@ -319,21 +269,4 @@ fn repeat(time: Duration, mut work: impl FnMut() -> Result<(Sample, f64)>) -> Re
 pub(super) fn p99_ms(latencies: &mut [Duration]) -> Option<f64> {
     latencies.sort();
     Some(latencies.get(latencies.len() * 99 / 100)?.as_secs_f64() * 1e3)
-}
-
-/// Drops the log files below `dir` from the page cache.
-fn evict(dir: &Path) -> Result<()> {
-    // A broker may delete files meanwhile.
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            evict(&path)?;
-        } else if path.extension().is_some_and(|extension| extension == "log")
-            && let Ok(file) = File::open(&path)
-        {
-            file.sync_data()?;
-            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
-        }
-    }
-    Ok(())
 }

@@ -23,7 +23,12 @@ pub(super) fn describe(dir: &Path) -> Result<String> {
     Ok(format!(
         "Machine: {cores} x {model}, {} GiB of memory, Linux {}, data on {}.\n",
         kib.unwrap_or(0).div_ceil(1024 * 1024),
-        kernel.trim(),
+        kernel
+            .trim()
+            .split('.')
+            .take(2)
+            .collect::<Vec<_>>()
+            .join("."),
         file_system(dir)
     ))
 }

@@ -31,6 +31,7 @@ mod steady;
 mod stores;
 mod subject;
 mod summary;
+mod sweep;
 mod table;
 mod transactions;
 mod warm_up;
@@ -88,6 +89,8 @@ pub(crate) struct Args {
 /// What the benchmark runs as processes of their own.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Tool {
+    /// Measures producing, following and replaying over batch sizes and partitions.
+    Sweep(sweep::Options),
     /// Measures a steady load while retention and compaction run.
     Steady(steady::Options),
     /// Measures three brokers beside a lone one.
@@ -175,11 +178,13 @@ pub(crate) fn main(args: Args) -> Result<String> {
             benchmark.run().map(|()| String::new())
         }
         Some(Tool::Steady(ref options)) => steady::measure(&args, options),
-        None if args.only.is_empty() => Ok(steady::measure(
-            &args,
-            &steady::Options::parse_from(["steady"]),
-        )? + "\n"
-            + &summary::measure(&args)?),
+        Some(Tool::Sweep(ref options)) => sweep::measure(&args, options),
+        None if args.only.is_empty() => Ok([
+            sweep::measure(&args, &sweep::Options::parse_from(["sweep"]))?,
+            steady::measure(&args, &steady::Options::parse_from(["steady"]))?,
+            summary::measure(&args)?,
+        ]
+        .join("\n")),
         None => summary::measure(&args),
     }
 }

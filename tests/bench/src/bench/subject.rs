@@ -1,7 +1,9 @@
 //! The brokers under test, and their durability settings.
 
-use std::fs::Metadata;
+use std::fs::{File, Metadata};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
@@ -10,6 +12,7 @@ use tempfile::TempDir;
 use blackbox::gatewayproc::{self, Gateway, GatewayOptions};
 use blackbox::oracle::{KafkaNode, OracleOptions};
 use blackbox::process::Process;
+use blackbox::wallclock::{now, pause};
 
 /// A broker with a durability setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -171,22 +174,50 @@ impl Running {
         anyhow::anyhow!("{}: {error:#}\n{end}", self.subject.label())
     }
 
+    /// The value of one of Fencepost's metrics. `None` for Kafka.
+    pub(super) fn counter(&self, name: &str) -> Result<Option<u64>> {
+        match &self.broker {
+            Broker::Kafka(_) => Ok(None),
+            Broker::Gateway(gateway) => gateway.counter(name).map(Some),
+        }
+    }
+
+    /// Leaves no work for the disk that would slow the next run down.
+    pub(super) fn settle(&mut self, ms: u64) -> Result<()> {
+        // Kafka unlinks a deleted topic's files in the background.
+        pause(Duration::from_millis(ms));
+        // Fencepost frees its large unlinked files in steps.
+        let is_unfreed = |it: &Metadata| it.nlink() == 0 && it.len() > 1 << 20;
+        let deadline = now() + Duration::from_secs(10);
+        while self.open_files()?.iter().any(is_unfreed) && now() < deadline {
+            pause(Duration::from_millis(50));
+        }
+        Ok(rustix::fs::syncfs(File::open(self.dir())?)?)
+    }
+
     /// The resources that the broker has used since startup.
     pub(super) fn usage(&mut self) -> Result<Cost> {
-        let syncs = match &self.broker {
-            Broker::Kafka(_) => 0,
-            Broker::Gateway(gateway) => gateway.counter("fencepost_volume_syncs_total")?,
-        };
-        let threads = std::fs::read_dir(format!("/proc/{}/task", self.process().pid()))?;
-        let switches = threads.flatten().filter_map(|thread| {
-            let stat = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
-            stat.split_whitespace().nth(2)?.parse::<u64>().ok()
-        });
+        let syncs = self.counter("fencepost_volume_syncs_total")?.unwrap_or(0);
         Ok(Cost {
             cpu_us: self.process().cpu_seconds()? * 1e6,
             syncs: syncs as f64,
-            wake_ups: switches.sum::<u64>() as f64,
+            wake_ups: self.scheduler_sum(2)?,
         })
+    }
+
+    /// More precise than [`Cost::cpu_us`], but without the threads that have ended.
+    pub(super) fn thread_cpu_us(&mut self) -> Result<f64> {
+        Ok(self.scheduler_sum(0)? / 1e3)
+    }
+
+    /// The sum of a column of `schedstat` over the broker's threads.
+    fn scheduler_sum(&mut self, column: usize) -> Result<f64> {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.process().pid()))?;
+        let values = threads.flatten().filter_map(|thread| {
+            let stat = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            stat.split_whitespace().nth(column)?.parse::<u64>().ok()
+        });
+        Ok(values.sum::<u64>() as f64)
     }
 
     /// The files and sockets that it has open.
@@ -196,6 +227,16 @@ impl Running {
             .flatten()
             .flat_map(|it| it.path().metadata())
             .collect())
+    }
+
+    /// Stops the broker and starts it again, Fencepost with these further keys.
+    pub(super) fn restart_with(&mut self, keys: &[(&str, &str)]) -> Result<()> {
+        self.process().terminate()?;
+        if let Broker::Gateway(gateway) = &mut self.broker {
+            let keys = keys.iter().map(|(key, value)| format!("{key}={value}"));
+            gateway.options().overrides.extend(keys);
+        }
+        self.restart()
     }
 
     /// Restarts a killed or stopped broker on its data, and waits until its port is open.

@@ -43,12 +43,7 @@ const LOAD_GROUPS: [LoadGroup; 3] = [
         warm_up: Some(RunTime::from_ms(0, 500)),
     },
     LoadGroup {
-        loads: &[
-            Load::CatchUp,
-            Load::Probe,
-            Load::Compact(1, 256),
-            Load::Compact(50, 2),
-        ],
+        loads: &[Load::Probe, Load::Compact(1, 256), Load::Compact(50, 2)],
         warm_up: None,
     },
 ];
@@ -74,10 +69,6 @@ pub(super) fn measure(args: &Args) -> Result<String> {
     let mut java = Driver::start(dir)?;
     let start = |subject: &Subject| BenchBroker::start(*subject, dir, args.quick);
     let mut all = (args.subjects.iter().map(start)).collect::<Result<Vec<_>>>()?;
-    for &load in &loads {
-        let mut taking_part = all.iter_mut().filter(|one| takes_part(one, load));
-        taking_part.try_for_each(|one| one.prepare(load))?;
-    }
     let (mut results, mut limits) = (Results::default(), Vec::new());
     for (number, group) in LOAD_GROUPS.iter().enumerate() {
         let loads = wanted(group);
@@ -181,9 +172,16 @@ fn disk_ratios(results: &Results, runs: &[Vec<(&str, f64)>]) -> String {
     )
 }
 
-/// Replaces the table in `docs/performance.md`.
+/// The page with the measurements that `docs/performance.md` leaves out.
+pub(super) const APPENDIX: &str = "docs/measurements.md";
+
+/// Replaces a table in `docs/performance.md`.
 pub(super) fn write_into_docs(marker: &str, report: &str) -> Result<()> {
-    let path = repository().join("docs/performance.md");
+    write_into("docs/performance.md", marker, report)
+}
+
+pub(super) fn write_into(page: &str, marker: &str, report: &str) -> Result<()> {
+    let path = repository().join(page);
     let page = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let page = with_report(&page, marker, report)
         .with_context(|| format!("missing {marker}:begin or {marker}:end"))?;

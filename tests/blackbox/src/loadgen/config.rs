@@ -14,7 +14,7 @@ pub enum Mode {
     Produce,
     /// Read batches back.
     Fetch,
-    /// Run transactions of one batch each.
+    /// Run transactions, each on one partition.
     Transact,
 }
 
@@ -47,15 +47,15 @@ pub struct Args {
     /// Partitions of the topic; `fetch` reads at most this many.
     #[arg(long, default_value_t = 1)]
     pub partitions: i32,
-    /// `fetch` reads only the last of those partitions.
-    #[arg(long)]
-    pub last_only: bool,
     /// Topic config for the creation, KEY=VALUE; may be repeated.
     #[arg(long = "topic-config")]
     pub topic_configs: Vec<String>,
     /// Connections.
     #[arg(long, default_value_t = 1)]
     pub connections: usize,
+    /// Fetch: how many times the connections are opened, to read the same partitions.
+    #[arg(long, default_value_t = 1)]
+    pub groups: usize,
     /// Produce requests in flight on each connection.
     #[arg(long, default_value_t = 5)]
     pub in_flight: usize,
@@ -122,7 +122,13 @@ pub struct Args {
     /// Transact: transaction protocol version, 1 or 2.
     #[arg(long, default_value_t = 2)]
     pub transaction_version: u8,
-    /// Transact: records of a transaction.
+    /// Transact: each transaction of an id writes to another partition.
+    #[arg(long, conflicts_with_all = ["transaction_version", "follow"])]
+    pub rotate: bool,
+    /// Transact: batches of a transaction.
+    #[arg(long, default_value_t = 1, conflicts_with = "follow")]
+    pub transaction_batches: usize,
+    /// Transact: records of a batch.
     #[arg(long, default_value_t = 1)]
     pub transaction_records: usize,
     /// Transact: transactions per second of all ids together; without it, full speed.
@@ -155,6 +161,18 @@ impl Args {
     /// Validates the options. The error names the option and its allowed values.
     pub fn check(&self) -> Result<()> {
         within("--connections", self.connections, 1, CONNECTIONS_MAX)?;
+        within(
+            "--groups",
+            self.groups,
+            1,
+            CONNECTIONS_MAX / self.connections,
+        )?;
+        within(
+            "--transaction-batches",
+            self.transaction_batches,
+            1,
+            RECORDS_MAX,
+        )?;
         within("--in-flight", self.in_flight, 1, IN_FLIGHT_MAX)?;
         within("--partitions", self.partitions, 1, PARTITIONS_MAX)?;
         within("--record-bytes", self.record_bytes, 1, BATCH_BYTES_MAX)?;
@@ -227,8 +245,8 @@ impl Args {
         if self.wait && (self.rate.is_some() || self.rate_mb.is_some()) {
             bail!("--wait goes with full speed: what is due does not wait");
         }
-        if self.mode == Mode::Transact && self.seconds.is_none() {
-            bail!("transact needs --seconds");
+        if self.follow && self.seconds.is_none() {
+            bail!("--follow needs --seconds");
         }
         if self.bytes.is_some() && self.warmup_seconds > 0.0 {
             bail!("--warmup-seconds goes with --seconds, not with --bytes");

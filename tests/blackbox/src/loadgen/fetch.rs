@@ -10,7 +10,7 @@ use kafka_protocol::messages::{BrokerId, FetchRequest};
 use super::config::Args;
 use super::engine::{Limits, Peer};
 use super::report::Tally;
-use super::response::{self, Walked};
+use super::response;
 use super::wire::Wire;
 use crate::raw::{encode_request, ops};
 
@@ -27,6 +27,8 @@ pub(super) struct Position {
     pub(super) next: i64,
     /// Where reading ends, if it does.
     pub(super) end: Option<i64>,
+    /// The correlation ID of the last response with its data.
+    pub(super) served_at: i32,
 }
 
 impl Position {
@@ -118,19 +120,6 @@ impl Fetcher {
         }
         Ok(used > 0)
     }
-
-    fn advance(&mut self, walked: &[(i32, Walked)]) -> Result<()> {
-        for &(partition, walked) in walked {
-            let index = self.positions.iter().position(|p| p.partition == partition);
-            let index =
-                index.with_context(|| format!("partition {partition} was not asked for"))?;
-            // The broker fills a response in request order, so a partition with data moves last.
-            let mut position = self.positions.remove(index);
-            position.next = walked.next_offset;
-            self.positions.push(position);
-        }
-        Ok(())
-    }
 }
 
 impl Peer for Fetcher {
@@ -162,13 +151,14 @@ impl Peer for Fetcher {
                 self.correlation_id
             );
         }
-        let mut walked = Vec::with_capacity(self.positions.len());
+        let mut unserved = self.positions.iter_mut();
         let (mut bytes, mut records) = (0, 0);
         response::each_fetched(frame, |partition, batches| {
             if batches.is_empty() {
                 return Ok(());
             }
-            let position = self.positions.iter().find(|p| p.partition == partition);
+            // A response has the order of its request.
+            let position = unserved.find(|it| it.partition == partition);
             let position = position.with_context(|| format!("partition {partition} unasked"))?;
             let run = response::walk(batches, position.next, self.verify)?;
             if run.batches == 0 {
@@ -179,10 +169,12 @@ impl Peer for Fetcher {
             }
             bytes += run.bytes;
             records += run.records;
-            walked.push((partition, run));
+            position.next = run.next_offset;
+            position.served_at = received_id;
             Ok(())
         })?;
-        self.advance(&walked)?;
+        // The broker fills a response in request order, so a partition with data moves last.
+        self.positions.sort_by_key(|it| it.served_at);
         tally.issued_bytes += bytes;
         tally.count(now, since, bytes, records);
         Ok(())

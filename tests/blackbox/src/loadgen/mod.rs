@@ -6,7 +6,7 @@
 //! writev, and responses are parsed in place. Producers are idempotent. A patched batch's CRC is
 //! combined from those of its header and the payload, so no payload byte is read per request.
 //!
-//! Many transactional IDs share a few connections. Each runs single-batch transactions in sequence,
+//! Many transactional IDs share a few connections. Each runs its transactions in sequence,
 //! and the requests of all IDs are pipelined. These frames are small and encoded individually.
 //!
 //! At a fixed rate, latency is measured from when the request was *due*, so it includes the time

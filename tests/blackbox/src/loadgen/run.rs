@@ -162,6 +162,9 @@ fn transactors(
             Dialect::V2
         },
         records: records(args),
+        batches: args.transaction_batches,
+        partitions: args.partitions,
+        rotation: if args.rotate { args.ids.try_into()? } else { 0 },
         retry: Duration::from_millis(args.retry_ms),
     });
     let count = ids.len();
@@ -244,7 +247,7 @@ async fn prepare_fetch(args: &Args) -> Result<(String, Vec<Position>)> {
     let partition_count = i32::try_from(partition_count)?.max(count);
     let metadata = ops::await_topic(&mut client, &args.topic, partition_count).await?;
     let ends = ops::list_offsets(&mut client, &args.topic, count, ops::LATEST).await?;
-    let mut positions: Vec<Position> = match args.start_at {
+    let positions: Vec<Position> = match args.start_at {
         StartAt::Latest => (0..)
             .zip(ends)
             .map(|(partition, end)| Position {
@@ -252,6 +255,7 @@ async fn prepare_fetch(args: &Args) -> Result<(String, Vec<Position>)> {
                 start: end,
                 next: end,
                 end: None,
+                served_at: 0,
             })
             .collect(),
         StartAt::Earliest => {
@@ -262,11 +266,11 @@ async fn prepare_fetch(args: &Args) -> Result<(String, Vec<Position>)> {
                 start,
                 next: start,
                 end: Some(end),
+                served_at: 0,
             };
             (0..).zip(bounds).map(position).collect()
         }
     };
-    positions.retain(|position| !args.last_only || position.partition == count - 1);
     Ok((ops::sole_leader(&metadata)?, positions))
 }
 
@@ -274,7 +278,7 @@ async fn prepare_fetch(args: &Args) -> Result<(String, Vec<Position>)> {
 /// read more than once.
 fn fetchers(args: &Args, leader: &str, positions: &[Position]) -> Result<Vec<Fetcher>> {
     let mut fetchers = Vec::with_capacity(args.connections);
-    for index in 0..args.connections {
+    for index in (0..args.groups).flat_map(|_| 0..args.connections) {
         let mine: Vec<Position> = if args.connections <= positions.len() {
             positions
                 .iter()

@@ -28,10 +28,23 @@ const RETRIABLE: [i16; 5] = [14, 15, 16, 19, txn::CONCURRENT];
 pub(super) struct Plan {
     pub(super) topic: String,
     pub(super) dialect: Dialect,
-    /// The records of a transaction: one batch to one partition.
+    /// The records of a batch.
     pub(super) records: Vec<Record>,
+    /// The batches of a transaction, all for one partition.
+    pub(super) batches: usize,
+    pub(super) partitions: i32,
+    /// How far an ID's partition advances after each transaction. Needs version 2.
+    pub(super) rotation: i32,
     /// Backoff after a retriable error.
     pub(super) retry: Duration,
+}
+
+impl Plan {
+    /// Of one transaction.
+    fn value_bytes(&self) -> u64 {
+        let values = self.records.iter().filter_map(|it| it.value.as_ref());
+        (values.map(Bytes::len).sum::<usize>() * self.batches) as u64
+    }
 }
 
 /// Where an id is in its transaction.
@@ -49,9 +62,11 @@ enum Step {
 pub(super) struct Id {
     name: String,
     session: Session,
-    /// It writes to one partition only, so it has one sequence.
+    /// It writes to one partition in each epoch, so it has one sequence.
     partition: i32,
     sequence: i32,
+    /// The batches that the transaction has written.
+    batches: usize,
     step: Step,
     /// The latency start time of the transaction.
     since: Instant,
@@ -73,6 +88,7 @@ impl Id {
             session,
             partition,
             sequence: 0,
+            batches: 0,
             step: Step::Idle,
             since,
             retry_at: None,
@@ -81,14 +97,14 @@ impl Id {
     }
 
     /// The latency start time for a transaction that begins now; `None` if none is due.
-    fn take_due(&mut self, now: Instant, limits: &Limits) -> Option<Instant> {
+    fn take_due(&mut self, now: Instant, limits: &Limits, issued: u64) -> Option<Instant> {
         let Some(schedule) = &mut self.schedule else {
-            return (!limits.is_over(now, 0)).then_some(now);
+            return (!limits.is_over(now, issued)).then_some(now);
         };
         // A transaction that was due before the end runs even if late: skipping it would hide a
         // stall.
         let due = schedule.next;
-        if due > now || limits.is_over(due, 0) {
+        if due > now || limits.is_over(due, issued) {
             return None;
         }
         schedule.next += schedule.interval;
@@ -149,6 +165,7 @@ impl Id {
                 if code == 0 {
                     let records = i32::try_from(plan.records.len())?;
                     self.sequence = next_sequence(self.sequence, records);
+                    self.batches += 1;
                 }
                 Ok(code)
             }
@@ -158,6 +175,7 @@ impl Id {
                 if plan.dialect == Dialect::V2 && response.error_code == 0 {
                     self.session = (response.producer_id.0, response.producer_epoch);
                     self.sequence = 0;
+                    self.partition = (self.partition + plan.rotation) % plan.partitions;
                 }
                 Ok(response.error_code)
             }
@@ -211,14 +229,16 @@ impl Peer for Transactor {
         &mut self.wire
     }
 
-    fn send(&mut self, now: Instant, limits: &Limits, _: &mut Tally) -> Result<()> {
+    fn send(&mut self, now: Instant, limits: &Limits, tally: &mut Tally) -> Result<()> {
         for index in 0..self.ids.len() {
             let id = &mut self.ids[index];
             if id.step == Step::Idle {
-                let Some(since) = id.take_due(now, limits) else {
+                let Some(since) = id.take_due(now, limits, tally.issued_bytes) else {
                     continue;
                 };
+                tally.issued_bytes += self.plan.value_bytes();
                 id.since = since;
+                id.batches = 0;
                 id.step = match self.plan.dialect {
                     Dialect::V1 => Step::Add,
                     Dialect::V2 => Step::Produce,
@@ -256,11 +276,13 @@ impl Peer for Transactor {
         check(code, &format!("{:?} of {}", id.step, id.name))?;
         id.step = match id.step {
             Step::Idle | Step::End => {
-                tally.count(now, id.since, 0, self.plan.records.len() as u64);
+                let records = self.plan.records.len() * id.batches;
+                tally.count(now, id.since, 0, records as u64);
                 id.step = Step::Idle;
                 return Ok(());
             }
             Step::Add => Step::Produce,
+            Step::Produce if id.batches < self.plan.batches => Step::Produce,
             Step::Produce => Step::End,
         };
         self.queue(index)
@@ -274,10 +296,10 @@ impl Peer for Transactor {
         due.min()
     }
 
-    fn is_done(&self, now: Instant, limits: &Limits, _: &Tally) -> bool {
+    fn is_done(&self, now: Instant, limits: &Limits, tally: &Tally) -> bool {
         self.ids.iter().all(|id| {
             let next = id.schedule.map_or(now, |schedule| schedule.next);
-            id.step == Step::Idle && limits.is_over(next, 0)
+            id.step == Step::Idle && limits.is_over(next, tally.issued_bytes)
         })
     }
 }

@@ -175,15 +175,13 @@ impl Load {
             .filter(|it| it.nlink() == 0)
             .map(|it| it.blocks() * 512)
             .sum::<u64>();
-        let io = std::fs::read_to_string(format!("/proc/{}/io", process.pid()))?;
-        let written = io.lines().find_map(|it| it.strip_prefix("write_bytes: "));
         Ok(Second {
             latencies: Latencies(pairs.chunks(2).map(|it| (it[0], it[1])).collect()),
             sent,
             transactions,
             awaited,
             cpu_seconds: process.cpu_seconds()?,
-            written_bytes: written.context("no I/O accounting")?.parse()?,
+            written_bytes: process.io_count("write_bytes")?,
             disk,
             live_bytes: dirs.results[0]
                 .topics

@@ -12,15 +12,18 @@ use blackbox::wallclock::pause;
 use clap::Parser as _;
 
 use super::{Brokers, MIB_BYTES, ratios};
+use crate::bench::client;
+use crate::bench::sweep::shape::{Readers, Shape};
 use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::raw::RawClient;
 
 pub(super) const CLIENTS: [&str; 2] = ["Java", "librdkafka"];
 const BACKLOG_BYTES: u64 = 1 << 30;
+const REPLAY_MEGABYTES: u64 = 256;
 
 /// Returns the numbers that `Defaults.java` describes.
-pub(super) fn run<const N: usize>(client: &str, arguments: &str) -> Result<[f64; N]> {
+pub(in crate::bench) fn run<const N: usize>(client: &str, arguments: &str) -> Result<[f64; N]> {
     let clients = cache_dir().join("clients");
     let mut command = if client == "Java" {
         blackbox::flights::child::java_from(&clients.join("java"), "Defaults")?
@@ -78,13 +81,7 @@ impl Brokers<'_> {
             "consume {address} t {partitions} {}",
             ends.iter().sum::<i64>()
         );
-        while broker
-            .counter("fencepost_archive_local_bytes")
-            .is_ok_and(|it| it > 0)
-        {
-            pause(Duration::from_secs(1));
-        }
-        self.await_repacking();
+        self.await_background_work(&broker);
         let source = self.server.archive.get().unwrap_or(&self.server);
         for client in CLIENTS {
             let mut runs = Vec::new();
@@ -114,7 +111,39 @@ impl Brokers<'_> {
         Ok(())
     }
 
-    fn await_repacking(&self) {
+    /// The sweep's replays, each on a broker that has just restarted.
+    pub(super) fn replay(&mut self, shape: Shape) -> Result<()> {
+        let store = format!(
+            "{}_replay_{}_{}",
+            self.name, shape.batch_kb, shape.partitions
+        );
+        let mut broker = Gateway::start(&self.dir.join(&store), &self.options(&store)?)?;
+        let address = broker.address();
+        client::loadgen(&address, &shape.fill_unpaced(REPLAY_MEGABYTES))?;
+        self.await_background_work(&broker);
+        let source = self.server.archive.get().unwrap_or(&self.server);
+        let plain =
+            tokio::runtime::Runtime::new()?.block_on(ratios::concurrent_read_rate(source))?;
+        self.table
+            .add(&format!("{}: plain reads, MB/s", self.name), vec![plain])?;
+        for readers in Readers::of(shape) {
+            let label = format!("{}: {shape}, {}, MB/s", self.name, readers.name());
+            self.table.measure(&label, self.runs, || {
+                broker.stop().and_then(|_| broker.restart())?;
+                Ok(client::loadgen(&address, &readers.command(shape))?.mb_per_second)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the records are archived and repacked.
+    fn await_background_work(&self, broker: &Gateway) {
+        while broker
+            .counter("fencepost_archive_local_bytes")
+            .is_ok_and(|it| it > 0)
+        {
+            pause(Duration::from_secs(1));
+        }
         loop {
             let meter = self.server.relay.meter();
             pause(Duration::from_secs(3));

@@ -2,7 +2,7 @@
 
 #![allow(clippy::cast_precision_loss, reason = "reported to three digits")]
 
-mod clients;
+pub(super) mod clients;
 mod ratios;
 mod raw;
 mod steady;
@@ -17,6 +17,7 @@ use clap::Parser as _;
 
 use super::cluster::Load;
 use super::driver::Workload;
+use super::sweep::shape::Shape;
 use super::table::Table;
 use super::{Args, MIB_BYTES};
 use blackbox::cluster::Cluster;
@@ -38,6 +39,7 @@ pub(crate) enum Part {
     Size,
     Producers,
     Consumers,
+    Replay,
     Takeover,
     WideTakeover,
 }
@@ -119,6 +121,10 @@ impl Brokers<'_> {
             Part::Consumers => [(1, 16), (48, 16), (300, 600)]
                 .into_iter()
                 .try_for_each(|(partitions, kb)| self.default_consumers(partitions, kb)),
+            Part::Replay => Shape::all()
+                .into_iter()
+                .filter(|it| !it.is_transactional)
+                .try_for_each(|shape| self.replay(shape)),
             Part::Takeover => self.takeover(100).and_then(|()| self.takeover(1000)),
             Part::WideTakeover => self.wide_takeover(),
         }
