@@ -8,6 +8,9 @@ use store_adapter::runtime::BoxFuture;
 use super::Broker;
 use crate::partition::{Partition, TrimError};
 
+/// Records that are kept for this long are worth a second write, into a faster layout.
+const LONG_LIFE_MS: i64 = 3_600_000;
+
 impl Broker {
     /// Applies retention after `log.initial.task.delay.ms`, and then every
     /// `log.retention.check.interval.ms`, with each topic's current configs.
@@ -40,9 +43,34 @@ impl Broker {
                     .concurrently(partitions.map(|it| broker.apply_retention(it)))
                     .collect::<()>()
                     .await;
+                if broker.config.settings.is_true("journal.pack.enable") {
+                    let partitions = broker.registry.partitions().into_iter();
+                    let kept = partitions.filter(|it| broker.is_long_lived(it));
+                    let logs = kept.map(|it| it.stored_log()).collect();
+                    broker.store.set_long_lived(logs);
+                }
             }
         });
         drop(self.env.runtime.spawn("retention", task));
+    }
+
+    /// Whether a partition's new records will probably stay unchanged for [`LONG_LIFE_MS`].
+    fn is_long_lived(&self, partition: &Partition) -> bool {
+        let Some(topic) = self.topic_by_id(partition.id().topic) else {
+            return false;
+        };
+        let rules = topic.rules.retention;
+        // How long a size limit keeps records shows only in the age of the oldest.
+        let has_old_records = || {
+            let parts = self.store.parts(partition.stored_log(), 0);
+            let oldest = parts.and_then(|all| Some(all.first()?.max_timestamp));
+            oldest.is_some_and(|it| it < self.env.clock.wall_ms() - LONG_LIFE_MS)
+        };
+        let is_kept = || {
+            !(0..LONG_LIFE_MS).contains(&rules.retention_ms)
+                && (rules.retention_bytes < 0 || has_old_records())
+        };
+        !topic.rules.compact && (!topic.rules.delete || is_kept())
     }
 
     async fn apply_retention(&self, partition: Arc<Partition>) {

@@ -13,6 +13,7 @@
 //! `UNKNOWN_SERVER_ERROR (-1)`.
 
 mod poll;
+mod read;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use coordinator::service::groups::OffsetCounters;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 use store_adapter::journal::JournalCounters;
 use store_adapter::volume::SyncCounters;
 
-use super::{HistoryCounters, Label, counter};
+use super::{HistoryCounters, Label, counter, gauge};
 
 /// Copies of [`SyncCounters`], updated on each scrape.
 #[derive(Debug)]
@@ -69,6 +70,8 @@ pub(super) struct JournalMetrics {
     bytes: Counter,
     read_bytes: Counter,
     failed_reads: Counter,
+    rewritten_bytes: Counter,
+    files_to_pack: Gauge,
 }
 
 fn copy(from: &AtomicU64, to: &Counter) {
@@ -115,13 +118,17 @@ impl JournalMetrics {
         let read = "Bytes read from journal files for readers, including gaps between batches";
         let written = "Bytes written to the journal by group commits";
         let failed = "Failed reads of journal files";
+        let rewritten = "Bytes written to pack, compact or merge journal files, or to free space";
+        let to_pack = "Closed journal files that packing has yet to examine";
         Some(Self {
             source: Arc::clone(source?),
             syncs: counter(r, "journal_syncs", "Journal file fsyncs", None),
             group_commits: counter(r, "journal_commits", "Journal group commits", None),
             bytes: counter(r, "journal_written", written, bytes.clone()),
-            read_bytes: counter(r, "journal_read", read, bytes),
+            read_bytes: counter(r, "journal_read", read, bytes.clone()),
+            rewritten_bytes: counter(r, "journal_rewritten", rewritten, bytes),
             failed_reads: counter(r, "journal_reads_failed", failed, None),
+            files_to_pack: gauge(r, "journal_files_to_pack", to_pack, None),
         })
     }
 
@@ -131,5 +138,8 @@ impl JournalMetrics {
         copy(&self.source.bytes, &self.bytes);
         copy(&self.source.read_bytes, &self.read_bytes);
         copy(&self.source.failed_reads, &self.failed_reads);
+        copy(&self.source.rewritten_bytes, &self.rewritten_bytes);
+        let files = self.source.files_to_pack();
+        self.files_to_pack.set(files.try_into().unwrap_or(i64::MAX));
     }
 }

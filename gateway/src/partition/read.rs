@@ -49,6 +49,21 @@ pub struct ReadOutcome {
     pub aborted: Option<Vec<(i64, i64)>>,
 }
 
+/// What a read asks of the store, and the partition's state before it.
+#[derive(Debug)]
+pub(crate) struct BegunRead {
+    pub(crate) params: ReadParams,
+    visible: VisibleOffsets,
+    /// That of the aborted transactions. `None` for `read_uncommitted`.
+    index_version: Option<u64>,
+}
+
+impl BegunRead {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.params.from >= self.params.upto
+    }
+}
+
 /// The result of a ListOffsets lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedOffset {
@@ -135,38 +150,72 @@ impl Partition {
         isolation: Isolation,
         strict_limit: bool,
     ) -> Result<ReadOutcome, ReadError> {
-        let visible = self.visible_from(from)?;
-        let upto = match isolation {
-            Isolation::ReadUncommitted => visible.high_watermark,
-            Isolation::ReadCommitted => visible.last_stable,
-        };
-        if isolation == Isolation::ReadUncommitted {
-            return Ok(ReadOutcome {
-                visible,
-                batches: self.batches(from, max_bytes, upto, strict_limit).await?,
-                aborted: None,
-            });
-        }
         loop {
-            let index_version = self.state.lock().aborted_index_version;
-            let batches = self.batches(from, max_bytes, upto, strict_limit).await?;
+            let mut read = self.begin_read(from, max_bytes, isolation)?;
+            read.params.within = strict_limit;
+            let batches = if read.is_empty() {
+                Ok(Vec::new())
+            } else {
+                // Retries an empty result once, because the store may read from a lagging replica.
+                lagging_read::read_for_fetch(&*self.deps.store, self.log, read.params).await
+            };
+            if let Some(outcome) = self.end_read(&read, batches)? {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// Prepares a read of the stored log. Pass its result to [`Partition::end_read`].
+    pub(crate) fn begin_read(
+        &self,
+        from: i64,
+        max_bytes: usize,
+        isolation: Isolation,
+    ) -> Result<BegunRead, ReadError> {
+        let visible = self.visible_from(from)?;
+        let is_committed = isolation == Isolation::ReadCommitted;
+        Ok(BegunRead {
+            params: ReadParams {
+                from,
+                max_bytes,
+                upto: if is_committed {
+                    visible.last_stable
+                } else {
+                    visible.high_watermark
+                },
+                within: false,
+            },
+            visible,
+            index_version: is_committed.then(|| self.state.lock().aborted_index_version),
+        })
+    }
+
+    /// Returns `None` if the read must be repeated, because compaction may have dropped the aborted
+    /// transaction that its batches belong to.
+    pub(crate) fn end_read(
+        &self,
+        read: &BegunRead,
+        batches: Result<Vec<FetchedBatch>, StoreError>,
+    ) -> Result<Option<ReadOutcome>, ReadError> {
+        let batches = batches.inspect_err(|error| self.on_read_error(error))?;
+        let sizes = batches.iter().map(|it| it.size() as u64);
+        self.traffic.count(sizes.sum());
+        let mut aborted = None;
+        if let Some(index_version) = read.index_version {
+            let from = read.params.from;
             let end = batches.last().map_or(from, |batch| batch.last_offset() + 1);
             let state = self.state.lock();
             if state.aborted_index_version != index_version {
-                // Compaction may have dropped the aborted transaction that these batches belong to.
-                continue;
+                return Ok(None);
             }
-            return Ok(ReadOutcome {
-                visible,
-                batches,
-                aborted: Some(
-                    self.aborted_txns(&state, from, end)?
-                        .iter()
-                        .map(|txn| (txn.producer_id.0, txn.first_offset))
-                        .collect(),
-                ),
-            });
+            let txns = self.aborted_txns(&state, from, end)?.into_iter();
+            aborted = Some(txns.map(|it| (it.producer_id.0, it.first_offset)).collect());
         }
+        Ok(Some(ReadOutcome {
+            visible: read.visible,
+            batches,
+            aborted,
+        }))
     }
 
     /// Reads like [`Partition::read`], but omits markers, empty batches and the aborted batches
@@ -209,31 +258,6 @@ impl Partition {
             batches.retain(|it| !BatchHeader::read(&it.bytes).is_ok_and(is_hidden));
             return Ok((batches, end));
         }
-    }
-
-    /// Whole batches below `upto`. Without `strict_limit`, the first may exceed `max_bytes`.
-    async fn batches(
-        &self,
-        from: i64,
-        max_bytes: usize,
-        upto: i64,
-        strict_limit: bool,
-    ) -> Result<Vec<FetchedBatch>, ReadError> {
-        if from >= upto {
-            return Ok(Vec::new());
-        }
-        let params = ReadParams {
-            from,
-            max_bytes,
-            upto,
-            within: strict_limit,
-        };
-        // Retries an empty result once, because the store may read from a lagging replica.
-        let read = lagging_read::read_for_fetch(&*self.deps.store, self.log, params);
-        let batches = read.await.inspect_err(|error| self.on_read_error(error))?;
-        let sizes = batches.iter().map(|it| it.size() as u64);
-        self.traffic.count(sizes.sum());
-        Ok(batches)
     }
 
     fn on_read_error(&self, error: &StoreError) {

@@ -20,7 +20,10 @@ pub use self::{
 
 /// A share is normally limited to the free bytes divided by this.
 const SHARE_DIVISOR: usize = 32;
-/// That limit never falls below this many bytes.
+/// A response with many partitions is costly whatever its size. It may take the free bytes above
+/// half of the budget, divided by this.
+const WIDE_SHARE_DIVISOR: usize = 4;
+/// The limit never falls below this many bytes.
 const SHARE_MIN: usize = 64 * 1024;
 
 /// The budget; clones share it.
@@ -91,7 +94,11 @@ impl ResponseBudget {
     ) -> Option<Reservation> {
         let mut usage = self.0.usage.lock();
         let free = self.0.total.saturating_sub(usage.bytes);
-        let share = free.saturating_sub(overhead) / SHARE_DIVISOR;
+        let usable = free.saturating_sub(overhead);
+        let mut share = usable / SHARE_DIVISOR;
+        if overhead > 0 {
+            share = share.max(usable.saturating_sub(self.0.total / 2) / WIDE_SHARE_DIVISOR);
+        }
         let share = share.max(SHARE_MIN).min(wanted).max(min) + overhead;
         let over_budget = share > free;
         if over_budget && usage.over_budget {
@@ -299,6 +306,16 @@ mod tests {
         assert!(second.try_resize(MIB / 2));
         assert_eq!(budget.reserved_bytes(), MIB / 2);
         assert_eq!(budget.take(MIB, 3 * MIB).unwrap().limit(), 0);
+    }
+
+    #[test]
+    fn wide_responses_get_more_only_from_the_first_half() {
+        let budget = ResponseBudget::new(128 * MIB);
+        let take = || budget.take_with_overhead(50 * MIB, 0, 1).unwrap();
+        let shares: Vec<_> = std::iter::repeat_with(take).take(10).collect();
+        assert_eq!(shares[0].limit(), 16 * MIB);
+        assert!(shares[9].limit() < 3 * MIB);
+        assert!(budget.reserved_bytes() < 64 * MIB + 3 * MIB);
     }
 
     #[test]

@@ -12,6 +12,12 @@ use super::Clock;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Caps the pause that matches the work time, so that a disk stall does not cause a second stall.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The disk has no spare time if commits keep it busy for more than a quarter of this time.
+const BUSY_WINDOW: Duration = Duration::from_secs(1);
+/// It then counts as busy for this long.
+const BUSY_FOR: Duration = Duration::from_secs(10);
+/// A smaller commit mostly waits, so it keeps the disk busy for only a share of its time.
+const BUSY_COMMIT_BYTES: u32 = 128 << 10;
 
 /// Pauses a task for as long as it has worked, so that it uses at most half of a disk and a core,
 /// whatever their speed. It pauses longer if a byte rate limit requires that.
@@ -40,17 +46,35 @@ struct Delays {
     usual: Option<Duration>,
     total: Duration,
     last_end: Duration,
+    window_end: Duration,
+    /// Within the current [`BUSY_WINDOW`].
+    busy_time: Duration,
+    busy_until: Duration,
 }
 
 impl CommitDelay {
     /// A lasting slowdown becomes usual, so that background work keeps up on a saturated disk.
-    pub(crate) fn record(&self, begin: Duration, end: Duration) {
+    pub(crate) fn record(&self, begin: Duration, end: Duration, bytes: u64) {
         let (mut delays, latency) = (self.0.lock(), end.saturating_sub(begin));
         delays.last_end = end;
         let usual = delays.usual.unwrap_or(latency);
         let tolerated = 2 * usual + Duration::from_millis(1);
         delays.total += latency.saturating_sub(tolerated);
         delays.usual = Some((usual * 63 + latency.min(tolerated)) / 64);
+        if end >= delays.window_end {
+            delays.window_end = end + BUSY_WINDOW;
+            delays.busy_time = Duration::ZERO;
+        }
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        delays.busy_time += latency * bytes.min(BUSY_COMMIT_BYTES) / BUSY_COMMIT_BYTES;
+        if delays.busy_time > BUSY_WINDOW / 4 {
+            delays.busy_until = end + BUSY_FOR;
+        }
+    }
+
+    /// Whether commits have lately left most of the disk's time to work that can wait.
+    pub(crate) fn has_spare_time(&self, now: Duration) -> bool {
+        now >= self.0.lock().busy_until
     }
 
     pub(crate) fn last_end(&self) -> Duration {
@@ -134,12 +158,29 @@ mod tests {
         let (delay, ms) = (CommitDelay::default(), Duration::from_millis);
         let added = |count, latency| {
             let before = delay.total();
-            (0..count).for_each(|_| delay.record(ms(0), ms(latency)));
+            (0..count).for_each(|_| delay.record(ms(0), ms(latency), 0));
             delay.total().saturating_sub(before)
         };
         assert_eq!([added(100, 2), added(1, 50)], [ms(0), ms(45)]);
         added(200, 50);
         assert_eq!(added(100, 50), ms(0));
+    }
+
+    #[test]
+    fn only_large_commits_use_up_the_spare_time() {
+        let delay = CommitDelay::default();
+        let ms = Duration::from_millis;
+        let commit_for_a_second = |second: u64, latency, bytes| {
+            for begin in (second * 1000..).step_by(10).take(100) {
+                delay.record(ms(begin), ms(begin + latency), bytes);
+            }
+            delay.has_spare_time(ms(second * 1000 + 1000))
+        };
+        assert!(commit_for_a_second(0, 10, 4096));
+        assert!(commit_for_a_second(2, 2, 8 << 20));
+        assert!(!commit_for_a_second(4, 3, 8 << 20));
+        assert!(!commit_for_a_second(12, 1, 4096));
+        assert!(commit_for_a_second(15, 1, 4096));
     }
 
     #[test]

@@ -30,11 +30,13 @@ mod requests;
 mod rewrite;
 mod rules;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 pub use commit::Commit;
 pub use error::StoreError;
+#[doc(hidden)]
+pub use read::FetchedLogs;
 pub use read::{FetchedBatch, LogBatches, ReadParams, StoredBatch, fetch_by_reading};
 pub use requests::{Probe, RequestTotals, Requests};
 pub use rewrite::{CompactionFilter, Retained, Rewrite, RewriteReport};
@@ -293,6 +295,18 @@ pub trait LogStore: Send + Sync + Debug + 'static {
         read::read_into_memory(self, id, params)
     }
 
+    /// Like [`LogStore::pass_on`], for all logs of a Fetch. The first log gets its first batch,
+    /// which alone may exceed a limit. The store divides the rest of `max_bytes` as it can read it
+    /// best. Returns `None` if reading log by log costs no more.
+    #[doc(hidden)]
+    fn fetch_together<'a>(
+        &'a self,
+        _reads: &'a [(LogId, ReadParams)],
+        _max_bytes: usize,
+    ) -> Option<BoxFuture<'a, FetchedLogs>> {
+        None
+    }
+
     /// The first batch, in offset order, that does not end before `from` and whose largest
     /// timestamp is at least `timestamp_ms`; `None` when there is none below the durable end.
     /// `from` may be outside the log.
@@ -390,6 +404,10 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// that compaction has removed must also leave the disk.
     #[doc(hidden)]
     fn erase_compacted(&self, _before_ms: BTreeMap<Uuid, i64>) {}
+
+    /// Names the logs whose records will be kept for long, so that a faster layout is worth a copy.
+    #[doc(hidden)]
+    fn set_long_lived(&self, _logs: BTreeSet<LogId>) {}
 
     /// The use of each limit at the last check.
     #[doc(hidden)]

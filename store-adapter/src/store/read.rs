@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{LogStore, StoreFuture};
+use super::{LogStore, StoreError, StoreFuture};
 use crate::ids::LogId;
 use crate::volume::FileRange;
 
@@ -61,6 +61,15 @@ impl FetchedBatch {
             Self::File { .. } => None,
         }
     }
+}
+
+/// Internal: the result of [`LogStore::fetch_together`].
+#[derive(Debug)]
+pub struct FetchedLogs {
+    /// In the order of the reads. One item may hold several batches that have records.
+    pub logs: Vec<Result<Vec<FetchedBatch>, StoreError>>,
+    /// Whether the store left out batches that might have fitted. Waiting would add none.
+    pub is_behind: bool,
 }
 
 /// The parameters of a read; see [`LogStore::read`].

@@ -1,6 +1,6 @@
 //! A wrapper of a log store, with hooks to delay, observe or replace its calls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use crate::runtime::BoxFuture;
 use crate::store::archive::Archive;
 use crate::store::distance::{Ceiling, EpochBoundary, Prefetch, Residence};
 use crate::store::{
-    BatchRange, Bounds, Caps, Commit, FetchedBatch, LogBatches, LogInfo, LogState, LogStore, Op,
-    Probe, ReadParams, Requests, Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture,
-    StoredBatch, fetch_by_reading,
+    BatchRange, Bounds, Caps, Commit, FetchedBatch, FetchedLogs, LogBatches, LogInfo, LogState,
+    LogStore, Op, Probe, ReadParams, Requests, Rewrite, RewriteReport, ShardInfo, Size, StoreError,
+    StoreFuture, StoredBatch, fetch_by_reading,
 };
 
 /// Each hook replaces the [`LogStore`] method of its name. The defaults call it on `inner`.
@@ -136,6 +136,7 @@ impl<H: StoreHooks> LogStore for HookedStore<H> {
             -> StoreFuture<'_, Option<EpochBoundary>>;
         fn allow_upgrade(is_allowed: bool) -> ();
         fn erase_compacted(before_ms: BTreeMap<Uuid, i64>) -> ();
+        fn set_long_lived(logs: BTreeSet<LogId>) -> ();
         fn ceilings() -> Vec<Ceiling>;
         fn prepare_moves() -> StoreFuture<'_, ()>;
         fn delete_log(id: LogId) -> StoreFuture<'_, ()>;
@@ -150,6 +151,15 @@ impl<H: StoreHooks> LogStore for HookedStore<H> {
 
     fn create<'a>(&'a self, id: LogId, name: &'a str, shard: ShardId) -> StoreFuture<'a, ()> {
         self.inner.create(id, name, shard)
+    }
+
+    /// The hooks see each log's read.
+    fn fetch_together<'a>(
+        &'a self,
+        _reads: &'a [(LogId, ReadParams)],
+        _max_bytes: usize,
+    ) -> Option<BoxFuture<'a, FetchedLogs>> {
+        None
     }
 
     fn pass_on(&self, id: LogId, params: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {

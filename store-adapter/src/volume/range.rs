@@ -10,6 +10,10 @@ use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
+/// Linux ignores the part of an advice that exceeds the largest request of the disk.
+#[cfg(target_os = "linux")]
+const ADVICE_BYTES_MAX: usize = 256 << 10;
+
 /// A byte range of an open file. It keeps the file open, so a rename or unlink does not affect it.
 #[derive(Debug, Clone)]
 pub struct FileRange {
@@ -111,7 +115,7 @@ impl FileRange {
     }
 
     /// Whether its last byte may be missing from the page cache.
-    fn is_cold(&self) -> bool {
+    pub(crate) fn is_cold(&self) -> bool {
         #[cfg(target_os = "linux")]
         {
             let last = self.offset + (self.len as u64).saturating_sub(1);
@@ -127,10 +131,12 @@ impl FileRange {
     /// disk, so never call it on an async worker.
     pub fn read_ahead(&self) {
         #[cfg(target_os = "linux")]
-        if let len @ Some(_) = std::num::NonZeroU64::new(self.len as u64) {
+        for start in (0..self.len).step_by(ADVICE_BYTES_MAX) {
+            let len = std::num::NonZeroU64::new(ADVICE_BYTES_MAX.min(self.len - start) as u64);
+            let offset = self.offset + start as u64;
             let advice = rustix::fs::Advice::WillNeed;
             // This is only a hint; the actual read reports any error.
-            rustix::fs::fadvise(&self.file.fd, self.offset, len, advice).unwrap_or_default();
+            rustix::fs::fadvise(&self.file.fd, offset, len, advice).unwrap_or_default();
         }
     }
 

@@ -58,6 +58,11 @@ impl Reserve {
             || space.free >= bytes.saturating_add(self.bytes(space.total) / 2)
     }
 
+    /// Whether a copy of `bytes` leaves the free space far above the reserve.
+    pub(crate) fn allows_optional_copy(self, bytes: u64, space: Space) -> bool {
+        space.free / 4 >= bytes.saturating_add(self.bytes(space.total) / 2)
+    }
+
     /// Whether there is space for a copy of `bytes` that reclaims more than it uses. It may use the
     /// whole reserve, because nothing else would free space on a full volume.
     pub fn allows_reclaim(self, bytes: u64, space: Space) -> bool {

@@ -137,33 +137,6 @@ async fn recently_verified_batches_are_returned_without_io() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cold_read_verifies_the_next_range_ahead() {
-    let dir = tempfile::tempdir().unwrap();
-    let (store, clock) = filled(dir.path(), &[300_000; 5]).await;
-    clock.advance(Duration::from_secs(61));
-    // Each batch has a file of its own. Corrupt the fourth.
-    let file = OpenOptions::new()
-        .write(true)
-        .open(&journals(dir.path())[3])
-        .unwrap();
-    file.write_all_at(&[0], 150_000).unwrap();
-    let one = |from| ReadParams {
-        from,
-        max_bytes: 300_000,
-        ..ALL
-    };
-    for offset in 0..3 {
-        let fetched = fetch(&store, one(offset)).await.unwrap();
-        assert_eq!(zero_copy_flags(&fetched), [offset > 0]);
-        assert!(bytes(&fetched[0]) == sent(offset, 300_000));
-    }
-    assert!(matches!(
-        fetch(&store, one(3)).await,
-        Err(StoreError::Corrupt { .. })
-    ));
-}
-
 /// For a short run, copying is cheaper than handing it to a sender thread.
 #[tokio::test(flavor = "multi_thread")]
 async fn runs_under_256_kib_are_copied() {

@@ -177,6 +177,10 @@ impl Cluster {
             let interval = Duration::from_millis(self.plan.retain_ms);
             config.broker.retention_initial_delay = interval;
             config.broker.retention_check_interval = interval;
+        } else if self.plan.retention.is_none() && !self.net.faults_stopped() {
+            // After the first check, the journal packs the files of topics that keep everything.
+            config.broker.topic_defaults.retention.retention_ms = -1;
+            config.broker.retention_initial_delay = Duration::from_millis(300);
         }
         if let Some(rules) = self.plan.compaction {
             let topics = &mut config.broker.topic_defaults;

@@ -42,6 +42,15 @@ pub(super) const KEYS: &[Key] = &[
          limit.",
     ),
     used(
+        "journal.pack.enable",
+        Kind::Bool,
+        "true",
+        "Whether closed journal files are rewritten with each partition's batches together, if \
+         their topics keep records for an hour or more. That writes them a second time, when the \
+         disk has spare time, and makes reading a few of many partitions faster. Specific to \
+         Fencepost.",
+    ),
+    used(
         "journal.reserved.bytes",
         Kind::Int {
             min: -1,

@@ -7,21 +7,17 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use kafka_protocol::error::ResponseError;
-use store_adapter::batch::HEADER_LEN;
 use store_adapter::runtime::BoxFuture;
 use store_adapter::store::distance::Residence;
 use tokio::sync::watch;
 
+use super::read::{SharedRead, next_read, read_all, read_together, residence};
 use super::{Limits, Target, UNBUDGETED_PARTITIONS_MAX};
-use crate::broker::fetch_session::FetchParams;
-use crate::broker::{Broker, NextRead, download_wait};
-use crate::handlers::error_code;
-use crate::partition::{EpochEnd, Isolation, Partition, VisibleOffsets};
+use crate::broker::{Broker, download_wait};
+use crate::partition::{Isolation, Partition, VisibleOffsets};
 use crate::protocol::admitted::RequestMemory;
-use crate::protocol::import::SOURCE_CONFIG;
 use crate::protocol::read_ahead::ReadAhead;
-use crate::protocol::response_budget::{Reservation, ResponseBudget};
+use crate::protocol::response_budget::Reservation;
 use crate::protocol::wire::fetch::FetchPartitionReply;
 use crate::protocol::wire::segment::Segment;
 
@@ -39,8 +35,8 @@ pub(super) struct ReadResult {
     pub(super) reservation: Option<Reservation>,
     /// Set if the budget was too low to return records: the bytes to reserve on the next attempt.
     retry_bytes: Option<usize>,
-    /// Whether the budget, rather than the request's limits, may have cut the read short.
-    budget_limited: bool,
+    /// Whether the budget or the store, rather than the request's limits, may have ended the read.
+    is_cut_short: bool,
 }
 
 /// Reads until there are `min_bytes`, a partition fails or `max_wait` expires. No records are held
@@ -71,8 +67,7 @@ pub(super) async fn poll(
             }
         }
         let mut released = broker.response_budget().watch();
-        let result =
-            read_within_budget(broker.response_budget(), targets, limits, min_reserve).await;
+        let result = read_within_budget(broker, targets, limits, min_reserve).await;
         let has_error = result
             .replies
             .iter()
@@ -86,7 +81,7 @@ pub(super) async fn poll(
         // As in Kafka, a consumer that is behind does not wait for `min_bytes`.
         let min_bytes = if is_cold { 1 } else { limits.min_bytes };
         let enough = result.bytes >= min_bytes && result.retry_bytes.is_none();
-        if enough || result.budget_limited || has_error || is_last_read || watches.is_empty() {
+        if enough || result.is_cut_short || has_error || is_last_read || watches.is_empty() {
             return result;
         }
         min_reserve = result.retry_bytes.unwrap_or(0);
@@ -107,26 +102,11 @@ pub(super) async fn poll(
     }
 }
 
-fn next_read(target: &Target, limits: Limits) -> Option<NextRead<'_>> {
-    Some(NextRead {
-        partition: target.partition.as_ref().ok()?,
-        from: target.params.fetch_offset,
-        max_bytes: usize::try_from(target.params.max_bytes).unwrap_or(0),
-        isolation: limits.isolation,
-    })
-}
-
 fn is_cold(broker: &Broker, targets: &[Target], limits: Limits) -> bool {
     broker.has_remote_store()
         && targets
             .iter()
             .any(|it| residence(it, limits) != Residence::Local)
-}
-
-fn residence(target: &Target, limits: Limits) -> Residence {
-    next_read(target, limits).map_or(Residence::Local, |it| {
-        it.partition.residence(it.from, it.isolation)
-    })
 }
 
 /// Downloads records from a store on a server. A partition whose records are late is left out of
@@ -222,11 +202,12 @@ async fn preempted(preemptible: Option<&RequestMemory>) {
 
 /// Reads as many records as the response budget allows; only offsets if it allows none.
 async fn read_within_budget(
-    budget: &ResponseBudget,
+    broker: &Broker,
     targets: &[Target],
     mut limits: Limits,
     min_reserve: usize,
 ) -> ReadResult {
+    let budget = broker.response_budget();
     let mut retry_bytes = None;
     let overhead = overhead_bytes(targets.len());
     let wanted = max_record_bytes(targets, limits);
@@ -235,7 +216,13 @@ async fn read_within_budget(
         if let Some(mut reservation) = budget.take_with_overhead(wanted, min_reserve, overhead) {
             let limit = reservation.limit().saturating_sub(overhead);
             limits.max_bytes = limits.max_bytes.min(limit);
-            let replies = read_all(targets, limits, true).await;
+            let shared = if broker.has_remote_store() {
+                SharedRead::default()
+            } else {
+                read_together(&**broker.store(), targets, limits).await
+            };
+            let is_behind = shared.is_behind;
+            let replies = read_all(targets, limits, Some(shared)).await;
             let bytes = replies.iter().flat_map(|reply| &reply.records);
             let bytes: usize = bytes.map(Segment::len).sum();
             if reservation.try_resize(bytes + overhead) {
@@ -244,18 +231,18 @@ async fn read_within_budget(
                     bytes,
                     reservation: Some(reservation),
                     retry_bytes: None,
-                    budget_limited: limit < wanted && bytes > 0 && bytes >= limit / 2,
+                    is_cut_short: is_behind || limit < wanted && bytes > 0 && bytes >= limit / 2,
                 };
             }
             retry_bytes = Some(bytes);
         }
     }
     ReadResult {
-        replies: read_all(targets, limits, false).await,
+        replies: read_all(targets, limits, None).await,
         bytes: 0,
         reservation: None,
         retry_bytes,
-        budget_limited: false,
+        is_cut_short: false,
     }
 }
 
@@ -281,102 +268,7 @@ fn max_record_bytes(targets: &[Target], limits: Limits) -> Option<usize> {
     sums.map(|sum| sum.min(limits.max_bytes).max(1))
 }
 
-async fn read_all(
-    targets: &[Target],
-    limits: Limits,
-    with_records: bool,
-) -> Vec<FetchPartitionReply> {
-    let mut remaining = limits.max_bytes;
-    let mut has_records = false;
-    let mut replies = Vec::with_capacity(targets.len());
-    for target in targets {
-        let reply = match &target.partition {
-            Ok(partition) => {
-                // `None` returns offsets and errors without reading records.
-                let remaining = (with_records && residence(target, limits) != Residence::Remote)
-                    .then_some(remaining);
-                read_one(partition, target, limits, remaining, has_records).await
-            }
-            Err(code) => Err(*code),
-        };
-        let reply =
-            reply.unwrap_or_else(|code| FetchPartitionReply::failed(target.key.partition, code));
-        let bytes: usize = reply.records.iter().map(Segment::len).sum();
-        has_records |= bytes > 0;
-        remaining = remaining.saturating_sub(bytes);
-        replies.push(reply);
-    }
-    replies
-}
-
-async fn read_one(
-    partition: &Partition,
-    target: &Target,
-    limits: Limits,
-    remaining: Option<usize>,
-    has_records: bool,
-) -> Result<FetchPartitionReply, ResponseError> {
-    let params = &target.params;
-    // In Fetch, any negative epoch means "no epoch".
-    partition
-        .check_leader_epoch(params.current_leader_epoch.max(-1))
-        .map_err(|error| error_code::read(&error))?;
-    if let Some(end) = diverging(partition, params).await? {
-        let mut reply = reply(target.key.partition, partition.visible(), limits.isolation);
-        reply.diverging_epoch = Some((end.epoch, end.end_offset));
-        return Ok(reply);
-    }
-    let Some(remaining) = remaining else {
-        let visible = partition.visible_from(params.fetch_offset);
-        let visible = visible.map_err(|error| error_code::read(&error))?;
-        return Ok(reply(target.key.partition, visible, limits.isolation));
-    };
-    let limit = usize::try_from(params.max_bytes)
-        .unwrap_or(0)
-        .min(remaining);
-    if has_records && limit == 0 {
-        let visible = partition.visible();
-        return Ok(reply(target.key.partition, visible, limits.isolation));
-    }
-    let (from, isolation) = (params.fetch_offset, limits.isolation);
-    // Only the response's first batch may exceed the limit.
-    let outcome = if has_records {
-        partition.read_within(from, limit, isolation).await
-    } else {
-        partition.read(from, limit, isolation).await
-    };
-    let mut outcome = outcome.map_err(|error| error_code::read(&error))?;
-    // In a mirror topic, and in a partition that has moved, empty batches fill the offset gaps.
-    let is_mirror = target
-        .topic
-        .as_ref()
-        .is_some_and(|topic| topic.configs.contains_key(SOURCE_CONFIG));
-    let has_fillers = is_mirror || partition.stored_log() != partition.id();
-    // One must not take the place of a first batch that exceeds the limit.
-    if has_fillers
-        && !has_records
-        && outcome.batches.iter().all(|it| it.size() == HEADER_LEN)
-        && let Some(next) = outcome.batches.last().map(|it| it.last_offset() + 1)
-        && next < partition.readable_end(isolation)
-    {
-        outcome = partition
-            .read(next, limit, isolation)
-            .await
-            .map_err(|error| error_code::read(&error))?;
-    }
-    let mut reply = reply(target.key.partition, outcome.visible, isolation);
-    reply.records = outcome.batches.into_iter().map(Segment::from).collect();
-    if has_fillers {
-        // Only a trailing one is needed, to advance the consumer.
-        let last = reply.records.pop();
-        reply.records.retain(|batch| batch.len() > HEADER_LEN);
-        reply.records.extend(last);
-    }
-    reply.aborted_transactions = outcome.aborted;
-    Ok(reply)
-}
-
-/// Runs the searches of [`diverging`] concurrently. The partitions remember the results.
+/// Runs the searches for diverging epochs concurrently. The partitions remember the results.
 async fn find_epochs(broker: &Broker, targets: &[Target]) {
     let targets = targets
         .iter()
@@ -392,38 +284,5 @@ async fn find_epochs(broker: &Broker, targets: &[Target]) {
             .concurrently(searches.into_iter().map(search))
             .collect::<()>()
             .await;
-    }
-}
-
-/// Detects log truncation: returns the diverging epoch if this log lacks the consumer's last
-/// fetched epoch, or that epoch ends before the fetch offset.
-async fn diverging(
-    partition: &Partition,
-    params: &FetchParams,
-) -> Result<Option<EpochEnd>, ResponseError> {
-    if params.last_fetched_epoch < 0 {
-        return Ok(None);
-    }
-    let end = partition.end_of_epoch(params.last_fetched_epoch).await;
-    let end = end.map_err(|error| error_code::read(&error))?;
-    if end == EpochEnd::UNKNOWN {
-        return Err(ResponseError::OffsetOutOfRange);
-    }
-    let has_diverged =
-        end.epoch < params.last_fetched_epoch || end.end_offset < params.fetch_offset;
-    Ok(has_diverged.then_some(end))
-}
-
-fn reply(partition: i32, visible: VisibleOffsets, isolation: Isolation) -> FetchPartitionReply {
-    FetchPartitionReply {
-        partition,
-        error_code: 0,
-        high_watermark: visible.high_watermark,
-        last_stable_offset: visible.last_stable,
-        log_start_offset: visible.log_start,
-        diverging_epoch: None,
-        current_leader: None,
-        aborted_transactions: (isolation == Isolation::ReadCommitted).then(Vec::new),
-        records: Vec::new(),
     }
 }

@@ -18,8 +18,10 @@ use super::format::extents::{FileIndex, TRAILER_LEN, footer_position};
 use super::format::file_header::FileId;
 use super::format::frame::{self, Check, FRAME_HEADER_LEN, Frame, Kind};
 use super::read::errors::ReadFailures;
+use super::read::prefetch::CacheMisses;
 use super::read::tail::Tails;
 use super::read::zero_copy::{OpenFile, VerifiedFrame};
+use super::reclaim::pack::Packing;
 use super::reclaim::stale::{EraseLimits, Erasure, StaleBatches};
 use super::recovery::local_index::{IndexStore, stored_index};
 use super::recovery::scanner::{Scanner, Step};
@@ -95,6 +97,8 @@ pub(crate) struct JournalFiles {
     handles: Cache<OpenFile>,
     indexes: Cache<FileIndex>,
     pub(crate) tails: Tails,
+    pub(crate) cache_misses: CacheMisses,
+    pub(crate) packing: Packing,
     /// Of all shards, because they share a disk.
     pub(crate) commit_delay: Arc<CommitDelay>,
     /// Whether every broker reads compacted files.
@@ -119,6 +123,8 @@ impl JournalFiles {
             handles: Cache::new(OPEN_MAX),
             indexes: Cache::new(EXTENTS_MAX),
             tails: Tails::default(),
+            cache_misses: CacheMisses::default(),
+            packing: Packing::default(),
             commit_delay: Arc::default(),
             may_move: false.into(),
             erase_limits: Mutex::default(),

@@ -16,7 +16,7 @@
 //! | `write` | the writer and its group commits |
 //! | `read` | reads, prefetching and zero-copy sends |
 //! | `recovery` | replay when a shard opens, and the local index |
-//! | `reclaim` | rewriting, merging and compacting closed files |
+//! | `reclaim` | rewriting, merging, compacting and packing closed files |
 //!
 //! The writer's queue and the other parts shared with the kv store are in `backends/embedded`.
 
@@ -41,13 +41,13 @@ pub use recovery::local_index::{IndexChange, IndexError, IndexStore, MemoryIndex
 pub use recovery::sled_index::SledIndex;
 pub use store::JournalStore;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 
-use crate::ids::BrokerId;
+use crate::ids::{BrokerId, ShardId};
 use crate::volume::{Reserve, SpaceWatch};
 
 /// The store's metrics since the process started. The counters only increase.
@@ -73,6 +73,7 @@ pub struct JournalCounters {
     pub freed_bytes: AtomicU64,
     /// Paths of the journal files in which corruption was found.
     corrupt_paths: Mutex<BTreeSet<String>>,
+    files_to_pack: Mutex<BTreeMap<ShardId, usize>>,
 }
 
 /// Maximum number of corrupt files that are tracked.
@@ -82,6 +83,16 @@ impl JournalCounters {
     /// Paths of the journal files in which corruption was found, up to 1,000.
     pub fn corrupt_files(&self) -> Vec<String> {
         self.corrupt_paths.lock().iter().cloned().collect()
+    }
+
+    /// Internal: the closed files that packing has yet to examine.
+    #[doc(hidden)]
+    pub fn files_to_pack(&self) -> usize {
+        self.files_to_pack.lock().values().sum()
+    }
+
+    fn set_files_to_pack(&self, shard: ShardId, count: usize) {
+        self.files_to_pack.lock().insert(shard, count);
     }
 
     /// Whether a file is known to be corrupt.

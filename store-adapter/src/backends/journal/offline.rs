@@ -16,7 +16,7 @@ use super::files::{JournalFiles, path};
 use super::format::extents::{LogIndex, Segment};
 use super::format::file_header::FileId;
 use super::format::newest_file;
-use super::read::reader::{self, ReadRange};
+use super::read::reader;
 use super::reclaim::compaction_queue::CompactionQueue;
 use super::recovery::base_file;
 use super::recovery::file_scan::FileScan;
@@ -32,7 +32,7 @@ use crate::backends::embedded::offline::{Finding, OfflineFile, OfflineLog, findi
 use crate::backends::embedded::queue::Queue;
 use crate::backends::journal::format::compacted::Compacted;
 use crate::ids::{LogId, ShardId};
-use crate::store::{FetchedBatch, StoreError, StoredBatch};
+use crate::store::{FetchedBatch, ReadParams, StoreError, StoredBatch};
 use crate::volume::{Volume, VolumePath};
 
 /// Maximum bytes per read when iterating over a log.
@@ -221,13 +221,7 @@ impl OfflineShard {
     /// The same as [`crate::store::LogStore::read`].
     pub async fn batches(&self, id: LogId, from: i64) -> Result<Vec<StoredBatch>, StoreError> {
         let (log, _) = self.logs.get(&id).ok_or(StoreError::NotFound)?;
-        let range = ReadRange {
-            from,
-            max_bytes: READ_BYTES,
-            upto: i64::MAX,
-            is_strict_limit: false,
-            zero_copy: None,
-        };
+        let range = ReadParams::new(from, READ_BYTES, i64::MAX);
         let read = reader::read(&self.files, log, range).await?;
         Ok(read.into_iter().filter_map(FetchedBatch::read).collect())
     }

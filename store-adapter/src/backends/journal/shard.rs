@@ -2,7 +2,6 @@
 //! shares with other tasks: its request queues, and each log's committed offsets and index.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 
 use parking_lot::RwLock;
 use tokio::sync::watch;
@@ -70,8 +69,6 @@ pub(crate) struct Log {
     pub(crate) name: Arc<str>,
     /// Its shard.
     pub(crate) shard: Arc<Shard>,
-    /// The first offset of the latest range that was queued for verification ahead of its fetch.
-    pub(crate) verified_ahead_from: AtomicI64,
     /// Log start offset and durable end offset.
     pub(crate) bounds: watch::Sender<Bounds>,
     /// Where its batches are stored.
@@ -89,7 +86,6 @@ impl Log {
             name: Arc::clone(&entry.name),
             shard: Arc::clone(shard),
             bounds: watch::Sender::new(entry.bounds),
-            verified_ahead_from: (-1).into(),
             index: RwLock::default(),
             tail: Tail::default(),
             corruption: entry.corruption.clone(),

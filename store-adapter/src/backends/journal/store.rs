@@ -2,9 +2,10 @@
 //! one journal in the data directory (the volume). File calls block, so this module only routes:
 //! writes to the shard's writer task, and reads to a small pool of reader tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -16,8 +17,9 @@ use super::format::file_header::FileId;
 use super::read::bulk;
 use super::read::bulk::FileDemand;
 use super::read::errors::ReadFailures;
-use super::read::prefetch::range_to_verify;
-use super::read::reader::{self, ReadRange};
+use super::read::reader;
+use super::read::tasks::{Job, Readers};
+use super::read::together::Together;
 use super::reclaim::stale::Erasure;
 use super::recovery::local_index::IndexStore;
 use super::shard::{Log, LogRegistry, Shard};
@@ -28,19 +30,14 @@ use crate::backends::embedded::methods::common_methods;
 use crate::backends::embedded::queue::Command;
 use crate::backends::embedded::shards::{Shards, WriterTask, call_writer, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
-use crate::runtime::Env;
+use crate::runtime::{BoxFuture, Env};
 use crate::store::{
-    AtomicScope, BatchRange, Bounds, Caps, Commit, FetchedBatch, LogBatches, LogInfo, LogState,
-    LogStore, Op, ReadParams, Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture,
-    StoredBatch,
+    AtomicScope, BatchRange, Bounds, Caps, Commit, FetchedBatch, FetchedLogs, LogBatches, LogInfo,
+    LogState, LogStore, Op, ReadParams, Rewrite, RewriteReport, ShardInfo, Size, StoreError,
+    StoreFuture, StoredBatch,
 };
 use crate::volume::Volume;
 use crate::volume::owned::OwnedFiles;
-
-/// Number of reader tasks.
-const READERS: usize = 2;
-/// A reader with this many queued jobs verifies nothing ahead, which would delay other reads.
-const VERIFY_BACKLOG_MAX: usize = 4;
 
 /// The log store that keeps one journal per shard on a volume.
 #[derive(Debug)]
@@ -56,8 +53,7 @@ pub struct JournalStore {
     tasks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Option<WriterTask>>>>>,
     /// The valid length of each file with a failed write, for when its shard is reopened.
     committed_lens: Arc<Mutex<BTreeMap<FileId, u64>>>,
-    readers: Vec<mpsc::Sender<reader::Job>>,
-    next_reader: AtomicUsize,
+    readers: Readers,
 }
 
 impl JournalStore {
@@ -72,14 +68,7 @@ impl JournalStore {
         let mut files = JournalFiles::new(Arc::clone(&volume), index, counters);
         files.failures = Some(ReadFailures::new(Arc::clone(&env.clock)));
         let files = Arc::new(files);
-        let readers = (0..READERS).map(|n| {
-            let (jobs, queue) = mpsc::channel(reader::JOBS_MAX);
-            let task = Box::pin(reader::run(Arc::clone(&files), queue));
-            // The task exits when the last sender is dropped.
-            drop(env.runtime.spawn_io(&format!("journal-read-{n}"), task));
-            jobs
-        });
-        let readers = readers.collect();
+        let readers = Readers::start(&env, &files);
         Self {
             owned_files: OwnedFiles::new(volume, Arc::clone(&env.random)),
             env,
@@ -90,62 +79,20 @@ impl JournalStore {
             tasks: Mutex::default(),
             committed_lens: Arc::default(),
             readers,
-            next_reader: AtomicUsize::new(0),
         }
     }
 
-    fn reader(&self) -> Result<&mpsc::Sender<reader::Job>, StoreError> {
-        let index = self.next_reader.fetch_add(1, Ordering::Relaxed);
-        self.readers
-            .get(index % READERS)
-            .ok_or_else(|| StoreError::Offline("no reader task".to_owned()))
-    }
-
-    async fn read_range(
+    /// With `zero_copy`, the current time, batches may be returned as file ranges.
+    async fn read_log(
         &self,
         id: LogId,
-        range: ReadRange,
+        params: ReadParams,
+        zero_copy: Option<Duration>,
     ) -> Result<Vec<FetchedBatch>, StoreError> {
-        let log = self.log(id)?;
-        let bounds = reader::bounds_for(&log, range.from)?;
-        if range.from >= range.upto.min(bounds.end) {
-            return Ok(Vec::new());
-        }
-        if let Some(batches) = log.tail.read(range, bounds) {
-            return Ok(batches);
-        }
-        let spread = usize::from(id.topic.as_bytes()[15]) + id.partition as usize;
-        let verifier = &self.readers[spread % READERS];
-        let batches = if let Some(batches) = reader::try_zero_copy(&self.files, &log, range) {
-            batches
-        } else {
-            // Queue behind a verification of this range, instead of repeating it on another task.
-            let is_expected = log.verified_ahead_from.load(Ordering::Relaxed) == range.from;
-            let jobs = if is_expected {
-                verifier
-            } else {
-                self.reader()?
-            };
-            reader::request(jobs, |reply| {
-                reader::Job::Read(Arc::clone(&log), range, reply)
-            })
-            .await?
-        };
-        if range.zero_copy.is_some()
-            && batches
-                .last()
-                .is_some_and(|it| it.last_offset() + 1 >= range.upto.min(bounds.end))
-        {
-            log.tail.follow();
-        }
-        if reader::JOBS_MAX - verifier.capacity() < VERIFY_BACKLOG_MAX
-            && let Some(next) = range_to_verify(&self.files, &log, range, &batches)
-            && let Ok(permit) = verifier.try_reserve()
-        {
-            log.verified_ahead_from.store(next.from, Ordering::Relaxed);
-            permit.send(reader::Job::Verify(log, next));
-        }
-        Ok(batches)
+        let mut together = Together::new(&self.files, &self.readers, params.max_bytes, zero_copy);
+        together.add(self.log(id), params);
+        let mut read = together.read().await;
+        read.logs.pop().unwrap_or(Err(StoreError::NotFound))
     }
 
     async fn read_batches(
@@ -153,14 +100,7 @@ impl JournalStore {
         id: LogId,
         params: ReadParams,
     ) -> Result<Vec<StoredBatch>, StoreError> {
-        let range = ReadRange {
-            from: params.from,
-            max_bytes: params.max_bytes,
-            upto: params.upto,
-            is_strict_limit: params.within,
-            zero_copy: None,
-        };
-        let read = self.read_range(id, range).await?;
+        let read = self.read_log(id, params, None).await?;
         Ok(read.into_iter().filter_map(FetchedBatch::read).collect())
     }
 
@@ -313,14 +253,20 @@ impl LogStore for JournalStore {
 
     /// Reads for a Fetch response, so batches may be returned as file ranges (zero-copy).
     fn pass_on(&self, id: LogId, params: ReadParams) -> StoreFuture<'_, Vec<FetchedBatch>> {
-        let range = ReadRange {
-            from: params.from,
-            max_bytes: params.max_bytes,
-            upto: params.upto,
-            is_strict_limit: params.within,
-            zero_copy: Some(self.env.clock.monotonic()),
-        };
-        Box::pin(self.read_range(id, range))
+        Box::pin(self.read_log(id, params, Some(self.env.clock.monotonic())))
+    }
+
+    fn fetch_together<'a>(
+        &'a self,
+        reads: &'a [(LogId, ReadParams)],
+        max_bytes: usize,
+    ) -> Option<BoxFuture<'a, FetchedLogs>> {
+        let now = Some(self.env.clock.monotonic());
+        let mut together = Together::new(&self.files, &self.readers, max_bytes, now).joining();
+        for (id, params) in reads {
+            together.add(self.log(*id), *params);
+        }
+        Some(Box::pin(together.read()))
     }
 
     fn find_time(
@@ -332,8 +278,8 @@ impl LogStore for JournalStore {
         Box::pin(async move {
             let log = self.log(id)?;
             log.check()?;
-            let job = |reply| reader::Job::FindTime(log, from, timestamp_ms, reply);
-            reader::request(self.reader()?, job).await
+            let job = |reply| Job::FindTime(log, from, timestamp_ms, reply);
+            self.readers.request(job).await
         })
     }
 
@@ -342,8 +288,8 @@ impl LogStore for JournalStore {
         Box::pin(async move {
             let log = self.log(id)?;
             reader::bounds_for(&log, from)?;
-            let job = |reply| reader::Job::BatchRanges(log, from, min_bytes, reply);
-            reader::request(self.reader()?, job).await
+            let job = |reply| Job::BatchRanges(log, from, min_bytes, reply);
+            self.readers.request(job).await
         })
     }
 
@@ -376,6 +322,15 @@ impl LogStore for JournalStore {
 
     fn allow_upgrade(&self, is_allowed: bool) {
         self.files.may_move.store(is_allowed, Ordering::Relaxed);
+    }
+
+    fn set_long_lived(&self, logs: BTreeSet<LogId>) {
+        let shards = logs.iter().filter_map(|it| self.registry.get(*it));
+        let shards: BTreeMap<_, _> = shards.map(|it| (it.shard.id, it)).collect();
+        self.files.packing.set_long_lived(logs);
+        for log in shards.values() {
+            log.shard.compactions.wake();
+        }
     }
 
     fn erase_compacted(&self, before_ms: BTreeMap<Uuid, i64>) {

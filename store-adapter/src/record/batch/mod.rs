@@ -203,7 +203,7 @@ impl Batch {
             Some(len) if len > bytes.len() => return Err(BatchError::Truncated),
             _ => return Err(BatchError::BadLength(header.batch_length)),
         }
-        if crc32c::crc32c(&bytes[CRC_START..]) != header.crc {
+        if crc_fast::crc32_iscsi(&bytes[CRC_START..]) != header.crc {
             return Err(BatchError::Crc);
         }
         Ok(Self { header, bytes })
@@ -217,7 +217,7 @@ impl Batch {
         let mut bytes = BytesMut::with_capacity(HEADER_LEN + records.len());
         bytes.put_slice(&header.to_bytes());
         bytes.put_slice(records);
-        header.crc = crc32c::crc32c(&bytes[CRC_START..]);
+        header.crc = crc_fast::crc32_iscsi(&bytes[CRC_START..]);
         bytes[CRC_AT..CRC_START].copy_from_slice(&header.crc.to_be_bytes());
         Self {
             header,

@@ -20,6 +20,12 @@ const WRITE_CALL_BYTES: usize = 256 * 1024;
 /// Maximum buffers per write call: Linux's `IOV_MAX`.
 const WRITE_CALL_PARTS: usize = 1024;
 
+/// A read of at most this many bytes does not ask for the length of the file first.
+const UNCHECKED_READ_MAX: usize = 1 << 20;
+
+/// The kernel rejects a read that ends past 2^63, which a corrupt index may ask for.
+const OFFSET_MAX: u64 = 1 << 62;
+
 /// An open file of a [`super::PosixVolume`].
 #[derive(Debug)]
 pub(super) struct PosixFile {
@@ -37,8 +43,11 @@ impl PosixFile {
         Ok(u64::try_from(stat.st_size).unwrap_or(0))
     }
 
-    /// Reads up to `len` bytes. The file's length bounds the allocation.
+    /// Reads up to `len` bytes. The file's length bounds a large allocation.
     fn read_range(&self, offset: u64, len: usize) -> Result<Bytes, VolumeError> {
+        if len <= UNCHECKED_READ_MAX && offset < OFFSET_MAX {
+            return self.read_exactly(offset, len);
+        }
         let available = self.len()?.saturating_sub(offset);
         self.read_exactly(
             offset,
@@ -62,6 +71,7 @@ impl PosixFile {
         }
         // The buffer's capacity may exceed `len`, so the read may have too.
         buffer.truncate(len);
+        buffer.shrink_to_fit();
         Ok(Bytes::from(buffer))
     }
 

@@ -50,6 +50,8 @@ mod proxy;
 mod quotas;
 mod reading;
 mod records;
+#[cfg(target_os = "linux")]
+mod replay;
 mod retention;
 mod security;
 mod sessions;

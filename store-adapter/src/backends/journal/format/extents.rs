@@ -83,6 +83,16 @@ impl Extent {
         self.position.saturating_add(u64::from(self.span))
     }
 
+    /// An upper bound on the size of its batches, which is exact for a single one.
+    pub(crate) fn batch_bytes(&self) -> usize {
+        self.bytes.saturating_sub(FRAME_HEADER_BYTES) as usize
+    }
+
+    /// Whether it is known to be a single batch of more than `bytes`.
+    pub(crate) fn is_batch_over(&self, bytes: usize) -> bool {
+        u64::from(self.span) > SPAN_MAX && self.batch_bytes() > bytes
+    }
+
     /// Extends `range` to cover this extent, if the extent starts inside it or at most `gap` bytes
     /// after it. Returns the number of bytes added.
     pub(crate) fn extend_range(&self, range: &mut Range<u64>, gap: u64) -> Option<u64> {

@@ -209,8 +209,8 @@ impl Frame {
         let mut rest = bytes.get(..FRAME_HEADER_LEN)?;
         let crc = rest.get_u32();
         let payload_len = rest.get_u32().checked_sub(FRAME_HEADER_BYTES)?;
-        let kind = Kind::from_code(rest.get_u8())?;
-        let zero = rest.get_uint(3);
+        let [kind, zero @ ..] = rest.get_u32().to_be_bytes();
+        let kind = Kind::from_code(kind)?;
         let epoch = LeaderEpoch(rest.get_u32());
         let topic = Uuid::from_u128(rest.get_u128());
         let partition = rest.get_u32();
@@ -229,7 +229,7 @@ impl Frame {
             Kind::Footer => true,
             _ => payload_len as usize <= CONTROL_PAYLOAD_MAX,
         };
-        (fits && zero == 0).then_some((frame, crc))
+        (fits && zero == [0; 3]).then_some((frame, crc))
     }
 }
 
@@ -251,24 +251,27 @@ pub(crate) enum Check {
 
 /// Checks the frame at the start of `bytes`, which must hold all of it.
 pub(crate) fn check(seed: Seed, position: u64, bytes: &[u8]) -> Check {
-    let Some((frame, crc)) = Frame::decode(bytes) else {
-        return Check::Invalid;
-    };
-    let covered = FRAME_HEADER_LEN + frame.covered_len();
-    let Some(covered) = bytes.get(FRAME_HEADER_LEN..covered) else {
-        return Check::Invalid;
-    };
-    if checksum(seed, position, &bytes[4..FRAME_HEADER_LEN], covered) != crc {
-        return Check::Invalid;
-    }
-    if frame.kind == Kind::Append {
-        let end = FRAME_HEADER_LEN + frame.payload_len as usize;
-        let batch = bytes.get(FRAME_HEADER_LEN..end);
-        if !batch.is_some_and(batch_crc_matches) {
-            return Check::CorruptBatch(frame);
+    Frame::decode(bytes).map_or(Check::Invalid, |(frame, crc)| {
+        frame.check(crc, seed, position, bytes)
+    })
+}
+
+impl Frame {
+    /// Like [`check`], for a frame that was decoded from `bytes` together with `crc`.
+    pub(crate) fn check(self, crc: u32, seed: Seed, position: u64, bytes: &[u8]) -> Check {
+        // The header from byte 4, and the covered part of the payload.
+        let Some(covered) = bytes.get(4..FRAME_HEADER_LEN + self.covered_len()) else {
+            return Check::Invalid;
+        };
+        if crc32c::crc32c_append(seed.at(position), covered) != crc {
+            return Check::Invalid;
         }
+        let batch = bytes.get(FRAME_HEADER_LEN..FRAME_HEADER_LEN + self.payload_len as usize);
+        if self.kind == Kind::Append && !batch.is_some_and(batch_crc_matches) {
+            return Check::CorruptBatch(self);
+        }
+        Check::Valid(self, crc)
     }
-    Check::Valid(frame, crc)
 }
 
 /// Whether the CRC stored in `batch` matches its contents.
@@ -276,7 +279,7 @@ fn batch_crc_matches(batch: &[u8]) -> bool {
     let Some((prefix, rest)) = batch.split_at_checked(BATCH_PREFIX_LEN) else {
         return false;
     };
-    (&prefix[17..]).get_u32() == crc32c::crc32c(rest)
+    (&prefix[17..]).get_u32() == crc_fast::crc32_iscsi(rest)
 }
 
 #[cfg(test)]

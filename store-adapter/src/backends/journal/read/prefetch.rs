@@ -1,164 +1,103 @@
-//! Read-ahead for a log whose batches are interleaved with those of other logs.
-//!
-//! The kernel reads ahead only for sequential access, so each of the log's scattered byte ranges
-//! (extents) would cost a separate wait for the disk. This module prefetches them together: first
-//! those of the current read and, after its response, those of the next reads.
+//! Read-ahead into the page cache. The kernel's own reads too little at a time, and only for
+//! sequential access, so each of a log's scattered byte ranges would wait for the disk in turn.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::extract_batches::ReadState;
-use super::reader::{GAP_MAX, ReadRange, try_zero_copy};
-use super::zero_copy::{ZERO_COPY_BATCH_MIN, ZERO_COPY_RUN_MIN};
+use super::plan::{Calls, Cursor, Limits, Plan};
+use super::source::{Place, Source};
 use crate::backends::journal::files::JournalFiles;
-use crate::backends::journal::format::extents::{Extent, from_offset};
 use crate::backends::journal::shard::Log;
-use crate::store::FetchedBatch;
-use crate::volume::{FileRange, VolumeFile};
+use crate::volume::VolumeFile;
 
-/// Limit on the bytes of one prefetch.
-const BYTES_MAX: u64 = 8 << 20;
-/// Limit on the extents of one prefetch.
-const EXTENTS_MAX: usize = 256;
 /// Number of further reads of the same size to prefetch.
-const READS_AHEAD: u64 = 3;
-/// Limit on the bytes that are verified ahead of one fetch.
-const VERIFIED_BYTES_MAX: usize = 4 << 20;
+const READS_AHEAD: usize = 3;
+/// Limit on the size of the prefetched batches.
+const BYTES_MAX: usize = 32 << 20;
+/// Limit on the files of one prefetch.
+const FILES_MAX: usize = 16;
+/// Number of reads after a cache miss that are followed by a prefetch.
+const READS_AFTER_MISS: u32 = 8;
 
-/// Prefetches the part of `extents` that this read needs, unless that has been done already.
-pub(super) fn read_ahead(file: &dyn VolumeFile, extents: &[Extent], state: &mut ReadState) {
-    if state.next >= state.prefetched_upto {
-        state.prefetched_upto = prefetch(file, extents, state.max_bytes as u64);
-    }
-}
+/// Tracks whether reads have lately needed the disk. Otherwise a prefetch is not worth planning.
+#[derive(Debug, Default)]
+pub(crate) struct CacheMisses(AtomicU32);
 
-/// Prefetches the batches after offset `last` from closed files, while the client is busy. Does
-/// nothing, and returns `None`, unless the first file's index is cached.
-pub(super) async fn prefetch_next(
-    files: &JournalFiles,
-    log: &Log,
-    last: Option<i64>,
-    max_bytes: usize,
-) -> Option<()> {
-    let mut next = last?.saturating_add(1);
-    let mut wanted = READS_AHEAD.saturating_mul(max_bytes as u64).min(BYTES_MAX);
-    for is_first in [true, false] {
-        let file = log.index.read().segments.at_offset(next).next()?.file;
-        let index = if is_first {
-            files.cached_index(file)?
-        } else {
-            files.index(file).await.ok()?
-        };
-        let handle = files.open_file(file).await.ok()?;
-        let extents = from_offset(index.logs.get(&log.id)?, next);
-        next = prefetch(&*handle.file, extents, wanted);
-        // Continue in the next file only at the end of this one, and where prefetching works.
-        handle
-            .file
-            .range(0, 0)
-            .filter(|_| from_offset(extents, next).is_empty())?;
-        wanted = wanted.checked_sub(extents.iter().map(|it| u64::from(it.bytes)).sum())?;
-    }
-    Some(())
-}
-
-/// The range that a consumer of `batches` will fetch next, if verifying it now lets that fetch use
-/// zero-copy. Reading and checking then overlap with the sending of `batches`.
-pub(crate) fn range_to_verify(
-    files: &JournalFiles,
-    log: &Log,
-    range: ReadRange,
-    batches: &[FetchedBatch],
-) -> Option<ReadRange> {
-    range.zero_copy?;
-    let lens = batches.iter().map(FetchedBatch::size);
-    let bytes: Option<usize> = lens
-        .map(|len| (len >= ZERO_COPY_BATCH_MIN).then_some(len))
-        .sum();
-    bytes.filter(|bytes| *bytes >= ZERO_COPY_RUN_MIN)?;
-    let next = ReadRange {
-        from: batches.last()?.last_offset().saturating_add(1),
-        max_bytes: range.max_bytes.min(VERIFIED_BYTES_MAX),
-        ..range
-    };
-    log.index.read().segments.at_offset(next.from).next()?;
-    try_zero_copy(files, log, next).is_none().then_some(next)
-}
-
-/// Prefetches the first `target_bytes` unless their end is cached. Returns the offset after them.
-fn prefetch(file: &dyn VolumeFile, extents: &[Extent], target_bytes: u64) -> i64 {
-    let (ranges, next) = scattered_ranges(extents, target_bytes);
-    let ranges = ranges.into_iter().filter_map(|range| {
-        file.range(range.start, usize::try_from(range.end - range.start).ok()?)
-    });
-    FileRange::read_ahead_if_cold(ranges);
-    next
-}
-
-/// Returns the file ranges that hold the first `target_bytes` of `extents`, and the offset after
-/// them. A single range is omitted, because one read covers it.
-fn scattered_ranges(extents: &[Extent], target_bytes: u64) -> (Vec<Range<u64>>, i64) {
-    let mut ranges: Vec<Range<u64>> = Vec::new();
-    let (mut log_bytes, mut total_bytes, mut next_offset) = (0, 0, 0);
-    for extent in extents.iter().take(EXTENTS_MAX) {
-        if log_bytes >= target_bytes || total_bytes >= BYTES_MAX {
-            break;
+impl CacheMisses {
+    /// Starts to load all `chunks` at once, unless the last is in the page cache.
+    pub(super) fn load(&self, file: &dyn VolumeFile, chunks: &[Range<u64>]) {
+        let range = |it: &Range<u64>| file.range(it.start, (it.end - it.start).try_into().ok()?);
+        if chunks.last().and_then(range).is_some_and(|it| it.is_cold()) {
+            self.0.store(READS_AFTER_MISS, Ordering::Relaxed);
+            for range in chunks.iter().filter_map(range) {
+                range.read_ahead();
+            }
         }
-        // Join extents that at most `GAP_MAX` bytes separate. An extent's `span` includes the
-        // interleaved data of other logs, and its `bytes` do not.
-        let added = ranges
-            .last_mut()
-            .and_then(|range| extent.extend_range(range, GAP_MAX));
-        total_bytes += added.unwrap_or_else(|| {
-            ranges.push(extent.position..extent.end());
-            u64::from(extent.span)
-        });
-        log_bytes += u64::from(extent.bytes);
-        next_offset = extent.last.saturating_add(1);
     }
-    if ranges.len() == 1 {
-        ranges.clear();
+
+    /// Counts a read. Returns whether a prefetch should follow it.
+    pub(super) fn count_read(&self) -> bool {
+        let count = |left: u32| left.checked_sub(1);
+        let counted = (self.0).fetch_update(Ordering::Relaxed, Ordering::Relaxed, count);
+        counted.is_ok()
     }
-    (ranges, next_offset)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// A read that has ended before its end offset.
+#[derive(Debug)]
+pub(super) struct Continuation {
+    pub(super) log: Arc<Log>,
+    pub(super) offsets: Range<i64>,
+}
 
-    fn evenly_spaced(step: u32, span: u32) -> Vec<Extent> {
-        let extent = |n: u32| Extent {
-            position: u64::from(n) * u64::from(step),
-            span,
-            bytes: span,
-            base: n.into(),
-            last: n.into(),
-            max_timestamp: 0,
-        };
-        (0..1_000).map(extent).collect()
-    }
+/// Loads what the same reader will probably ask for next.
+#[derive(Debug)]
+pub(super) struct Prefetch {
+    pub(super) reads: Vec<Continuation>,
+    /// What the reader got last.
+    pub(super) read_bytes: usize,
+}
 
-    #[test]
-    fn scattered_extents_are_prefetched_within_limits() {
-        let ranges = vec![0..100, 500_000..500_100, 1_000_000..1_000_100];
-        assert_eq!(
-            scattered_ranges(&evenly_spaced(500_000, 100), 250),
-            (ranges, 3)
-        );
-        assert_eq!(
-            scattered_ranges(&evenly_spaced(200, 100), 250),
-            (Vec::new(), 3)
-        );
-        assert_eq!(
-            scattered_ranges(&evenly_spaced(500_000, 100), u64::MAX)
-                .0
-                .len(),
-            256
-        );
-        assert_eq!(
-            scattered_ranges(&evenly_spaced(4 << 20, 1 << 20), u64::MAX)
-                .0
-                .len(),
-            8
-        );
+impl Prefetch {
+    pub(super) async fn run(mut self, files: &JournalFiles) -> Option<()> {
+        let mut max_bytes = self.read_bytes.saturating_mul(READS_AHEAD).min(BYTES_MAX);
+        for _ in 0..FILES_MAX {
+            self.reads.retain(|it| !it.offsets.is_empty());
+            let place_of = |it: &Continuation| Place::of(&it.log, it.offsets.start);
+            let place = self.reads.iter().filter_map(place_of).min()?;
+            let source = Source::open(files, place).await?;
+            let count = self.reads.len();
+            let reads = self.reads.iter();
+            let extents: Vec<_> = reads
+                .map(|it| source.extents(&it.log, it.offsets.start, count))
+                .collect();
+            let cursors = extents
+                .iter()
+                .zip(&self.reads)
+                .map(|(extents, read)| Cursor {
+                    extents,
+                    max_bytes,
+                    upto: read.offsets.end,
+                });
+            let limits = Limits {
+                max_bytes,
+                lead_position: 0,
+                has_exemption: false,
+                calls: Calls::UNCACHED,
+            };
+            let plan = Plan::new(&cursors.collect::<Vec<_>>(), limits, |_, _| true);
+            files.cache_misses.load(&*source.handle.file, &plan.chunks);
+            if plan.stopped_at.is_some() {
+                break;
+            }
+            for ((read, extents), share) in self.reads.iter_mut().zip(extents).zip(plan.shares) {
+                if let Some(last) = extents[..share.extents].last() {
+                    read.offsets.start = last.last.saturating_add(1);
+                }
+                max_bytes = max_bytes.saturating_sub(share.bytes);
+            }
+        }
+        Some(())
     }
 }

@@ -7,12 +7,11 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use super::extract_batches::ReadState;
-use super::reader::ReadRange;
 use super::zero_copy::ZERO_COPY_BATCH_MIN;
 use crate::backends::journal::format::frame::Frame;
 use crate::backends::journal::shard::Log;
 use crate::record::batch::StampedBatch;
-use crate::store::{Bounds, FetchedBatch, StoredBatch};
+use crate::store::{FetchedBatch, StoredBatch};
 
 /// For all logs together.
 const BYTES_MAX: usize = 16 << 20;
@@ -32,25 +31,29 @@ impl Tail {
         self.0.lock().take();
     }
 
-    pub(crate) fn read(&self, range: ReadRange, bounds: Bounds) -> Option<Vec<FetchedBatch>> {
-        range.zero_copy?;
-        let (tail, mut state) = (self.0.lock(), ReadState::new(range, bounds));
-        let batches = tail.as_ref()?;
-        let first = batches.partition_point(|it| it.last_offset < range.from);
-        batches
-            .get(first)
-            .filter(|it| it.base_offset <= range.from)?;
-        for batch in batches.range(first..) {
-            if !state.push(
-                batch.base_offset,
-                batch.bytes.len(),
-                FetchedBatch::Read(batch.clone()),
-            ) {
-                break;
-            }
-        }
-        Some(state.batches)
+    pub(super) fn has(&self, offset: i64) -> bool {
+        let tail = self.0.lock();
+        tail.as_ref().and_then(|it| position(it, offset)).is_some()
     }
+
+    /// Finishes a read, if its next batch is here.
+    pub(super) fn read(&self, state: &mut ReadState) {
+        if let Some(batches) = &*self.0.lock()
+            && let Some(first) = position(batches, state.next)
+        {
+            for batch in batches.range(first..) {
+                if !state.push(batch.base_offset, FetchedBatch::Read(batch.clone())) {
+                    break;
+                }
+            }
+            state.end();
+        }
+    }
+}
+
+fn position(batches: &VecDeque<StoredBatch>, offset: i64) -> Option<usize> {
+    let first = batches.partition_point(|it| it.last_offset < offset);
+    (batches.get(first)?.base_offset <= offset).then_some(first)
 }
 
 /// Evicts the oldest batches of all tails.

@@ -94,11 +94,8 @@ async fn find_in(
         max_bytes: usize::MAX,
         next: offsets.start.max(extent.base),
         upto: offsets.end.min(extent.last.saturating_add(1)),
-        prefetched_upto: 0,
         is_strict_limit: false,
         retries: 0,
-        zero_copy: None,
-        verified_frames: Vec::new(),
     };
     // Collects this log's batches from the bytes, and advances `state.next` past them.
     let extractor = Extractor::new(log.id, file.seed(), extent.position, &bytes);

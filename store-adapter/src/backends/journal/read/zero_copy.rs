@@ -5,12 +5,13 @@
 //! written once, and a rewrite creates a new file. A verification expires after a minute, so the
 //! next read detects disk corruption (`INV-S4`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::plan::Cursor;
 use crate::backends::journal::format::extents::Extent;
 use crate::backends::journal::format::frame::{FRAME_HEADER_BYTES, FRAME_HEADER_LEN, Frame, Kind};
 use crate::ids::LogId;
@@ -21,7 +22,7 @@ use crate::volume::{FileRange, VolumeFile};
 pub(crate) const ZERO_COPY_BATCH_MIN: usize = 32 * 1024;
 /// Minimum total size of consecutive batches for zero-copy, in bytes. Reading less is faster than
 /// handing the send to another thread.
-pub(crate) const ZERO_COPY_RUN_MIN: usize = 256 * 1024;
+const ZERO_COPY_RUN_MIN: usize = 256 * 1024;
 /// How long a verification stays valid.
 const VERIFIED_TTL: Duration = Duration::from_mins(1);
 /// Maximum verified frames per file, at about 80 bytes each. One more clears them all.
@@ -92,12 +93,7 @@ impl OpenFile {
 
     /// The file range of the batch, if the index entry `extent` covers exactly one frame of `log`,
     /// and that frame was recently verified.
-    pub(crate) fn verified_range(
-        &self,
-        log: LogId,
-        extent: &Extent,
-        now: Duration,
-    ) -> Option<FileRange> {
+    fn verified_range(&self, log: LogId, extent: &Extent, now: Duration) -> Option<FileRange> {
         if (extent.span as usize) < ZERO_COPY_BATCH_MIN {
             return None;
         }
@@ -116,6 +112,51 @@ impl OpenFile {
         let len = u64::from(extent.span).checked_sub(header)?;
         self.file
             .range(extent.position + header, usize::try_from(len).ok()?)
+    }
+}
+
+/// Chooses the batches of one pass that are sent from the file.
+#[derive(Debug)]
+pub(super) struct ZeroCopyRuns<'a> {
+    handle: &'a OpenFile,
+    /// `None` if the caller needs the bytes.
+    now: Option<Duration>,
+    /// The logs whose previous batch was chosen.
+    in_run: BTreeSet<LogId>,
+}
+
+impl<'a> ZeroCopyRuns<'a> {
+    pub(super) fn new(handle: &'a OpenFile, now: Option<Duration>) -> Self {
+        Self {
+            handle,
+            now,
+            in_run: BTreeSet::new(),
+        }
+    }
+
+    /// The batch in the first of `extents`, if it continues or starts a run of verified batches.
+    pub(super) fn range(
+        &mut self,
+        log: LogId,
+        cursor: &Cursor<'_>,
+        extents: &[Extent],
+    ) -> Option<FileRange> {
+        let now = self.now?;
+        let is_in_run = self.in_run.remove(&log);
+        let mut ranges = extents.iter().map_while(|extent| {
+            let range = self.handle.verified_range(log, extent, now);
+            range.filter(|_| extent.last < cursor.upto)
+        });
+        let first = ranges.next()?;
+        let mut bytes = first.len();
+        while !is_in_run && bytes < ZERO_COPY_RUN_MIN {
+            bytes += ranges.next()?.len();
+            if bytes > cursor.max_bytes {
+                return None;
+            }
+        }
+        self.in_run.insert(log);
+        Some(first)
     }
 }
 

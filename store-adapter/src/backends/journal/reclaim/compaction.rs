@@ -18,7 +18,7 @@ use super::compaction_filters::LogFilters;
 use super::compaction_queue::{CompactionRequest, closed_error};
 use super::copy_frames::{FrameSink, LiveExtents, total_bytes};
 use super::move_out::Moves;
-use super::read_windows::Windows;
+use super::read_windows::{WINDOW_BYTES, Windows};
 use super::rewriter::{RewriteError, Rewriter};
 use crate::backends::embedded::flush::FlushPolicy;
 use crate::backends::embedded::queue::{Command, Reply, respond};
@@ -354,7 +354,8 @@ impl Rewriter {
         scan_all: bool,
         pace: &mut Pace,
     ) -> Result<(), RewriteError> {
-        let mut windows = Windows::of(live.iter().filter(|extents| filters.has(extents.log)));
+        let filtered = live.iter().filter(|extents| filters.has(extents.log));
+        let mut windows = Windows::of(filtered, WINDOW_BYTES);
         while self
             .copy_window(&mut windows, filters, &mut NullSink, pace)
             .await?

@@ -1,4 +1,4 @@
-//! Reclaiming disk space: rewriting, merging and compacting closed journal files.
+//! Reclaiming disk space: rewriting, merging, compacting and packing closed journal files.
 
 mod backoff;
 mod compaction;
@@ -9,6 +9,7 @@ pub(super) mod free;
 mod install;
 pub(crate) mod merge;
 mod move_out;
+pub(super) mod pack;
 mod read_windows;
 pub(super) mod rewriter;
 pub(super) mod select_files;

@@ -6,8 +6,9 @@
 //! therefore preserved, a crash leaves either the old or the new file, and a fenced owner changes
 //! nothing. Rewrites run in the background, one file at a time, and pause if they delay commits.
 //!
-//! Compaction rewrites files the same way, filtering the batches of some logs.
+//! Compaction rewrites files the same way, filtering the batches of some logs. So does packing.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +20,7 @@ use tokio::sync::mpsc;
 use super::backoff::SkippedFiles;
 use super::compaction_filters::LogFilters;
 use super::copy_frames::{FileEncoder, FrameSink, LiveExtents, data_len, total_bytes};
-use super::read_windows::Windows;
+use super::read_windows::{STRIPE_BYTES, WINDOW_BYTES, Windows};
 use super::select_files::ReclaimState;
 use super::stale::Erasure;
 use crate::backends::embedded::flush::FlushPolicy;
@@ -101,11 +102,13 @@ impl Rewriter {
     pub(crate) async fn run(self) {
         self.work().await;
         self.shard.compactions.close();
+        self.config.counters.set_files_to_pack(self.shard.id, 0);
     }
 
     async fn work(&self) {
         let mut skipped = SkippedFiles::default();
         let mut in_doubt = None;
+        let mut packed = BTreeSet::new();
         let mut retry = false;
         loop {
             tokio::select! {
@@ -123,6 +126,12 @@ impl Rewriter {
             match self.run_pass(&mut skipped, &mut in_doubt).await {
                 Ok(needs_retry) => retry = needs_retry,
                 Err(_) => return,
+            }
+            if in_doubt.is_none() {
+                match self.pack(&mut skipped, &mut packed).await {
+                    Ok(needs_retry) => retry |= needs_retry,
+                    Err(_) => return,
+                }
             }
         }
     }
@@ -239,7 +248,7 @@ impl Rewriter {
         fits.then_some(()).ok_or(RewriteError::NoSpace)
     }
 
-    /// Rewrites a file with all of its live batches, without a compaction filter.
+    /// Rewrites a file with all of its live batches, without a compaction filter, and packs it.
     pub(super) async fn replace_unfiltered(
         &self,
         id: FileId,
@@ -312,6 +321,20 @@ impl Rewriter {
     /// Returns the byte ranges (extents) of each log's live batches in `id`. The trims and
     /// deletions that made the rest obsolete are durable on return (`INV-S5`).
     pub(super) async fn live_extents(&self, id: FileId) -> Result<Vec<LiveExtents>, RewriteError> {
+        let live = self.referenced_extents(id).await?;
+        if self.config.flush == FlushPolicy::Os {
+            // Otherwise a power cut could undo a trim whose batches the rewrite has dropped.
+            let active = Arc::clone(&self.reclaim.active.lock());
+            active.sync_data().await?;
+        }
+        Ok(live)
+    }
+
+    /// Like [`Self::live_extents`], for a decision that deletes nothing.
+    pub(super) async fn referenced_extents(
+        &self,
+        id: FileId,
+    ) -> Result<Vec<LiveExtents>, VolumeError> {
         let index = self.files.index(id).await?;
         let mut live = Vec::new();
         for (log, extents) in &index.logs {
@@ -331,11 +354,6 @@ impl Rewriter {
                 extents,
             });
         }
-        if self.config.flush == FlushPolicy::Os {
-            // Otherwise a power cut could undo a trim whose batches the rewrite has dropped.
-            let active = Arc::clone(&self.reclaim.active.lock());
-            active.sync_data().await?;
-        }
         Ok(live)
     }
 
@@ -349,7 +367,15 @@ impl Rewriter {
         pace: &mut Pace,
     ) -> Result<(ClosedFile, FileIndex), RewriteError> {
         let mut out = FileEncoder::new(header);
-        let mut windows = Windows::of(live.iter());
+        // A filtered rewrite may be throttled, and would keep other shards waiting for a stripe.
+        let permit = if filters.is_empty() {
+            let permit = self.files.packing.stripes.acquire();
+            self.unless_closed(permit).await?.ok()
+        } else {
+            None
+        };
+        let stripe_bytes = permit.as_ref().map_or(WINDOW_BYTES, |_| STRIPE_BYTES);
+        let mut windows = Windows::of(live.iter(), stripe_bytes);
         while self
             .copy_window(&mut windows, filters, &mut out, pace)
             .await?

@@ -145,7 +145,10 @@ impl Rewriter {
 
     /// The referenced closed files in order, with their estimated live bytes, or `None` for a file
     /// that must not be rewritten. Unreferenced files are about to be deleted and are omitted.
-    fn candidates(&self, skipped: &SkippedFiles) -> Vec<(FileId, ClosedFile, Option<u64>)> {
+    pub(super) fn candidates(
+        &self,
+        skipped: &SkippedFiles,
+    ) -> Vec<(FileId, ClosedFile, Option<u64>)> {
         // List the files before reading the logs. Otherwise a file closed in between would look
         // unreferenced, and its neighbors would look consecutive.
         let files = self.files.closed_files(self.shard.id).into_iter();

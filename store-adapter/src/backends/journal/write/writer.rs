@@ -219,7 +219,7 @@ impl Writer {
             self.deps
                 .files
                 .commit_delay
-                .record(began, self.deps.env.clock.monotonic());
+                .record(began, self.deps.env.clock.monotonic(), commit.len);
             encoded = Some(commit);
         }
         if let Err(error) = self.check_claim().await {
