@@ -159,26 +159,27 @@ fn unsupported_apis_are_listed() {
     assert_eq!(unsupported, listed);
 }
 
-/// The text before, between and after the benchmark's markers in a page.
-fn split_at_bench_markers(path: &str) -> [String; 3] {
+/// The text before, between and after a pair of the benchmark's markers in a page.
+fn split_at_markers(path: &str, marker: &str) -> [String; 3] {
     let page = fs::read_to_string(tests::process::repository().join(path)).unwrap();
-    let begin = "<!-- bench:begin -->\n";
-    let from = page.find(begin).unwrap() + begin.len();
-    let to = page.find("<!-- bench:end -->").unwrap();
+    let begin = format!("<!-- {marker}:begin -->\n");
+    let from = page.find(&begin).unwrap() + begin.len();
+    let to = page.find(&format!("<!-- {marker}:end -->")).unwrap();
     [&page[..from], &page[from..to], &page[to..]].map(str::to_owned)
 }
 
 #[test]
 fn readme_figures() {
-    let report = split_at_bench_markers("docs/performance.md")[..2].concat();
-    let [mut text, _, after] = split_at_bench_markers("README.md");
+    let report = split_at_markers("docs/performance.md", "bench")[..2].concat();
+    let [mut text, _, after] = split_at_markers("README.md", "bench");
+    let [_, extremes, _] = split_at_markers("docs/performance.md", "extremes");
+    write!(
+        text,
+        "{extremes}\nAt [10 MB/s, with clean-up](docs/performance.md#steady-state):\n\n"
+    )
+    .unwrap();
     text.push_str("| Measure | Fencepost | Kafka |\n|---|---|---|\n");
-    for row in [
-        "| p99 latency",
-        "| Bytes written",
-        "| Broker CPU",
-        "| Peak memory",
-    ] {
+    for row in ["| p99 latency", "| Bytes written", "| Broker CPU"] {
         writeln!(
             text,
             "{}",
@@ -189,11 +190,9 @@ fn readme_figures() {
     let heading = "| Load | Fencepost | ÷ Kafka | ÷ Kafka with fsync |";
     let rows = report.lines().skip_while(|it| *it != heading).skip(2);
     let rows = rows.take_while(|it| !it.is_empty());
-    // The least and the greatest ratio to Kafka.
-    let range = |of_transactions: bool| {
-        let rows = rows
-            .clone()
-            .filter(|it| it.starts_with("| transactions") == of_transactions);
+    // The least and the greatest ratio to Kafka for transactions.
+    let range = || {
+        let rows = rows.clone().filter(|it| it.starts_with("| transactions"));
         let cells = rows.filter_map(|row| row.split("| ").nth(3)?.split(' ').next());
         let mut ratios: Vec<f64> = cells.map(|it| it.parse().unwrap()).collect();
         ratios.sort_by(f64::total_cmp);
@@ -202,9 +201,8 @@ fn readme_figures() {
     write!(
         text,
         "\nAt [full speed](docs/performance.md#results), it commits {} times as many transactions \
-         as Kafka.\nIn the other loads, it has {} times Kafka's throughput.\n{after}",
-        range(true),
-        range(false)
+         as Kafka.\n{after}",
+        range()
     )
     .unwrap();
     assert_golden("README.md", &text);
