@@ -343,7 +343,8 @@ impl Watcher {
         let (own, members) = (self.shared.files.broker, self.members());
         let times = (membership.heartbeat_interval, membership.session_timeout);
         let controller = role.and_then(|role| role.holding_member(&members));
-        let is_vacant = controller.is_none() && !self.skips_role_read();
+        // A follower is the recorded holder if it won the election and then failed to load.
+        let is_vacant = controller.is_none_or(|it| it.id == own) && !self.skips_role_read();
         let rejected_by = controller.filter(|one| one.is_live() && one.incompatibility.is_some());
         let role = role.filter(|_| self.heartbeat_ok && !self.shared.state.is_controller());
         // Set if this broker should now try to become the controller, under that election number.
