@@ -174,7 +174,9 @@ impl BatchHeader {
     }
 }
 
-fn array<const N: usize>(bytes: &[u8; HEADER_LEN], at: usize) -> [u8; N] {
+/// The bytes of a header's field. Inlined, it is one load without a bounds check.
+#[inline]
+pub(crate) fn array<const N: usize, const LEN: usize>(bytes: &[u8; LEN], at: usize) -> [u8; N] {
     let mut out = [0; N];
     out.copy_from_slice(&bytes[at..at + N]);
     out

@@ -55,6 +55,7 @@ use uuid::Uuid;
 
 use super::file_header::Seed;
 use crate::ids::{LeaderEpoch, LogId};
+use crate::record::batch::array;
 
 /// Bytes of a frame header.
 pub(crate) const FRAME_HEADER_LEN: usize = 64;
@@ -206,23 +207,23 @@ impl Frame {
     /// Decodes a header and returns it with its stored checksum, unverified. Returns `None` if the
     /// header is truncated or malformed, or its length is invalid for its kind.
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, u32)> {
-        let mut rest = bytes.get(..FRAME_HEADER_LEN)?;
-        let crc = rest.get_u32();
-        let payload_len = rest.get_u32().checked_sub(FRAME_HEADER_BYTES)?;
-        let [kind, zero @ ..] = rest.get_u32().to_be_bytes();
+        let header: &[u8; FRAME_HEADER_LEN] = bytes.first_chunk()?;
+        let crc = u32::from_be_bytes(array(header, 0));
+        let payload_len = u32::from_be_bytes(array(header, 4)).checked_sub(FRAME_HEADER_BYTES)?;
+        let [kind, zero @ ..]: [u8; 4] = array(header, 8);
         let kind = Kind::from_code(kind)?;
-        let epoch = LeaderEpoch(rest.get_u32());
-        let topic = Uuid::from_u128(rest.get_u128());
-        let partition = rest.get_u32();
         let frame = Self {
             kind,
             payload_len,
-            epoch,
-            log: LogId { topic, partition },
-            base: rest.get_i64(),
-            last_delta: rest.get_u32(),
-            max_timestamp: rest.get_i64(),
-            append_ms: rest.get_i64(),
+            epoch: LeaderEpoch(u32::from_be_bytes(array(header, 12))),
+            log: LogId {
+                topic: Uuid::from_bytes(array(header, 16)),
+                partition: u32::from_be_bytes(array(header, 32)),
+            },
+            base: i64::from_be_bytes(array(header, 36)),
+            last_delta: u32::from_be_bytes(array(header, 44)),
+            max_timestamp: i64::from_be_bytes(array(header, 48)),
+            append_ms: i64::from_be_bytes(array(header, 56)),
         };
         let fits = match kind {
             Kind::Append => payload_len as usize >= crate::record::batch::HEADER_LEN,
