@@ -1,10 +1,12 @@
-//! Decides how far to download ahead of a consumer: by about what it has received in the last half
-//! second. A slow consumer or a single Fetch therefore causes no download that might go unused.
+//! Decides how far to download ahead of a consumer: by a multiple of what it has received in the
+//! last half second. A single Fetch therefore causes no download that might go unused.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const WINDOW_MS: u64 = 500;
+/// A new consumer reaches the maximum after three round trips to the server.
+const GROWTH: u64 = 4;
 const BYTES_MAX: u64 = 48 << 20;
 
 /// The recent bytes of one connection, whose Fetch requests do not overlap.
@@ -26,7 +28,7 @@ impl ReadAhead {
 
     pub(crate) fn record(&self, bytes: usize, now: Duration) {
         self.bytes.store(
-            BYTES_MAX.min(self.bytes(now) + bytes as u64),
+            BYTES_MAX.min(self.bytes(now) + GROWTH * bytes as u64),
             Ordering::Relaxed,
         );
         self.at_ms.store(millis(now), Ordering::Relaxed);

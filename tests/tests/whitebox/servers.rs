@@ -189,6 +189,12 @@ macro_rules! on {
             }
 
             #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "stage servers: needs the server"]
+            async fn one_log_has_several_downloads_in_flight() {
+                super::lookups::download_ahead($product).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
             #[ignore = "stage store-matrix: needs the server"]
             async fn conforms() {
                 super::conforms($product).await;

@@ -136,6 +136,12 @@ impl Log {
         Some(self.span(from..=parts.last()?.last, max_bytes))
     }
 
+    /// The span from `from` to the end of its part.
+    pub(super) fn rest_of_part(&self, from: i64) -> Option<RowSpan> {
+        let part = self.parts(from, |_, _| false).pop()?;
+        Some(self.span(from..=part.last, part.bytes))
+    }
+
     /// Estimates the size of a read, as if the offsets of a part were of equal size.
     pub(super) fn estimate(&self, from: i64, max_bytes: u64) -> u64 {
         let (parts, mut bytes) = (&self.state.lock().parts, 0);

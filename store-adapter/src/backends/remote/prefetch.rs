@@ -12,6 +12,7 @@ use uuid::Uuid;
 use super::calls::Core;
 use super::engine::Row;
 use super::log::{Log, ROW_OVERHEAD};
+use super::plan::PART_BYTES;
 use super::read::{READ_BYTES_MAX, count_within_limits};
 use crate::ids::LogId;
 use crate::runtime::BoxFuture;
@@ -129,6 +130,9 @@ struct Cursor {
     from: i64,
     upto: i64,
     max_bytes: u64,
+    /// Whether its downloads extend to the end of a part. Their ends are then known in advance, so
+    /// several can run at once even if the engine reads single rows.
+    takes_parts: bool,
 }
 
 impl Cursor {
@@ -193,7 +197,8 @@ impl Core {
     fn start_download(self: &Arc<Self>, downloads: &mut Downloads, cursor: &Cursor) {
         let (core, log, from) = (Arc::clone(self), Arc::clone(&cursor.log), cursor.from);
         let (key, max_bytes) = (key(&log, from), cursor.max_bytes.max(DOWNLOAD_BYTES_MIN));
-        let aligned = self.aligned_span(&log, from, max_bytes);
+        let aligned = (self.aligned_span(&log, from, max_bytes))
+            .or_else(|| log.rest_of_part(from).filter(|_| cursor.takes_parts));
         let download = Download {
             last: aligned.as_ref().map(|it| *it.keys.end()),
             bytes: DOWNLOAD_OVERHEAD
@@ -296,8 +301,11 @@ impl Core {
 
     /// Extends the downloads of all cursors in turn, until they total `bytes`.
     fn read_ahead(self: &Arc<Self>, downloads: &mut Downloads, cursors: Vec<Cursor>, bytes: u64) {
+        let cold = cursors.iter().filter(|it| it.is_cold()).count() as u64;
+        let takes_parts = bytes >= cold * PART_BYTES;
         let mut cursors: Vec<_> = cursors
             .into_iter()
+            .map(|it| Cursor { takes_parts, ..it })
             .map(|mut it| (it.skip(downloads), it))
             .collect();
         let mut total: u64 = cursors.iter().map(|it| it.0).sum();
@@ -338,6 +346,7 @@ impl Core {
                 from: params.from,
                 upto: params.upto,
                 max_bytes,
+                takes_parts: false,
             })
         });
         let (cursors, mut awaited) = (cursors.collect::<Vec<_>>(), Vec::new());

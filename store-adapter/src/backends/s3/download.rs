@@ -11,7 +11,7 @@ use quick_cache::sync::Cache;
 
 use super::dir::{ShardDir, corrupt};
 use super::format::{Index, ObjectId, Run, read_run};
-use super::throttle::Throttle;
+use super::throttle::{GETS_MAX, Throttle};
 use crate::ids::ShardId;
 use crate::remote::Row;
 use crate::remote::combine::{Combiner, Reply, Ticket, Waiting};
@@ -23,6 +23,9 @@ const CACHE_BYTES: u64 = 64 << 20;
 const GET_BYTES: u64 = 4 << 20;
 /// Unwanted bytes may be a fifth of a GET, plus this, which is about the size of its headers.
 const WASTE_BYTES: u64 = 2 << 10;
+/// While runs queue for GETs, each that joins one may add this many unwanted bytes. They take far
+/// less time than a round trip.
+const GAP_BYTES: u64 = 128 << 10;
 /// How long a run waits for others.
 pub(super) const LINGER: Duration = Duration::from_millis(2);
 
@@ -87,8 +90,13 @@ impl Downloads {
     }
 }
 
-/// Divides items that are sorted by their places into the groups that share a GET.
-pub(super) fn neighbors<T>(mut items: &[T], place: impl Fn(&T) -> Place) -> Vec<&[T]> {
+/// Divides items that are sorted by their places into the groups that share a GET. Each item
+/// after a group's first allows `gap_bytes` more unwanted bytes.
+pub(super) fn neighbors<T>(
+    mut items: &[T],
+    gap_bytes: u64,
+    place: impl Fn(&T) -> Place,
+) -> Vec<&[T]> {
     let mut groups = Vec::new();
     while let Some(first) = items.first().map(&place) {
         let (mut count, mut wanted) = (1, 0);
@@ -98,7 +106,8 @@ pub(super) fn neighbors<T>(mut items: &[T], place: impl Fn(&T) -> Place) -> Vec<
             .take_while(|it| it.shares_object(&first) && it.end - first.at <= GET_BYTES);
         for (index, next) in near.enumerate() {
             wanted += next.end - next.at;
-            if next.end - first.at > wanted + wanted / 4 + WASTE_BYTES {
+            let waste = wanted / 4 + WASTE_BYTES + index as u64 * gap_bytes;
+            if next.end - first.at > wanted + waste {
                 break;
             }
             count = index + 1;
@@ -122,7 +131,9 @@ fn pick(waiting: &Waiting<Place, Bytes>, own: Ticket<Place>) -> Vec<Ticket<Place
         .map(|it| *it.0)
         .take_while(|it| it.read.shares_object(&own.read))
         .collect();
-    neighbors(&tickets, |it| it.read)
+    let is_queueing = waiting.len() > GETS_MAX as usize;
+    let gap_bytes = if is_queueing { GAP_BYTES } else { 0 };
+    neighbors(&tickets, gap_bytes, |it| it.read)
         .into_iter()
         .find(|group| group.contains(&own))
         .unwrap_or_default()
@@ -217,5 +228,40 @@ impl ShardDir {
                 ),
             )
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The GETs for every fourth of an object's runs, as one member of a group reads them.
+    fn gets(runs: u64, run_bytes: u64) -> usize {
+        let ticket = |number| Ticket {
+            read: Place {
+                shard: ShardId(0),
+                object: ObjectId(1, 1),
+                at: 4 * number * run_bytes,
+                end: (4 * number + 1) * run_bytes,
+            },
+            number,
+        };
+        let reply = || tokio::sync::oneshot::channel().0;
+        let mut waiting: Waiting<_, _> = (0..runs).map(|it| (ticket(it), reply())).collect();
+        let mut gets = 0;
+        while let Some(&own) = waiting.keys().next() {
+            let group = pick(&waiting, own);
+            assert!(group.contains(&own));
+            waiting.retain(|it, _| !group.contains(it));
+            gets += 1;
+        }
+        gets
+    }
+
+    #[test]
+    fn a_get_spans_gaps_only_between_small_runs_that_would_queue() {
+        assert!(gets(1000, 16 << 10) <= 16 + GETS_MAX as usize);
+        assert_eq!(gets(50, 16 << 10), 50);
+        assert_eq!(gets(200, 256 << 10), 200);
     }
 }

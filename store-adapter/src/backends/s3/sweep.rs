@@ -81,7 +81,7 @@ impl Shard {
             .flat_map(|(log, runs)| runs.iter().map(|run| (*log, *run)));
         let mut runs: Vec<(i64, Run)> = runs.collect();
         runs.sort_by_key(|(_, run)| (run.object, run.at));
-        let groups = neighbors(&runs, |(_, run)| self.dir.place(run));
+        let groups = neighbors(&runs, 0, |(_, run)| self.dir.place(run));
         let reads: Vec<_> = groups
             .into_iter()
             .map(|group| async move {

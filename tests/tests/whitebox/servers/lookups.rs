@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use blackbox::servers::{Product, Server};
+use blackbox::wallclock::eventually;
 use store_adapter::batch::BatchHeader;
 use store_adapter::conformance::batch_of;
 use store_adapter::ids::{LeaderEpoch, OwnerEpoch, ShardId};
@@ -65,7 +66,8 @@ pub(super) async fn scan(
         while prefetches && store.residence(LOG, from) == Residence::Remote {
             let limits = Prefetch {
                 response_bytes: 1 << 20,
-                ahead_bytes: 2 << 20,
+                // From 4 MiB on, whole parts are downloaded.
+                ahead_bytes: (40 * max_bytes as u64).min(48 << 20),
                 max_wait: Duration::from_mins(1),
             };
             store.prefetch(&[(LOG, params)], limits).await;
@@ -178,6 +180,43 @@ pub(super) async fn play(url: &str, mut random: fastrand::Rng, swept: impl Async
         }
     }
     store.close().await.unwrap();
+}
+
+/// A consumer of one log must not wait for a round trip for each response.
+pub(super) async fn download_ahead(product: Product) {
+    let server = Server::start(product).unwrap();
+    let (url, epoch) = (server.url("ahead"), LeaderEpoch(1));
+    let store = open(&url, epoch).await;
+    let append = |offset| {
+        Op::Append(Append {
+            log: LOG,
+            epoch,
+            expect_end: offset,
+            append_ms: 0,
+            batch: batch_of(1, 100_000, 0, 1).stamp(offset, epoch),
+        })
+    };
+    store.submit((0..140).map(append).collect()).await.unwrap();
+    store.close().await.unwrap();
+    let store = open(&url, LeaderEpoch(2)).await;
+    let params = ReadParams {
+        from: 0,
+        max_bytes: 1 << 20,
+        upto: 140,
+        within: false,
+    };
+    let limits = Prefetch {
+        response_bytes: 1 << 20,
+        ahead_bytes: 16 << 20,
+        max_wait: Duration::from_mins(1),
+    };
+    for _ in 0..2 {
+        store.prefetch(&[(LOG, params)], limits).await;
+    }
+    eventually("the whole log is downloaded", || {
+        (0..140).all(|offset| store.residence(LOG, offset) == Residence::Downloaded)
+    });
+    assert_eq!(scan(&*store, 1 << 20, true).await.len(), 140);
 }
 
 pub(super) async fn search(product: Product) {
