@@ -179,7 +179,12 @@ fn readme_figures() {
     )
     .unwrap();
     text.push_str("| Measure | Fencepost | Kafka |\n|---|---|---|\n");
-    for row in ["| p99 latency", "| Bytes written", "| Broker CPU"] {
+    for row in [
+        "| p99 latency",
+        "| Bytes written",
+        "| Broker CPU",
+        "| Peak memory",
+    ] {
         writeln!(
             text,
             "{}",
