@@ -185,7 +185,8 @@ pub(super) async fn play(url: &str, mut random: fastrand::Rng, swept: impl Async
 /// A consumer of one log must not wait for a round trip for each response.
 pub(super) async fn download_ahead(product: Product) {
     let server = Server::start(product).unwrap();
-    let (url, epoch) = (server.url("ahead"), LeaderEpoch(1));
+    let url = server.url("ahead");
+    let epoch = LeaderEpoch(1);
     let store = open(&url, epoch).await;
     let append = |offset| {
         Op::Append(Append {
