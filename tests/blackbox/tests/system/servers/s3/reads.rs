@@ -1,8 +1,8 @@
 //! Downloads that hang or fail.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use blackbox::raw::{RawClient, fetch, ops};
@@ -59,12 +59,13 @@ async fn cold(partitions: i32) -> (Proxied, RawClient, Arc<Mutex<Rule>>) {
 #[ignore = "stage servers: needs MinIO"]
 async fn a_hanging_or_failing_partition_delays_no_other() {
     let (_it, mut client, rule) = cold(3).await;
+    // The first object that is requested stays bad. Later requests race with reading ahead.
+    let bad = Arc::new(OnceLock::new());
     for (hangs, other) in [(false, 1), (true, 2)] {
-        // The first object that is requested stays bad.
-        let mut bad = None;
+        let bad = Arc::clone(&bad);
         *rule.lock() =
             Box::new(
-                move |object| match bad.get_or_insert(object.to_owned()) == object {
+                move |object| match bad.get_or_init(|| object.to_owned()) == object {
                     true if hangs => Action::Ignore,
                     true => Action::Respond(403, String::new()),
                     false => Action::Forward,
