@@ -199,6 +199,7 @@ impl RecordQuery {
             decoding: Decoding::new(Decoder::new(
                 app.registry.clone().filter(|_| self.decodes),
                 self.key_format,
+                partition.0,
             )),
             ..Scan::default()
         };

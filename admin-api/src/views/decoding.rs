@@ -1,6 +1,6 @@
 //! Decodes the keys and values of a scan. The scan pauses while a schema is looked up.
 
-use gateway_schemas::{Decoded, Decoder, Error, Field, Role, SchemaId, Style};
+use gateway_schemas::{Decoded, Decoder, Error, Field, Wanted};
 
 use super::record::{DecodedJson, Payload};
 
@@ -32,8 +32,8 @@ impl Default for RoleState {
 #[derive(Debug, Default)]
 pub(crate) struct Decoding {
     decoder: Decoder,
-    awaited: Option<(Role, SchemaId)>,
-    /// Indexed by [`Role`].
+    awaited: Option<Wanted>,
+    /// Indexed by their roles.
     roles: [RoleState; 2],
     /// The request has no time for more look-ups, whatever the budgets.
     stopped: bool,
@@ -57,12 +57,12 @@ impl Decoding {
 
     /// Looks up the schema that the scan waits for. Returns `false` if there is none.
     pub(crate) async fn look_up(&mut self, is_last: bool) -> bool {
-        let Some((role, id)) = self.awaited.take() else {
+        let Some(wanted) = self.awaited.take() else {
             return false;
         };
-        let error = self.decoder.load(id).await;
+        let error = self.decoder.load(wanted).await;
         let cost = if error.is_some() { COST_OF_MISS } else { 1 };
-        let state = &mut self.roles[role as usize];
+        let state = &mut self.roles[wanted.role as usize];
         state.budget = state.budget.saturating_sub(cost);
         self.stopped |= is_last;
         self.outage = error.filter(|it| matches!(it, Error::Unavailable(_)));
@@ -86,12 +86,12 @@ impl Decoding {
         let state = &mut self.roles[field.role as usize];
         if state.outcome.is_none() {
             state.json.clear();
-            let attempt = self.decoder.try_decode(field, Style::Json, &mut state.json);
+            let attempt = self.decoder.try_decode(field, &mut state.json);
             state.outcome = Some(match (attempt, &self.outage) {
                 (Ok(decoded), _) => decoded,
                 (_, Some(outage)) => Decoded::Failed(outage.clone()),
-                (Err(id), _) if state.budget > 0 && !self.stopped => {
-                    self.awaited = Some((field.role, id));
+                (Err(wanted), _) if state.budget > 0 && !self.stopped => {
+                    self.awaited = Some(wanted);
                     return None;
                 }
                 _ => Decoded::Failed(Error::Invalid(

@@ -22,10 +22,19 @@ pub struct DecodeArgs {
 
 impl DecodeArgs {
     /// `None` if nothing is decoded.
-    pub fn decoder(&self, connect: &ConnectOptions) -> Result<Option<Decoder>, Failure> {
+    pub fn decoder(
+        &self,
+        connect: &ConnectOptions,
+        topic: &str,
+    ) -> Result<Option<Decoder>, Failure> {
         let registry = registry::open(self.schema_registry.as_deref(), connect)?;
         let decodes = registry.is_some() || self.key_format.is_some();
-        Ok(decodes.then(|| Decoder::new(registry, self.key_format)))
+        Ok(decodes.then(|| Decoder::new(registry, self.key_format, topic)))
+    }
+
+    /// Whether a flag, rather than a properties file, asks for a registry.
+    pub fn names_registry(&self) -> bool {
+        self.schema_registry.as_ref().is_some_and(|it| it != "none")
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 use std::fmt;
 use std::io::Write as _;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::Serialize;
 use uuid::Uuid;
@@ -12,16 +13,7 @@ use uuid::Uuid;
 use crate::error::{Error, Result};
 use crate::frame::{Field, Role, SchemaId};
 use crate::registry::{LookUp, Registry};
-
-/// The reader of the JSON.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Style {
-    /// A person or a program. This form can be encoded again.
-    #[default]
-    Json,
-    /// PostgreSQL's `json_to_recordset`.
-    Sql,
-}
+use crate::typed::{Mark, Typed};
 
 /// A binary key without a schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -45,6 +37,13 @@ impl FromStr for KeyFormat {
 }
 
 impl KeyFormat {
+    /// The key's JSON, if it has this format.
+    pub fn json(self, key: &[u8]) -> Option<String> {
+        let mut json = Vec::new();
+        self.decode(key, &mut json).ok()?;
+        String::from_utf8(json).ok()
+    }
+
     fn decode(self, key: &[u8], out: &mut Vec<u8>) -> Result {
         match (self, key.len()) {
             (Self::Integer, 2 | 4 | 8) => {
@@ -74,12 +73,26 @@ pub enum Decoded {
     Failed(Error),
 }
 
+/// A schema of a topic's keys or values. An ID can mean another schema in another subject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Wanted {
+    pub role: Role,
+    pub id: SchemaId,
+}
+
+impl Wanted {
+    pub fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", self.role)
+    }
+}
+
 /// It keeps every look-up, even a failed one, so a long-running command uses many.
 #[derive(Clone, Default)]
 pub struct Decoder {
     registry: Option<Registry>,
     key_format: Option<KeyFormat>,
-    look_ups: BTreeMap<SchemaId, LookUp>,
+    topic: Arc<str>,
+    look_ups: BTreeMap<Wanted, LookUp>,
 }
 
 impl fmt::Debug for Decoder {
@@ -89,10 +102,11 @@ impl fmt::Debug for Decoder {
 }
 
 impl Decoder {
-    pub fn new(registry: Option<Registry>, key_format: Option<KeyFormat>) -> Self {
+    pub fn new(registry: Option<Registry>, key_format: Option<KeyFormat>, topic: &str) -> Self {
         Self {
             registry,
             key_format,
+            topic: topic.into(),
             look_ups: BTreeMap::new(),
         }
     }
@@ -101,12 +115,27 @@ impl Decoder {
     ///
     /// # Errors
     /// The schema to [`load`](Self::load) first.
-    pub fn try_decode(
+    pub fn try_decode(&mut self, field: Field<'_>, out: &mut Vec<u8>) -> Result<Decoded, Wanted> {
+        self.write(field, out, None)
+    }
+
+    /// Like [`Self::try_decode`], but replaces the contents of `out`.
+    pub fn try_decode_typed(
         &mut self,
         field: Field<'_>,
-        style: Style,
+        out: &mut Typed,
+    ) -> Result<Decoded, Wanted> {
+        out.json.clear();
+        out.marks.clear();
+        self.write(field, &mut out.json, Some(&mut out.marks))
+    }
+
+    fn write(
+        &mut self,
+        field: Field<'_>,
         out: &mut Vec<u8>,
-    ) -> Result<Decoded, SchemaId> {
+        marks: Option<&mut Vec<Mark>>,
+    ) -> Result<Decoded, Wanted> {
         let (start, key_format) = (
             out.len(),
             self.key_format.filter(|_| field.role == Role::Key),
@@ -117,12 +146,17 @@ impl Decoder {
                 .map_err(|it| it.about("wrong key format")),
             (_, Some(registry), Some(frame)) => {
                 let id = frame.id;
-                let schema = match self.look_ups.entry(id) {
+                let role = field.role;
+                let wanted = Wanted { role, id };
+                let schema = match self.look_ups.entry(wanted) {
                     Entry::Occupied(it) => it.into_mut(),
-                    Entry::Vacant(it) => it.insert(registry.cached(id).ok_or(id)?),
+                    Entry::Vacant(it) => {
+                        let cached = registry.cached(id, wanted.subject(&self.topic));
+                        it.insert(cached.ok_or(wanted)?)
+                    }
                 };
                 schema.as_ref().map_err(Error::clone).and_then(|schema| {
-                    let decoded = schema.codec()?.decode(frame, style, out);
+                    let decoded = schema.codec()?.decode(frame, out, marks);
                     decoded.map_err(|it| it.about(format_args!("it does not match schema {id}")))
                 })
             }
@@ -136,53 +170,53 @@ impl Decoder {
     }
 
     /// Looks up a schema. Returns the error that its records will get, if any.
-    pub async fn load(&mut self, id: SchemaId) -> Option<Error> {
-        let result = self.registry.as_ref()?.schema(id).await;
-        self.look_ups.insert(id, result.clone());
+    pub async fn load(&mut self, wanted: Wanted) -> Option<Error> {
+        let subject = wanted.subject(&self.topic);
+        let result = self.registry.as_ref()?.schema(wanted.id, subject).await;
+        self.look_ups.insert(wanted, result.clone());
         result.err()
     }
 
     /// Loads the field's schema, unless that was tried before. Returns the error, if any.
     pub async fn prepare(&mut self, field: Field<'_>) -> Option<Error> {
-        let id = self
-            .id_of(field)
-            .filter(|id| !self.look_ups.contains_key(id))?;
-        self.load(id).await
+        let wanted = self.wanted(field);
+        self.load(wanted.filter(|it| !self.look_ups.contains_key(it))?)
+            .await
     }
 
-    fn id_of(&self, field: Field<'_>) -> Option<SchemaId> {
-        field
-            .schema_id()
-            .filter(|_| field.role == Role::Value || self.key_format.is_none())
+    /// The schema that a field seems to need.
+    pub fn wanted(&self, field: Field<'_>) -> Option<Wanted> {
+        let role = field.role;
+        let id = field.schema_id()?;
+        (role == Role::Value || self.key_format.is_none()).then_some(Wanted { role, id })
     }
 
     /// Appends the field's JSON to `out`.
     ///
     /// # Errors
     /// Only if the registry has failed.
-    pub async fn decode(
-        &mut self,
-        field: Field<'_>,
-        style: Style,
-        out: &mut Vec<u8>,
-    ) -> Result<Decoded, Error> {
+    pub async fn decode(&mut self, field: Field<'_>, out: &mut Vec<u8>) -> Result<Decoded, Error> {
         loop {
-            match self.try_decode(field, style, out) {
+            match self.try_decode(field, out) {
                 Ok(Decoded::Failed(error)) if error.is_registry_failure() => return Err(error),
                 Ok(decoded) => return Ok(decoded),
-                Err(id) => drop(self.load(id).await),
+                Err(wanted) => drop(self.load(wanted).await),
             }
         }
     }
 
     /// The format of a field that was decoded, as in [`crate::Schema::format`].
     pub fn format_of(&self, field: Field<'_>) -> Option<&str> {
-        Some(
-            self.look_ups
-                .get(&self.id_of(field)?)?
-                .as_ref()
-                .ok()?
-                .format(),
-        )
+        let look_up = self.look_ups.get(&self.wanted(field)?)?;
+        Some(look_up.as_ref().ok()?.format())
+    }
+
+    /// A warning, once, if the registry has given a cached ID to another schema.
+    pub fn take_warning(&self) -> Option<String> {
+        let id = self.registry.as_ref()?.take_replaced()?;
+        Some(format!(
+            "warning: the registry now has another schema {id}; records with that ID that were \
+             written before the change, or decoded up to 30 s after it, may be decoded wrongly"
+        ))
     }
 }

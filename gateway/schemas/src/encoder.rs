@@ -22,12 +22,14 @@ impl Encoder {
     ) -> Result<Self, Error> {
         let parts = selector.rsplit_once('#');
         let name = parts.map_or(selector, |it| it.0);
-        let id = match (name.parse(), name) {
-            (Ok(id), _) => id,
-            (_, "") => registry.latest(default_subject).await?,
-            (_, subject) => registry.latest(subject).await?,
+        let (id, subject) = match (name.parse(), name) {
+            (Ok(id), _) => (id, default_subject),
+            (_, "") => (registry.latest(default_subject).await?, default_subject),
+            (_, subject) => (registry.latest(subject).await?, subject),
         };
-        let schema = registry.schema(SchemaId::Number(id)).await?;
+        let schema = registry
+            .schema(SchemaId::Number(id), subject.to_owned())
+            .await?;
         schema.codec()?;
         Ok(Self {
             id,

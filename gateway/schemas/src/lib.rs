@@ -14,14 +14,16 @@ mod formats;
 mod frame;
 mod registry;
 mod schema;
+mod typed;
 
-pub use decoder::{Decoded, Decoder, KeyFormat, Style};
+pub use decoder::{Decoded, Decoder, KeyFormat, Wanted};
 pub use encoder::Encoder;
 pub use error::Error;
 pub use formats::ConnectSchemas;
 pub use frame::{Field, Role, SchemaId, id_headers};
 pub use registry::{Registry, Response, Transport};
 pub use schema::Schema;
+pub use typed::{Meaning, Typed};
 
 /// Whether this build can convert records.
 pub const HAS_FORMATS: bool = cfg!(feature = "formats");

@@ -1,9 +1,9 @@
 //! Replaces `formats` in a build without that feature.
 
-use crate::decoder::Style;
 use crate::error::{Error, Result};
 use crate::frame::Frame;
 use crate::schema::Source;
+use crate::typed::{Mark, Typed};
 
 const REASON: &str = "this build lacks the Cargo feature `schemas`";
 
@@ -15,7 +15,12 @@ impl Codec {
         Err(REASON.into())
     }
 
-    pub(crate) fn decode(&self, _: Frame<'_>, _: Style, _: &mut Vec<u8>) -> Result {
+    pub(crate) fn decode(
+        &self,
+        _: Frame<'_>,
+        _: &mut Vec<u8>,
+        _: Option<&mut Vec<Mark>>,
+    ) -> Result {
         match *self {}
     }
 
@@ -24,11 +29,14 @@ impl Codec {
     }
 }
 
-#[derive(Default)]
 pub struct ConnectSchemas(());
 
 impl ConnectSchemas {
-    pub fn decode(&mut self, _: &str, _: &str, _: &mut Vec<u8>) -> Result<(), Error> {
+    pub fn new(_: bool) -> Self {
+        Self(())
+    }
+
+    pub fn decode(&mut self, _: &str, _: &str, _: &mut Typed) -> Result<(), Error> {
         Err(Error::Invalid(REASON.to_owned()))
     }
 }

@@ -14,6 +14,8 @@ use crate::frame::SchemaId;
 pub(crate) struct Document {
     pub(crate) id: Option<u32>,
     pub(crate) schema: String,
+    /// Older registries omit it.
+    pub(crate) subject: Option<String>,
     schema_type: Option<String>,
     pub(crate) references: Option<Vec<Reference>>,
 }

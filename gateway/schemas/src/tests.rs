@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use serde_json::json;
 
+use crate::Field;
 use crate::formats::Codec;
 use crate::schema::Source;
-use crate::{Field, Style};
 
 const AVRO: &str = r#"{"type":"record","name":"a-b.T","fields":[
 {"name":"n","type":"long"}, {"name":"f","type":"float","default":null},
@@ -49,11 +49,11 @@ fn encode(codec: &Codec, json: &[u8]) -> Result<Vec<u8>, String> {
     Ok(out)
 }
 
-fn decode(codec: &Codec, bytes: &[u8], style: Style) -> Result<String, String> {
+fn decode(codec: &Codec, bytes: &[u8], is_sql: bool) -> Result<String, String> {
     let (mut out, [field, _]) = (Vec::new(), Field::pair(Some(bytes), None, [None; 2]));
     let frame = field.and_then(Field::frame).ok_or("no ID")?;
     codec
-        .decode(frame, style, &mut out)
+        .decode(frame, &mut out, is_sql.then_some(&mut Vec::new()))
         .map_err(|it| it.about("").to_string())?;
     serde_json::from_slice::<serde::de::IgnoredAny>(&out).unwrap();
     Ok(String::from_utf8(out).unwrap())
@@ -82,7 +82,7 @@ fn mutated_records_and_schemas_are_rejected_or_survive_a_round_trip() {
     ] {
         let valid = codec(format, schema).unwrap();
         let (bytes, mut survivors) = (encode(&valid, json.as_bytes()).unwrap(), 0);
-        assert_eq!(decode(&valid, &bytes, Style::Json).unwrap(), json);
+        assert_eq!(decode(&valid, &bytes, false).unwrap(), json);
         for seed in 0..seeds {
             let random = &mut fastrand::Rng::with_seed(seed);
             let changed = codec(
@@ -92,12 +92,12 @@ fn mutated_records_and_schemas_are_rejected_or_survive_a_round_trip() {
             for codec in changed.iter().chain([&valid]) {
                 let encoded = encode(codec, &mutate(random, json.as_bytes()));
                 for bytes in encoded.into_iter().chain([mutate(random, &bytes)]) {
-                    drop(decode(codec, &bytes, Style::Sql));
-                    let Ok(first) = decode(codec, &bytes, Style::Json) else {
+                    drop(decode(codec, &bytes, true));
+                    let Ok(first) = decode(codec, &bytes, false) else {
                         continue;
                     };
-                    let second = encode(codec, first.as_bytes())
-                        .and_then(|it| decode(codec, &it, Style::Json));
+                    let second =
+                        encode(codec, first.as_bytes()).and_then(|it| decode(codec, &it, false));
                     // Unknown fields and types cannot be encoded.
                     if second.is_ok() || !first.contains('@') {
                         assert_eq!(second, Ok(first), "seed {seed}");
@@ -114,6 +114,8 @@ fn mutated_records_and_schemas_are_rejected_or_survive_a_round_trip() {
 fn small_records_cannot_exhaust_the_stack_or_the_memory() {
     let list = r#"{"type":"record","name":"L","fields":[{"name":"n","type":["null","L"]}]}"#;
     let nulls = r#"{"type":"array","items":"null"}"#;
+    let text = r#"{"type":"record","name":"T","fields":[{"name":"s","type":"string"}]}"#;
+    let controls = [vec![0x80, 0x80, 0x80, 6], vec![1; 6 << 20]].concat();
     let nested = (0..300).fold(Vec::new(), |inner: Vec<u8>, _| {
         let delimited = |head: &[u8], body: &[u8]| {
             let mut out = head.to_vec();
@@ -123,8 +125,18 @@ fn small_records_cannot_exhaust_the_stack_or_the_memory() {
         delimited(b"\x32", &delimited(b"\x0a\x02/T\x12", &inner))
     });
     for (format, schema, payload, reason) in [
-        ("AVRO", list, vec![2; 100_000], "48"),
-        ("AVRO", nulls, vec![0xfe, 0xff, 0xff, 0x0f, 0], "67108864"),
+        (
+            "AVRO",
+            list,
+            vec![2; 100_000],
+            "field n: it is nested more than 48",
+        ),
+        (
+            "AVRO",
+            nulls,
+            vec![0xfe, 0xff, 0xff, 0x0f, 0],
+            "the limit of 64 MiB",
+        ),
         ("AVRO", nulls, vec![0, 0], "bytes remain"),
         (
             "PROTOBUF",
@@ -139,10 +151,23 @@ fn small_records_cannot_exhaust_the_stack_or_the_memory() {
             "too many values",
         ),
         ("PROTOBUF", PROTOBUF, vec![2, 1], "indexes"),
+        (
+            "AVRO",
+            text,
+            controls.clone(),
+            "field s: its JSON exceeds the limit of 32 MiB",
+        ),
+        ("AVRO", r#""string""#, controls.clone(), "32 MiB"),
+        (
+            "PROTOBUF",
+            "message M { optional string s = 1; }",
+            [&b"\0\x0a\x80\x80\x80\x03"[..], &controls[4..]].concat(),
+            "field s: its JSON",
+        ),
         ("JSON", "{}", vec![b' '; 9 << 20], "8 MiB"),
     ] {
         let bytes = [vec![0, 0, 0, 0, 1], payload].concat();
-        let error = decode(&codec(format, schema).unwrap(), &bytes, Style::Json).unwrap_err();
+        let error = decode(&codec(format, schema).unwrap(), &bytes, false).unwrap_err();
         assert!(error.contains(reason), "{error}");
     }
 }
@@ -178,6 +203,19 @@ fn input_is_never_rounded_or_dropped() {
     ] {
         let error = encode(&codec, AVRO_VALUE.replace(old, new).as_bytes()).unwrap_err();
         assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn a_bad_protobuf_number_is_named_by_its_field() {
+    let codec = codec("PROTOBUF", PROTOBUF).unwrap();
+    for (json, path) in [
+        (r#"{"d":[1],"n":-1}"#, "field n: "),
+        (r#"{"next":{"m":{},"n":1.5}}"#, "field next.n: "),
+        (r#"{"m":{"1":"x"}}"#, "field m: "),
+    ] {
+        let error = encode(&codec, json.as_bytes()).unwrap_err();
+        assert!(error.contains(path) && !error.contains("line"), "{error}");
     }
 }
 

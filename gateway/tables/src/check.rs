@@ -27,6 +27,8 @@ pub(super) struct Check {
     topic: Option<String>,
     #[command(flatten)]
     schemas: DecodeArgs,
+    #[command(flatten)]
+    values: apply::ValueArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -118,13 +120,17 @@ impl Check {
         ))
         .await?
         {
-            let decoder = self.schemas.decoder(&connect.options())?;
+            let reading = apply::Reading {
+                connect: &connect.options(),
+                schemas: &self.schemas,
+                values: &self.values,
+            };
             Box::pin(apply::compare(
                 &db,
                 remote,
                 &table,
                 topic,
-                decoder,
+                reading,
                 &mut ledger,
             ))
             .await?;

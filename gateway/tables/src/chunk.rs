@@ -9,6 +9,7 @@ use gateway_client::batches::FetchedRecord;
 use gateway_schemas::{Field, id_headers};
 
 const BYTES_MAX: usize = 4 << 20;
+const DECODED_BYTES_MAX: usize = 128 << 20;
 const RECORDS_MAX: usize = 20_000;
 
 /// The next offset to read, by partition.
@@ -16,6 +17,14 @@ pub(super) type Offsets = BTreeMap<i32, i64>;
 
 pub(super) fn has_reached(offsets: &Offsets, ends: Option<&Offsets>) -> bool {
     ends.is_some_and(|ends| ends.iter().all(|(it, end)| offsets.get(it) >= Some(end)))
+}
+
+/// After this error, the caller halves the records.
+pub(super) fn check_decoded_size(bytes: usize) -> Result<(), String> {
+    if bytes > DECODED_BYTES_MAX {
+        return Err("the decoded records exceed the limit of 128 MiB".to_owned());
+    }
+    Ok(())
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -29,8 +38,6 @@ pub(super) struct Record<'a> {
     /// A JSON array.
     pub(super) headers: &'a [u8],
     pub(super) id_headers: [Option<&'a [u8]>; 2],
-    /// Whether the value omits columns that have not changed, so that its row must exist.
-    pub(super) is_partial: bool,
 }
 
 impl<'a> Record<'a> {
@@ -103,7 +110,6 @@ impl Chunk {
             value: it.value.as_ref().map(bytes),
             headers: bytes(&it.headers),
             id_headers: it.id_headers.each_ref().map(|it| it.as_ref().map(bytes)),
-            is_partial: false,
         });
         records.collect()
     }

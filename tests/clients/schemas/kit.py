@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 import time
+import urllib.parse
 import urllib.request
 import uuid
 from decimal import Decimal
@@ -107,7 +108,9 @@ def protoc(directory, files):
 def apicurio(directory):
     """Yields the URL of its Confluent-compatible API."""
     log, jar = directory / "log", next(CACHE.glob("servers/registry/*-runner.jar"))
-    command = [*JAVA, "-Dquarkus.http.host=127.0.0.1", "-Dquarkus.http.port=0", "-jar", jar]
+    # With several connections, its database fails concurrent registrations.
+    pool = [f"-Dquarkus.datasource.jdbc.{it}-size=1" for it in ("initial", "min", "max")]
+    command = [*JAVA, *pool, "-Dquarkus.http.host=127.0.0.1", "-Dquarkus.http.port=0", "-jar", jar]
     with log.open("w") as out, running(command, stdout=out, stderr=out, cwd=directory):
         found = eventually(lambda: re.search(r"Listening on: (http://[\d.:]+)", log.read_text()))
         yield found[1] + "/apis/ccompat/v6"
@@ -172,7 +175,8 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(json.dumps(body).encode())
 
     def do_GET(self):
-        document = self.server.documents.get(self.path.split("?")[0])
+        documents, path = self.server.documents, urllib.parse.unquote(self.path)
+        document = documents.get(path) or documents.get(path.split("?")[0])
         if self.server.outage or self.headers["Authorization"] != self.server.authorization:
             self.respond(self.server.outage or 401, {"message": self.headers["Authorization"]})
         else:

@@ -7,6 +7,8 @@ import kit
 import pytest
 from kit import database, eventually, framed, record, register, sql
 
+DEBEZIUM = {"__debezium.context.taskId": "0"}
+
 
 def apply(topic, flags=""):
     return f"table apply --db {database()} --topic {topic} --table {topic} --once {flags}"
@@ -93,14 +95,34 @@ def test_the_short_key_of_a_tombstone_waits_for_its_schema(broker, mock, topic):
     assert sql(f"TABLE {topic}") == "c"
 
 
-def test_flattened_placeholders_and_doubtful_nulls(broker, topic):
-    sql(f"CREATE TABLE {topic} (id int PRIMARY KEY, big text, many real[])")
-    event = {"op": "u", "before": None, "after": {"id": 1, "big": "kept", "many": None}}
-    flat = '{"id": %d, "big": "__debezium_unavailable_value"}'
-    broker.send(topic, [json.dumps(event), flat % 1], headers={"__debezium.context.taskId": "0"})
-    broker.send(topic, [flat % 2, "stop"])
-    assert 'sets "many" to NULL' in broker.run(apply(topic, "--upsert"), code=1)
-    assert sql(f"SELECT big FROM {topic} ORDER BY id") == "kept\n__debezium_unavailable_value"
+def test_a_placeholder_needs_a_sign_of_debezium(broker, topic):
+    sql(f"CREATE TABLE {topic} (id int PRIMARY KEY, big text)")
+    flat = '{"id": 1, "big": "__debezium_unavailable_value"}'
+    broker.send(topic, ['{"id": 1, "big": "kept"}', flat], headers=DEBEZIUM)
+    for flag, big in [("--debezium", "kept"), ("--source-form big=text", flat[18:-2])]:
+        broker.send(topic, [flat])
+        assert flag in broker.run(apply(topic, "--upsert"), code=1)
+        broker.run(apply(topic, f"--upsert {flag}"))
+        assert sql(f"SELECT big FROM {topic}") == big
+
+
+def test_a_null_of_debezium_replaces_no_large_value(broker, topic):
+    sql(f"CREATE TABLE {topic} (id int PRIMARY KEY, many real[])")
+
+    def send(op, key, many, before=None):
+        event = {"op": op, "before": before, "after": {"id": key, "many": many}}
+        broker.send(topic, [json.dumps(event)])
+
+    large = list(range(999))
+    for key, many in enumerate([[1], large, large]):
+        send("c", key, many)
+        send("u", key, None, {"id": 1} if key == 1 else None)
+    for _ in range(2):
+        error = broker.run(apply(topic, "--upsert"), code=1)
+        assert "offset 5" in error and "REPLICA IDENTITY FULL" in error
+    assert sql(f"SELECT id FROM {topic} WHERE many IS NOT NULL") == "2"
+    broker.run(apply(topic, "--upsert --allow-loss many"))
+    assert sql(f"SELECT id FROM {topic} WHERE many IS NOT NULL") == ""
 
 
 def test_an_envelope_after_a_byte_order_mark_is_opened(broker, topic):

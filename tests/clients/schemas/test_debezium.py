@@ -1,49 +1,14 @@
 """Debezium on Kafka Connect and `table apply` keep a copy of a table equal to its source."""
 
+import json
 import os
 
 import kit
+import matrix
 import pytest
 from kit import CACHE, database, eventually, sql
+from matrix import VALUES
 
-VALUES = {
-    "boolean": ["t", "f"],
-    "smallint": ["-32768"],
-    "integer": ["0", "2147483647"],
-    "bigint": ["-9223372036854775808"],
-    "real": ["0.1", "NaN", "3.4028235e38"],
-    "double precision": ["0.30000000000000004", "-Infinity", "5e-324"],
-    "numeric(38,10)": ["-1234567890123456789012345678.0123456789", "0"],
-    "numeric": ["1.5", "-0.000000000000000000000000000001", "1e30"],
-    "money": ["-12.34"],
-    "text": ["", 'é "\\ \n \U0001f980', "null"],
-    "varchar(5)": ["abc"],
-    "char(5)": ["ab"],
-    "bytea": ["\\x00ff", ""],
-    "uuid": ["a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"],
-    "date": ["2024-02-29", "1969-12-31", "9999-12-31", "infinity", "-infinity"],
-    "time": ["23:59:59.999999", "24:00", "00:00"],
-    "time(3)": ["01:02:03.004"],
-    "timetz": ["01:02:03.000004+00"],
-    "timestamp": ["1969-12-31 23:59:59.999999", "9999-12-31 23:59:59", "infinity", "-infinity"],
-    "timestamp(3)": ["2024-01-02 03:04:05.006", "infinity"],
-    "timestamptz": ["2024-01-02 03:04:05.000006+02", "infinity"],
-    "interval": ["1 year 2 months 3 days 04:05:06.000007", "-1 second"],
-    "json": ['{"a": 1,\n "a": 1e400}', '"text"'],
-    "jsonb": ['{"n": 12345678901234567890.10}', "[]", '"{}"'],
-    "xml": ["<a/>"],
-    "inet": ["10.0.0.1/8"],
-    "bit(10)": ["1000000011", "0000000001"],
-    "point": ["(1.5,-2)"],
-    "int4range": ["[1,5)"],
-    "mood": ["sad"],
-    "hstore": ["a=>1,b=>NULL"],
-    "integer[]": ["{1,NULL}", "{}"],
-    "text[]": ['{"a,b",""}'],
-    "uuid[]": ["{a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11}"],
-    "date[]": ["{2024-02-29}"],
-    "numeric(5,2)[]": ["{1.50}"],
-}
 LARGE = {
     "text": "string_agg(hash, '')",
     "bytea": "decode(string_agg(hash, ''), 'hex')",
@@ -54,6 +19,15 @@ LARGE = {
     "date[]": "array_agg(date '2000-01-01' + hashtext(hash) % 90000)",
     "uuid[]": "array_agg(hash::uuid)",
 }
+# Debezium sends the same for other values. Where it sends nothing, the test finds that itself.
+LOST = {
+    ("integer[]", "[0:1]={1,2}"),
+    ("integer[]", "{{1,2},{3,4}}"),
+    ("interval", "1 month"),
+    ("interval", VALUES["interval"][0]),
+    ("timetz", "01:02:03+02"),
+    ("timetz", "01:02:03+05:30"),
+}
 COLUMNS = {kind: f"c{n}" for n, kind in enumerate(VALUES)}
 
 
@@ -63,27 +37,10 @@ def insert(table, first):
         sql(f"INSERT INTO {table} VALUES ({first + n}, '2020-01-01', {', '.join(row)})")
 
 
-def connect(directory, broker, name, converter):
-    worker = f"""bootstrap.servers={broker.address}
-        listeners=HTTP://127.0.0.1:0
-        plugin.path={CACHE}/debezium,{CACHE}/converters
-        offset.storage.file.filename={directory}/offsets\n"""
-    worker += "\n".join(f"{side}.converter{it}" for side in ("key", "value") for it in converter)
-    connector = """connector.class=io.debezium.connector.postgresql.PostgresConnector
-        name={0}\ntopic.prefix=db\nslot.name={0}\ntable.include.list=public.{0}
-        database.hostname=127.0.0.1\ndatabase.port={PGPORT}\ndatabase.dbname=postgres
-        database.user={PGUSER}\ndatabase.password={PGPASSWORD}\nplugin.name=pgoutput
-        interval.handling.mode=string""".format(name, **os.environ)
-    (directory / "worker").write_text(worker)
-    (directory / "connector").write_text(connector)
-    main = ["org.apache.kafka.connect.cli.ConnectStandalone", "worker", "connector"]
-    return kit.running([*kit.JAVA, "-cp", os.environ["CONNECT_CLASS_PATH"], *main], cwd=directory)
-
-
-@pytest.mark.parametrize("form", ["json", "avro"])
-def test_copy_equals_source(broker, registry, tmp_path, form):
-    converter = {
+def converter(form, registry):
+    settings = {
         "json": ["=org.apache.kafka.connect.json.JsonConverter"],
+        "bare": ["=org.apache.kafka.connect.json.JsonConverter", ".schemas.enable=false"],
         "avro": [
             "=io.apicurio.registry.utils.converter.AvroConverter",
             ".apicurio.registry.url=" + registry.replace("ccompat/v6", "registry/v2"),
@@ -93,7 +50,30 @@ def test_copy_equals_source(broker, registry, tmp_path, form):
             ".apicurio.registry.headers.enabled=false",
         ],
     }[form]
-    source, topic = f"all_{form}", f"db.public.all_{form}"
+    return "".join(f"{side}.converter{it}\n" for side in ("key", "value") for it in settings)
+
+
+def connect(directory, broker, connectors):
+    """`connectors` has the further settings for each topic prefix."""
+    worker = f"""bootstrap.servers={broker.address}
+        listeners=HTTP://127.0.0.1:0
+        plugin.path={CACHE}/debezium,{CACHE}/converters
+        offset.storage.file.filename={directory}/offsets\n"""
+    (directory / "worker").write_text(worker + converter("json", ""))
+    for name, settings in connectors.items():
+        common = """connector.class=io.debezium.connector.postgresql.PostgresConnector
+            name={0}\ntopic.prefix={0}\nslot.name={0}\nplugin.name=pgoutput
+            database.hostname=127.0.0.1\ndatabase.port={PGPORT}\ndatabase.dbname=postgres
+            database.user={PGUSER}\ndatabase.password={PGPASSWORD}\n""".format(name, **os.environ)
+        (directory / name).write_text(common + settings)
+    main = ["org.apache.kafka.connect.cli.ConnectStandalone", "worker", *connectors]
+    return kit.running([*kit.JAVA, "-cp", os.environ["CONNECT_CLASS_PATH"], *main], cwd=directory)
+
+
+@pytest.mark.parametrize("form", ["json", "avro"])
+def test_copy_equals_source(broker, registry, tmp_path, form):
+    source, topic = f"all_{form}", f"{form}.public.all_{form}"
+    settings = f"table.include.list=public.{source}\ninterval.handling.mode=string\n"
     columns = ", ".join(f"{name} {kind}" for kind, name in COLUMNS.items())
     sql(f"""DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE EXTENSION hstore;
         CREATE TYPE mood AS ENUM ('glad', 'sad');
@@ -111,7 +91,7 @@ def test_copy_equals_source(broker, registry, tmp_path, form):
         broker.run(f"table check {flags}")
 
     insert(source, 0)
-    with connect(tmp_path, broker, source, converter):
+    with connect(tmp_path, broker, {form: settings + converter(form, registry)}):
         check(6)
         insert(source, 10)
         sql(f"""UPDATE {source} SET ({", ".join(COLUMNS[it] for it in LARGE)}) = (
@@ -123,3 +103,61 @@ def test_copy_equals_source(broker, registry, tmp_path, form):
     assert "__debezium_unavailable_value" in broker.run(
         f"consume {topic} -e --schema-registry {registry}"
     )
+
+
+def test_matrix(broker, registry, tmp_path):
+    sql(f"{matrix.SET_UP} CREATE EXTENSION postgis")
+    # It omits every array of a domain.
+    wraps = ["", "array", "domain", "narrower"]
+    tables = [matrix.Table(f"m{n}", matrix.cells(it, True)) for n, it in enumerate(wraps)]
+    common = """table.include.list=public.m[0-9]\npublication.autocreate.mode=filtered
+        publication.name=matrix\nevent.processing.failure.handling.mode=warn\n"""
+    flat = "transforms=t\ntransforms.t.type=io.debezium.transforms.ExtractNewRecordState\n"
+    connectors = {
+        f"{shape}_{form}": common + converter(form, registry) + more
+        for shape, more in [("whole", ""), ("flat", flat)]
+        for form in ("json", "bare", "avro")
+    }
+    names = ", ".join(it.name for it in tables)
+    sql(f"DROP PUBLICATION IF EXISTS matrix; CREATE PUBLICATION matrix FOR TABLE {names}")
+    flag = f"--schema-registry {registry}"
+
+    def read(way, table):
+        """The row of each record, as Debezium has sent it."""
+        lines = broker.run(f"consume {way}.public.{table.name} -e {flag}").splitlines()
+        values = [it.get("payload", it) for it in map(json.loads, lines)]
+        return [it.get("after", it) for it in values]
+
+    def await_row(number):
+        last = tables[-1]
+        sql(f"INSERT INTO {last.name} VALUES ({number}) ON CONFLICT DO NOTHING")
+        for way in connectors:
+            eventually(lambda way=way: number in [it["id"] for it in read(way, last)])
+
+    for table in tables:
+        table.insert()
+        for way in connectors:
+            broker.run(f"topic create {way}.public.{table.name} -p 1")
+    # A snapshot and the stream have their own conversions.
+    with connect(tmp_path, broker, connectors):
+        await_row(-1)
+        for table in tables:
+            table.insert(1000)
+        await_row(-2)
+    for way in connectors:
+        verdicts, unsent = [], set()
+        for table in tables:
+            rows = read(way, table)
+            ids = [it["id"] for it in rows]
+            found = table.judge(broker, f"{way}.public.{table.name}", flag, ids)
+            verdicts += [(table.cells[n], it) for n, it in found.items()]
+            for row in rows:
+                cell = table.cells.get(row["id"])
+                if cell and row.get(table.column(cell)) in (None, [None]):
+                    unsent.add(cell)
+
+        def excuse(cell, unsent=unsent):
+            is_lost = (cell in unsent and cell.literal != "null") or cell[:2] in LOST
+            return "lost before the topic" if is_lost else None
+
+        print(way, matrix.assert_no_wrong_cell(way, verdicts, excuse))

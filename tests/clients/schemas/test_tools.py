@@ -37,7 +37,7 @@ def test_tls_credentials_and_failover(broker, mock, topic, tmp_path, lines, head
     )
     consume = f"consume {topic} -e --command-config {file}"
     assert broker.run(consume) == '{"n":1}\n' * 500
-    assert secured.requests == ["/schemas/ids/1"]
+    assert secured.requests == [f"/schemas/ids/1?subject={topic}-value"]
     secured.authorization = "other"
     error = broker.run(consume, code=1)
     assert "HTTP 401" in error and "hush" not in error and header not in error
@@ -73,7 +73,8 @@ def test_console(broker, mock, topic, tmp_path, is_external):
         assert found["records"][0]["contents"]["value"]["decoded"]["json"] == '{"c":"<evil>"}'
         page = http(f"{site.admin}/ui/{records}")
         assert "&lt;evil" in page and "<evil" not in page and "has no schema 77" in page
-        assert [mock.requests.count(f"/schemas/ids/{it}") for it in ids] == [1] * 3
+        paths = [f"/schemas/ids/{it}?subject={topic}-value" for it in ids]
+        assert [mock.requests.count(it) for it in paths] == [1] * 3
     page = http(f"{broker.admin}/ui/{records}")
     assert "00 00 00 00 4d 0c" in page and "Probably schema 77" in page
 

@@ -222,14 +222,20 @@ impl Http {
 }
 
 impl Transport for Http {
-    fn get<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<Response, schemas::Error>> {
+    fn get<'a>(
+        &'a self,
+        path: &'a str,
+        waits: bool,
+    ) -> BoxFuture<'a, Result<Response, schemas::Error>> {
         Box::pin(async move {
             let client = self.client.get_or_init(|| Client::new(&self.connect));
             let (retry, mut backoff) = (client.retry(), Duration::from_millis(50));
             // A silent server leaves time for the next one.
             let timeout = client.timeout() / if self.urls.len() > 1 { 2 } else { 1 };
             let mut others = self.urls.len() - 1;
+            let mut attempts = 0;
             loop {
+                attempts += 1;
                 let index = self.current.load(Ordering::Relaxed);
                 let url = self.urls[index].clone() + path;
                 let reason = tokio::select! {
@@ -246,7 +252,7 @@ impl Transport for Http {
                 };
                 self.current
                     .store((index + 1) % self.urls.len(), Ordering::Relaxed);
-                if retry.is_expired() {
+                if retry.is_expired() || (!waits && attempts >= self.urls.len()) {
                     return Err(schemas::Error::Unavailable(reason));
                 }
                 client.sleep(backoff).await;

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use gateway_client::batches::FetchedRecord;
-use gateway_schemas::{Decoded, Decoder, Error, Role, SchemaId, Style};
+use gateway_schemas::{Decoded, Decoder, Error, Role, Wanted};
 
 /// The decoded forms of the record that is being printed.
 #[derive(Debug, Default)]
@@ -22,15 +22,15 @@ impl DecodedRecord {
         decoder: &mut Decoder,
         record: &FetchedRecord<'_>,
         is_printed: impl Fn(Role) -> bool,
-    ) -> Result<(), SchemaId> {
+    ) -> Result<(), Wanted> {
         for (DecodedField { outcome, json }, field) in self.0.iter_mut().zip(record.fields()) {
             json.clear();
             *outcome = Decoded::Plain;
             if let Some(field) = field.filter(|it| is_printed(it.role)) {
-                *outcome = decoder.try_decode(field, Style::Json, json)?;
+                *outcome = decoder.try_decode(field, json)?;
                 // An outage is retried. It is no reason to print bytes.
                 if matches!(outcome, Decoded::Failed(it) if it.is_registry_failure()) {
-                    field.schema_id().map_or(Ok(()), Err)?;
+                    decoder.wanted(field).map_or(Ok(()), Err)?;
                 }
             }
         }

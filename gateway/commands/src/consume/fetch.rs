@@ -12,7 +12,7 @@ use gateway_client::leaders::{Leaders, Scope};
 use gateway_client::list_offsets::{EARLIEST, Isolation, LATEST, offsets_at};
 use gateway_client::topics::{Cluster, PartitionId};
 use gateway_client::{Client, is_retriable};
-use gateway_schemas::{Decoder, Error, SchemaId};
+use gateway_schemas::{Decoder, Error, Wanted};
 use kafka_protocol::messages::fetch_response::PartitionData;
 
 use super::check_write;
@@ -83,7 +83,7 @@ enum Step {
     /// The fetch offset of this partition is out of range.
     OutOfRange(i32),
     /// Load this schema, and continue with the same response.
-    Load(SchemaId),
+    Load(Wanted),
     /// Deliver the output, and continue with the same response.
     Pause,
     Ended(StopReason),
@@ -309,6 +309,7 @@ impl Reader {
                     {
                         return Err(error.into());
                     }
+                    decoder.take_warning().inspect(|it| print_diagnostic(it));
                 };
                 if !matches!(step, Step::Read) {
                     return Ok(step);

@@ -300,7 +300,7 @@ impl Consume {
         };
         Ok(Printer {
             layout,
-            decoder: self.schemas.decoder(&self.connect.options())?,
+            decoder: self.schemas.decoder(&self.connect.options(), &self.topic)?,
             null: if self.null { b"NULL" } else { b"" },
             with_txn_status: self.txn,
             is_terminal: io::stdout().is_terminal(),

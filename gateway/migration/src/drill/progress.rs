@@ -11,7 +11,7 @@ use gateway_client::remote::{Bounds, all};
 use gateway_client::sandbox::Kind;
 use gateway_client::topics::PartitionId;
 use gateway_commands::output::{Failure, print_diagnostic};
-use gateway_schemas::{Decoded, Decoder, Style};
+use gateway_schemas::{Decoded, Decoder};
 
 use super::output::Output;
 use super::run::Run;
@@ -180,13 +180,13 @@ impl Run<'_> {
     /// The committed records of all topics except the input and Kafka Streams' internal topics.
     pub(super) async fn output(&mut self) -> Result<Output, Failure> {
         let mut output = Output::default();
-        let mut decoder = Decoder::new(self.input.registry.clone(), None);
         let mut buffers = [Vec::new(), Vec::new()];
         for (topic_partition, bounds) in self.state().await?.bounds {
             let topic = &topic_partition.topic;
             if self.input.topics.contains(topic) || is_internal(topic) {
                 continue;
             }
+            let mut decoder = Decoder::new(self.input.registry.clone(), None, topic);
             let mut cursor = Cursor::new(
                 &mut self.remote,
                 &topic_partition,
@@ -198,7 +198,7 @@ impl Run<'_> {
                 let mut shown = [None; 2];
                 for (field, json) in entry.fields().into_iter().flatten().zip(&mut buffers) {
                     json.clear();
-                    let is_json = decoder.decode(field, Style::Json, json).await? == Decoded::Json;
+                    let is_json = decoder.decode(field, json).await? == Decoded::Json;
                     shown[field.role as usize] =
                         Some(if is_json { &json[..] } else { field.bytes });
                 }

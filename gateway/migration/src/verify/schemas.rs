@@ -9,7 +9,7 @@ use gateway_client::cursor::Cursor;
 use gateway_client::remote::{ClusterClient, all};
 use gateway_client::security::registry;
 use gateway_commands::output::Failure;
-use gateway_schemas::{Decoded, Decoder, Registry, SchemaId, Style};
+use gateway_schemas::{Decoded, Decoder, Registry, Wanted};
 
 use super::Verify;
 use super::partition::PartitionPair;
@@ -80,8 +80,11 @@ async fn compare_topic(
     pairs: &[PartitionPair],
 ) -> Findings {
     let (ids, mut findings) = (read_ids(left, cluster, pairs).await?, Vec::new());
-    for &id in &ids {
-        let (level, reason) = match tokio::join!(left.schema(id), right.schema(id)) {
+    for wanted in &ids {
+        let id = wanted.id;
+        let on_left = left.schema(id, wanted.subject(&pairs[0].left.topic));
+        let on_right = right.schema(id, wanted.subject(&pairs[0].right.topic));
+        let (level, reason) = match tokio::join!(on_left, on_right) {
             (Err(error), _) | (_, Err(error)) if error.is_registry_failure() => {
                 return Err(error.into());
             }
@@ -119,11 +122,12 @@ async fn read_ids(
     left: &Registry,
     cluster: &ClusterClient,
     pairs: &[PartitionPair],
-) -> Result<Vec<SchemaId>, Failure> {
+) -> Result<Vec<Wanted>, Failure> {
     let (queue, is_used) = (RefCell::new(pairs.iter()), RefCell::new(BTreeMap::new()));
     let next = || queue.borrow_mut().next();
     let work = async |_| -> Result<(), Failure> {
-        let (mut cluster, mut decoder) = (cluster.fork(), Decoder::new(Some(left.clone()), None));
+        let mut cluster = cluster.fork();
+        let mut decoder = Decoder::new(Some(left.clone()), None, &pairs[0].left.topic);
         while let Some(PartitionPair {
             right,
             is_compacted,
@@ -139,13 +143,12 @@ async fn read_ids(
             );
             while let Some(entry) = cursor.next_committed().await? {
                 for field in entry.fields().into_iter().flatten() {
-                    let is_new = |id: &SchemaId| is_used.borrow().get(id) != Some(&true);
-                    let Some(id) = field.schema_id().filter(is_new) else {
+                    let is_new = |id: &Wanted| is_used.borrow().get(id) != Some(&true);
+                    let Some(id) = decoder.wanted(field).filter(is_new) else {
                         continue;
                     };
                     let is_id = !field.is_ambiguous()
-                        || decoder.decode(field, Style::Json, &mut Vec::new()).await?
-                            == Decoded::Json;
+                        || decoder.decode(field, &mut Vec::new()).await? == Decoded::Json;
                     *is_used.borrow_mut().entry(id).or_default() |= is_id;
                     if is_used.borrow().len() > IDS_MAX {
                         let reason = "its records seem to have more than 10,000 schema IDs";

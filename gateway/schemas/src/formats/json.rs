@@ -9,8 +9,8 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::decoder::Style;
 use crate::error::{Invalid, Result, ensure};
+use crate::typed::{Mark, Meaning};
 
 const JSON_BYTES_MAX: usize = 32 << 20;
 
@@ -32,15 +32,33 @@ pub(super) fn hex(bytes: &[u8]) -> impl Display {
 pub(super) struct Output<'a> {
     pub(super) buffer: &'a mut Vec<u8>,
     pub(super) is_sql: bool,
+    marks: Option<&'a mut Vec<Mark>>,
     start: usize,
 }
 
 impl<'a> Output<'a> {
-    pub(super) fn new(buffer: &'a mut Vec<u8>, style: Style) -> Self {
+    pub(super) fn new(buffer: &'a mut Vec<u8>, marks: Option<&'a mut Vec<Mark>>) -> Self {
         Self {
             start: buffer.len(),
             buffer,
-            is_sql: style == Style::Sql,
+            is_sql: marks.is_some(),
+            marks,
+        }
+    }
+
+    /// Notes the meaning of the next value.
+    pub(super) fn mark(&mut self, meaning: Meaning) {
+        if let Some(marks) = &mut self.marks {
+            let at = self.buffer.len();
+            marks.push(Mark { at, meaning });
+        }
+    }
+
+    /// Discards all that was written.
+    pub(super) fn restart(&mut self) {
+        self.buffer.truncate(self.start);
+        if let Some(marks) = &mut self.marks {
+            marks.clear();
         }
     }
 
@@ -68,6 +86,10 @@ impl<'a> Output<'a> {
         if !matches!(self.buffer.last(), Some(b'[' | b'{')) {
             self.buffer.push(b',');
         }
+        self.check_size()
+    }
+
+    pub(super) fn check_size(&self) -> Result {
         let len = self.buffer.len() - self.start;
         ensure(
             len <= JSON_BYTES_MAX,
@@ -80,7 +102,7 @@ impl<'a> Output<'a> {
         self.element()?;
         self.value(name)?;
         self.buffer.push(b':');
-        write(self).map_err(|it| it.within(name))
+        (write(self).and_then(|()| self.check_size())).map_err(|it| it.within(name))
     }
 
     pub(super) fn array<T>(
@@ -101,12 +123,17 @@ impl<'a> Output<'a> {
             f64::INFINITY => self.value("Infinity"),
             f64::NEG_INFINITY => self.value("-Infinity"),
             it if it.is_nan() => self.value("NaN"),
+            // With only the digits that identify it, a wider column would get another integer.
+            it if self.is_sql && (16e6..2e19).contains(&it.abs()) && it.fract() == 0.0 => {
+                Ok(write!(self.buffer, "{it:.0}")?)
+            }
             _ => self.value(number),
         }
     }
 
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result {
         if self.is_sql {
+            self.mark(Meaning::Bytes);
             self.value(format_args!("\\x{}", hex(bytes)))
         } else {
             self.value(format_args!(

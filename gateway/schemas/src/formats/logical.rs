@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::json::{Output, mismatch};
 use crate::error::{Result, ensure};
+use crate::typed::Meaning;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// Debezium's placeholder for a large value that has not changed. It is no number or date.
@@ -116,11 +117,23 @@ impl Logical {
         let Some(unit) = self.unit() else {
             return match self {
                 Self::MicroDuration if out.is_sql => {
-                    out.value(format_args!("{number} microseconds"))
+                    out.mark(Meaning::Duration(number));
+                    // PostgreSQL 14 reads each number as 32 bits.
+                    let (seconds, micros) = (number / 1_000_000, number % 1_000_000);
+                    out.value(format_args!(
+                        "{} hours {} seconds {micros} microseconds",
+                        seconds / 3600,
+                        seconds % 3600
+                    ))
                 }
                 _ => out.value(number),
             };
         };
+        out.mark(match self {
+            Self::Time(_) => Meaning::Time(number),
+            Self::Timestamp(_) => Meaning::Timestamp(number),
+            _ => Meaning::Date(number),
+        });
         let nanos = i128::from(number) * unit;
         let time =
             SignedDuration::try_from_nanos_i128(nanos).and_then(|it| EPOCH.checked_add(it).ok());
@@ -215,8 +228,9 @@ impl Logical {
                     "{months} months {days} days {millis} milliseconds"
                 ))
             }
-            (Self::Bits(len), _) if out.is_sql => {
-                let len = len.ok_or("Debezium does not send the length of a varying bit string")?;
+            // Debezium does not send the length of a varying bit string, which thus stays bytes.
+            (Self::Bits(Some(len)), _) if out.is_sql => {
+                out.mark(Meaning::Bits);
                 let bit = |n: usize| bytes.get(n / 8).map_or(0, |it| it >> (n % 8) & 1);
                 out.value(
                     (0..len)

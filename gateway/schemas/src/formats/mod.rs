@@ -16,10 +16,10 @@ use self::avro::Avro;
 pub use self::connect::ConnectSchemas;
 use self::json::Output;
 use self::protobuf::Protobuf;
-use crate::decoder::Style;
 use crate::error::{Result, ensure};
 use crate::frame::Frame;
 use crate::schema::Source;
+use crate::typed::Mark;
 
 const PAYLOAD_BYTES_MAX: usize = 8 << 20;
 /// This fits a stack of 2 MiB, also without optimization.
@@ -65,14 +65,21 @@ impl Codec {
         })
     }
 
-    pub(crate) fn decode(&self, frame: Frame<'_>, style: Style, out: &mut Vec<u8>) -> Result {
+    /// With `marks`, the JSON is for PostgreSQL. Otherwise it can be encoded again.
+    pub(crate) fn decode(
+        &self,
+        frame: Frame<'_>,
+        out: &mut Vec<u8>,
+        marks: Option<&mut Vec<Mark>>,
+    ) -> Result {
         check_size(frame.payload)?;
-        let out = &mut Output::new(out, style);
+        let out = &mut Output::new(out, marks);
         match self {
-            Self::Avro(it) => it.decode(frame.payload, out),
-            Self::Protobuf(it) => it.decode(frame, out),
-            Self::Json(_) => out.json(frame.payload),
+            Self::Avro(it) => it.decode(frame.payload, out)?,
+            Self::Protobuf(it) => it.decode(frame, out)?,
+            Self::Json(_) => out.json(frame.payload)?,
         }
+        out.check_size()
     }
 
     pub(crate) fn encode(&self, json: &[u8], message: Option<&str>, out: &mut Vec<u8>) -> Result {

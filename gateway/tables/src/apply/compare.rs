@@ -1,34 +1,44 @@
-//! Enters an applied table and its topic in a ledger. PostgreSQL converts the records, as it does
-//! for `--upsert`.
+//! Enters an applied table and its topic in a ledger. The records are converted as for
+//! `--upsert`.
 
 use std::pin::pin;
 
 use futures_util::TryStreamExt as _;
+use gateway_client::ConnectOptions;
 use gateway_client::remote::ClusterClient;
-use gateway_commands::output::Failure;
+use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_commands::schemas::DecodeArgs;
 use gateway_schemas::Decoder;
 use store_adapter::postgres::Session;
 use tokio_postgres::Row;
 
-use super::decode::Converted;
+use super::columns::{Column, columns};
 use super::log;
 use super::positions::{Positions, applied, lag};
 use super::schemas::Schemas;
 use super::sql::{key_and_hashes, run_hashes_sql};
-use super::upsert::{Column, next_run};
-use super::writer::{WriteError, columns, query_run};
+use super::upsert::{Invalid, Rules, Stray, runs};
+use super::values::ValueArgs;
+use super::writer::{WriteError, query_run};
 use crate::check::await_backlog;
 use crate::chunk::{Offsets, Record};
 use crate::database::Table;
 use crate::ledger::{Ledger, Origin};
 use crate::reader::{Tail, bounds};
 
+/// How the records are to be read.
+pub(crate) struct Reading<'a> {
+    pub(crate) connect: &'a ConnectOptions,
+    pub(crate) schemas: &'a DecodeArgs,
+    pub(crate) values: &'a ValueArgs,
+}
+
 pub(crate) async fn compare(
     db: &Session,
     mut remote: ClusterClient,
     table: &Table,
     topic: Option<&str>,
-    decoder: Option<Decoder>,
+    reading: Reading<'_>,
     ledger: &mut Ledger,
 ) -> Result<(), Failure> {
     let (mut sources, name) = (applied(db).await?, &table.name);
@@ -47,8 +57,10 @@ pub(crate) async fn compare(
         }
     };
     table.check(db, &["SELECT"], true).await?;
-    let columns = columns(db, table).await?;
-    if log::encode(&columns, &[]).is_ok() {
+    let schemas = Schemas::new(reading.schemas.decoder(reading.connect, topic)?);
+    let mut columns = columns(db, table).await?;
+    reading.values.annotate(&mut columns)?;
+    if log::types(&columns).is_ok() {
         return Err(Failure::Rejected(format!(
             "{name} is a log; only a table of --upsert can be checked"
         )));
@@ -80,14 +92,16 @@ pub(crate) async fn compare(
     let mut converter = Converter {
         db,
         columns,
+        args: reading.values,
+        stray: None,
+        has_rejected: false,
         began,
         ledger,
     };
-    let schemas = Schemas::new(decoder);
     Tail::read_all(&mut remote, topic, async |chunk| {
         let records = chunk.records();
         converter
-            .decode(&schemas.look_up(&records).await?, &records)
+            .enter(&schemas.look_up(&records).await?, &records)
             .await
     })
     .await
@@ -96,94 +110,96 @@ pub(crate) async fn compare(
 struct Converter<'a> {
     db: &'a Session,
     columns: Vec<Column>,
+    args: &'a ValueArgs,
+    stray: Option<Stray>,
+    has_rejected: bool,
     began: Offsets,
     ledger: &'a mut Ledger,
 }
 
 impl Converter<'_> {
-    /// Converts the first run of `records`. `None` if one of them is invalid.
-    async fn convert(&self, mut records: &[Record<'_>]) -> Result<Option<Vec<Row>>, Failure> {
-        let Ok(mut run) = next_run(&self.columns, &mut records, true, false) else {
-            return Ok(None);
+    /// The key and the hashes of each record.
+    async fn convert(
+        &mut self,
+        decoder: &Decoder,
+        records: &[Record<'_>],
+        stray: Option<Stray>,
+    ) -> Result<Vec<Row>, WriteError> {
+        let rules = Rules {
+            columns: &self.columns,
+            args: self.args,
+            ignores_unknown: true,
+            keeps_order: false,
+            stray,
         };
-        run.fields.resize(self.columns.len(), false);
-        match query_run(self.db, &run_hashes_sql(&self.columns, &run.fields), &run)
-            .await
-            .map_err(WriteError::from)
-        {
-            Err(WriteError::Other(failure)) => Err(failure),
-            rows => Ok(rows.ok()),
+        let runs = runs(decoder, rules, records).map_err(WriteError::Invalid)?;
+        let mut rows = Vec::new();
+        for mut run in runs.all {
+            run.fields.resize(self.columns.len(), false);
+            let sql = run_hashes_sql(&self.columns, &run.fields);
+            rows.extend(query_run(self.db, &sql, &run).await?);
         }
+        self.stray = self.stray.or(runs.new_stray);
+        Ok(rows)
     }
 
-    /// Enters the records in their decoded form.
-    async fn decode(&mut self, decoder: &Decoder, all: &[Record<'_>]) -> Result<(), Failure> {
+    async fn enter(&mut self, decoder: &Decoder, all: &[Record<'_>]) -> Result<(), Failure> {
         let mut parts = vec![all];
         while let Some(records) = parts.pop() {
-            match (
-                Converted::new(decoder, &self.columns, records, true),
-                records,
-            ) {
-                (Ok(converted), _) => self.enter(&converted.records(records)).await?,
-                (_, &[record]) => {
-                    // Its key may be valid. An empty value is not.
-                    let invalid = [Record {
-                        value: Some(b""),
-                        id_headers: [record.id_headers[0], None],
-                        ..record
-                    }];
-                    let converted = Converted::new(decoder, &self.columns, &invalid, true);
-                    self.enter(&converted.unwrap_or_default().records(&invalid))
-                        .await?;
+            match (self.convert(decoder, records, self.stray).await, records) {
+                (Ok(rows), _) => {
+                    for (row, record) in rows.iter().zip(records) {
+                        let key = row.get::<_, &str>(1).as_bytes();
+                        self.ledger
+                            .add(Origin::of(record, &self.began), key, row.get(2))?;
+                    }
                 }
+                (Err(WriteError::Other(failure)), _) => return Err(failure),
+                (Err(WriteError::Invalid(invalid)), [_, _, ..]) => {
+                    parts.extend(invalid.isolate(records));
+                }
+                (
+                    Err(
+                        WriteError::Record(reason)
+                        | WriteError::Conflict(reason)
+                        | WriteError::Invalid(Invalid { reason, .. }),
+                    ),
+                    [record],
+                ) => self.enter_invalid(decoder, record, &reason).await?,
                 _ => parts.extend(records.chunks(records.len().div_ceil(2)).rev()),
             }
         }
         Ok(())
     }
 
-    async fn enter(&mut self, all: &[Record<'_>]) -> Result<(), Failure> {
-        let mut parts = vec![all];
-        while let Some(records) = parts.pop() {
-            if records.is_empty() {
-                continue;
-            }
-            match (self.convert(records).await?, records) {
-                (Some(rows), _) => {
-                    for (row, record) in rows.iter().zip(records) {
-                        self.ledger.add(
-                            Origin::of(record, &self.began),
-                            row.get::<_, &str>(1).as_bytes(),
-                            row.get(2),
-                        )?;
-                    }
-                    parts.push(&records[rows.len()..]);
-                }
-                (None, &[record]) => {
-                    // It equals no row, until a later record of its key replaces it.
-                    let rows = self
-                        .convert(&[Record {
-                            value: None,
-                            ..record
-                        }])
-                        .await?
-                        .unwrap_or_default();
-                    let key = rows
-                        .first()
-                        .map(|it| it.get::<_, &str>(1).as_bytes())
-                        .or(record.key);
-                    self.ledger.add(
-                        Origin::of(&record, &self.began),
-                        key.unwrap_or_default(),
-                        &vec![0; 8 * (self.columns.len() + 1)],
-                    )?;
-                }
-                (None, _) => {
-                    let (first, second) = records.split_at(records.len() / 2);
-                    parts.extend([second, first]);
-                }
-            }
+    /// It equals no row, until a later record of its key replaces it.
+    async fn enter_invalid(
+        &mut self,
+        decoder: &Decoder,
+        record: &Record<'_>,
+        reason: &str,
+    ) -> Result<(), Failure> {
+        let Record {
+            partition, offset, ..
+        } = record;
+        if !std::mem::replace(&mut self.has_rejected, true) {
+            print_diagnostic(&format!(
+                "offset {offset} of partition {partition} is the first that apply rejects: {reason}"
+            ));
         }
-        Ok(())
+        let only_key = [Record {
+            value: None,
+            ..*record
+        }];
+        let rows = match self.convert(decoder, &only_key, None).await {
+            Err(WriteError::Other(failure)) => return Err(failure),
+            rows => rows.unwrap_or_default(),
+        };
+        let key = rows.first().map(|it| it.get::<_, &str>(1).as_bytes());
+        self.ledger.add(
+            Origin::of(record, &self.began),
+            key.or(record.key).unwrap_or_default(),
+            &vec![0; 8 * (self.columns.len() + 1)],
+        )
     }
 }

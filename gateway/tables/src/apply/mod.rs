@@ -1,18 +1,22 @@
 //! `fencepost table apply`: `reader` fetches chunks of committed records, while `writer` commits
-//! the previous one together with its `positions`. `decode` and `envelope` turn records into
-//! JSON, and `log` and `upsert` build the rows.
+//! the previous one together with its `positions`. `log` and `upsert` build the rows. For
+//! the latter, `envelope` finds a record's row, and `values` converts its `fields`.
 
+mod columns;
 mod compare;
-mod decode;
 mod envelope;
+mod fields;
 mod history;
+mod json;
 mod log;
 mod positions;
 mod schemas;
+mod shape;
 mod sql;
 mod status;
 mod tangle;
 mod upsert;
+mod values;
 mod writer;
 
 use std::cell::{Cell, RefCell};
@@ -28,10 +32,12 @@ use gateway_commands::output::{Failure, check, print_diagnostic};
 use gateway_commands::schemas::DecodeArgs;
 use store_adapter::postgres::Session;
 
-pub(super) use self::compare::compare;
+use self::columns::columns;
+pub(super) use self::compare::{Reading, compare};
 use self::positions::Positions;
 use self::schemas::Schemas;
 pub(super) use self::status::statuses;
+pub(super) use self::values::ValueArgs;
 use self::writer::{WriteError, Writer};
 use super::database::{ParseUrl, Table};
 use super::job::{Job, JobArgs, keep_alive, take_over};
@@ -73,6 +79,8 @@ pub(super) struct Apply {
     from_group: Option<String>,
     #[command(flatten)]
     schemas: DecodeArgs,
+    #[command(flatten)]
+    values: ValueArgs,
 }
 
 impl Apply {
@@ -81,6 +89,10 @@ impl Apply {
         connect: &ConnectArgs,
         parse_url: ParseUrl,
     ) -> Result<String, Failure> {
+        if self.values.is_given() && !self.upsert {
+            let flags = "--source-form, --allow-loss, --debezium and --trust-tombstones";
+            return Err(Failure::Usage(format!("{flags} need --upsert")));
+        }
         let database = self.job.database.parse(parse_url)?;
         let monitor = Monitor::new("apply");
         let work = async {
@@ -123,12 +135,23 @@ impl Apply {
             print_diagnostic(&"the topic has an open transaction, which --once waits for");
         }
         // A log of bytes must not depend on a registry that its properties file happens to name.
-        let is_text =
-            |it: &upsert::Column| ["key", "value"].contains(&&*it.name) && it.sql_type != "bytea";
-        let decodes = self.upsert || writer::columns(db, &table).await?.iter().any(is_text);
+        let columns = self::columns(db, &table).await?;
+        let is_text = |name: &str| {
+            columns
+                .iter()
+                .any(|it| it.name == name && it.sql_type != "bytea")
+        };
+        let decodes = self.upsert || is_text("key") || is_text("value");
+        if !self.upsert && !is_text("value") && self.schemas.names_registry() {
+            print_diagnostic(&format!(
+                "warning: values are not decoded, because the column value of {} is bytea; for \
+                 a new table, pass --value-type jsonb",
+                table.name
+            ));
+        }
         Ok(Applier {
             schemas: Schemas::new(if decodes {
-                self.schemas.decoder(&connect.options())?
+                self.schemas.decoder(&connect.options(), &self.topic)?
             } else {
                 None
             }),
@@ -142,7 +165,7 @@ impl Apply {
             resets: Cell::new(self.reset),
             applied: RefCell::default(),
             records: Cell::new(0),
-            has_warned: Cell::new(false),
+            first_offsets: None,
         })
     }
 }
@@ -163,7 +186,8 @@ struct Applier<'a> {
     /// The offsets that are committed in the database.
     applied: RefCell<Offsets>,
     records: Cell<u64>,
-    has_warned: Cell<bool>,
+    /// The offsets with which this process began, if the table had none.
+    first_offsets: Option<Offsets>,
 }
 
 impl Applier<'_> {
@@ -205,6 +229,7 @@ impl Applier<'_> {
     async fn show_lag(&self) {
         let (mut client, mut shown, mut is_failing) = (self.remote.client.fork(), None, false);
         for second in 0_u64.. {
+            client.sleep(Duration::from_secs(1)).await;
             // Unchanged offsets are committed every ten minutes, so that they do not expire.
             let current = (self.applied.borrow().clone(), second / 600);
             if shown.as_ref() != Some(&current) {
@@ -214,40 +239,22 @@ impl Applier<'_> {
                 }
                 (is_failing, shown) = (outcome.is_err(), outcome.ok().map(|()| current));
             }
-            client.sleep(Duration::from_secs(1)).await;
         }
     }
-}
 
-impl Job for Applier<'_> {
-    async fn attempt(&mut self, db: &Session) -> Result<(), Failure> {
-        // Writes wait for the application's locks, and its triggers get the usual plans. A date
-        // such as 01/02/2024 is rejected rather than guessed.
-        db.batch_execute("SET lock_timeout = 0; RESET enable_seqscan; SET datestyle = YMD")
-            .await?;
-        let (table, topic, ends) = (&self.table, self.args.topic.as_str(), self.ends.as_ref());
-        let positions = Positions { db, table, topic };
-        let id_at_startup = self.remote.cluster.topic_id(topic);
-        let is_done = async || {
-            self.monitor.set_failing(false);
-            positions.have_reached(id_at_startup, ends).await
-        };
-        if !take_over(db, &table.apply_lock(topic), &self.resets, is_done).await? {
-            return Ok(());
-        }
-        let is_published = "SELECT FROM pg_trigger WHERE tgrelid = $1 \
-            AND tgname = 'fencepost_publish' \
-            AND tgargs = convert_to($2, 'UTF8') || decode('00', 'hex')";
-        if db.execute(is_published, &[&table.oid, &topic]).await? > 0 {
-            return Err(table.loop_error(topic));
-        }
-        let mut remote = self.remote.fork();
-        let initial = Box::pin(self.initial_offsets(positions)).await?;
-        let bounds = bounds(&mut remote, topic).await?;
-        let offsets = positions
-            .resume(&remote, &bounds, &initial, self.resets.get())
-            .await?;
-        self.resets.set(false);
+    fn has_applied_nothing(&self) -> bool {
+        self.first_offsets.as_ref() == Some(&self.applied.borrow())
+    }
+
+    /// Applies the records after the saved offsets.
+    async fn apply(
+        &self,
+        positions: Positions<'_>,
+        mut remote: ClusterClient,
+        partitions: usize,
+    ) -> Result<(), Failure> {
+        let Positions { table, topic, .. } = positions;
+        let ends = self.ends.as_ref();
         let keeps_history = positions.have_history().await?;
         if keeps_history {
             positions.forget_pending().await?;
@@ -257,12 +264,11 @@ impl Job for Applier<'_> {
                   detect a restore of the broker; start it once as that table's owner",
             );
         }
-        self.applied.replace(offsets);
         let mut writer = Writer {
             applier: self,
             positions,
             keeps_history,
-            partitions: bounds.len(),
+            partitions,
             conflicts_until: Offsets::new(),
         };
         writer.check_table().await?;
@@ -287,6 +293,53 @@ impl Job for Applier<'_> {
             outcome = Box::pin(write) => outcome,
             () = Box::pin(self.show_lag()) => Ok(()),
         }
+    }
+}
+
+impl Job for Applier<'_> {
+    async fn attempt(&mut self, db: &Session) -> Result<(), Failure> {
+        // Writes wait for the application's locks, and its triggers get the usual plans. A date
+        // such as 01/02/2024 is rejected rather than guessed.
+        db.batch_execute("SET lock_timeout = 0; RESET enable_seqscan; SET datestyle = YMD")
+            .await?;
+        let table = &self.table;
+        let topic = self.args.topic.as_str();
+        let ends = self.ends.as_ref();
+        let positions = Positions { db, table, topic };
+        let id_at_startup = self.remote.cluster.topic_id(topic);
+        let is_done = async || {
+            self.monitor.set_failing(false);
+            positions.have_reached(id_at_startup, ends).await
+        };
+        if !take_over(db, &table.apply_lock(topic), &self.resets, is_done).await? {
+            return Ok(());
+        }
+        let is_published = "SELECT FROM pg_trigger WHERE tgrelid = $1 \
+            AND tgname = 'fencepost_publish' \
+            AND tgargs = convert_to($2, 'UTF8') || decode('00', 'hex')";
+        if db.execute(is_published, &[&table.oid, &topic]).await? > 0 {
+            return Err(table.loop_error(topic));
+        }
+        let mut remote = self.remote.fork();
+        let initial = Box::pin(self.initial_offsets(positions)).await?;
+        let bounds = bounds(&mut remote, topic).await?;
+        let is_new = positions.load().await?.1.is_none();
+        let offsets = positions
+            .resume(&remote, &bounds, &initial, self.resets.get())
+            .await?;
+        self.resets.set(false);
+        if is_new {
+            self.first_offsets = Some(offsets.clone());
+        }
+        self.applied.replace(offsets);
+        let outcome = Box::pin(self.apply(positions, remote, bounds.len())).await;
+        if outcome.as_ref().is_err_and(|it| !it.is_transient()) && self.has_applied_nothing() {
+            // The topic may be the wrong one, and its position would count as a problem.
+            db.batch_execute("ROLLBACK").await?;
+            positions.remove().await?;
+            self.applied.take();
+        }
+        outcome
     }
 
     async fn clean_up(&mut self) {

@@ -5,8 +5,9 @@ use gateway_commands::output::{Failure, print_diagnostic};
 use store_adapter::postgres::Session;
 use uuid::Uuid;
 
+use super::upsert::Stray;
 use crate::chunk::{Offsets, has_reached};
-use crate::database::{Table, is_readable, transact};
+use crate::database::{Table, has_state, is_readable, transact};
 
 /// A `regclass` follows its table through renames and dumps. A recreated table has no offsets.
 const INSTALL: &str = "DO $$ BEGIN
@@ -23,6 +24,13 @@ const INSTALL: &str = "DO $$ BEGIN
             BEGIN
                 ALTER TABLE fencepost_apply.positions
                     ADD last_offset bigint, ADD last_checksum bigint;
+            EXCEPTION WHEN insufficient_privilege OR lock_not_available THEN NULL;
+            END;
+        END IF;
+        IF NOT EXISTS (SELECT FROM pg_attribute WHERE attname = 'stray_offset'
+                AND attrelid = 'fencepost_apply.positions'::regclass) THEN
+            BEGIN
+                ALTER TABLE fencepost_apply.positions ADD stray_offset bigint;
             EXCEPTION WHEN insufficient_privilege OR lock_not_available THEN NULL;
             END;
         END IF;
@@ -166,6 +174,56 @@ impl Positions<'_> {
             )
             .await?;
         Ok(offsets)
+    }
+
+    pub(super) async fn remove(self) -> Result<(), Failure> {
+        let sql = "DELETE FROM fencepost_apply.positions WHERE relation = $1::oid AND topic = $2";
+        self.db
+            .execute(sql, &[&self.table.oid, &self.topic])
+            .await?;
+        Ok(())
+    }
+
+    /// An applied record whose key was not its row's primary key. Format 3 has that column.
+    pub(super) async fn stray(self) -> Result<Option<Stray>, Failure> {
+        let sql = "SELECT partition, at FROM fencepost_apply.positions p,
+                CAST(to_jsonb(p.*) ->> 'stray_offset' AS bigint) at
+            WHERE relation = $1::oid AND topic = $2 AND at IS NOT NULL LIMIT 1";
+        let statement = self.db.prepare_cached(sql).await?;
+        let row = self
+            .db
+            .query_opt(&statement, &[&self.table.oid, &self.topic])
+            .await?;
+        Ok(row.map(|it| Stray {
+            partition: it.get(0),
+            offset: it.get(1),
+        }))
+    }
+
+    /// Saves it in the open transaction.
+    pub(super) async fn remember_stray(self, stray: Stray) -> Result<(), Failure> {
+        let sql = "UPDATE fencepost_apply.positions SET stray_offset = $4 \
+            WHERE relation = $1::oid AND topic = $2 AND partition = $3";
+        let Self { db, table, topic } = self;
+        let Stray { partition, offset } = stray;
+        match db
+            .execute(sql, &[&table.oid, &topic, &partition, &offset])
+            .await
+        {
+            Err(error) if has_state(&error, &["42703"]) => Err(Failure::Rejected(format!(
+                "the key of offset {offset} of {topic}-{partition} is not its row's primary key, \
+                 which fencepost_apply.positions cannot note; start this command once as that \
+                 table's owner"
+            ))),
+            Err(error) => Err(error.into()),
+            Ok(_) => {
+                print_diagnostic(&format!(
+                    "warning: the key of offset {offset} of {topic}-{partition} is not its row's \
+                     primary key, so later tombstones need --trust-tombstones"
+                ));
+                Ok(())
+            }
+        }
     }
 
     /// Moves offsets in the open transaction, if the table of this name still has the `old` ones.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gateway_client::retry::Retry;
-use gateway_commands::output::Failure;
-use gateway_schemas::{Decoder, Error, Field, SchemaId};
+use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_schemas::{Decoded, Decoder, Error, Field, Wanted};
 use store_adapter::runtime::Env;
 
 use crate::chunk::Record;
@@ -18,7 +18,7 @@ const LAG_MAX: Duration = Duration::from_secs(11);
 pub(super) struct Schemas {
     decoder: Decoder,
     /// These were waited for in vain.
-    missing: RefCell<BTreeSet<SchemaId>>,
+    missing: RefCell<BTreeSet<Wanted>>,
     pub(super) is_unavailable: Cell<bool>,
 }
 
@@ -28,6 +28,18 @@ fn fields<'a>(record: &'a Record<'_>) -> impl Iterator<Item = (Field<'a>, bool)>
     let [key, value] = record.fields();
     let key = key.map(|it| (it, value.is_none() || !it.is_ambiguous()));
     key.into_iter().chain(value.map(|it| (it, true)))
+}
+
+/// Whether a field has become JSON. Fails with the reason why it is invalid.
+pub(super) fn is_decoded(
+    outcome: Result<Decoded, Wanted>,
+    field: Field<'_>,
+) -> Result<bool, String> {
+    let missing = |it: Wanted| Decoded::Failed(Error::NotFound(format!("schema {}", it.id)));
+    match outcome.unwrap_or_else(missing) {
+        Decoded::Failed(error) => Err(format!("failed to decode the {}: {error}", field.role)),
+        decoded => Ok(decoded == Decoded::Json),
+    }
 }
 
 impl Schemas {
@@ -49,13 +61,14 @@ impl Schemas {
                         self.is_unavailable.set(true);
                         return Err(error.into());
                     }
-                    Some(Error::NotFound(_)) if is_needed => awaited.extend(field.schema_id()),
+                    Some(Error::NotFound(_)) if is_needed => awaited.extend(decoder.wanted(field)),
                     _ => {}
                 }
             }
             if awaited.is_subset(&self.missing.borrow()) || !retry.again().await {
                 self.missing.borrow_mut().extend(awaited);
                 self.is_unavailable.set(false);
+                decoder.take_warning().inspect(|it| print_diagnostic(it));
                 return Ok(decoder);
             }
         }

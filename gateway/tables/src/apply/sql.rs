@@ -3,144 +3,185 @@
 
 use gateway_commands::output::joined;
 
-use super::upsert::Column;
+use super::columns::Column;
+use super::upsert::Run;
+use super::values::Base;
 use crate::database::quote;
 
-impl Column {
-    fn is_hstore(&self) -> bool {
-        self.sql_type.trim_end_matches("[]").rsplit('.').next() == Some("hstore")
-    }
+/// PostgreSQL moves a row's largest value out of line while the row exceeds about twice this size.
+const TOASTED_ROW_BYTES: usize = 1_000;
 
-    /// The column's value, from field `number` of a record set.
-    fn value(&self, number: usize) -> String {
-        let (field, sql_type) = (format!("c{number}"), self.sql_type.as_str());
-        let hstore = |sql_type: &str, json: &str| {
-            format!(
-                "(SELECT coalesce({sql_type}(array_agg(key), array_agg(value)), '') \
-                 FROM json_each_text({json}) HAVING {json} IS NOT NULL)"
-            )
-        };
-        if let Some(element) = sql_type.strip_suffix("[]").filter(|_| self.is_hstore()) {
-            format!(
-                "(SELECT ARRAY(SELECT {} FROM json_array_elements_text({field}) a (e)) \
-                 WHERE {field} IS NOT NULL)",
-                hstore(element, "e::json")
-            )
-        } else if self.is_hstore() {
-            hstore(sql_type, &field)
-        } else if self.is_required && ["json", "jsonb"].contains(&sql_type) {
-            format!("coalesce({field}, 'null')")
-        } else {
-            field
-        }
-    }
-}
-
-/// Joins the results of `each`, which gets a column's number, its quoted name and the column.
-fn list(columns: &[&Column], each: fn(usize, &str, &Column) -> String) -> String {
-    let items = (columns.iter().enumerate()).map(|(n, it)| each(n, &quote(&it.name), it));
-    items.collect::<Vec<_>>().join(", ")
-}
-
-fn record_set(parameter: u8, columns: &[&Column]) -> String {
-    let definitions = list(columns, |_, name, it| {
-        let sql_type = if it.is_hstore() { "json" } else { &it.sql_type };
-        format!("{name} {sql_type}")
-    });
-    format!("json_to_recordset(${parameter}::json) AS ({definitions})")
-}
-
-/// Deletes the rows whose keys are in the JSON array $1.
-pub(super) fn delete_sql(table: &str, columns: &[Column]) -> String {
-    let key = key_columns(columns);
-    let (names, keys) = (names(&key), record_set(1, &key));
-    format!("DELETE FROM {table} WHERE ({names}) IN (SELECT * FROM {keys})")
-}
-
-/// Upserts the last row of each key in the JSON array $3, unless $1 has a later tombstone.
-pub(super) fn upsert_sql(table: &str, columns: &[Column], fields: &[bool]) -> String {
-    let key = key_columns(columns);
-    let given = columns
-        .iter()
-        .zip(fields)
-        .filter_map(|(it, has_field)| has_field.then_some(it));
-    let mut others: Vec<_> = given.filter(|it| !it.is_key && !it.is_generated).collect();
-    let all = [key.as_slice(), &others].concat();
-    let stored = all.iter().enumerate().filter(|(_, it)| !it.is_generated);
-    let (key_names, names) = (
-        names(&key),
-        joined(stored.clone().map(|(_, it)| quote(&it.name)), ", "),
-    );
-    let [key_aliases, aliases] = [&key, &all].map(|it| list(it, |n, _, _| format!("c{n}")));
-    let values = joined(stored.map(|(n, it)| it.value(n)), ", ");
-    let row_key = list(&key, |n, _, _| format!("r.c{n}"));
-    others.retain(|it| !it.is_identity);
-    let action = match list(&others, |_, name, _| format!("{name} = excluded.{name}")) {
-        assignments if assignments.is_empty() => "NOTHING".to_owned(),
-        assignments => format!("UPDATE SET {assignments}"),
-    };
-    let (tombstones, rows) = (record_set(1, &key), record_set(3, &all));
-    format!(
-        "INSERT INTO {table} AS target ({names}) OVERRIDING SYSTEM VALUE SELECT {values} FROM (
-            SELECT DISTINCT ON ({key_aliases}) *
-            FROM ROWS FROM ({rows}, unnest($4)) r ({aliases}, n)
-            ORDER BY {key_aliases}, n DESC
-        ) r WHERE NOT EXISTS (
-            SELECT FROM ROWS FROM ({tombstones}, unnest($2)) d ({key_aliases}, n)
-            WHERE ({key_aliases}) = ({row_key}) AND d.n > r.n
-        ) ON CONFLICT ({key_names}) DO {action}"
-    )
-}
-
-/// Updates rows to the last version of each in the JSON array $3. Selects one that is missing.
-pub(super) fn update_sql(table: &str, columns: &[Column], fields: &[bool]) -> String {
-    let key = key_columns(columns);
-    let given = columns
-        .iter()
-        .zip(fields)
-        .filter(|(it, has_field)| **has_field && !it.is_key && !it.is_generated && !it.is_identity);
-    let all: Vec<_> = key.iter().copied().chain(given.map(|it| it.0)).collect();
-    let [key_aliases, aliases] = [&key, &all].map(|it| list(it, |n, _, _| format!("c{n}")));
-    let (row_key, own_key) = (
-        list(&key, |n, _, _| format!("r.c{n}")),
-        list(&key, |_, name, _| format!("t.{name}")),
-    );
-    let changed = all.iter().enumerate().skip(key.len());
-    let update = match joined(
-        changed.map(|(n, it)| format!("{} = r.c{n}", quote(&it.name))),
+/// Joins the results of `each`, which gets a column's alias, its quoted name and the column.
+fn list(columns: &[&Column], each: fn(&str, &str, &Column) -> String) -> String {
+    joined(
+        columns
+            .iter()
+            .map(|it| each(&it.alias, &quote(&it.name), it)),
         ", ",
-    ) {
-        _ if all.len() == key.len() => "SELECT".to_owned(),
-        set => format!(
-            "UPDATE {table} t SET {set} FROM fencepost_rows r WHERE ({own_key}) = ({row_key})"
-        ),
-    };
-    let (values, rows) = (list(&all, |n, _, it| it.value(n)), record_set(3, &all));
-    format!(
-        "WITH fencepost_rows ({aliases}) AS (
-            SELECT DISTINCT ON ({key_aliases}) {values}
-            FROM ROWS FROM ({rows}, unnest($4)) r ({aliases}, n) ORDER BY {key_aliases}, n DESC
-        ), fencepost_update AS ({update})
-        SELECT FROM fencepost_rows r
-        WHERE NOT EXISTS (SELECT FROM {table} t WHERE ({own_key}) = ({row_key})) LIMIT 1"
     )
-}
-
-fn key_columns(columns: &[Column]) -> Vec<&Column> {
-    columns.iter().filter(|it| it.is_key).collect()
 }
 
 fn names(columns: &[&Column]) -> String {
     list(columns, |_, name, _| name.to_owned())
 }
 
+fn aliases(columns: &[&Column]) -> String {
+    list(columns, |alias, _, _| alias.to_owned())
+}
+
+fn key_columns(columns: &[Column]) -> Vec<&Column> {
+    columns.iter().filter(|it| it.is_key).collect()
+}
+
+/// The columns of a run's upserts.
+fn given<'a>(columns: &'a [Column], fields: &[bool]) -> Vec<&'a Column> {
+    let has_field = |index: usize| fields.get(index) == Some(&true);
+    let all = columns.iter().enumerate();
+    all.filter_map(|(index, it)| (it.is_key || has_field(index)).then_some(it))
+        .collect()
+}
+
+/// The objects of a parameter, with the aliases of `columns`, and their numbers as `n`.
+fn rows(parameter: u8, columns: &[&Column]) -> String {
+    let fields = list(columns, |alias, _, it| match it.of.unrestricted() {
+        Some(unrestricted) => format!("{alias} {unrestricted}"),
+        // A field of type `json` would take a string as it is, and never be a JSON null.
+        None if it.of.base == Base::Json => format!("{alias} text"),
+        None => format!("{alias} {}", it.sql_type),
+    });
+    let values = list(columns, |alias, _, it| {
+        let cast = format!("{alias}::{}", it.sql_type);
+        match it.of.unrestricted().filter(|_| !it.allows_loss) {
+            // Invalid input is the only way to raise an error here.
+            Some(unrestricted) => format!(
+                "CASE WHEN {cast}::{unrestricted} <> {alias} THEN concat({alias}, ' would lose \
+                 digits; see --allow-loss')::{} ELSE {cast} END AS {alias}",
+                it.sql_type
+            ),
+            None => format!("{cast} AS {alias}"),
+        }
+    });
+    format!(
+        "(SELECT {values}, unnest AS n FROM ROWS FROM (
+            json_to_recordset(${parameter}::json) AS ({fields}), unnest(${})) r)",
+        parameter + 1
+    )
+}
+
+/// The last version of each row in $3.
+fn last_rows(key: &[&Column], all: &[&Column]) -> String {
+    let key = aliases(key);
+    let rows = rows(3, all);
+    format!("(SELECT DISTINCT ON ({key}) * FROM {rows} r ORDER BY {key}, n DESC)")
+}
+
+/// Deletes the rows whose keys are in $1.
+pub(super) fn delete_sql(table: &str, columns: &[Column]) -> String {
+    let key = key_columns(columns);
+    let names = names(&key);
+    let aliases = aliases(&key);
+    let keys = rows(1, &key);
+    format!("DELETE FROM {table} WHERE ({names}) IN (SELECT {aliases} FROM {keys} d)")
+}
+
+fn updatable<'a>(all: &[&'a Column]) -> Vec<&'a Column> {
+    let updatable = all.iter().filter(|it| !it.is_key && !it.is_identity);
+    updatable.copied().collect()
+}
+
+/// Upserts the last row of each key in $3, unless $1 has a later tombstone.
+pub(super) fn upsert_sql(table: &str, columns: &[Column], fields: &[bool]) -> String {
+    let key = key_columns(columns);
+    let all = given(columns, fields);
+    let stored: Vec<_> = all.iter().copied().filter(|it| !it.is_generated).collect();
+    let action = match list(&updatable(&all), |_, name, _| {
+        format!("{name} = excluded.{name}")
+    }) {
+        assignments if assignments.is_empty() => "NOTHING".to_owned(),
+        assignments => format!("UPDATE SET {assignments}"),
+    };
+    let key_names = names(&key);
+    let names = names(&stored);
+    let values = aliases(&stored);
+    let key_aliases = aliases(&key);
+    let row_key = list(&key, |alias, _, _| format!("r.{alias}"));
+    let tombstones = rows(1, &key);
+    let rows = last_rows(&key, &all);
+    format!(
+        "INSERT INTO {table} AS target ({names}) OVERRIDING SYSTEM VALUE
+        SELECT {values} FROM {rows} r WHERE NOT EXISTS (
+            SELECT FROM {tombstones} d WHERE ({key_aliases}) = ({row_key}) AND d.n > r.n
+        ) ON CONFLICT ({key_names}) DO {action}"
+    )
+}
+
+/// Updates rows to the last version of each in $3. Selects one that is missing.
+pub(super) fn update_sql(table: &str, columns: &[Column], fields: &[bool]) -> String {
+    let key = key_columns(columns);
+    let all = given(columns, fields);
+    let is_same = format!(
+        "({}) = ({})",
+        list(&key, |_, name, _| format!("t.{name}")),
+        list(&key, |alias, _, _| format!("r.{alias}"))
+    );
+    let update = match list(&updatable(&all), |alias, name, _| {
+        format!("{name} = r.{alias}")
+    }) {
+        set if set.is_empty() => "SELECT".to_owned(),
+        set => format!("UPDATE {table} t SET {set} FROM fencepost_rows r WHERE {is_same}"),
+    };
+    format!(
+        "WITH fencepost_rows AS {}, fencepost_update AS ({update})
+        SELECT FROM fencepost_rows r WHERE NOT EXISTS (SELECT FROM {table} t WHERE {is_same})
+        LIMIT 1",
+        last_rows(&key, &all)
+    )
+}
+
+/// Selects the alias of a column whose change could leave a wrong value: a new identity, or a null
+/// that may stand for the large value before it. `None` if the run can have no such change.
+pub(super) fn unsafe_change_sql(table: &str, columns: &[Column], run: &Run) -> Option<String> {
+    let key = key_columns(columns);
+    let mut watched = given(columns, &run.fields);
+    watched.retain(|it| {
+        !it.is_key
+            && ((it.is_identity && !it.allows_loss) || (run.has_doubtful_nulls && it.doubts_null()))
+    });
+    let large = TOASTED_ROW_BYTES / columns.len();
+    let cases = watched.iter().map(
+        |Column {
+             alias, is_identity, ..
+         }| {
+            let condition = if *is_identity {
+                format!("{alias} <> lag({alias}) OVER w")
+            } else {
+                format!("{alias} IS NULL AND lag(pg_column_size({alias})) OVER w > {large}")
+            };
+            format!("WHEN {condition} THEN '{alias}'")
+        },
+    );
+    let cases = Some(joined(cases, " ")).filter(|it| !it.is_empty())?;
+    let all = [&key[..], &watched].concat();
+    let key_names = names(&key);
+    let key_aliases = aliases(&key);
+    let rows = rows(3, &all);
+    Some(format!(
+        "WITH fencepost_rows AS {rows} SELECT alias FROM (
+            SELECT CASE {cases} END FROM (
+                TABLE fencepost_rows UNION ALL SELECT {}, -1 FROM {table}
+                WHERE ({key_names}) IN (SELECT {key_aliases} FROM fencepost_rows)
+            ) versions WINDOW w AS (PARTITION BY {key_aliases} ORDER BY n)
+        ) found (alias) WHERE alias IS NOT NULL LIMIT 1",
+        names(&all)
+    ))
+}
+
 /// The keys of all records of a run.
 fn run_keys(key: &[&Column]) -> String {
-    format!(
-        "SELECT * FROM {} UNION ALL SELECT * FROM {}",
-        record_set(1, key),
-        record_set(3, key)
-    )
+    let named = list(key, |alias, name, _| format!("{alias} AS {name}"));
+    let deletes = rows(1, key);
+    let upserts = rows(3, key);
+    format!("SELECT {named} FROM {deletes} d UNION ALL SELECT {named} FROM {upserts} r")
 }
 
 /// Finds a key that has two spellings in the run and the table; `None` if its types have only one.
@@ -182,9 +223,9 @@ pub(super) fn move_sql(from: &str, to: &str, columns: &[Column], of_run: bool) -
 /// Converts one column of the rows in $1.
 pub(super) fn conversion_sql(column: &Column) -> String {
     format!(
-        "SELECT {} IS NULL FROM ROWS FROM ({}) r (c0)",
-        column.value(0),
-        record_set(1, &[column])
+        "SELECT {} IS NULL FROM {} r",
+        column.alias,
+        rows(1, &[column])
     )
 }
 
@@ -198,7 +239,7 @@ fn key_json(key: &[&Column]) -> String {
 /// Selects a row's key, and a hash for each column. It is zero unless `fields` would set that.
 pub(super) fn key_and_hashes(columns: &[Column], fields: &[bool]) -> String {
     let hashes = columns.iter().zip(fields).map(|(it, has_field)| {
-        if *has_field && !it.is_generated && !it.is_identity {
+        if *has_field && !it.is_generated && !(it.is_identity && it.allows_loss) {
             format!(
                 "int8send(hashtextextended(ROW({})::text, 0))",
                 quote(&it.name)
@@ -217,26 +258,16 @@ pub(super) fn key_and_hashes(columns: &[Column], fields: &[bool]) -> String {
 /// The number, key and hashes of each record of a run.
 pub(super) fn run_hashes_sql(columns: &[Column], fields: &[bool]) -> String {
     let key = key_columns(columns);
-    let given: Vec<_> = columns
-        .iter()
-        .zip(fields)
-        .filter(|(it, has_field)| it.is_key || **has_field)
-        .map(|it| it.0)
-        .collect();
     let select = |parameter: u8, columns: &[&Column], what: String| {
-        let (aliases, values) = (
-            list(columns, |n, _, _| format!("c{n}")),
-            list(columns, |n, name, it| format!("{} AS {name}", it.value(n))),
-        );
-        let (rows, numbers) = (record_set(parameter, columns), parameter + 1);
+        let values = list(columns, |alias, name, _| format!("r.{alias} AS {name}"));
         format!(
-            "SELECT r.n, h.* FROM ROWS FROM ({rows}, unnest(${numbers})) r ({aliases}, n),
-                LATERAL (SELECT {what} FROM (SELECT {values}) t) h"
+            "SELECT r.n, h.* FROM {} r, LATERAL (SELECT {what} FROM (SELECT {values}) t) h",
+            rows(parameter, columns)
         )
     };
     format!(
         "{} UNION ALL {} ORDER BY 1",
         select(1, &key, key_json(&key) + ", ''::bytea"),
-        select(3, &given, key_and_hashes(columns, fields))
+        select(3, &given(columns, fields), key_and_hashes(columns, fields))
     )
 }

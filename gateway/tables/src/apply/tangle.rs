@@ -4,9 +4,10 @@
 use gateway_client::remote::ClusterClient;
 use gateway_commands::output::Failure;
 
+use super::columns::columns;
 use super::positions::Positions;
 use super::sql::move_sql;
-use super::writer::{WriteError, Writer, columns};
+use super::writer::{WriteError, Writer};
 use crate::chunk::Offsets;
 use crate::reader::{bounds, offsets, read};
 

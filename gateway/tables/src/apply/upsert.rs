@@ -1,27 +1,14 @@
-//! Turns JSON records into runs of upserts and deletes. It reads only the field names:
-//! PostgreSQL converts the values and compares the keys. No I/O.
+//! Turns records into runs of upserts and deletes. No I/O.
 
-use std::borrow::Cow;
-use std::fmt;
+use gateway_schemas::{ConnectSchemas, Decoder, KeyFormat};
 
-use serde::de::{IgnoredAny, MapAccess, Visitor};
-use serde::{Deserialize, Deserializer as _};
+use super::columns::Column;
+use super::envelope::{Buffers, Nulls, Row, Unwrapper};
+use super::fields::Fields;
+use super::values::{Base, Origin, Source, ValueArgs};
+use crate::chunk::{Record, check_decoded_size};
 
-use crate::chunk::{Record, put_json};
-
-#[derive(Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "a row of the catalog")]
-pub(super) struct Column {
-    pub(super) name: String,
-    pub(super) sql_type: String,
-    pub(super) is_key: bool,
-    pub(super) is_generated: bool,
-    /// `GENERATED ALWAYS AS IDENTITY`, which can be inserted but not updated.
-    pub(super) is_identity: bool,
-    pub(super) is_required: bool,
-}
-
-/// JSON objects, and the number of each one's record in its run.
+/// JSON objects, and the number of each one's record.
 #[derive(Debug, Default)]
 pub(super) struct Objects {
     elements: Vec<u8>,
@@ -29,13 +16,31 @@ pub(super) struct Objects {
 }
 
 impl Objects {
-    /// Returns the buffer to which the next object must be appended.
-    fn begin(&mut self, number: i32) -> &mut Vec<u8> {
-        if !self.numbers.is_empty() {
-            self.elements.push(b',');
+    /// Appends an object with the columns that `json_of` has. Returns its size.
+    fn push<'a>(
+        &mut self,
+        number: i32,
+        columns: &[Column],
+        json_of: impl Fn(usize) -> Option<&'a [u8]>,
+    ) -> usize {
+        let out = &mut self.elements;
+        let start = out.len();
+        let mut separator: &[u8] = if self.numbers.is_empty() {
+            b"{\""
+        } else {
+            b",{\""
+        };
+        for (index, column) in columns.iter().enumerate() {
+            if let Some(json) = json_of(index) {
+                for part in [separator, column.alias.as_bytes(), b"\":", json] {
+                    out.extend_from_slice(part);
+                }
+                separator = b",\"";
+            }
         }
+        out.push(b'}');
         self.numbers.push(number);
-        &mut self.elements
+        out.len() - start
     }
 
     pub(super) fn json(&self) -> String {
@@ -43,207 +48,224 @@ impl Objects {
     }
 }
 
-/// Consecutive records whose values have the same fields.
+/// Consecutive records whose values have the same fields. Its deletes come before its upserts.
 #[derive(Debug, Default)]
 pub(super) struct Run {
     /// Whether the values have a field, for each column.
     pub(super) fields: Vec<bool>,
     /// Whether the values are partial. Such a run has no deletes.
     pub(super) is_partial: bool,
+    /// Whether one of its nulls may stand for an unchanged large value.
+    pub(super) has_doubtful_nulls: bool,
     pub(super) upserts: Objects,
     pub(super) deletes: Objects,
 }
 
-/// Notes which columns a JSON object has fields for, and passes on the other fields' names.
-struct Fields<'a, F>(&'a [Column], &'a mut [bool], F);
+/// A record whose key was not its row's primary key. Tombstones may then name other rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Stray {
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+}
 
-impl<'de, F: FnMut(Cow<'de, str>)> Visitor<'de> for Fields<'_, F> {
-    type Value = ();
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Rules<'a> {
+    pub(super) columns: &'a [Column],
+    pub(super) args: &'a ValueArgs,
+    pub(super) ignores_unknown: bool,
+    /// Whether a run ends where a delete follows an upsert.
+    pub(super) keeps_order: bool,
+    pub(super) stray: Option<Stray>,
+}
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
+#[derive(Debug)]
+pub(super) struct Runs {
+    pub(super) all: Vec<Run>,
+    /// The first one, unless there was one before.
+    pub(super) new_stray: Option<Stray>,
+}
 
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self::Value, A::Error> {
-        #[derive(Deserialize)]
-        struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
-        self.1.fill(false);
-        while let Some((Name(name), IgnoredAny)) = map.next_entry()? {
-            match self.0.iter().position(|it| it.name == name) {
-                Some(index) => self.1[index] = true,
-                None => self.2(name),
-            }
-        }
-        Ok(())
+/// The first record that cannot be converted.
+#[derive(Debug)]
+pub(super) struct Invalid {
+    pub(super) index: usize,
+    pub(super) reason: String,
+}
+
+impl Invalid {
+    /// The records after it, itself, and those before it, for a stack. None is empty.
+    pub(super) fn isolate<'a, T>(
+        &self,
+        records: &'a [T],
+    ) -> impl Iterator<Item = &'a [T]> + use<'a, T> {
+        let (before, rest) = records.split_at(self.index);
+        let parts = [&rest[1..], &rest[..1], before];
+        parts.into_iter().filter(|it| !it.is_empty())
     }
 }
 
-impl<'de, F: FnMut(Cow<'de, str>)> Fields<'_, F> {
-    fn scan(self, json: &'de str) -> serde_json::Result<()> {
-        let mut parser = serde_json::Deserializer::from_str(json);
-        parser.deserialize_map(self)?;
-        parser.end()
-    }
+struct Builder<'a> {
+    rules: Rules<'a>,
+    runs: Vec<Run>,
+    key: Fields,
+    value: Fields,
 }
 
-fn missing_key<'a>(columns: &'a [Column], fields: &[bool]) -> Option<&'a str> {
-    let missing = columns.iter().zip(fields).find(|it| it.0.is_key && !it.1);
-    missing.map(|it| it.0.name.as_str())
-}
-
-const DEBEZIUM_ADVICE: &str = "use Debezium's ExtractNewRecordState transformation with \
-    delete.tombstone.handling.mode=tombstone, or in older versions drop.tombstones=false";
-
-/// Whether Debezium's `rewrite` mode has turned a deletion into this value.
-fn is_rewritten_deletion(value: &str) -> bool {
-    #[derive(Deserialize)]
-    struct Rewritten<'a> {
-        #[serde(rename = "__deleted")]
-        deleted: &'a str,
-    }
-    serde_json::from_str(value).is_ok_and(|it: Rewritten<'_>| it.deleted == "true")
-}
-
-/// Why skipping a value's `unknown` fields would drop the row's own data, if it would.
-fn wrong_form(
-    value: &str,
-    columns: &[Column],
-    fields: &[bool],
-    unknown: &[Cow<'_, str>],
-) -> Option<String> {
-    fn lower(name: &str) -> impl Iterator<Item = char> {
-        name.chars().flat_map(char::to_lowercase)
-    }
-    let first = unknown.first()?;
-    let columns_with = |has_field: bool| {
-        let all = columns.iter().zip(fields);
-        all.filter_map(move |(column, it)| (*it == has_field).then_some(column))
+/// `decoder` has their schemas.
+pub(super) fn runs(
+    decoder: &Decoder,
+    rules: Rules<'_>,
+    records: &[Record<'_>],
+) -> Result<Runs, Invalid> {
+    let schemas = ConnectSchemas::new(rules.ignores_unknown);
+    let mut unwrapper =
+        Unwrapper::new(decoder.clone(), rules.columns, schemas, rules.args.debezium);
+    let mut builder = Builder {
+        rules,
+        runs: Vec::new(),
+        key: Fields::default(),
+        value: Fields::default(),
     };
-    let is_unknown = |name: &str| unknown.iter().any(|it| it == name);
-    if is_unknown("__deleted") && is_rewritten_deletion(value) {
-        return Some(format!(
-            "the value is a deletion, not a row; {DEBEZIUM_ADVICE}"
-        ));
-    }
-    for Column { name, .. } in columns_with(false).filter(|it| !it.is_generated && !it.is_key) {
-        if let Some(field) = unknown.iter().find(|it| lower(it).eq(lower(name))) {
-            return Some(format!(
-                "the field {field:?} differs in case from the column {name:?}; rename one of them"
-            ));
-        }
-    }
-    if fields.contains(&true) && columns_with(true).all(|it| it.is_key) {
-        let object: serde_json::Value = serde_json::from_str(value).ok()?;
-        let holds_row = |name: &&Cow<'_, str>| {
-            columns_with(false).any(|it| object[&***name].get(&it.name).is_some())
+    let mut buffers = <[Buffers; 2]>::default();
+    let mut bytes = 0;
+    let mut add = |number, record| {
+        let row = unwrapper.row(record, &mut buffers)?;
+        bytes += match row.value {
+            Some(value) => builder.upsert(number, record, row, value)?,
+            None => builder.delete(number, record, row)?,
         };
-        return unknown.iter().find(holds_row).map(|name| {
-            format!("the value is an envelope with the row in {name:?}; send a flat object")
-        });
+        check_decoded_size(bytes)
+    };
+    for (number, (index, record)) in (0..).zip(records.iter().enumerate()) {
+        add(number, record).map_err(|reason| Invalid { index, reason })?;
     }
-    (!fields.contains(&true)).then(|| {
-        format!(
-            "none of the value's fields, such as {first:?}, is a column; add the columns, or send \
-             the row as a flat object with their exact names"
-        )
+    Ok(Runs {
+        all: builder.runs,
+        new_stray: builder.rules.stray.filter(|_| rules.stray.is_none()),
     })
 }
 
-/// Decodes UTF-8, without the byte order mark that the first line of a file may have.
-pub(super) fn text<'a>(bytes: &'a [u8], what: &str) -> Result<&'a str, String> {
-    if bytes.starts_with(&[0]) {
-        return Err(format!(
-            "the {what} is binary; see --schema-registry and --key-format"
-        ));
+/// The last run, or a new one unless that `fits`.
+fn open_run(runs: &mut Vec<Run>, fits: impl Fn(&Run) -> bool) -> &mut Run {
+    if !runs.last().is_some_and(fits) {
+        runs.push(Run::default());
     }
-    let text = str::from_utf8(bytes).map_err(|_| format!("the {what} is not UTF-8"))?;
-    Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
+    let last = runs.len() - 1;
+    &mut runs[last]
 }
 
-/// Appends a record's key as a JSON object that has all columns of the primary key.
-fn put_key(
-    out: &mut Vec<u8>,
-    columns: &[Column],
-    scratch: &mut [bool],
-    key: Option<&[u8]>,
-) -> Result<(), String> {
-    let key = key.ok_or("the record has no key, and no value with the primary key's fields")?;
-    let (key, mut key_columns) = (text(key, "key")?, columns.iter().filter(|it| it.is_key));
-    if key.trim_start().starts_with('{') && Fields(columns, scratch, drop).scan(key).is_ok() {
-        if let Some(name) = missing_key(columns, scratch) {
-            return Err(format!("the key has no field {name:?}"));
-        }
-        out.extend_from_slice(key.trim().as_bytes());
-    } else if let (Some(column), None) = (key_columns.next(), key_columns.next()) {
-        out.push(b'{');
-        put_json(out, &column.name);
-        out.push(b':');
-        if key.starts_with('"') && serde_json::from_str::<IgnoredAny>(key).is_ok() {
-            out.extend_from_slice(key.as_bytes());
-        } else {
-            put_json(out, &key);
-        }
-        out.push(b'}');
-    } else {
-        return Err("the key is not a JSON object, but the primary key has several columns".into());
+impl Builder<'_> {
+    fn read_key(&mut self, key: Result<Option<Source<'_>>, String>) -> Result<(), String> {
+        let key =
+            key?.ok_or("the record has no key, and no value with the primary key's fields")?;
+        self.key.read_key(self.rules.columns, key)
     }
-    Ok(())
-}
 
-/// Takes the first run from `records`. Fails with the reason why one of them is invalid.
-/// A run's deletes come before its upserts. With `keeps_order`, it ends where its records differ.
-pub(super) fn next_run(
-    columns: &[Column],
-    records: &mut &[Record<'_>],
-    ignores_unknown: bool,
-    keeps_order: bool,
-) -> Result<Run, String> {
-    let (mut run, mut fields) = (Run::default(), vec![false; columns.len()]);
-    let mut unknown = Vec::new();
-    for (number, record) in (0..).zip(*records) {
-        if number > 0 && run.is_partial != record.is_partial {
-            break;
+    fn delete(&mut self, number: i32, record: &Record<'_>, row: Row<'_>) -> Result<usize, String> {
+        self.read_key(row.key)?;
+        let Rules {
+            columns,
+            args,
+            keeps_order,
+            stray,
+            ..
+        } = self.rules;
+        if let Some(Stray { partition, offset }) = stray
+            && record.key.is_some()
+            && !args.trust_tombstones
+        {
+            return Err(format!(
+                "the key of offset {offset} in partition {partition} did not match its row's \
+                 primary key, so this record could delete another row; if the keys of deletions \
+                 are primary keys, pass --trust-tombstones"
+            ));
         }
-        run.is_partial = record.is_partial;
-        if let Some(value) = record.value {
-            let value = text(value, "value")?.trim();
-            if value.is_empty() {
-                return Err("the value is empty, but not null".to_owned());
-            }
-            unknown.clear();
-            let scanned = Fields(columns, &mut fields, |name| unknown.push(name)).scan(value);
-            scanned.map_err(|it| format!("the value is not a JSON object: {it}"))?;
-            if let Some(reason) = wrong_form(value, columns, &fields, &unknown) {
-                return Err(reason);
-            }
-            if let (Some(name), false) = (unknown.last(), ignores_unknown) {
-                return Err(format!(
-                    "the table has no column {name:?}; add it, or pass --ignore-unknown-fields"
-                ));
-            }
-            if run.fields.is_empty() {
-                run.fields.clone_from(&fields);
-            } else if run.fields != fields {
-                break;
-            }
-            let out = run.upserts.begin(number);
-            if missing_key(columns, &fields).is_none() {
-                out.extend_from_slice(value.as_bytes());
-            } else {
-                put_key(out, columns, &mut fields, record.key)?;
-                if run.fields.contains(&true) {
-                    // Merges both objects. Of two fields with one name, PostgreSQL takes the last.
-                    out.pop();
-                    out.push(b',');
-                    out.extend_from_slice(&value.as_bytes()[1..]);
-                }
-            }
-        } else if keeps_order && !run.fields.is_empty() {
-            break;
-        } else {
-            put_key(run.deletes.begin(number), columns, &mut fields, record.key)?;
-        }
-        *records = &records[1..];
+        let run = open_run(&mut self.runs, |it| {
+            !it.is_partial && (!keeps_order || it.fields.is_empty())
+        });
+        let json_of = |index: usize| columns[index].is_key.then(|| self.key.get(index))?;
+        Ok(run.deletes.push(number, columns, json_of))
     }
-    Ok(run)
+
+    fn upsert(
+        &mut self,
+        number: i32,
+        record: &Record<'_>,
+        row: Row<'_>,
+        value: Source<'_>,
+    ) -> Result<usize, String> {
+        let Rules {
+            columns,
+            ignores_unknown,
+            ..
+        } = self.rules;
+        self.value.read_value(columns, value, ignores_unknown)?;
+        let is_stray = if self.value.missing_key(columns).is_some() {
+            self.read_key(row.key)?;
+            !self.key.is_key_of(&self.value, columns)
+        } else {
+            self.rules.stray.is_none()
+                && !matches!(row.key, Ok(None | Some(Source { json: "", .. })))
+                && !self.is_own_key(row.key)
+                && !self.is_own_binary_key(record)
+        };
+        if is_stray && self.rules.stray.is_none() {
+            let Record {
+                partition, offset, ..
+            } = *record;
+            self.rules.stray = Some(Stray { partition, offset });
+        }
+        let key = &self.key;
+        let value = &self.value;
+        let is_doubtful =
+            |it: &(usize, &Column)| value.get(it.0) == Some(b"null") && it.1.doubts_null();
+        let doubtful = (row.nulls != Nulls::Certain)
+            .then(|| columns.iter().enumerate().find(is_doubtful))
+            .flatten();
+        if let Some((_, column)) = doubtful.filter(|_| row.nulls == Nulls::OfNewKey) {
+            return Err(format!(
+                "column {:?}: after a change of key, Debezium sends null for a large value too; \
+                 set REPLICA IDENTITY FULL on the source, and pass {}",
+                column.name,
+                column.flag("--allow-loss", "")
+            ));
+        }
+        let run = open_run(&mut self.runs, |it| {
+            it.is_partial == value.is_partial
+                && (it.fields.is_empty() || it.fields == value.are_given)
+        });
+        if run.fields.is_empty() {
+            run.fields.clone_from(&value.are_given);
+            run.is_partial = value.is_partial;
+        }
+        run.has_doubtful_nulls |= doubtful.is_some();
+        let json_of = |index: usize| {
+            (value.get(index)).or_else(|| columns[index].is_key.then(|| key.get(index))?)
+        };
+        Ok(run.upserts.push(number, columns, json_of))
+    }
+
+    fn is_own_key(&mut self, key: Result<Option<Source<'_>>, String>) -> bool {
+        self.read_key(key).is_ok() && self.key.is_key_of(&self.value, self.rules.columns)
+    }
+
+    /// A key that needs `--key-format` is no reason to reject tombstones once that is given.
+    fn is_own_binary_key(&mut self, record: &Record<'_>) -> bool {
+        let is_uuid = |it: &Column| it.is_key && it.of.base == Base::Uuid;
+        let has_uuid = self.rules.columns.iter().any(is_uuid);
+        let format = if has_uuid {
+            KeyFormat::Uuid
+        } else {
+            KeyFormat::Integer
+        };
+        let Some(json) = record.key.and_then(|it| format.json(it)) else {
+            return false;
+        };
+        self.is_own_key(Ok(Some(Source {
+            json: &json,
+            origin: Origin::Plain,
+            is_debezium: false,
+            typed: None,
+        })))
+    }
 }

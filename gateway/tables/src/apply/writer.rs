@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 
 use futures_util::SinkExt as _;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join3};
 use gateway_commands::output::{Failure, print_diagnostic};
 use gateway_schemas::Decoder;
 use serde_json::value::RawValue;
@@ -13,12 +13,12 @@ use store_adapter::postgres::Session;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Error, Row};
 
-use super::decode::Converted;
+use super::columns::{Column, columns};
 use super::positions::Positions;
-use super::upsert::{self, Column, Run};
+use super::upsert::{self, Invalid, Rules, Run, Runs};
 use super::{Applier, log, sql};
 use crate::chunk::{Chunk, Offsets, Record};
-use crate::database::{Table, has_state};
+use crate::database::has_state;
 
 /// SQLSTATE prefixes that blame a value: invalid data, constraints, size limits, an exception of a
 /// trigger, and the codes with which `tsvector` and the types of extensions reject input.
@@ -29,6 +29,7 @@ pub(super) enum WriteError {
     Conflict(String),
     /// A record was rejected for this reason.
     Record(String),
+    Invalid(Invalid),
     Other(Failure),
 }
 
@@ -48,26 +49,6 @@ impl From<Failure> for WriteError {
     fn from(failure: Failure) -> Self {
         Self::Other(failure)
     }
-}
-
-/// Reads the table's columns, which may change between transactions.
-pub(super) async fn columns(db: &Session, table: &Table) -> Result<Vec<Column>, Error> {
-    let sql = "SELECT attname::text, format_type(atttypid, atttypmod), attnotnull,
-            coalesce(attnum = ANY (conkey), false), attgenerated <> '', attidentity = 'a'
-        FROM pg_attribute LEFT JOIN pg_constraint ON conrelid = attrelid AND contype = 'p'
-        WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
-    let rows = db
-        .query(&db.prepare_cached(sql).await?, &[&table.oid])
-        .await?;
-    let columns = rows.iter().map(|row| Column {
-        name: row.get(0),
-        sql_type: row.get(1),
-        is_required: row.get(2),
-        is_key: row.get(3),
-        is_generated: row.get(4),
-        is_identity: row.get(5),
-    });
-    Ok(columns.collect())
 }
 
 /// Runs a statement with the parameters of a run.
@@ -100,8 +81,9 @@ impl Writer<'_> {
     pub(super) async fn check_table(&self) -> Result<(), Failure> {
         let Positions { db, table, .. } = self.positions;
         if !self.applier.args.upsert {
-            return log::encode(&columns(db, table).await?, &[]).map(drop);
+            return log::types(&columns(db, table).await?).map(drop);
         }
+        self.columns().await?;
         let temporal = "SELECT attname::text FROM pg_index JOIN pg_attribute
             ON attrelid = indrelid AND attnum = indkey[indnkeyatts - 1]
             WHERE indrelid = $1 AND indisprimary AND indisexclusion";
@@ -161,6 +143,13 @@ impl Writer<'_> {
                 .await
             {
                 Ok(()) => count.set(count.get() + records.len() as u64),
+                Err(WriteError::Invalid(invalid)) => {
+                    self.positions.db.batch_execute("ROLLBACK").await?;
+                    match records {
+                        [record] => self.set_aside(record, &invalid.reason, &ends).await?,
+                        _ => parts.extend(invalid.isolate(records)),
+                    }
+                }
                 Err(error) => {
                     let (WriteError::Record(cause) | WriteError::Conflict(cause)) = &error else {
                         return Err(error);
@@ -216,45 +205,89 @@ impl Writer<'_> {
         staging: Option<&str>,
     ) -> Result<(), WriteError> {
         let (Positions { db, table, .. }, args) = (self.positions, self.applier.args);
-        let columns = columns(db, table).await?;
-        let converted =
-            Converted::new(decoder, &columns, records, args.upsert).map_err(WriteError::Record)?;
-        if let Some(warning) = &converted.warning
-            && !self.applier.has_warned.replace(true)
-        {
-            print_diagnostic(warning);
+        if args.upsert {
+            let (columns, runs) = self.convert(decoder, records).await?;
+            if let Some(stray) = runs.new_stray {
+                self.positions.remember_stray(stray).await?;
+            }
+            self.check_partial(records, &runs).await?;
+            for run in &runs.all {
+                self.apply_run(&columns, run, staging).await?;
+            }
+        } else {
+            let rows = log::encode(decoder, &columns(db, table).await?, records)?;
+            let mut sink = pin!(db.copy_in(&log::copy_sql(&table.name)).await?);
+            sink.send(rows).await?;
+            sink.finish().await?;
         }
         if self.keeps_history {
             self.positions.remember(records).await?;
         }
-        let mut records = &converted.records(records)[..];
-        if !args.upsert {
-            let rows = log::encode(&columns, records)?;
-            let mut sink = pin!(db.copy_in(&log::copy_sql(&table.name)).await?);
-            sink.send(rows).await?;
-            return Ok(sink.finish().await.map(drop)?);
-        }
-        if !columns.iter().any(|it| it.is_key) {
-            let reason = format!("{} has no primary key", table.name);
-            return Err(WriteError::Other(Failure::Rejected(reason)));
-        }
-        // A cascade or a trigger can tell a delete before an upsert from one after it.
-        let sql = "SELECT FROM pg_trigger WHERE tgrelid = $1 AND tgname NOT LIKE 'fencepost%'";
-        let keeps_order = db
-            .execute(&db.prepare_cached(sql).await?, &[&table.oid])
-            .await?
-            > 0;
-        while !records.is_empty() {
-            let run = upsert::next_run(
-                &columns,
-                &mut records,
-                args.ignore_unknown_fields,
-                keeps_order,
-            );
-            let run = run.map_err(WriteError::Record)?;
-            self.apply_run(&columns, &run, staging).await?;
-        }
         Ok(())
+    }
+
+    /// A value that Debezium has omitted as unchanged may have been changed by a dead letter.
+    async fn check_partial(&self, records: &[Record<'_>], runs: &Runs) -> Result<(), WriteError> {
+        let partial = runs.all.iter().filter(|it| it.is_partial);
+        let numbers = partial.flat_map(|it| &it.upserts.numbers);
+        let keys: Vec<_> = numbers
+            .filter_map(|it| records[it.unsigned_abs() as usize].key)
+            .collect();
+        let Some(table) = (self.applier.dead_letters.as_ref()).filter(|_| !keys.is_empty()) else {
+            return Ok(());
+        };
+        let Positions { db, topic, .. } = self.positions;
+        let name = &table.name;
+        let sql = format!("SELECT FROM {name} WHERE topic = $1 AND key = ANY ($2) LIMIT 1");
+        if db.execute(&sql, &[&topic, &keys]).await? == 0 {
+            return Ok(());
+        }
+        Err(WriteError::Record(format!(
+            "Debezium omitted an unchanged large value, but its key has a dead letter, which may \
+             have changed it; repair the row, and delete that key from {name}"
+        )))
+    }
+
+    /// The columns, with what the flags say about them.
+    async fn columns(&self) -> Result<Vec<Column>, Failure> {
+        let Positions { db, table, .. } = self.positions;
+        let mut columns = columns(db, table).await?;
+        if !columns.iter().any(|it| it.is_key) {
+            return Err(Failure::Rejected(format!(
+                "{} has no primary key",
+                table.name
+            )));
+        }
+        self.applier.args.values.annotate(&mut columns)?;
+        Ok(columns)
+    }
+
+    async fn convert(
+        &self,
+        decoder: &Decoder,
+        records: &[Record<'_>],
+    ) -> Result<(Vec<Column>, Runs), WriteError> {
+        let Positions { db, table, .. } = self.positions;
+        let args = self.applier.args;
+        // A cascade or a trigger can tell a delete before an upsert from one after it.
+        let has_triggers = async {
+            let sql = "SELECT FROM pg_trigger WHERE tgrelid = $1 AND tgname NOT LIKE 'fencepost%'";
+            Ok(db
+                .execute(&db.prepare_cached(sql).await?, &[&table.oid])
+                .await?
+                > 0)
+        };
+        let (columns, keeps_order, stray) =
+            try_join3(self.columns(), has_triggers, self.positions.stray()).await?;
+        let rules = Rules {
+            columns: &columns,
+            args: &args.values,
+            ignores_unknown: args.ignore_unknown_fields,
+            keeps_order,
+            stray,
+        };
+        let runs = upsert::runs(decoder, rules, records).map_err(WriteError::Invalid)?;
+        Ok((columns, runs))
     }
 
     async fn apply_run(
@@ -281,9 +314,28 @@ impl Writer<'_> {
         if !run.deletes.numbers.is_empty() {
             db.execute_typed(
                 &sql::delete_sql(target, columns),
-                &[(&run.deletes.json(), Type::TEXT)],
+                &[
+                    (&run.deletes.json(), Type::TEXT),
+                    (&run.deletes.numbers, Type::INT4_ARRAY),
+                ],
             )
             .await?;
+        }
+        if let Some(sql) = sql::unsafe_change_sql(target, columns, run)
+            && let Some(row) = query_run(db, &sql, run).await?.first()
+            && let Some(column) = columns.iter().find(|it| it.alias == row.get::<_, &str>(0))
+        {
+            let problem = if column.is_identity {
+                "it is GENERATED ALWAYS, so its value cannot change; make it GENERATED BY DEFAULT"
+            } else {
+                "a null would replace a large value, but Debezium also sends that for an unchanged \
+                 one; send whole events with REPLICA IDENTITY FULL"
+            };
+            let name = &column.name;
+            let flag = column.flag("--allow-loss", "");
+            return Err(WriteError::Record(format!(
+                "column {name:?}: {problem}, or pass {flag}"
+            )));
         }
         if run.is_partial {
             if !query_run(db, &sql::update_sql(target, columns, &run.fields), run)
@@ -307,20 +359,29 @@ impl Writer<'_> {
         record: &Record<'_>,
         cause: &str,
     ) -> Result<String, Failure> {
-        let Positions { db, table, .. } = self.positions;
-        let (columns, records) = (columns(db, table).await?, [*record]);
-        let converted = Converted::new(decoder, &columns, &records, true).unwrap_or_default();
-        let value = converted.records(&records)[0]
-            .value
-            .filter(|_| self.applier.args.upsert)
+        if !self.applier.args.upsert {
+            return Ok(cause.to_owned());
+        }
+        let (columns, runs) = match self.convert(decoder, &[*record]).await {
+            Ok(converted) => converted,
+            Err(WriteError::Other(failure)) => return Err(failure),
+            Err(_) => return Ok(cause.to_owned()),
+        };
+        let json = runs
+            .all
+            .first()
+            .map(|it| it.upserts.json())
             .unwrap_or_default();
-        let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(value).unwrap_or_default();
+        let [fields]: [BTreeMap<&str, &RawValue>; 1] =
+            serde_json::from_str(&json).unwrap_or_default();
         let tests = columns.iter().map(async |column| {
-            let rows =
-                serde_json::to_string(&[BTreeMap::from([fields.get_key_value(&column.name)?])])
-                    .ok()?;
-            let error = db
-                .execute_typed(&sql::conversion_sql(column), &[(&rows, Type::TEXT)])
+            let row = format!("[{{{:?}:{}}}]", column.alias, fields.get(&*column.alias)?);
+            let parameters = [(&row as _, Type::TEXT), (&&[0][..] as _, Type::INT4_ARRAY)];
+            let sql = sql::conversion_sql(column);
+            let error = self
+                .positions
+                .db
+                .execute_typed(&sql, &parameters)
                 .await
                 .err()?;
             has_state(&error, &BAD_VALUE).then(|| format!("column {:?}: ", column.name))
@@ -372,7 +433,9 @@ impl Writer<'_> {
         self.transact(ends, insert)
             .await
             .map_err(|error| match error {
-                WriteError::Record(cause) | WriteError::Conflict(cause) => {
+                WriteError::Record(cause)
+                | WriteError::Conflict(cause)
+                | WriteError::Invalid(Invalid { reason: cause, .. }) => {
                     Failure::Report(format!("{problem}; {}: {cause}", table.name))
                 }
                 WriteError::Other(failure) => failure,

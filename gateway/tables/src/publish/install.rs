@@ -17,6 +17,7 @@ pub(super) const FORMAT: i32 = 2;
 const UPGRADE: &str = concat!(
     include_str!("sql/format2.sql"),
     include_str!("sql/catalog.sql"),
+    include_str!("sql/layout.sql"),
     include_str!("sql/capture.sql"),
     include_str!("sql/problems.sql"),
     include_str!("sql/triggers.sql"),
@@ -114,11 +115,15 @@ pub(super) async fn install_schema(
         }
         let position_topic = seed(db).await?;
         // The triggers can use the new objects only if those have the outbox's owner.
-        let is_old = "SELECT set_config('role', pg_get_userbyid(relowner), true) \
-            FROM pg_class, settings WHERE oid = 'outbox'::regclass AND version = 1";
-        if db.execute(is_old, &[]).await? > 0 {
-            db.batch_execute(UPGRADE).await?;
-        }
+        let is_old = "SELECT version = 1, set_config('role', pg_get_userbyid(relowner), true) \
+            FROM pg_class, settings WHERE oid = 'outbox'::regclass";
+        let is_old: bool = db.query_one(is_old, &[]).await?.get(0);
+        db.batch_execute(if is_old {
+            UPGRADE
+        } else {
+            include_str!("sql/layout.sql")
+        })
+        .await?;
         db.batch_execute(RESTRICT).await?;
         for role in &args.grant {
             db.execute("SELECT grant_produce($1::text::regrole)", &[&quote(role)])

@@ -73,7 +73,9 @@ impl<'a> Relay<'a> {
             position::check(None, row.get(0), None)?;
         }
         topics::ensure_topic(client, &position_topic, Some(1)).await?;
-        visit_at_start(db).await?;
+        // A command for one table leaves the others alone. Their triggers may be off on purpose.
+        let is_for_one = args.job.once && (args.table.is_some() || args.resync.is_some());
+        visit_at_start(db, !is_for_one).await?;
         args.add_table(db, &mut remote).await?;
         let resynced = args.request_resync(db, &mut remote).await?;
         Ok(Self {

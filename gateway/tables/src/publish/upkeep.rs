@@ -30,14 +30,14 @@ pub(super) struct Upkeep {
 const PUBLICATIONS: &str = "SELECT id FROM fencepost_tables.publications";
 const VISIT: &str = "SELECT fencepost_tables.maintain($1, $2)";
 
-/// Also repairs and upgrades the triggers, and retries all that has failed.
-pub(super) async fn visit_at_start(db: &Session) -> Result<(), Failure> {
+/// Also retries all that has failed. With `repairs`, it enables and upgrades the triggers.
+pub(super) async fn visit_at_start(db: &Session, repairs: bool) -> Result<(), Failure> {
     db.batch_execute(&format!(
         "{LIFT_HOLDS}; DELETE FROM fencepost_tables.failures"
     ))
     .await?;
     for id in db.query_scalar::<i32, _>(PUBLICATIONS, &[]).await? {
-        transact(db, async || db.execute(VISIT, &[&id, &true]).await).await?;
+        transact(db, async || db.execute(VISIT, &[&id, &repairs]).await).await?;
     }
     Ok(())
 }

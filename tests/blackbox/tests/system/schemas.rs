@@ -7,7 +7,7 @@ use blackbox::oracle::connect_class_path;
 use blackbox::process::{cache_dir, repository};
 use blackbox::servers::{PASSWORD, Product, Server, USER};
 
-fn pytest(files: &[&str], class_path: &str) {
+fn pytest(files: &[&str], class_path: &str, matrix_percent: &str) {
     let db = Server::start(Product::Postgres).unwrap();
     db.sql("ALTER SYSTEM SET wal_level = logical").unwrap();
     db.kill().unwrap();
@@ -27,6 +27,7 @@ fn pytest(files: &[&str], class_path: &str) {
         .env("FENCEPOST_BIN", binary().unwrap())
         .env("FENCEPOST_CACHE", cache_dir())
         .env("CONNECT_CLASS_PATH", class_path)
+        .env("MATRIX_PERCENT", matrix_percent)
         .env("PSQL", db.client("psql").get_program())
         .env("PGPORT", db.port().to_string())
         .envs([("PGUSER", USER), ("PGPASSWORD", PASSWORD)])
@@ -37,11 +38,12 @@ fn pytest(files: &[&str], class_path: &str) {
 #[test]
 #[ignore = "stage schemas: needs a schema registry and PostgreSQL"]
 fn commands_and_console_agree_with_confluents_serializers() {
-    pytest(&["--ignore=test_debezium.py"], "");
+    pytest(&["--ignore=test_debezium.py"], "", "10");
 }
 
 #[test]
 #[ignore = "stage tables: needs Kafka Connect and PostgreSQL"]
 fn debezium_and_apply_keep_a_copy_equal() {
-    pytest(&["test_debezium.py"], &connect_class_path().unwrap());
+    let files = ["test_matrix.py", "test_debezium.py"];
+    pytest(&files, &connect_class_path().unwrap(), "100");
 }

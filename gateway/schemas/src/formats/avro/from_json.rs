@@ -24,7 +24,7 @@ pub(super) enum Dialect {
     /// In Base64, except for logical types.
     Own,
     /// In Base64, even a decimal, unless that is a number.
-    Connect,
+    Connect { skips_surplus: bool },
     /// With a character for each byte, as a default in a schema.
     Default,
 }
@@ -144,9 +144,15 @@ impl Converter<'_> {
 
     fn record(self, fields: &[Field], json: &str) -> Result<Value> {
         let mut given: Object<'_> = parse(json, "an object")?;
+        let is_connect = matches!(self.dialect, Dialect::Connect { .. });
         let values = fields.iter().enumerate().map(|(n, field)| {
-            let value = match (given.remove(&field.name), &field.default) {
+            let is_optional = matches!(self.types.all[field.index].kind, Kind::Union(_));
+            // Kafka Connect takes a required field's null for a missing one.
+            let json = (given.remove(&field.name))
+                .filter(|it| !is_connect || is_optional || it.get() != "null");
+            let value = match (json, &field.default) {
                 (Some(json), _) => self.child(field.index, json.get()),
+                (_, Some(json)) if is_connect => self.child(field.index, json),
                 (_, Some(json)) => Self {
                     dialect: Dialect::Default,
                     ..self
@@ -162,8 +168,15 @@ impl Converter<'_> {
             ))
         });
         let values = values.collect::<Result<_>>()?;
+        let reason = match self.dialect {
+            Dialect::Connect {
+                skips_surplus: true,
+            } => return Ok(Value::Record(values)),
+            Dialect::Connect { .. } => "the schema has no such field; see --ignore-unknown-fields",
+            _ => "the schema has no such field",
+        };
         match given.keys().next() {
-            Some(name) => Err(Invalid::from("the schema has no such field").within(name)),
+            Some(name) => Err(Invalid::from(reason).within(name)),
             None => Ok(Value::Record(values)),
         }
     }

@@ -5,6 +5,7 @@ mod from_json;
 mod to_json;
 mod types;
 
+use apache_avro::error::Details;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::types::Value;
 use apache_avro::writer::datum::GenericDatumWriter;
@@ -67,13 +68,33 @@ impl Avro {
         if matches!(root.kind, Kind::Bytes) {
             return root.logical.write_bytes(payload, out);
         }
-        let value = self
-            .binary
-            .borrow_dependent()
-            .reader
-            .read_value(&mut payload)?;
+        let reader = &self.binary.borrow_dependent().reader;
+        let whole = payload;
+        let value = reader.read_value(&mut payload);
+        let value = value.map_err(|it| self.explain(&it, whole))?;
         ensure(payload.is_empty(), "bytes remain after the value")?;
         to_json::write(&self.types, root, &value, out)
+    }
+
+    /// Names the limit that a record exceeds, and the field, which it finds by reading each alone.
+    fn explain(&self, error: &apache_avro::Error, mut payload: &[u8]) -> Invalid {
+        let invalid = Invalid::from(match error.details() {
+            Details::MemoryAllocation { .. } => "it exceeds the limit of 64 MiB in memory",
+            Details::DecodeRecursionLimit { .. } => "it is nested more than 48 levels deep",
+            _ => return error.into(),
+        });
+        let root = self.binary.borrow_owner();
+        let (Schema::Record(layout), Kind::Record(fields)) = (root, &self.types.root().kind) else {
+            return invalid;
+        };
+        let index = layout.fields.iter().position(|field| {
+            let builder = GenericDatumReader::builder(&field.schema).writer_schemata(vec![root]);
+            (builder.and_then(|it| it.build()?.read_value(&mut payload))).is_err()
+        });
+        match index {
+            Some(index) => invalid.within(&fields[index].name),
+            None => invalid,
+        }
     }
 
     pub(super) fn encode(&self, json: &str, out: &mut Vec<u8>) -> Result {
@@ -89,8 +110,13 @@ impl Avro {
         Ok(())
     }
 
-    pub(super) fn convert_connect(&self, json: &str, out: &mut Output<'_>) -> Result {
-        let value = convert(&self.types, json, Dialect::Connect)?;
+    pub(super) fn convert_connect(
+        &self,
+        json: &str,
+        skips_surplus: bool,
+        out: &mut Output<'_>,
+    ) -> Result {
+        let value = convert(&self.types, json, Dialect::Connect { skips_surplus })?;
         to_json::write(&self.types, self.types.root(), &value, out)
     }
 }

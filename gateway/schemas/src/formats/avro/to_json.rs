@@ -8,6 +8,7 @@ use super::types::{Kind, Type, Types};
 use crate::error::Result;
 use crate::formats::json::{Output, hex};
 use crate::formats::logical::{Logical, UNCHANGED, write_decimal};
+use crate::typed::Meaning;
 
 pub(super) fn write(types: &Types, of: &Type, value: &Value, out: &mut Output<'_>) -> Result {
     let child = |index: usize, value: &Value, out: &mut Output<'_>| {
@@ -22,6 +23,7 @@ pub(super) fn write(types: &Types, of: &Type, value: &Value, out: &mut Output<'_
         (_, Value::Double(it)) => out.float(*it),
         (_, Value::Bytes(it) | Value::Fixed(_, it)) => of.logical.write_bytes(it, out),
         (_, Value::String(it)) if out.is_sql && of.logical == Logical::Json => {
+            out.mark(Meaning::Json);
             out.json(it.as_bytes()).or_else(|_| out.value(it))
         }
         (_, Value::String(it)) => out.value(it),

@@ -8,7 +8,6 @@ use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{budget, to_json};
-use crate::decoder::Style;
 use crate::formats::descend;
 use crate::formats::json::Output;
 
@@ -30,9 +29,10 @@ struct Field {
 impl Field {
     fn new(field: &FieldDescriptor) -> Option<Self> {
         let empty = DynamicMessage::new(field.parent_message().clone());
-        let absent = |style| {
+        let absent = |is_sql: bool| {
             let mut json = vec![b'{'];
-            let out = &mut Output::new(&mut json, style);
+            let mut marks = Vec::new();
+            let out = &mut Output::new(&mut json, is_sql.then_some(&mut marks));
             to_json::write_field(field.parent_pool(), &empty, field, 0, out).ok()?;
             Some(json.split_off(1))
         };
@@ -43,7 +43,7 @@ impl Field {
             is_list: field.is_list(),
             oneof: oneof.map_or(0, |it| 1 << it.rem_euclid(64)),
             label: serde_json::to_string(field.name()).ok()? + ":",
-            absent: [absent(Style::Json)?, absent(Style::Sql)?],
+            absent: [absent(false)?, absent(true)?],
         })
     }
 
@@ -107,6 +107,7 @@ impl Layouts {
                 return None;
             }
         }
+        out.check_size().ok()?;
         bytes.is_empty().then(|| out.buffer.push(b'}'))
     }
 
@@ -225,11 +226,13 @@ mod tests {
             let compared = (0..3000).filter_map(|seed| {
                 let mut random = fastrand::Rng::with_seed(seed);
                 let bytes = random_message(&mut random, &message);
-                let style = random.choice([Style::Json, Style::Sql])?;
-                let (mut direct, mut expected) = (Vec::new(), Vec::new());
-                layouts.write(&message, &bytes, 0, &mut Output::new(&mut direct, style))?;
+                let is_sql = random.bool();
+                let (mut direct, mut expected, mut marks) = Default::default();
+                let out = &mut Output::new(&mut direct, is_sql.then_some(&mut marks));
+                layouts.write(&message, &bytes, 0, out)?;
                 let decoded = DynamicMessage::decode(message.clone(), &bytes[..]).unwrap();
-                to_json::write(&pool, &decoded, 0, &mut Output::new(&mut expected, style)).unwrap();
+                let out = &mut Output::new(&mut expected, is_sql.then_some(&mut marks));
+                to_json::write(&pool, &decoded, 0, out).unwrap();
                 assert_eq!(
                     str::from_utf8(&direct),
                     str::from_utf8(&expected),

@@ -5,7 +5,6 @@ use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageD
 use serde_json::value::RawValue;
 
 use super::{DECIMAL, is_well_known};
-use crate::decoder::Style;
 use crate::error::{Result, ensure};
 use crate::formats::descend;
 use crate::formats::json::{Object, Output, parse};
@@ -14,12 +13,40 @@ use crate::formats::logical::parse_decimal;
 pub(super) fn convert(descriptor: &MessageDescriptor, json: &str) -> Result<DynamicMessage> {
     let mut standard = Vec::with_capacity(json.len());
     let kind = Kind::Message(descriptor.clone());
-    expand(&kind, json, 0, &mut Output::new(&mut standard, Style::Json))?;
-    let mut parser = serde_json::Deserializer::from_slice(&standard);
-    Ok(DynamicMessage::deserialize(
-        descriptor.clone(),
-        &mut parser,
-    )?)
+    expand(&kind, json, 0, &mut Output::new(&mut standard, None))?;
+    read(descriptor, str::from_utf8(&standard)?)
+}
+
+/// The library's errors name no field, so this finds the one that fails alone.
+fn read(descriptor: &MessageDescriptor, json: &str) -> Result<DynamicMessage> {
+    let read_whole = |json: &str| {
+        let mut parser = serde_json::Deserializer::from_str(json);
+        DynamicMessage::deserialize(descriptor.clone(), &mut parser)
+    };
+    let error = match read_whole(json) {
+        Ok(message) => return Ok(message),
+        Err(error) => error.to_string(),
+    };
+    for (name, value) in serde_json::from_str::<Object<'_>>(json).unwrap_or_default() {
+        if read_whole(&format!("{{{}:{value}}}", serde_json::to_string(&name)?)).is_ok() {
+            continue;
+        }
+        let field = descriptor.get_field_by_name(&name);
+        let inner = field
+            .filter(|it| !it.is_list() && !it.is_map())
+            .and_then(|it| {
+                let kind = it.kind();
+                read(
+                    kind.as_message().filter(|it| !is_well_known(it))?,
+                    value.get(),
+                )
+                .err()
+            });
+        // The position refers to the expanded JSON.
+        let reason = error.rsplit_once(" at line ").map_or(&*error, |it| it.0);
+        return Err(inner.unwrap_or_else(|| reason.into()).within(&name));
+    }
+    Err(error.into())
 }
 
 fn expand(kind: &Kind, json: &str, depth: usize, out: &mut Output<'_>) -> Result {

@@ -102,7 +102,6 @@ impl Protobuf {
         let descriptor = self
             .read_indexes(frame.header.as_mut().unwrap_or(&mut frame.payload))
             .ok_or("its message indexes are missing, or name no message")?;
-        let start = out.buffer.len();
         if self
             .layouts
             .write(descriptor, frame.payload, 0, out)
@@ -110,7 +109,7 @@ impl Protobuf {
         {
             return Ok(());
         }
-        out.buffer.truncate(start);
+        out.restart();
         let message = budget::decode(descriptor.clone(), frame.payload, 0)?;
         to_json::write(&self.pool, &message, 0, out)
     }

@@ -14,6 +14,7 @@ use crate::error::Result;
 use crate::formats::descend;
 use crate::formats::json::Output;
 use crate::formats::logical::write_decimal;
+use crate::typed::Meaning;
 
 /// Whether it is written as an object of its fields in every style.
 pub(super) fn is_plain(message: &MessageDescriptor) -> bool {
@@ -48,7 +49,9 @@ pub(super) fn write(
         .strip_prefix("google.protobuf.")
         .filter(|_| is_well_known(&descriptor))
     {
-        Some("Timestamp" | "Duration" | "FieldMask" | "Struct" | "Value" | "ListValue") => {
+        Some("Timestamp" | "Duration" | "FieldMask" | "Struct" | "ListValue") => out.value(message),
+        Some("Value") => {
+            out.mark(Meaning::Json);
             out.value(message)
         }
         Some(

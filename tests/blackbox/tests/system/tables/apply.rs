@@ -61,6 +61,30 @@ fn apply_format_1_resumes() {
     assert_eq!(appended, "0|2\n0|3\n1|0");
 }
 
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn apply_format_3_remembers_a_key_that_was_no_primary_key() {
+    let archive = "apply-3/database-and-broker.tar.gz";
+    if fixture::is_updating() {
+        let (it, mut broker) = start();
+        broker
+            .command("topic create orders --config retention.ms=-1", "")
+            .unwrap();
+        it.send("orders", r#"5={"id":2}"#);
+        it.once(UPSERT);
+        broker.stop().unwrap();
+        std::fs::write(it.server.path("database.sql"), it.dump()).unwrap();
+        fixture::pack(archive, &it.server.path(""), &["database.sql", "broker"]).unwrap();
+    }
+    let mut it = Shop::new();
+    fixture::unpack(archive, &it.server.path("")).unwrap();
+    it.restore(&std::fs::read_to_string(it.server.path("database.sql")).unwrap());
+    let _broker = it.use_new_broker("broker");
+    it.send("orders", "2=");
+    it.rejects(UPSERT, &["key of offset 0", "--trust-tombstones"]);
+    assert_eq!(it.sql("SELECT id FROM replica"), "2");
+}
+
 #[tokio::test]
 #[ignore = "stage servers: needs PostgreSQL"]
 async fn aborted_records_are_skipped_and_leave_no_lag() {
@@ -100,7 +124,7 @@ fn upsert_maps_fields_to_columns() {
          ADD twice int GENERATED ALWAYS AS (n * 2) STORED",
     );
     for records in [
-        r#"9={"id":1,"v":"a","twice":0} ={"id":1,"n":6} {"id":2}={"v":"b"} 2={"n":null}"#,
+        r#"01={"id":1,"v":"a","twice":0} ={"id":1,"n":6} {"id":2}={"v":"b"} 2={"n":null}"#,
         r#"3={"v":"c","n":1} 3= 3={} 4={"v":"d"} {"id":4}= 8= 5={"v":"x"} ={"id":"05","v":"e"}"#,
     ] {
         it.send("orders", records);
@@ -299,7 +323,7 @@ fn unusual_columns_are_applied_or_named() {
     it.spawn("check --table replica")
         .exits(0, &["equal rows: 3"]);
     for (record, part) in [
-        (r#"8={"n":4,"j":"\u0000"}"#, "column \"j\""),
+        (r#"8={"n":4,"h":"{a}"}"#, "column \"h\""),
         (r#"2.0={"n":1.0}"#, "spelled"),
     ] {
         it.send("orders", record);

@@ -262,3 +262,15 @@ fn changes_that_leave_no_trace_in_the_catalog_are_reported() {
     it.spawn("status")
         .exits(1, &["truncated without a trigger", "column changed"]);
 }
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn adding_a_table_leaves_the_disabled_triggers_of_another_alone() {
+    let (it, _broker) = start();
+    it.sql("INSERT INTO orders VALUES (1)");
+    it.once(PUBLISH);
+    it.sql("ALTER TABLE orders DISABLE TRIGGER USER");
+    it.once("publish --table replica --topic added");
+    let states = "SELECT DISTINCT tgenabled FROM pg_trigger WHERE tgrelid = 'orders'::regclass";
+    assert_eq!((&*it.sql(states), it.lines("orders").len()), ("D", 1));
+}

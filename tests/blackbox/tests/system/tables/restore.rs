@@ -79,7 +79,8 @@ fn a_role_that_cannot_upgrade_the_positions_continues_with_a_warning() {
     it.send("orders", "1={}");
     it.once(UPSERT);
     it.sql(
-        "ALTER TABLE fencepost_apply.positions DROP last_offset, DROP last_checksum;
+        "ALTER TABLE fencepost_apply.positions DROP last_offset, DROP last_checksum,
+             DROP stray_offset;
          GRANT USAGE ON SCHEMA fencepost_apply TO app;
          GRANT ALL ON fencepost_apply.positions, replica TO app",
     );
@@ -87,5 +88,7 @@ fn a_role_that_cannot_upgrade_the_positions_continues_with_a_warning() {
     it.as_app()
         .spawn(&format!("{UPSERT} --once"))
         .exits(0, &["cannot detect a restore"]);
+    it.send("orders", r#"5={"id":3}"#);
+    it.as_app().rejects(UPSERT, &["cannot note", "owner"]);
     assert_eq!(it.sql(IDS), "{1,2}");
 }
