@@ -44,7 +44,7 @@ impl Objects {
     }
 
     pub(super) fn json(&self) -> String {
-        format!("[{}]", String::from_utf8_lossy(&self.elements))
+        ["[", str::from_utf8(&self.elements).unwrap_or_default(), "]"].concat()
     }
 }
 
