@@ -119,7 +119,8 @@ impl Logical {
                 Self::MicroDuration if out.is_sql => {
                     out.mark(Meaning::Duration(number));
                     // PostgreSQL 14 reads each number as 32 bits.
-                    let (seconds, micros) = (number / 1_000_000, number % 1_000_000);
+                    let seconds = number / 1_000_000;
+                    let micros = number % 1_000_000;
                     out.value(format_args!(
                         "{} hours {} seconds {micros} microseconds",
                         seconds / 3600,
