@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, S3ConditionalPut};
 use object_store::path::Path;
-use object_store::{ClientConfigKey, RetryConfig};
+use object_store::{Certificate, ClientConfigKey, ClientOptions, RetryConfig};
 use percent_encoding::percent_decode_str;
+
+use super::objects::is_on;
 
 /// The connection settings of an S3 store. `Display` and `Debug` omit the credentials.
 #[derive(Clone)]
@@ -91,6 +93,41 @@ fn check_sendable(builder: &AmazonS3Builder, endpoint: Option<&str>) -> Result<(
     Ok(())
 }
 
+/// Trusts only the certificates of `AWS_CA_BUNDLE`, if that is set.
+fn client_options(bundle: Option<&str>) -> Result<ClientOptions, String> {
+    let Some(path) = bundle else {
+        return Ok(ClientOptions::new());
+    };
+    let pem = crate::runtime::reload::read(path.as_ref(), 16).unwrap_or_default();
+    let certificates = Certificate::from_pem_bundle(&pem).unwrap_or_default();
+    if certificates.is_empty() {
+        return Err("AWS_CA_BUNDLE names a readable file with PEM certificates".into());
+    }
+    let options = ClientOptions::new().with_config(ClientConfigKey::NoSystemCertificates, "true");
+    Ok(certificates
+        .into_iter()
+        .fold(options, ClientOptions::with_root_certificate))
+}
+
+/// The library knows only the domain of Amazon's other regions.
+fn in_china(mut builder: AmazonS3Builder, bucket: &str, has_endpoint: bool) -> AmazonS3Builder {
+    let region = builder.get_config_value(&Key::Region);
+    let Some(region) = region.filter(|it| it.starts_with("cn-")) else {
+        return builder;
+    };
+    let domain = format!("{region}.amazonaws.com.cn");
+    if builder.get_config_value(&Key::StsEndpoint).is_none() {
+        builder = builder.with_config(Key::StsEndpoint, format!("https://sts.{domain}"));
+    }
+    if has_endpoint {
+        builder
+    } else if is_on(&builder, Key::VirtualHostedStyleRequest) {
+        builder.with_endpoint(format!("https://{bucket}.s3.{domain}"))
+    } else {
+        builder.with_endpoint(format!("https://s3.{domain}"))
+    }
+}
+
 impl S3Config {
     /// Parses `s3://BUCKET/PREFIX?NAME=VALUE&...`. `variables` is the environment, of which only
     /// the `AWS_*` variables are used.
@@ -111,13 +148,14 @@ impl S3Config {
         }
         let prefix = Path::from_url_path(prefix).map_err(|_| malformed)?;
         // `Sender` handles timeouts and retries. The library's 30 s are too short for a checkpoint.
-        let mut builder =
-            AmazonS3Builder::new().with_config(Key::Client(ClientConfigKey::Timeout), "1h");
+        let mut variables = Vec::from_iter(variables);
+        variables.retain(|(name, value)| name.starts_with("AWS_") && !value.trim().is_empty());
+        let bundle = variables.iter().find(|it| it.0 == "AWS_CA_BUNDLE");
+        let mut builder = AmazonS3Builder::new()
+            .with_client_options(client_options(bundle.map(|it| it.1.trim()))?)
+            .with_config(Key::Client(ClientConfigKey::Timeout), "1h");
         for (name, value) in variables {
-            let key = name
-                .starts_with("AWS_")
-                .then(|| name.to_ascii_lowercase().parse().ok());
-            if let Some(key) = key.flatten().filter(|_| !value.trim().is_empty()) {
+            if let Ok(key) = name.to_ascii_lowercase().parse() {
                 builder = builder.with_config(key, value.trim());
             }
         }
@@ -151,6 +189,7 @@ impl S3Config {
             max_retries: 0,
             ..RetryConfig::default()
         };
+        let builder = in_china(builder, bucket, endpoint.is_some());
         let builder = builder.with_bucket_name(bucket).with_retry(retry);
         let mut builder = builder.with_conditional_put(S3ConditionalPut::ETagMatch);
         // Without TLS, no CA certificates are needed, unless credentials are fetched over TLS.

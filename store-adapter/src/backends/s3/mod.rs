@@ -11,6 +11,7 @@ pub(super) mod archive;
 mod chain;
 mod claim;
 mod config;
+mod credentials;
 mod dir;
 mod download;
 mod format;
@@ -244,7 +245,7 @@ impl Engine for S3 {
             };
             let identity = serde_json::to_vec(&identity).unwrap_or_default();
             self.objects
-                .create(IDENTITY.to_owned(), identity.into())
+                .create_unless_stored(IDENTITY.to_owned(), identity.into())
                 .await?;
             self.check(self.identity().await?, cluster_id)
         })

@@ -9,16 +9,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{
     ClientConfigKey, Error, GetOptions, GetRange, ObjectStore as _, ObjectStoreExt as _, PutMode,
+    PutResult,
 };
 
 use super::S3Config;
+use super::credentials::Lasting;
 use super::dir::CONCURRENCY;
-use super::retry::{BYTES_PER_SECOND, Sender, cause};
+use super::retry::{BYTES_PER_SECOND, Sender, cause, status};
+use crate::runtime::Env;
 use crate::runtime::reload::Reloading;
 use crate::store::{StoreError, StoreFuture};
 
@@ -40,6 +43,8 @@ const RELOAD_SECONDS: u64 = 2;
 #[derive(Debug)]
 pub(super) struct Page {
     pub(super) names: Vec<String>,
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
+    pub(super) sizes: Vec<u64>,
     /// The token of the next page.
     pub(super) next: Option<String>,
 }
@@ -81,6 +86,22 @@ impl dyn Objects {
         }
     }
 
+    /// Keeps an existing object. A conflict may also be with a write that then fails.
+    pub(super) async fn create_unless_stored(
+        &self,
+        name: String,
+        bytes: Bytes,
+    ) -> Result<(), StoreError> {
+        for _ in 0..CONFLICTS_MAX {
+            if self.create(name.clone(), bytes.clone()).await?
+                || self.get(name.clone(), (0..1).into()).await?.is_some()
+            {
+                return Ok(());
+            }
+        }
+        Err(conflict_error(&name))
+    }
+
     /// Creates an object whose name no other broker uses. An earlier attempt may have stored it, or
     /// may still be in progress.
     pub(super) async fn store(&self, name: String, bytes: Bytes) -> Result<(), StoreError> {
@@ -103,7 +124,7 @@ fn is_missing(error: &Error) -> bool {
     matches!(error, Error::NotFound { .. }) && cause(error) != "NoSuchBucket"
 }
 
-fn is_on(builder: &AmazonS3Builder, key: Key) -> bool {
+pub(super) fn is_on(builder: &AmazonS3Builder, key: Key) -> bool {
     let value = builder.get_config_value(&key).unwrap_or_default();
     ["1", "true", "on", "yes", "y"].contains(&&*value.to_ascii_lowercase())
 }
@@ -112,10 +133,12 @@ struct Clients {
     main: AmazonS3,
     /// Deletes with DeleteObject instead of DeleteObjects, which some servers lack.
     single_delete: AmazonS3,
+    /// Sends a checksum with each upload, which Object Lock needs and some servers reject.
+    checksummed: AmazonS3,
 }
 
 impl Clients {
-    fn new(builder: &AmazonS3Builder) -> Result<Self, StoreError> {
+    fn new(env: &Env, builder: &AmazonS3Builder) -> Result<Self, StoreError> {
         if !is_on(builder, Key::Client(ClientConfigKey::NoSystemCertificates)) {
             crate::tls::watch_system_certificates();
         }
@@ -123,8 +146,12 @@ impl Clients {
             let failed = |error| StoreError::Offline(format!("S3: {}", cause(&error)));
             builder.build().map_err(failed)
         };
+        let source = Arc::clone(build(builder.clone())?.credentials());
+        let credentials = Arc::new(Lasting::new(env.clone(), source));
+        let builder = builder.clone().with_credentials(credentials);
         Ok(Self {
             main: build(builder.clone())?,
+            checksummed: build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?,
             single_delete: build(builder.clone().with_disable_bulk_delete(true))?,
         })
     }
@@ -135,6 +162,7 @@ pub(super) struct Bucket {
     /// When `clients` was last reloaded, in units of [`RELOAD_SECONDS`].
     reloaded_at: AtomicU64,
     deletes_singly: AtomicBool,
+    sends_checksums: AtomicBool,
     /// A directory bucket cannot start a listing at a key.
     is_express: bool,
     prefix: Path,
@@ -155,8 +183,12 @@ impl Bucket {
         // The HTTP client uses the process-wide TLS provider. An embedder may have installed one.
         drop(crate::tls::provider().install_default());
         let builder = config.builder.clone();
+        let env = sender.env.clone();
         Ok(Self {
-            clients: Reloading::new("the CA certificates of S3", move |_| Clients::new(&builder))?,
+            clients: Reloading::new("the CA certificates of S3", move |_| {
+                Clients::new(&env, &builder)
+            })?,
+            sends_checksums: AtomicBool::new(false),
             reloaded_at: AtomicU64::new(0),
             deletes_singly: is_on(&config.builder, Key::DisableBulkDelete).into(),
             is_express: is_on(&config.builder, Key::S3Express),
@@ -179,6 +211,28 @@ impl Bucket {
             .parts()
             .chain(name.split('/').map(Into::into))
             .collect()
+    }
+
+    /// Adds checksums once the server has asked for one.
+    async fn upload(
+        &self,
+        clients: &Clients,
+        path: &Path,
+        bytes: &Bytes,
+        mode: PutMode,
+    ) -> Result<PutResult, Error> {
+        let put = async |client: &AmazonS3| {
+            (client.put_opts(path, bytes.clone().into(), mode.clone().into())).await
+        };
+        if !self.sends_checksums.load(Ordering::Relaxed) {
+            match put(&clients.main).await {
+                Err(error)
+                    if ["InvalidRequest", "MissingContentMD5"].contains(&&*cause(&error)) => {}
+                outcome => return outcome,
+            }
+        }
+        let outcome = put(&clients.checksummed).await;
+        outcome.inspect(|_| self.sends_checksums.store(true, Ordering::Relaxed))
     }
 
     async fn delete_bulk(&self, names: &[String]) -> Result<(), StoreError> {
@@ -220,7 +274,7 @@ impl Objects for Bucket {
                 .sender
                 .send(("put", &name, bytes.len() as u64), |timeout| async move {
                     timeout
-                        .run(clients.main.put(path, bytes.clone().into()))
+                        .run(self.upload(clients, path, bytes, PutMode::Overwrite))
                         .await??;
                     Ok(((), bytes.len()))
                 });
@@ -241,9 +295,8 @@ impl Objects for Bucket {
                 {
                     return Ok((false, 0));
                 }
-                let (payload, mode) = (bytes.clone().into(), PutMode::Create.into());
                 match timeout
-                    .run(clients.main.put_opts(path, payload, mode))
+                    .run(self.upload(clients, path, bytes, PutMode::Create))
                     .await?
                 {
                     Ok(_) => Ok((true, bytes.len())),
@@ -264,6 +317,10 @@ impl Objects for Bucket {
                 let options = GetOptions::new().with_range(Some(range.clone()));
                 let response = match timeout.run(clients.main.get_opts(path, options)).await? {
                     Err(error) if is_missing(&error) => return Ok((None, 0)),
+                    // The object ends before the range.
+                    Err(error) if status(&error) == Some(416) => {
+                        return Ok((Some(Bytes::new()), 0));
+                    }
                     response => response?,
                 };
                 // Copy into an exactly sized buffer, so that no connection buffer stays pinned.
@@ -280,7 +337,8 @@ impl Objects for Bucket {
 
     fn list(&self, dir: String, after: String, token: Option<String>) -> StoreFuture<'_, Page> {
         Box::pin(async move {
-            let prefix = &format!("{}/", self.path(&dir));
+            let prefix = format!("{}/", self.path(&dir));
+            let prefix = prefix.trim_start_matches('/');
             let has_offset = !after.is_empty() && !self.is_express;
             let options = &PaginatedListOptions {
                 offset: has_offset.then(|| format!("{prefix}{after}")),
@@ -295,9 +353,12 @@ impl Objects for Bucket {
             });
             let page = sent.await?;
             let objects = page.result.objects.iter();
-            let names = objects.filter_map(|it| it.location.filename());
+            let objects =
+                objects.filter_map(|it| Some((it.location.filename()?.to_owned(), it.size)));
+            let (names, sizes) = objects.filter(|it| it.0 > after).unzip();
             Ok(Page {
-                names: names.filter(|it| **it > *after).map(Into::into).collect(),
+                names,
+                sizes,
                 next: page.page_token.filter(|it| !it.is_empty()),
             })
         })

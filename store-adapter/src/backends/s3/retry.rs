@@ -44,7 +44,7 @@ pub(super) fn cause(error: &Error) -> String {
 }
 
 /// The library shows a response's status only in the text of its error.
-fn status(error: &Error) -> Option<u16> {
+pub(super) fn status(error: &Error) -> Option<u16> {
     text_between(&error.to_string(), "status code: ", ' ')?
         .parse()
         .ok()
@@ -58,6 +58,10 @@ fn is_transient(error: &Error) -> bool {
         "OperationAborted",
         "RequestTimeout",
         "SlowDown",
+        // Those of STS.
+        "IDPCommunicationError",
+        "Throttling",
+        "ThrottlingException",
     ];
     let mut sources = std::iter::successors(error.source(), |&it| it.source());
     // Request Timeout (408), Too Many Requests (429), and server errors except Not Implemented

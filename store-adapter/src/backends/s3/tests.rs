@@ -128,7 +128,8 @@ impl Objects for Server {
             let names = names.filter(|name| **name > *after).take(8);
             let names: Vec<_> = names.map(str::to_owned).collect();
             let next = names.get(7).cloned();
-            Page { names, next }
+            let sizes = Vec::new();
+            Page { names, sizes, next }
         })
     }
 
@@ -147,6 +148,16 @@ fn config(url: &str) -> Result<S3Config, String> {
         url,
         names.map(|name| (name.to_owned(), "secret".to_owned())),
     )
+}
+
+#[test]
+fn a_region_in_china_has_its_own_endpoints() {
+    use object_store::aws::AmazonS3ConfigKey as Key;
+    let builder = config("s3://bucket?region=cn-north-1").unwrap().builder;
+    let endpoints = [Key::Endpoint, Key::StsEndpoint].map(|it| builder.get_config_value(&it));
+    let expected =
+        ["s3", "sts"].map(|it| Some(format!("https://{it}.cn-north-1.amazonaws.com.cn")));
+    assert_eq!(endpoints, expected);
 }
 
 fn broker(server: &Arc<Server>) -> S3 {

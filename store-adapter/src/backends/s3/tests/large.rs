@@ -101,7 +101,8 @@ impl Objects for Server {
                 _ => Vec::new(),
             };
             let next = names.get(PAGE_KEYS - 1).cloned();
-            Page { names, next }
+            let sizes = Vec::new();
+            Page { names, sizes, next }
         })
     }
 

@@ -70,6 +70,18 @@ fn startup_retries_attach_and_claim_during_an_outage() {
 }
 
 #[test]
+#[ignore = "stage stores: needs MinIO"]
+fn a_first_start_survives_a_conflict_and_a_demand_for_checksums() {
+    let mut refusals = vec![(409, "ConditionalRequestConflict"), (400, "InvalidRequest")];
+    let it = Proxied::start(move |request| {
+        let refusal = refusals.pop_if(|_| request.is("PUT", "/format.json"));
+        refusal.map_or(Action::Forward, |it| Action::Respond(it.0, error(it.1)))
+    });
+    produce(&it);
+    assert_stored_once(&it);
+}
+
+#[test]
 #[ignore = "stage stores: needs MinIO, and waits until startup gives up"]
 fn startup_gives_up_on_a_server_that_stays_down() {
     let (it, closed) = (Setup::new(Product::Minio), blackbox::process::free_port());

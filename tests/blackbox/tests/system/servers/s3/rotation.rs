@@ -60,7 +60,7 @@ fn rotated_ca_file_is_used_without_a_restart() {
     let ca = it.dir.path().join("ca.pem");
     env.push(("SSL_CERT_FILE".into(), ca.display().to_string()));
     let url = it.server.url_at(port, &it.name).replace("http:", "https:");
-    let broker = it.start(&url, env);
+    let mut broker = it.start(&url, env);
     broker.command("produce t", "a\n").unwrap();
     drop(relay);
     let _relay = serve_with_new_ca();
@@ -69,4 +69,8 @@ fn rotated_ca_file_is_used_without_a_restart() {
         broker.command("consume t -e", "").unwrap().lines().count(),
         2
     );
+    broker.stop().unwrap();
+    let mut env = credentials();
+    env.push(("AWS_CA_BUNDLE".into(), ca.display().to_string()));
+    it.start(&url, env).command("produce t", "c\n").unwrap();
 }
