@@ -103,6 +103,12 @@ impl Connector {
         outcome.ok_or_else(|| format!("failed to connect within {} s", limit.as_secs()))
     }
 
+    /// Makes the next connection try the other hosts first.
+    pub(super) fn distrust_host(&self) {
+        let next = self.last_host.load(Ordering::Relaxed) + 1;
+        (self.last_host).store(next % self.config.hosts.len(), Ordering::Relaxed);
+    }
+
     pub(super) async fn open(&self) -> Result<Session, StoreError> {
         let session = self.connect().await.map_err(|it| it.error)?;
         let configured = self.with_timeout(self.configure(session)).await;
@@ -230,8 +236,9 @@ impl Connector {
             return Err(shared_session_error());
         }
         if let Some(archive) = &self.config.archive {
-            // The trigger of `archive/start.sql` checks it.
-            let sql = "SELECT set_config('fencepost.archive', $1, false)";
+            // The triggers of `archive/start.sql` and `archive/share.sql` check these.
+            let sql = "SELECT set_config('fencepost.archive', $1, false), \
+                       set_config('fencepost.format', '3', false)";
             session
                 .execute(sql, &[archive])
                 .await

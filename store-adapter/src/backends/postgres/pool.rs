@@ -2,6 +2,7 @@
 //! takes the first that is free. If the server accepts no more, callers share the open ones.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,6 +18,8 @@ use crate::store::StoreError;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The delay after a failure to open another session while some are in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// A caller that gives up on a session after this long has timed out.
+const SILENCE: Duration = Duration::from_millis(4500);
 
 /// Each purpose has its own share of the pool, so that no other work delays a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +38,8 @@ struct State {
     idle: Vec<(Session, Duration)>,
     in_use: usize,
     is_opening: bool,
+    /// Raised when all sessions are closed. One that was in use then is not used again.
+    generation: u64,
     /// When and why the last attempt to open a session failed.
     failure: Option<(Duration, StoreError)>,
     log_limiter: LogLimiter,
@@ -60,15 +65,33 @@ pub(super) struct Pool {
     quotas: [Semaphore; 3],
     state: Mutex<State>,
     changed: Notify,
+    /// Whether a session was opened since a write last timed out.
+    is_host_trusted: AtomicBool,
 }
 
 /// Counts a session as in use.
-struct InUse<'a>(&'a Pool);
+struct InUse<'a> {
+    pool: &'a Pool,
+    purpose: Purpose,
+    /// When its work began, until that ends.
+    began: Option<Duration>,
+}
 
 impl Drop for InUse<'_> {
     fn drop(&mut self) {
-        self.0.state.lock().in_use -= 1;
-        self.0.changed.notify_waiters();
+        let Self { pool, .. } = *self;
+        pool.state.lock().in_use -= 1;
+        // After a failover, the other sessions would time out one by one. An old primary may also
+        // answer everything but commits. A slow read must not cost the writer its session.
+        if self.began.is_some_and(|it| pool.now() >= it + SILENCE) {
+            if self.purpose == Purpose::Write && pool.is_host_trusted.swap(false, Ordering::Relaxed)
+            {
+                pool.connector.distrust_host();
+                pool.close_all();
+            }
+            pool.close_idle();
+        }
+        pool.changed.notify_waiters();
     }
 }
 
@@ -81,6 +104,7 @@ impl Pool {
             quotas: [size - reads - 1, reads, 1].map(Semaphore::new),
             state: Mutex::default(),
             changed: Notify::new(),
+            is_host_trusted: AtomicBool::new(true),
         }
     }
 
@@ -105,8 +129,10 @@ impl Pool {
 
     /// Closes every session that is not in use, because their server may be gone.
     pub(super) fn close_all(&self) {
-        self.state.lock().reserved = None;
-        self.close_idle();
+        let mut state = self.state.lock();
+        state.generation += 1;
+        state.reserved = None;
+        state.idle.clear();
     }
 
     async fn open(self: Arc<Self>) {
@@ -115,6 +141,7 @@ impl Pool {
         state.is_opening = false;
         match opened {
             Ok(session) => {
+                self.is_host_trusted.store(true, Ordering::Relaxed);
                 state.failure = None;
                 state.idle.push((session, now));
             }
@@ -168,11 +195,21 @@ impl Pool {
         work: impl AsyncFnOnce(&mut Session) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let _permit = self.quotas[purpose as usize].acquire().await;
-        let (mut session, _in_use) = (self.take(purpose).await?, InUse(self));
-        let outcome = work(&mut session).await?;
+        let mut session = self.take(purpose).await?;
+        let generation = self.state.lock().generation;
+        let mut in_use = InUse {
+            pool: self,
+            purpose,
+            began: Some(self.now()),
+        };
+        let outcome = work(&mut session).await;
+        in_use.began = None;
+        let outcome = outcome?;
         let (mut state, now) = (self.state.lock(), self.now());
         state.idle.retain(|(_, used)| now < *used + IDLE_TIMEOUT);
-        if purpose == Purpose::Write && state.reserved.is_none() {
+        if state.generation != generation {
+            drop(session);
+        } else if purpose == Purpose::Write && state.reserved.is_none() {
             state.reserved = Some(session);
         } else {
             state.idle.push((session, now));

@@ -117,3 +117,18 @@ fn a_host_that_accepts_connections_but_hangs_is_skipped() {
     let broker = with_topic(&it, &url);
     assert_eq!(broker.command("consume t -e", "").unwrap(), "a\n");
 }
+
+#[test]
+#[ignore = "stage stores: needs PostgreSQL with a standby"]
+fn a_primary_that_cannot_commit_is_left_for_the_next_host() {
+    let it = Setup::new(Product::Postgres);
+    let primary = &it.server;
+    let standby = primary.start_standby().unwrap();
+    primary.set("synchronous_standby_names", "*").unwrap();
+    let broker = with_topic(&it, &both_hosts(&it, &standby));
+    await_replay(primary, &standby);
+    standby.sql("SELECT pg_promote()").unwrap();
+    broker.command("produce t", "b\n").unwrap();
+    primary.kill().unwrap();
+    assert_eq!(broker.command("consume t -e", "").unwrap(), "a\nb\n");
+}
