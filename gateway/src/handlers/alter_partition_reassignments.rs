@@ -86,7 +86,30 @@ pub(crate) fn handle(
     }))
 }
 
-async fn reassign(broker: &Broker, wanted: BTreeMap<LogId, &Wanted>) -> BTreeMap<LogId, MoveError> {
+/// As in Kafka, a new target replaces that of a move in progress. That move is cancelled first.
+async fn reassign(
+    broker: &Broker,
+    mut wanted: BTreeMap<LogId, &Wanted>,
+) -> BTreeMap<LogId, MoveError> {
+    let mut errors = order(broker, &wanted).await;
+    wanted.retain(|log, _| errors.get(log) == Some(&MoveError::Moving));
+    let cancellations = wanted.keys().map(|&log| Wanted {
+        log,
+        replicas: Vec::new(),
+        stays: false,
+    });
+    let cancellations: Vec<_> = cancellations.collect();
+    order(
+        broker,
+        &cancellations.iter().map(|it| (it.log, it)).collect(),
+    )
+    .await;
+    errors.retain(|log, _| !wanted.contains_key(log));
+    errors.extend(order(broker, &wanted).await);
+    errors
+}
+
+async fn order(broker: &Broker, wanted: &BTreeMap<LogId, &Wanted>) -> BTreeMap<LogId, MoveError> {
     let cancelled = || {
         wanted
             .values()

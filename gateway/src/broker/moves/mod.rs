@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::service::cluster::moves::Overview;
+use coordinator::service::cluster::moves::{MoveError, Overview};
 use coordinator::volume::format::Move;
 use parking_lot::Mutex;
 use store_adapter::ids::{LeaderEpoch, LogId};
@@ -62,6 +62,8 @@ enum Obstacle {
     Incomplete,
     #[error("the disk lacks space for its copy")]
     NoSpace,
+    #[error("failed to reach the controller: {0}")]
+    Controller(MoveError),
     #[error("waiting for {0}")]
     Waiting(&'static str),
 }

@@ -31,6 +31,17 @@ impl Broker {
         if copies.is_empty() {
             return;
         }
+        // A sealed partition has no leader until the controller has recorded that.
+        if !level.is_empty()
+            && let Err(error) = self.order(Order::End(Vec::new())).await
+        {
+            let obstacle = Obstacle::Controller(error);
+            let jobs = self
+                .jobs()
+                .into_iter()
+                .filter(|it| copies.contains(&it.copy));
+            return jobs.for_each(|it| self.postpone(&it, &obstacle));
+        }
         // No shard or partition is opened or released meanwhile.
         let one_at_a_time = self.registry.change_lock.lock().await;
         let mut jobs = self.jobs();
@@ -54,16 +65,20 @@ impl Broker {
                 copy: job.copy,
                 is_sealed,
             }));
-            self.postpone(
-                job,
-                &outcome.err().unwrap_or(Obstacle::Waiting("the controller")),
-            );
+            if let Err(obstacle) = outcome {
+                self.postpone(job, &obstacle);
+            }
         }
         drop(one_at_a_time);
-        if !endings.is_empty()
-            && let Err(error) = self.order(Order::End(endings)).await
-        {
-            tracing::warn!(%error, "failed to record the end of a move; retrying");
+        jobs.retain(|job| endings.iter().any(|it| it.copy == job.copy));
+        if !endings.is_empty() {
+            let obstacle = match self.order(Order::End(endings)).await {
+                Ok(_) => Obstacle::Waiting("the controller"),
+                Err(error) => Obstacle::Controller(error),
+            };
+            for job in &jobs {
+                self.postpone(job, &obstacle);
+            }
         }
     }
 

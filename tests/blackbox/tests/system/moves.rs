@@ -92,10 +92,16 @@ impl Grown {
     }
 
     /// Reassigns partition 0, and returns the error code.
+    fn reassign(&self, replicas: &[i32]) -> i16 {
+        self.reassign_partition(0, replicas)
+    }
+
     #[tokio::main(flavor = "current_thread")]
-    async fn reassign(&self, replicas: &[i32]) -> i16 {
+    async fn reassign_partition(&self, partition: i32, replicas: &[i32]) -> i16 {
         let client = &mut RawClient::connect(&self.cluster.bootstrap()).await.unwrap();
-        ops::reassign(client, "t", 0, replicas).await.unwrap()
+        ops::reassign(client, "t", partition, replicas)
+            .await
+            .unwrap()
     }
 
     fn assert_spread(&self) {
@@ -193,6 +199,24 @@ fn moves_survive_a_kill_and_a_deletion(server: Option<&Arc<Server>>, has_sql: bo
 #[ignore = "stage cluster: waits for takeovers"]
 fn on_the_journal() {
     moves_survive_a_kill_and_a_deletion(None, false);
+}
+
+#[test]
+#[ignore = "stage cluster: waits for takeovers"]
+fn a_new_target_replaces_a_move() {
+    let it = Grown::new(None, None);
+    it.start_slowly();
+    let old = it.moves()[0].take();
+    let partition = i32::try_from(old["partition"].as_i64().unwrap()).unwrap();
+    let target = if old["to"] == 1 { 2 } else { 1 };
+    assert_eq!(it.reassign_partition(partition, &[target]), 0);
+    it.cluster
+        .command("rebalance --execute --throttle 1000000")
+        .unwrap();
+    eventually("it arrives", || {
+        it.leader(partition) == usize::try_from(target).unwrap()
+    });
+    assert_eq!(it.read(), [ALL; 3]);
 }
 
 #[test]

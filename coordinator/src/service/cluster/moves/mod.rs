@@ -130,7 +130,7 @@ pub enum MoveError {
     UnknownBroker(i32),
     #[error("no partition reassignment is in progress")]
     NotMoving,
-    #[error("the partition is moving to another broker; cancel that, or wait until it has ended")]
+    #[error("the earlier move of the partition has not ended yet; try again")]
     Moving,
     #[error("broker {0} is of an earlier release; upgrade it first")]
     OlderBroker(i32),

@@ -83,10 +83,20 @@ impl Row for Move {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[allow(clippy::struct_field_names, reason = "those of the API")]
 struct Moves {
     moves: Vec<Move>,
     #[serde(default)]
     prevents_downgrade: bool,
+    #[serde(default)]
+    brokers: Vec<Load>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Load {
+    broker: i32,
+    pinned_partitions: usize,
 }
 
 impl Moves {
@@ -157,6 +167,17 @@ impl Rebalance {
             return render(&plan.moves, format);
         }
         print_diagnostic(&plan.summary());
+        for it in status
+            .brokers
+            .iter()
+            .filter(|it| it.pinned_partitions > 0 && !self.unpin)
+        {
+            print_diagnostic(&format!(
+                "Partitions that a reassignment has pinned to broker {}: {}. They move only with \
+                 --unpin.",
+                it.broker, it.pinned_partitions
+            ));
+        }
         if plan.prevents_downgrade {
             print_diagnostic(&"Once they start, Fencepost 0.2.0 can no longer run this cluster.");
         }
