@@ -108,6 +108,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Records do not move to the archive. See the console's Cluster page.
+      - alert: FencepostRecordsDamaged
+        expr: fencepost_check_failing{check="damage"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Records are lost or corrupt. /readyz?verbose has their offsets, and the remedy.
+      - alert: FencepostCheckFailing
+        expr: fencepost_check_failing{check!="damage"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A readiness check fails or is degraded. /readyz?verbose has the reason.
       - alert: FencepostMoveBlocked
         expr: avg_over_time(fencepost_partition_moves_blocked[5m]) > 0.5
         for: 15m

@@ -258,6 +258,9 @@ pub(crate) struct BrokerHealth {
     /// Present if the broker has an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) archive: Option<ArchiveUsage>,
+    /// How durable an acknowledged write is. Present if the store is in PostgreSQL.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) durability: Option<String>,
 }
 
 /// The health of all live brokers.

@@ -18,5 +18,6 @@ pub(crate) fn local(app: &App) -> BrokerHealth {
         problems: problems.collect(),
         faults: faults::active(app),
         archive: app.gateway.data().archive_usage(),
+        durability: app.gateway.data().durability(),
     }
 }

@@ -147,6 +147,12 @@ pub trait DataViews: Send + Sync {
         None
     }
 
+    /// How durable an acknowledged write is, if the store is in a database.
+    #[doc(hidden)]
+    fn durability(&self) -> Option<String> {
+        None
+    }
+
     /// The value of a broker config at startup.
     fn setting(&self, key: &str) -> Option<String> {
         None

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use coordinator::service::cluster::{ClusterNode, Configs};
 use futures_util::StreamExt as _;
+use futures_util::future::{join, join3};
 use store_adapter::ids::LogId;
 use store_adapter::store::StoreError;
 use store_adapter::store::archive::{Archive, LocalRetention, Usage};
 use uuid::Uuid;
 
+use super::custody::StableOffsets;
 use super::{Broker, HostedTopic, TopicError};
 use crate::config::topic_config;
 
@@ -28,6 +30,7 @@ struct Timers {
     delete: Duration,
     /// Why the last deletion failed. That does not hold up any move.
     delete_error: Option<StoreError>,
+    stable: Option<StableOffsets>,
 }
 
 impl Broker {
@@ -44,6 +47,7 @@ impl Broker {
         outage
             .map(StoreError::into_reason)
             .or_else(|| self.registry.archive_problem.lock().clone())
+            .or_else(|| self.registry.catalog_problem.lock().clone())
     }
 
     pub(crate) fn archives_by_default(&self, configs: &Configs) -> bool {
@@ -74,22 +78,30 @@ impl Broker {
         if is_disabled || topic.rules.compact || !topic.config_errors.is_empty() {
             return None;
         }
-        let defaults = self.topic_defaults();
-        let limit = |key: &str, default: i64| {
-            let dynamic = [
-                topic.configs.get(&key["log.".len()..]),
-                defaults.local_configs.get(key),
-            ];
-            let values = dynamic.into_iter().flatten().map(String::as_str);
-            let mut values = values
-                .chain(self.config.settings.configured(key))
-                .flat_map(|it| it.trim().parse());
-            u64::try_from(values.find(|it| *it != UNSET).unwrap_or(default)).ok()
-        };
+        let limit = |key, default| self.local_limit(Some(&topic.configs), key, default);
         Some(LocalRetention {
             ms: limit("log.local.retention.ms", LOCAL_RETENTION_MS),
             bytes: limit("log.local.retention.bytes", -1),
         })
+    }
+
+    fn local_limit(&self, topic: Option<&Configs>, key: &str, default: i64) -> Option<u64> {
+        let defaults = self.topic_defaults();
+        let dynamic = [
+            topic.and_then(|it| it.get(&key["log.".len()..])),
+            defaults.local_configs.get(key),
+        ];
+        let values = dynamic.into_iter().flatten().map(String::as_str);
+        let mut values = values
+            .chain(self.config.settings.configured(key))
+            .flat_map(|it| it.trim().parse());
+        u64::try_from(values.find(|it| *it != UNSET).unwrap_or(default)).ok()
+    }
+
+    /// The pace of the archive's upkeep: the default local retention, from 10 s to 10 minutes.
+    pub(super) fn archive_period(&self) -> Duration {
+        let ms = self.local_limit(None, "log.local.retention.ms", LOCAL_RETENTION_MS);
+        Duration::from_millis(ms.unwrap_or(u64::MAX).clamp(10_000, 600_000))
     }
 
     /// Runs until it is dropped, unless the store has no archive.
@@ -125,7 +137,12 @@ impl Broker {
                 }
             }
         };
-        Box::pin(futures_util::future::join(probes, passes)).await;
+        let custody = async {
+            if let Some(it) = archive.custody() {
+                join(self.watch_damage(it), self.keep_catalog(it, node)).await;
+            }
+        };
+        Box::pin(join3(probes, passes, custody)).await;
     }
 
     fn report_archive(&self, problem: Option<String>) {
@@ -208,6 +225,7 @@ impl Broker {
         }
         // This is not cancelled, because a snapshot's write must end before the next begins.
         let (mut ends, prepared) = self.prepare_archiving(due).await;
+        self.save_snapshots(&mut ends, &mut timers.stable).await?;
         ends.extend(self.copies_to_archive());
         // A large backlog takes long, and must stop moving if the bucket turns out to be wrong.
         let checks = async {

@@ -12,6 +12,7 @@ use parking_lot::RwLock;
 use store_adapter::compression::Compression;
 use store_adapter::ids::{OwnerEpoch, ShardId};
 use store_adapter::runtime::BoxFuture;
+use store_adapter::store::distance::Replication;
 use uuid::Uuid;
 
 use super::{Broker, CatalogueTopic, TopicError, TopicLookupError};
@@ -128,6 +129,10 @@ pub(super) struct TopicRegistry {
     pub(super) warned_configs: parking_lot::Mutex<BTreeSet<&'static str>>,
     /// Why archiving does not work as configured.
     pub(super) archive_problem: parking_lot::Mutex<Option<String>>,
+    /// Why the archive's catalog is out of date.
+    pub(super) catalog_problem: parking_lot::Mutex<Option<String>>,
+    /// What the store's database waited for at the last check.
+    pub(super) replication: parking_lot::Mutex<Option<Replication>>,
     /// Serializes changes to topics, configs and shard ownership.
     pub(super) change_lock: tokio::sync::Mutex<()>,
 }

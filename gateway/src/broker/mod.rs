@@ -6,6 +6,7 @@ mod alter;
 mod archive;
 mod catalogue;
 mod compaction;
+mod custody;
 mod disk_usage;
 mod distance;
 mod error;

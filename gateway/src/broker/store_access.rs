@@ -8,6 +8,7 @@ use std::time::Duration;
 use coordinator::service::cluster::{ClusterNode, Member};
 use coordinator::volume::format::StoreReport;
 use store_adapter::fault::{Flaw, has_flaw};
+use store_adapter::store::distance::Replication;
 use store_adapter::store::{Probe, StoreError};
 
 use super::Broker;
@@ -25,6 +26,9 @@ const RECOVERY: Duration = Duration::from_secs(30);
 const RECOVERY_MAX: Duration = Duration::from_mins(8);
 /// A failure is a relapse until probes have succeeded for this long.
 const RELAPSE_WITHIN: Duration = Duration::from_hours(1);
+const REPLICATION_INTERVAL: Duration = Duration::from_mins(10);
+const STALLED: &str =
+    "replication has stopped: PostgreSQL's commits wait for a synchronous standby";
 
 /// The reports of the other live brokers.
 #[derive(Debug, Default)]
@@ -113,7 +117,8 @@ fn log_change(old: &StoreReport, new: &StoreReport, wait: Duration) {
 
 impl Broker {
     pub(crate) async fn watch_store(&self, node: &ClusterNode) {
-        futures_util::future::join3(
+        futures_util::future::join4(
+            self.watch_replication(node),
             self.watch_store_access(node),
             self.follow_members(node),
             self.run_archive(node),
@@ -140,6 +145,51 @@ impl Broker {
             log_change(&old, &access.report, access.penalty);
             node.report_store(access.report.clone());
         }
+    }
+
+    /// Runs until it is dropped, unless the store is not in a database.
+    async fn watch_replication(&self, node: &ClusterNode) {
+        let clock = &self.env.clock;
+        let mut due = Duration::ZERO;
+        loop {
+            let is_suspect = self.has_shard_error()
+                || node.write_failure().is_some()
+                || self.replication() == Some(Replication::Stalled);
+            if is_suspect || clock.monotonic() >= due {
+                let state = match self.store.replication().await {
+                    Ok(None) => return,
+                    state => state.unwrap_or_default(),
+                };
+                let before = std::mem::replace(&mut *self.registry.replication.lock(), state);
+                if state == Some(Replication::Stalled) && before != state {
+                    tracing::warn!("{STALLED}");
+                }
+                due = clock.monotonic() + state.map_or(IDLE_INTERVAL, |_| REPLICATION_INTERVAL);
+            }
+            clock.sleep(SUSPECT_INTERVAL).await;
+        }
+    }
+
+    fn replication(&self) -> Option<Replication> {
+        *self.registry.replication.lock()
+    }
+
+    pub(crate) fn replication_problem(&self) -> Option<String> {
+        (self.replication() == Some(Replication::Stalled)).then(|| STALLED.to_owned())
+    }
+
+    /// How durable an acknowledged write is, if the store is in a database.
+    pub(crate) fn durability(&self) -> Option<&'static str> {
+        Some(match self.replication()? {
+            Replication::None => {
+                "PostgreSQL has no synchronous standby, so a failover can lose acknowledged \
+                 writes, unless its storage is replicated"
+            }
+            Replication::Synchronous => {
+                "a write is on PostgreSQL's primary and a synchronous standby"
+            }
+            Replication::Stalled => STALLED,
+        })
     }
 
     fn has_shard_error(&self) -> bool {

@@ -116,15 +116,12 @@ async fn offset_for_timestamp(
         EARLIEST => partition.earliest().await.map_err(to_code),
         MAX_TIMESTAMP if version >= 7 => partition.max_timestamp(isolation).await.map_err(to_code),
         EARLIEST_LOCAL if version >= 8 => match partition.archived_end() {
-            Some(offset) => Ok(ListedOffset {
-                offset,
-                ..ListedOffset::NONE
-            }),
+            Some(offset) => Ok(partition.with_epoch(offset).await),
             None => partition.earliest().await.map_err(to_code),
         },
-        LATEST_TIERED if version >= 9 => Ok(ListedOffset {
-            offset: partition.archived_end().unwrap_or(0) - 1,
-            ..ListedOffset::NONE
+        LATEST_TIERED if version >= 9 => Ok(match partition.archived_end() {
+            Some(end) => partition.with_epoch(end - 1).await,
+            None => ListedOffset::NONE,
         }),
         at if at >= 0 => partition
             .offset_for_timestamp(at, isolation)

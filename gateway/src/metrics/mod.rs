@@ -78,6 +78,7 @@ pub struct Metrics {
     /// Storage health.
     pub condition: StorageGauges,
     pub(crate) store_impaired: Gauge,
+    pub(crate) failing_checks: Family<[Label; 1], Gauge>,
     pub(crate) moves: MoveGauges,
     journal: Option<JournalMetrics>,
     offsets: OffsetMetrics,
@@ -305,6 +306,12 @@ impl Metrics {
             ),
             condition: StorageGauges::new(r),
             moves: MoveGauges::new(r),
+            failing_checks: {
+                let family = Family::default();
+                let help = "1 while a readiness check fails or is degraded";
+                r.register("check_failing", help, family.clone());
+                family
+            },
             store_impaired: gauge(
                 r,
                 "store_access_impaired",

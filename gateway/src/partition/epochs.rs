@@ -70,6 +70,21 @@ impl Partition {
         }
     }
 
+    /// An offset with the leader epoch of its batch, or with -1 if that can't be read.
+    pub(crate) async fn with_epoch(&self, offset: i64) -> ListedOffset {
+        let end = self.visible().high_watermark;
+        let leader_epoch = if offset < end {
+            self.epoch_at(offset, end).await.map_or(-1, |it| it.2)
+        } else {
+            self.epoch_for_clients()
+        };
+        ListedOffset {
+            offset,
+            timestamp: -1,
+            leader_epoch,
+        }
+    }
+
     /// The offset after the last archived record, if there is one.
     pub(crate) fn archived_end(&self) -> Option<i64> {
         let store = &self.deps.store;

@@ -65,6 +65,8 @@ pub use open::Recovery;
 use parking_lot::Mutex;
 pub use read::{Isolation, ListedOffset, ReadOutcome};
 pub use retention::{RetentionInput, RetentionPlanner, RetentionRules, nothing_expired};
+#[doc(hidden)]
+pub use snapshot::archived_image;
 pub use snapshot::{PartitionSnapshot, SnapshotFiles, SnapshotScheduler};
 use store_adapter::ids::{LeaderEpoch, LogId};
 use store_adapter::runtime::Env;

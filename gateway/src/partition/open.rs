@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use super::guard::Guards;
 use super::lookups::Lookups;
 use super::moving::Traffic;
-use super::snapshot::UnsavedBytes;
+use super::snapshot::{UnsavedBytes, archived_image};
 use super::{
     AppendError, Partition, PartitionDeps, State, Status, UNKNOWN_SIZE_BYTES, VisibleOffsets,
     lagging_read,
@@ -192,7 +192,7 @@ impl Partition {
         let (id, store) = (self.log, &*self.deps.store);
         let log = store.acquire(id, self.epoch()).await?;
         // An image is the producer state as a snapshot stores it.
-        let image = match self.deps.snapshots.read(self.id).await {
+        let mut image = match self.deps.snapshots.read(self.id).await {
             Some(restored) if snapshot_matches_log(store, id, &restored, log.bounds).await? => {
                 restored.image
             }
@@ -203,6 +203,14 @@ impl Partition {
             None => Image::default(),
         };
         let has_snapshot = image.log_end_offset > 0;
+        if Some(image.log_end_offset) < self.archived_end()
+            && let Some(custody) = store.archive().and_then(|it| it.custody())
+        {
+            let stored = archived_image(custody.snapshot(id).await?, id);
+            let is_useful =
+                |it: &Image| (image.log_end_offset..=log.bounds.end).contains(&it.log_end_offset);
+            image = stored.filter(is_useful).unwrap_or(image);
+        }
         let mut producers = ProducerStates::restore(image, self.producer_expiration_ms);
         producers.trim(log.bounds.start);
         let next = if planted(Fault::WindowNotReplayed) {

@@ -9,9 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use coordinator::machine::producer::Image;
-use coordinator::volume::format::RestoredState;
+use coordinator::volume::format::{
+    ProducerSnapshot, RestoredState, SnapshotWriter, TxnIndexSnapshot, decode, restore,
+};
 use store_adapter::ids::{LeaderEpoch, LogId};
 use store_adapter::runtime::BoxFuture;
+use store_adapter::store::archive;
 use tokio::sync::{Notify, Semaphore};
 
 use super::{Partition, State, Status, VisibleOffsets};
@@ -141,6 +144,15 @@ pub trait SnapshotFiles: Send + Sync + Debug + 'static {
     fn write(&self, snapshot: PartitionSnapshot) -> BoxFuture<'_, Result<(), String>>;
 }
 
+/// Internal: the state in an archive's snapshot of a partition, unless that is missing or invalid.
+#[doc(hidden)]
+pub fn archived_image(snapshot: Option<archive::Snapshot>, log: LogId) -> Option<Image> {
+    let snapshot = snapshot?;
+    let producers = decode(snapshot.producers.as_bytes()).ok()?;
+    let transactions = decode(snapshot.transactions.as_bytes()).ok()?;
+    Some(restore(&producers, &transactions, log.topic).ok()??.image)
+}
+
 impl State {
     /// Returns whether a snapshot is due, and if so resets the byte count.
     pub(super) fn snapshot_due(&mut self) -> bool {
@@ -216,6 +228,22 @@ impl Partition {
             self.write_snapshot().await?;
         }
         Ok(end.min(*self.snapshot_lock.lock().await))
+    }
+
+    /// The state of an open partition, as an archive stores it.
+    pub(crate) fn snapshot_for_archive(&self) -> Option<archive::Snapshot> {
+        let state = self.state.lock();
+        let it = (state.status == Status::Open).then(|| self.snapshot_of(&state))?;
+        drop(state);
+        let writer = SnapshotWriter {
+            leader_epoch: it.epoch,
+            topic_id: self.id.topic,
+        };
+        Some(archive::Snapshot {
+            stable_offset: it.visible.last_stable.min(it.image.log_end_offset),
+            producers: serde_json::to_string(&ProducerSnapshot::of(&it.image, writer)).ok()?,
+            transactions: serde_json::to_string(&TxnIndexSnapshot::of(&it.image, writer)).ok()?,
+        })
     }
 
     /// Durable bytes that no snapshot covers.

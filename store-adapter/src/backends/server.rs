@@ -11,6 +11,7 @@ use super::remote::RemoteStore;
 use super::s3::{S3, S3Config};
 use crate::runtime::Env;
 use crate::store::StoreError;
+use crate::store::archive::Catalog;
 use crate::volume::ServerVolume;
 
 /// The location of a store on a server. `Display` and `Debug` show no secrets.
@@ -70,6 +71,21 @@ impl Server {
                 super::archive::store(env, database, bucket, must_exist)
             }
         }
+    }
+
+    /// Internal: reads this S3 prefix as an archive, without its database.
+    #[doc(hidden)]
+    #[allow(
+        unused_variables,
+        clippy::unused_async,
+        reason = "it depends on the features"
+    )]
+    pub async fn catalog(&self, env: Env) -> Result<Catalog, StoreError> {
+        #[cfg(all(feature = "postgres", feature = "s3"))]
+        if let Self::S3(bucket) = self {
+            return super::archive::open_catalog(env, bucket).await;
+        }
+        Err(StoreError::Unsupported("an archive on this server"))
     }
 
     /// Connects to the volume on this server. Only a process that will write needs the primary.

@@ -43,3 +43,14 @@ pub struct Ceiling {
     /// What the operator can do.
     pub remedy: &'static str,
 }
+
+/// What a database server waits for before it confirms a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Replication {
+    /// Only its own disk.
+    None,
+    /// A standby too.
+    Synchronous,
+    /// A standby that does not respond.
+    Stalled,
+}

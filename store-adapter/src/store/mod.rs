@@ -415,6 +415,12 @@ pub trait LogStore: Send + Sync + Debug + 'static {
         Vec::new()
     }
 
+    /// `None` unless the server is a database.
+    #[doc(hidden)]
+    fn replication(&self) -> StoreFuture<'_, Option<distance::Replication>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     /// Prepares the store for logs of later [generations](generation). Idempotent.
     #[doc(hidden)]
     fn prepare_moves(&self) -> StoreFuture<'_, ()> {

@@ -138,6 +138,7 @@ impl<H: StoreHooks> LogStore for HookedStore<H> {
         fn erase_compacted(before_ms: BTreeMap<Uuid, i64>) -> ();
         fn set_long_lived(logs: BTreeSet<LogId>) -> ();
         fn ceilings() -> Vec<Ceiling>;
+        fn replication() -> StoreFuture<'_, Option<crate::store::distance::Replication>>;
         fn prepare_moves() -> StoreFuture<'_, ()>;
         fn delete_log(id: LogId) -> StoreFuture<'_, ()>;
         fn archive() -> Option<&dyn Archive>;

@@ -41,6 +41,9 @@ pub(crate) async fn page(request: PageRequest) -> Response {
         let body = html! {
             (heading("Cluster", &id.unwrap_or_default()))
             @if let Some(cluster) = &cluster { (brokers(cluster, &health)) (ownership(cluster)) }
+            @if let Some(it) = health.brokers.iter().find_map(|it| it.durability.as_ref()) {
+                p.notice.info { "Durability: " (it) "." }
+            }
             @if let Some(it) = balance.filter(|it| !it.brokers.is_empty()) { (load(&it)) }
             @if health.brokers.iter().any(|it| it.archive.is_some()) { (archive(&health)) }
             #faults { (faults(&health)) }
@@ -166,7 +169,8 @@ fn load(balance: &Balance) -> Markup {
 fn archive(health: &ClusterHealth) -> Markup {
     let rows = health.brokers.iter().filter_map(|broker| {
         let usage = broker.archive.as_ref()?;
-        let problem = broker.problems.iter().find(|it| it.name == "archive");
+        let problem = |name| broker.problems.iter().find(|it| it.name == name);
+        let problem = problem("damage").or_else(|| problem("archive"));
         Some(html! {
             td.nowrap { "Broker " (broker.broker) }
             @for bytes in [usage.local_bytes, usage.remote_bytes, usage.backlog_bytes] {

@@ -14,7 +14,7 @@ use crate::volume::format::{Health, Listener, MemberInfo, Registration, StoreRep
 pub const PEER_VERSION: u16 = 1;
 /// The highest version that this broker supports. Later versions only add requests and files, so
 /// the handshake keeps [`PEER_VERSION`], which older brokers require.
-const PEER_VERSION_MAX: u16 = 6;
+const PEER_VERSION_MAX: u16 = 7;
 /// The first version whose brokers move partitions between shards.
 pub const MOVES_PEER_VERSION: u16 = 6;
 /// The first version whose brokers read a [`StoreReport`].

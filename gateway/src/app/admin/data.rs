@@ -265,6 +265,10 @@ impl DataViews for BrokerData {
         })
     }
 
+    fn durability(&self) -> Option<String> {
+        self.broker.durability().map(str::to_owned)
+    }
+
     fn setting(&self, key: &str) -> Option<String> {
         Some(self.broker.config().settings.get(key).value)
     }

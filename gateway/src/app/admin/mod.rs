@@ -213,7 +213,9 @@ impl Views for Health {
     fn checks(&self) -> Vec<Check> {
         let full = self.deps.space.is_full();
         let full = full.then(|| "the disk is full; writes fail until space is freed".to_owned());
+        let replication = self.deps.broker.replication_problem();
         let write_error = self.deps.node.write_failure();
+        let write_error = write_error.filter(|_| replication.is_none());
         let corrupt = self.corrupt_files();
         let count = corrupt.len();
         let corrupt = corrupt.first();
@@ -252,6 +254,9 @@ impl Views for Health {
         checks.extend(problem.map(|reason| Check::degraded("security", Some(reason))));
         let problem = self.deps.broker.archive_problem();
         checks.extend(problem.map(|reason| Check::degraded("archive", Some(reason))));
+        let problem = self.deps.broker.damage_problem();
+        checks.extend(problem.map(|reason| Check::degraded("damage", Some(reason))));
+        checks.extend(replication.map(|reason| Check::degraded("replication", Some(reason))));
         let problem = self.deps.broker.move_problem();
         checks.extend(problem.map(|reason| Check::degraded("moves", Some(reason))));
         checks
@@ -276,6 +281,14 @@ impl Views for Health {
         let moves = self.deps.broker.count_moves();
         metrics.moves.all.set(gauge(moves.all));
         metrics.moves.blocked.set(gauge(moves.blocked));
+        metrics.failing_checks.clear();
+        for check in self.checks() {
+            let is_failing = check.failed.is_some() || check.degraded.is_some();
+            let gauge = metrics
+                .failing_checks
+                .get_or_create(&[("check", check.name)]);
+            gauge.set(i64::from(is_failing));
+        }
         metrics.encode().map_err(|error| error.to_string())
     }
 }

@@ -54,7 +54,7 @@ fn main() -> ExitCode {
         Command::Health(health) => run_async(Box::pin(health.run())),
         Command::Produce(produce) => run_async(produce.run()),
         Command::Proxy(proxy) => output::finish(proxy.run()),
-        Command::Store(store) => run_async(Box::pin(store.run())),
+        Command::Store(store) => run_threaded(Box::pin(store.run())),
         #[cfg(feature = "postgres")]
         Command::Table(table) => run_async(table.run(commands::store::location::parse_server)),
         Command::Topic(topic) => run_async(topic.run()),
@@ -67,7 +67,7 @@ fn main() -> ExitCode {
         Command::Fault(fault) => run_async(Box::pin(fault.run())),
         Command::Mirror(mirror) => run_async(mirror.run(&ThisBroker)),
         Command::Verify(verify) => run_async(verify.run()),
-        Command::Volume(volume) => run_async(Box::pin(volume.run())),
+        Command::Volume(volume) => run_threaded(Box::pin(volume.run())),
     }
 }
 
@@ -88,11 +88,24 @@ fn exit_without_thread(name: &str, error: &std::io::Error) {
 
 /// Runs an async command on a single-threaded runtime, and prints its outcome.
 fn run_async(command: Running<'_>) -> ExitCode {
+    run_then(command, drop)
+}
+
+/// An interrupted command goes on on its own thread, where a timer would panic without the runtime.
+fn run_threaded(command: Running<'_>) -> ExitCode {
+    run_then(command, std::mem::forget)
+}
+
+fn run_then(command: Running<'_>, dispose: fn(tokio::runtime::Runtime)) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(command),
+        Ok(runtime) => {
+            let outcome = runtime.block_on(command);
+            dispose(runtime);
+            outcome
+        }
         Err(error) => Err(Failure::Rejected(format!(
             "failed to start the async runtime: {error}"
         ))),

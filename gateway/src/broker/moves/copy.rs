@@ -28,6 +28,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 const SPARE_BYTES: u64 = 32 << 20;
 /// The most archived records that a copy brings back into the database.
 const UNARCHIVED_BYTES_MAX: u64 = 64 << 20;
+/// The first peer protocol version whose brokers read PostgreSQL format 3.
+const SHARED_OBJECTS_PEER_VERSION: u16 = 7;
 
 const OUTRUN: &str = "a higher throttle or fewer writes; the partition grows faster than its copy";
 
@@ -181,7 +183,24 @@ impl Broker {
                 .await?;
             self.store.acquire(job.copy, COPY_EPOCH).await?;
         }
+        if self.inherit(job).await? {
+            return Ok(Copied {
+                bytes: 0,
+                is_level: false,
+            });
+        }
         Ok(job.partition.copy_to(job.copy, max_bytes).await?)
+    }
+
+    /// Gives the copy some of its source's archived records, unless those must be copied.
+    async fn inherit(&self, job: &Job) -> Result<bool, StoreError> {
+        let older = |it: &ClusterNode| it.broker_older_than(SHARED_OBJECTS_PEER_VERSION);
+        match self.custody() {
+            Some(custody) if self.facts().may_upgrade && self.node().and_then(older).is_none() => {
+                custody.inherit(job.partition.stored_log(), job.copy).await
+            }
+            _ => Ok(false),
+        }
     }
 
     /// A copy that cannot be completed gives its space back to the producers.

@@ -4,14 +4,20 @@
 //!
 //! A move records the object's name, uploads it, and commits its runs under the shard's claim. The
 //! database's sweeper then deletes the rows. `plan` chooses what moves, `tiers` reads both parts,
-//! and `identity` checks that they belong together.
+//! and `identity` checks that they belong together. `custody` deals with damage and moves between
+//! shards, and copies the index to the bucket.
 
+mod catalog;
+mod custody;
+mod damage;
+mod fill;
 mod identity;
 mod plan;
 mod tiers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _, stream};
@@ -19,17 +25,20 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+pub(super) use self::catalog::open as open_catalog;
 use self::plan::{OBJECT_BYTES, Object, Schedule};
 use self::tiers::Tiers;
 use crate::ids::LogId;
 use crate::postgres::archive::AgeSearch;
 use crate::postgres::{Postgres, PostgresConfig};
 use crate::remote::archiving::{OpenLogs, Revision};
-use crate::remote::{ArchivedRun, ObjectName, RemoteStore};
+use crate::remote::{ArchivedRun, RemoteStore};
 use crate::runtime::Env;
 use crate::s3::S3Config;
 use crate::s3::archive::{ArchiveBucket, encode};
-use crate::store::archive::{Archive, LocalRetention, MissingObject, Usage};
+use crate::store::archive::{
+    Archive, Custody, Damage, Depth, LocalRetention, MissingObject, Usage,
+};
 use crate::store::{StoreError, StoreFuture};
 
 /// Objects are uploaded one by one, which disturbs producers least, unless many are waiting.
@@ -62,6 +71,9 @@ pub(super) fn store(
                 tiers,
                 logs,
                 schedules: Mutex::default(),
+                damage: Mutex::default(),
+                catalog: Mutex::default(),
+                shares_objects: AtomicBool::new(false),
             })
         },
     ))
@@ -72,6 +84,11 @@ struct Archiver {
     tiers: Arc<Tiers>,
     logs: OpenLogs,
     schedules: Mutex<BTreeMap<LogId, Schedule>>,
+    damage: Mutex<Vec<Damage>>,
+    /// The last head that this broker has written.
+    catalog: Mutex<Option<catalog::Head>>,
+    /// Whether the store is known to have format 3.
+    shares_objects: AtomicBool,
 }
 
 #[derive(Default)]
@@ -136,16 +153,9 @@ impl Archiver {
         gaps: &Mutex<BTreeMap<LogId, i64>>,
     ) -> Result<Upload, StoreError> {
         let Tiers {
-            env,
-            database,
-            bucket,
-            ..
+            database, bucket, ..
         } = &*self.tiers;
-        let name = ObjectName {
-            shard: object[0].0.claim.shard,
-            created_ms: env.clock.wall_ms(),
-            nonce: (env.random.next_u64() >> 1 | 1).cast_signed(),
-        };
+        let name = self.tiers.new_object(object[0].0.claim.shard);
         let size = plan::bytes(object.iter().map(|it| it.1));
         let mut data = Vec::with_capacity(usize::try_from(size + size / 16).unwrap_or(0));
         let is_shared = object.iter().any(|it| it.0 != object[0].0);
@@ -279,7 +289,12 @@ impl Archive for Archiver {
     }
 
     fn missing_objects(&self) -> StoreFuture<'_, Vec<MissingObject>> {
-        Box::pin(self.tiers.missing_objects())
+        let missing = |it: Damage| {
+            let contents = it.contents();
+            it.object.map(|name| MissingObject { name, contents })
+        };
+        let found = self.examine(Depth::Listing);
+        Box::pin(async move { Ok(found.await?.into_iter().filter_map(missing).collect()) })
     }
 
     fn is_original(&self) -> StoreFuture<'_, bool> {
@@ -288,5 +303,9 @@ impl Archive for Archiver {
 
     fn adopt(&self) -> StoreFuture<'_, ()> {
         Box::pin(self.tiers.adopt())
+    }
+
+    fn custody(&self) -> Option<&dyn Custody> {
+        Some(self)
     }
 }

@@ -15,7 +15,7 @@ use crate::record::batch::BatchHeader;
 use crate::remote::{ArchivedRun, Claim, Engine, GroupCommit, Logs, ObjectName, Row, RowSpan};
 use crate::runtime::Env;
 use crate::s3::archive::ArchiveBucket;
-use crate::store::distance::{Ceiling, EpochBoundary};
+use crate::store::distance::{Ceiling, EpochBoundary, Replication};
 use crate::store::{BatchRange, Probe, StoreError, StoreFuture};
 
 /// The downloads that one read has in flight.
@@ -33,6 +33,14 @@ pub(super) struct Tiers {
 }
 
 impl Tiers {
+    pub(super) fn new_object(&self, shard: ShardId) -> ObjectName {
+        ObjectName {
+            shard,
+            created_ms: self.env.clock.wall_ms(),
+            nonce: (self.env.random.next_u64() >> 1 | 1).cast_signed(),
+        }
+    }
+
     /// The rows of a run that belong to a span.
     async fn download(&self, run: ArchivedRun, span: &RowSpan) -> Result<Vec<Row>, StoreError> {
         let mut outage = self.outage.subscribe();
@@ -48,7 +56,7 @@ impl Tiers {
     }
 
     /// Reads from the one tier that has the first row.
-    async fn rows(&self, span: RowSpan) -> Result<Vec<Row>, StoreError> {
+    pub(super) async fn rows(&self, span: RowSpan) -> Result<Vec<Row>, StoreError> {
         let mut local = Vec::new();
         if !span.is_archived {
             local = self.database.fetch(span.clone()).await?;
@@ -199,6 +207,10 @@ impl Engine for Tiers {
         self.database.ceilings()
     }
 
+    fn replication(&self) -> StoreFuture<'_, Option<Replication>> {
+        self.database.replication()
+    }
+
     fn cluster_id(&self) -> StoreFuture<'_, Option<String>> {
         self.database.cluster_id()
     }
@@ -208,7 +220,8 @@ impl Engine for Tiers {
     }
 
     fn probe(&self, probe: Probe) -> StoreFuture<'_, ()> {
-        self.database.probe(probe)
+        let database = self.database.probe(probe);
+        Box::pin(async move { database.await.and(self.check_outage()) })
     }
 
     fn release(&self, claim: Claim) {

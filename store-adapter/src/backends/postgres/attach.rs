@@ -1,5 +1,6 @@
 //! Checks the schema at startup, and creates it if it is new.
 
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{GenericClient, IsolationLevel, Transaction};
 
 use super::PostgresConfig;
@@ -12,6 +13,8 @@ use crate::store::StoreError;
 const FORMAT: i32 = 1;
 /// The version of a store that has started to archive.
 const ARCHIVE_FORMAT: i32 = 2;
+/// The version of one whose shards share objects.
+const FORMAT_MAX: i32 = 3;
 /// Keeps a broker that is paused or cut off within a transaction from blocking the others.
 pub(super) const IDLE_TIMEOUT: &str = "SET LOCAL idle_in_transaction_session_timeout = 10000";
 
@@ -118,8 +121,30 @@ pub(super) async fn attach(
             .await
             .map_err(store_error)?;
     }
+    if config.archive.is_some() {
+        extend_archive(&txn).await.map_err(|error| {
+            let cause = error_text(&error);
+            let advice = if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) {
+                "start again, after any dump or long transaction has ended"
+            } else {
+                "start one broker as the owner of the tables"
+            };
+            StoreError::Offline(format!(
+                "failed to extend the archive's index: {cause}; {advice}"
+            ))
+        })?;
+    }
     create_functions(&txn).await.map_err(store_error)?;
     txn.commit().await.map_err(store_error)
+}
+
+/// Runs `archive/custody.sql`, unless that has been done.
+pub(super) async fn extend_archive(txn: &Transaction<'_>) -> Result<(), tokio_postgres::Error> {
+    let missing = "SELECT WHERE to_regclass('archive_snapshots') IS NULL";
+    if txn.execute(missing, &[]).await? == 0 {
+        return Ok(());
+    }
+    txn.batch_execute(include_str!("archive/custody.sql")).await
 }
 
 /// Whether `moves.sql` has run. Its views are slower, so that waits for the first move.
@@ -173,10 +198,10 @@ async fn check_format(
     let (version, stored_cluster) = (format.try_get(0).map_err(store_error)?, format.try_get(1));
     check_identity(
         config,
-        (version, ARCHIVE_FORMAT),
+        (version, FORMAT_MAX),
         (stored_cluster.map_err(store_error)?, cluster_id),
     )?;
-    if version == ARCHIVE_FORMAT && config.archive.is_none() {
+    if version >= ARCHIVE_FORMAT && config.archive.is_none() {
         let row = client.query_one("SELECT location FROM archive", &[]).await;
         let location: String = row.map_err(store_error)?.get(0);
         return Err(StoreError::Offline(format!(

@@ -124,7 +124,7 @@ pub(super) async fn logs(txn: &Transaction<'_>, shard: i64) -> Result<Logs, Erro
 }
 
 /// The producer ID of a batch, and its kind for the `outcomes` view.
-fn producer_and_kind(row: &Row) -> (i64, &'static str) {
+pub(super) fn producer_and_kind(row: &Row) -> (i64, &'static str) {
     let Ok(header) = BatchHeader::read(&row.bytes) else {
         return (-1, "other");
     };
@@ -212,7 +212,7 @@ fn parameters(group_commit: &GroupCommit) -> Vec<Parameter<'_>> {
 }
 
 /// The further parameters of `archive/round.sql`. A compaction never shares their commit.
-fn run_parameters<'a>(runs: &[(i64, &ArchivedRun)]) -> [Parameter<'a>; 11] {
+fn run_parameters<'a>(runs: &[(i64, &ArchivedRun)]) -> [Parameter<'a>; 12] {
     [
         column(runs, |it| it.0),
         column(runs, |it| it.1.range.base),
@@ -225,6 +225,7 @@ fn run_parameters<'a>(runs: &[(i64, &ArchivedRun)]) -> [Parameter<'a>; 11] {
         column(runs, |it| it.1.len),
         column(runs, |it| it.1.crc.cast_signed()),
         column(runs, |it| it.1.last_epoch),
+        column(runs, |it| i64::from(it.1.object.shard.0)),
     ]
 }
 

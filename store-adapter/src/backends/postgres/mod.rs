@@ -13,6 +13,7 @@ mod connection;
 mod connector;
 mod pool;
 mod reads;
+mod replication;
 mod state;
 mod sweep;
 
@@ -36,7 +37,7 @@ pub use self::{
 };
 use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, GroupCommit, Logs, Row, RowSpan};
-use crate::store::distance::{Ceiling, EpochBoundary};
+use crate::store::distance::{Ceiling, EpochBoundary, Replication};
 use crate::store::{BatchRange, Probe, StoreError, StoreFuture};
 
 /// Keeps logs in a schema of a PostgreSQL database.
@@ -166,6 +167,14 @@ impl Engine for Postgres {
             ceilings::measure(session).await.map_err(store_error)
         };
         Box::pin(self.pool.with_session(Purpose::Sweep, work))
+    }
+
+    fn replication(&self) -> StoreFuture<'_, Option<Replication>> {
+        let work = async move |session: &mut Session| {
+            let measured = replication::measure(session).await;
+            measured.map(Some).map_err(store_error)
+        };
+        Box::pin(self.pool.with_session(Purpose::Read, work))
     }
 
     fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::calls::Core;
-use super::plan::Command;
-pub(crate) use super::plan::Revision;
+use super::plan::{Command, Inheritance};
+pub(crate) use super::plan::{Revision, row};
 use super::read::check_contiguous;
 use super::shard::Shard;
-use super::{ArchivedRun, Claim, Engine, RemoteStore, Row};
+use super::{ArchivedRun, Claim, Engine, RemoteStore, Row, RowSpan};
 use crate::ids::{LogId, ShardId};
 use crate::runtime::Env;
 use crate::store::archive::{Archive, Usage};
 use crate::store::registry::RegistryEntry as _;
-use crate::store::{BatchRange, Requests, StoreError};
+use crate::store::{BatchRange, Bounds, Requests, StoreError};
 
 /// The rows of a log that are not archived.
 #[derive(Debug)]
@@ -70,6 +70,65 @@ impl OpenLogs {
         Some(self.core.log(id).ok()?.local_start())
     }
 
+    pub(crate) fn ids(&self) -> Vec<LogId> {
+        self.core.logs.all().iter().map(|it| it.id()).collect()
+    }
+
+    pub(crate) fn bounds(&self, id: LogId) -> Option<Bounds> {
+        Some(self.core.log(id).ok()?.bounds())
+    }
+
+    pub(crate) fn revision(&self, id: LogId) -> Option<Revision> {
+        Some(Revision::of(&*self.core.log(id).ok()?))
+    }
+
+    /// Where reads have failed since the last call.
+    pub(crate) fn take_failures(&self) -> BTreeMap<LogId, i64> {
+        std::mem::take(&mut self.core.failed_reads.lock())
+    }
+
+    /// The archived offsets of `source` that come next in `copy`, unless that has rows of its own.
+    pub(crate) fn inheritable(&self, source: LogId, copy: LogId) -> Option<RowSpan> {
+        let copy = self.core.log(copy).ok()?.metadata();
+        let source = self.core.log(source).ok()?;
+        let keys = copy.bounds.end.max(source.bounds().start)..=source.local_start() - 1;
+        (copy.bounds.end == copy.archived_offset && !keys.is_empty()).then(|| source.span(keys, 1))
+    }
+
+    /// Returns whether `runs`, which are the next ones of `source`, continue `copy`.
+    pub(crate) async fn inherit(
+        &self,
+        source: LogId,
+        copy: LogId,
+        runs: Vec<ArchivedRun>,
+    ) -> Result<bool, StoreError> {
+        let source = self.core.log(source)?;
+        let copy = self.core.log(copy)?;
+        let end = copy.bounds().end;
+        let start = source.bounds().start;
+        let is_next = runs.first().is_some_and(|it| it.range.base >= end);
+        let Some(last) = runs
+            .last()
+            .map(|it| it.range.last)
+            .filter(|it| is_next && *it >= start)
+        else {
+            return Ok(false);
+        };
+        let parts = source.parts(end.max(start), |_, next| next.base <= last);
+        let inheritance = Inheritance {
+            id: copy.id(),
+            from: end,
+            bounds: Bounds {
+                start,
+                end: last + 1,
+            },
+            parts: parts.into_iter().map(|it| slice(it, 0, last)).collect(),
+            runs,
+        };
+        (copy.shard.send(Command::Inherit(Box::new(inheritance)))).await?;
+        Ok(true)
+    }
+
     pub(crate) fn local(&self, id: LogId) -> Option<LocalLog> {
         let log = self.core.log(id).ok()?;
         let (revision, start) = (Revision::of(&log), log.local_start());
@@ -101,13 +160,16 @@ impl OpenLogs {
     ) -> Result<Vec<Row>, StoreError> {
         let log = self.core.log(id)?;
         let from = *keys.start();
-        let rows = self.core.rows(&log, log.span(keys, max_bytes)).await?;
-        // The first batch may only end after `keys`.
-        let first = || log.span(from..=log.bounds().end - 1, 1);
-        if rows.is_empty() && self.core.rows(&log, first()).await?.is_empty() {
-            check_contiguous(&log, from, std::iter::empty())?;
-        }
-        Ok(rows)
+        let read = async {
+            let rows = self.core.rows(&log, log.span(keys, max_bytes)).await?;
+            // The first batch may only end after `keys`.
+            let first = || log.span(from..=log.bounds().end - 1, 1);
+            if rows.is_empty() && self.core.rows(&log, first()).await?.is_empty() {
+                check_contiguous(&log, from, std::iter::empty())?;
+            }
+            Ok(rows)
+        };
+        (read.await).inspect_err(|error| self.core.note_failure(id, from, error))
     }
 
     /// Commits runs whose object is durable. Without any, it proves that the claim holds, and that

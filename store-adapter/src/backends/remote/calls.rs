@@ -1,6 +1,7 @@
 //! Runs calls to the storage server's [`Engine`] on the async workers, with timeouts and metrics.
 //! At startup it also retries, so that a broker can wait for a server that is still starting.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -55,6 +56,8 @@ pub(super) struct Core {
     pub(super) downloads: Mutex<Downloads>,
     pub(super) ceilings: Mutex<Ceilings>,
     pub(super) sweepers: AtomicUsize,
+    /// Where a read of each log has last failed. An archive examines that.
+    pub(super) failed_reads: Mutex<BTreeMap<LogId, i64>>,
     /// Reads of an archive have their own, so that its outage delays no others.
     read_permits: [Semaphore; 2],
     /// After this time a claim is tried only once, because a running broker retries it itself.
@@ -74,6 +77,7 @@ impl Core {
             downloads: Mutex::default(),
             ceilings: Mutex::default(),
             sweepers: AtomicUsize::new(0),
+            failed_reads: Mutex::default(),
             startup_deadline: Mutex::default(),
         }
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
-use crate::store::distance::{Ceiling, EpochBoundary};
+use crate::store::distance::{Ceiling, EpochBoundary, Replication};
 use crate::store::{BatchRange, Bounds, Probe, Requests, StoreError, StoreFuture};
 
 /// A broker's right to write one shard.
@@ -244,6 +244,12 @@ pub trait Engine: Send + Sync + Debug + 'static {
     #[doc(hidden)]
     fn ceilings(&self) -> StoreFuture<'_, Vec<Ceiling>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// `None` unless the server is a database.
+    #[doc(hidden)]
+    fn replication(&self) -> StoreFuture<'_, Option<Replication>> {
+        Box::pin(std::future::ready(Ok(None)))
     }
 
     /// As [`LogStore::prepare_moves`](crate::store::LogStore::prepare_moves).

@@ -237,6 +237,10 @@ impl Log {
         let (state, bounds) = (&mut *guard, change.head.bounds);
         let is_append = bounds.end > state.metadata.bounds.end;
         if is_append {
+            // Inherited runs would leave a gap among the cached rows.
+            if change.rows.is_empty() {
+                state.cached_rows.clear();
+            }
             state.cached_rows.extend(change.rows.iter().cloned());
         }
         // A compaction has replaced the rows at these offsets.

@@ -52,7 +52,7 @@ pub use self::{GroupCommit as Round, LogMetadata as Head, RowSpan as Span};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::{BoxFuture, Env};
 use crate::store::archive::Archive;
-use crate::store::distance::{Ceiling, EpochBoundary, Prefetch, Residence};
+use crate::store::distance::{Ceiling, EpochBoundary, Prefetch, Replication, Residence};
 use crate::store::{
     AtomicScope, BatchRange, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op,
     Probe, ReadParams, Requests, Rewrite, RewriteReport, ShardInfo, Size, StoreError, StoreFuture,
@@ -425,6 +425,11 @@ impl LogStore for RemoteStore {
 
     fn ceilings(&self) -> Vec<Ceiling> {
         self.core.ceilings.lock().last.clone()
+    }
+
+    fn replication(&self) -> StoreFuture<'_, Option<Replication>> {
+        let call = |engine: Arc<dyn Engine>| async move { engine.replication().await };
+        Box::pin(self.core.call_idempotent(("inspect", |_: &_| 0), call))
     }
 
     fn requests(&self) -> Option<&Requests> {

@@ -13,6 +13,7 @@ use super::log::Log;
 use super::{ArchivedRun, Change, Claim, GroupCommit, LogMetadata, MAX_APPEND, Row};
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::BatchHeader;
+use crate::store::generation::COPY_EPOCH;
 use crate::store::registry::{Registry, RegistryEntry as _};
 use crate::store::{BatchRange, Bounds, Op, StoreError};
 
@@ -43,6 +44,18 @@ pub(super) struct Replace {
     pub(super) bytes_after: u64,
 }
 
+/// Archived runs of a move's source, which continue its copy.
+#[derive(Debug)]
+pub(super) struct Inheritance {
+    pub(super) id: LogId,
+    /// Where the copy must end, without a row in the database.
+    pub(super) from: i64,
+    /// Its bounds afterwards.
+    pub(super) bounds: Bounds,
+    pub(super) parts: Vec<BatchRange>,
+    pub(super) runs: Vec<ArchivedRun>,
+}
+
 /// Identifies the rows of a log as they were at some moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Revision {
@@ -68,6 +81,8 @@ pub(super) enum Command {
     /// Replaces the oldest rows of logs with their copies in one object, and verifies the claim.
     #[cfg_attr(not(all(feature = "postgres", feature = "s3")), allow(dead_code))]
     Archive(Vec<(Revision, ArchivedRun)>),
+    #[cfg_attr(not(all(feature = "postgres", feature = "s3")), allow(dead_code))]
+    Inherit(Box<Inheritance>),
     Write(Vec<Op>),
     /// Creates a log with this topic name.
     Create(LogId, String),
@@ -95,12 +110,12 @@ impl Command {
 
     /// Whether the command must be the only one in its group commit.
     pub(super) fn needs_own_commit(&self) -> bool {
-        matches!(self, Self::Delete(_) | Self::Replace(_))
+        matches!(self, Self::Delete(_) | Self::Replace(_) | Self::Inherit(_))
     }
 }
 
 /// The row of a batch. Its offset range, `Row::piece`, begins at `base`.
-pub(super) fn row(base: i64, header: &BatchHeader, append_ms: i64, bytes: Bytes) -> Row {
+pub(crate) fn row(base: i64, header: &BatchHeader, append_ms: i64, bytes: Bytes) -> Row {
     let range = BatchRange {
         base,
         last: header.last_offset(),
@@ -200,6 +215,7 @@ impl<'a> Plan<'a> {
             Command::Write(ops) => return self.atomic_write(&ops),
             Command::Replace(replace) => return self.replace(*replace),
             Command::Archive(runs) => self.archive(runs),
+            Command::Inherit(inheritance) => return self.inherit(*inheritance),
             Command::Create(id, name) => {
                 let index = i64::try_from(self.changes.len()).unwrap_or(i64::MAX);
                 if index >= LOGS_PER_COMMIT {
@@ -252,6 +268,23 @@ impl<'a> Plan<'a> {
                 change.archived.push(run);
             }
         }
+    }
+
+    fn inherit(&mut self, it: Inheritance) -> Result<(), StoreError> {
+        let metadata = self.metadata(it.id)?;
+        if metadata.epoch != Some(COPY_EPOCH) {
+            return Err(StoreError::Fenced);
+        }
+        if [metadata.bounds.end, metadata.archived_offset] != [it.from; 2] {
+            return Err(StoreError::Unavailable("the copy has changed".to_owned()));
+        }
+        let change = self.change(metadata);
+        change.head.bounds = it.bounds;
+        change.head.archived_offset = it.bounds.end;
+        change.head.last_epoch = Some(COPY_EPOCH);
+        change.parts = it.parts;
+        change.archived = it.runs;
+        Ok(())
     }
 
     /// Validates all operations before it plans any.

@@ -198,7 +198,7 @@ impl Core {
         let (core, log, from) = (Arc::clone(self), Arc::clone(&cursor.log), cursor.from);
         let (key, max_bytes) = (key(&log, from), cursor.max_bytes.max(DOWNLOAD_BYTES_MIN));
         let aligned = (self.aligned_span(&log, from, max_bytes))
-            .or_else(|| log.rest_of_part(from).filter(|_| cursor.takes_parts));
+            .or_else(|| cursor.takes_parts.then(|| log.rest_of_part(from))?);
         let download = Download {
             last: aligned.as_ref().map(|it| *it.keys.end()),
             bytes: DOWNLOAD_OVERHEAD

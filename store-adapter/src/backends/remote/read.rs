@@ -85,10 +85,13 @@ impl Core {
     /// Fetches a span's rows. Empty if no row ends in the span, or none fits the size limit.
     pub(super) async fn rows(&self, log: &Log, span: RowSpan) -> Result<Vec<Row>, StoreError> {
         let from = *span.keys.start();
-        let rows = self.fetch(span).await?;
-        if !rows.is_empty() {
-            check_contiguous(log, from, rows.iter().map(|it| it.piece))?;
+        let mut rows = self.fetch(span).await?;
+        if let Some(first) = rows.first() {
+            check_contiguous(log, from, std::iter::once(first.piece))?;
         }
+        // The next read reports a gap.
+        let gap = (rows.windows(2)).position(|it| it[1].piece.base > it[0].piece.last + 1);
+        rows.truncate(gap.map_or(usize::MAX, |it| it + 1));
         Ok(rows)
     }
 
@@ -133,7 +136,25 @@ impl Core {
         check_contiguous(log, from, std::iter::empty()).map(|()| Vec::new())
     }
 
+    pub(super) fn note_failure(&self, id: LogId, from: i64, error: &StoreError) {
+        if matches!(
+            error,
+            StoreError::Corrupt { .. } | StoreError::Unavailable(_)
+        ) {
+            self.failed_reads.lock().insert(id, from);
+        }
+    }
+
     pub(super) async fn read(
+        &self,
+        id: LogId,
+        params: ReadParams,
+    ) -> Result<Vec<StoredBatch>, StoreError> {
+        let batches = self.read_batches(id, params).await;
+        batches.inspect_err(|error| self.note_failure(id, params.from, error))
+    }
+
+    async fn read_batches(
         &self,
         id: LogId,
         params: ReadParams,

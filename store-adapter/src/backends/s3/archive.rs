@@ -1,12 +1,15 @@
 //! The bucket of an archive. Its objects are the S3 store's segments, whose index is elsewhere.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::dir::{SEGMENT, ShardDir};
+use super::dir::{SEGMENT, ShardDir, corrupt};
 use super::format::{ObjectId, Run, Summary, write_runs};
+use super::objects::PAGE_KEYS;
 use super::{S3, S3Config};
 use crate::ids::ShardId;
 use crate::remote::{ArchivedRun, ObjectName, Row};
@@ -77,24 +80,47 @@ impl ArchiveBucket {
         self.store.check_server().await
     }
 
+    /// The beginning of an object.
+    pub(crate) async fn get(&self, name: &str, len: u64) -> Result<Option<Bytes>, StoreError> {
+        self.store
+            .objects
+            .get(name.to_owned(), (0..len).into())
+            .await
+    }
+
+    pub(crate) async fn put(&self, name: String, bytes: Bytes) -> Result<(), StoreError> {
+        self.store.objects.put(name, bytes).await
+    }
+
+    pub(crate) async fn names(&self, dir: &str) -> Result<Vec<String>, StoreError> {
+        self.store.objects.list_all(dir, "").await
+    }
+
+    pub(crate) async fn is_empty(&self) -> Result<bool, StoreError> {
+        let objects = &self.store.objects;
+        let page = objects.list(String::new(), String::new(), None).await?;
+        Ok(page.names.is_empty() && page.next.is_none() && objects.dirs().await?.is_empty())
+    }
+
+    pub(crate) async fn delete_names(&self, names: Vec<String>) -> Result<(), StoreError> {
+        for page in names.chunks(PAGE_KEYS) {
+            self.store.objects.delete(page.to_vec()).await?;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn read_json<T: DeserializeOwned>(
         &self,
         name: &str,
     ) -> Result<Option<T>, StoreError> {
-        let bytes = self
-            .store
-            .objects
-            .get(name.to_owned(), (0..4096).into())
-            .await?;
-        let foreign = |_| {
-            StoreError::Offline(format!(
-                "{}/{name} does not belong to an archive; choose another prefix",
-                self.location
-            ))
+        let corrupt = |_| {
+            corrupt(
+                format!("{}/{name}", self.location),
+                "it is not an archive's",
+            )
         };
-        bytes
-            .map(|it| serde_json::from_slice(&it).map_err(foreign))
-            .transpose()
+        let bytes = self.get(name, 4096).await?;
+        (bytes.map(|it| serde_json::from_slice(&it).map_err(corrupt))).transpose()
     }
 
     /// Keeps an existing object unless it `replaces` that.
@@ -111,7 +137,7 @@ impl ArchiveBucket {
         if replaces {
             self.store.objects.put(name, bytes).await
         } else {
-            self.store.objects.create(name, bytes).await.map(drop)
+            self.store.objects.create_unless_stored(name, bytes).await
         }
     }
 
@@ -123,7 +149,7 @@ impl ArchiveBucket {
 
     pub(crate) async fn contains(&self, object: ObjectName) -> Result<bool, StoreError> {
         let path = self.dir(object).data_path(id(object));
-        Ok(self.store.objects.get(path, (0..1).into()).await?.is_some())
+        Ok(self.get(&path, 1).await?.is_some())
     }
 
     /// Downloads and verifies a run, through the cache.
@@ -155,14 +181,30 @@ impl ArchiveBucket {
         self.store.stored_shards().await
     }
 
-    pub(crate) async fn list(&self, shard: ShardId) -> Result<Vec<ObjectName>, StoreError> {
-        let ids = self.store.dir(shard).list(SEGMENT, None).await?.into_iter();
-        let name = |it: ObjectId| ObjectName {
-            shard,
-            created_ms: it.0.cast_signed(),
-            nonce: it.1.cast_signed(),
-        };
-        Ok(ids.map(name).collect())
+    /// The size of every object that may have runs.
+    pub(crate) async fn list(&self) -> Result<BTreeMap<ObjectName, u64>, StoreError> {
+        let mut sizes = BTreeMap::new();
+        for shard in self.shards().await? {
+            let dir = self.store.dir(shard).dir(SEGMENT);
+            let mut token = None;
+            loop {
+                let page = (self.store.objects.list(dir.clone(), String::new(), token)).await?;
+                let ids = page.names.iter().map(|it| ObjectId::parse(it));
+                sizes.extend(ids.zip(page.sizes).filter_map(|(id, size)| {
+                    let name = ObjectName {
+                        shard,
+                        created_ms: id?.0.cast_signed(),
+                        nonce: id?.1.cast_signed(),
+                    };
+                    Some((name, size))
+                }));
+                token = page.next;
+                if token.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(sizes)
     }
 
     pub(crate) async fn delete(

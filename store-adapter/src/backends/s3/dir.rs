@@ -38,7 +38,7 @@ pub(super) struct ShardDir {
 }
 
 impl ShardDir {
-    fn dir(&self, kind: &str) -> String {
+    pub(super) fn dir(&self, kind: &str) -> String {
         format!("shard-{}/{kind}", self.shard.0)
     }
 

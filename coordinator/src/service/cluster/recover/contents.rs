@@ -59,6 +59,8 @@ pub struct StoreContents {
     pub(super) open_txns: OpenTxns,
     /// The transaction number and the epoch of each producer's latest commit marker.
     pub(super) commits: BTreeMap<ProducerId, (u64, ProducerEpoch)>,
+    /// The partitions whose snapshots may disagree with a repair of their logs.
+    pub(super) outdated: BTreeSet<LogId>,
     /// Whether the volume was rolled back. The recovery then also fences every producer, and aborts
     /// the open transactions.
     pub is_rollback: bool,
@@ -155,6 +157,12 @@ impl StoreContents {
     /// Adds a producer whose transaction has no marker in some log, and may have lost it.
     pub fn add_open_transaction(&mut self, id: ProducerId) {
         self.open_producers.insert(id.0);
+    }
+
+    /// Internal: makes the recovery empty a partition's snapshots.
+    #[doc(hidden)]
+    pub fn discard_snapshots(&mut self, log: LogId) {
+        self.outdated.insert(log.logical());
     }
 
     /// Why a transactional id must get a new producer id, if it must.

@@ -92,9 +92,10 @@ impl Recovery<'_> {
             self.note("partition", &name, detail);
         }
 
-        let Some(known_end) = known_end.filter(|known_end| *known_end > end) else {
+        let known_end = known_end.filter(|known_end| *known_end > end);
+        if known_end.is_none() && !self.store.outdated.contains(&log) {
             return Ok(());
-        };
+        }
         let writer = SnapshotWriter {
             leader_epoch: LeaderEpoch(0),
             topic_id: topic.id,
@@ -112,8 +113,10 @@ impl Recovery<'_> {
         ] {
             node.write_partition(log, file).await?;
         }
-        let detail = format!("ends at offset {end}, but had reached at least {known_end}");
-        self.note("partition", &name, detail);
+        if let Some(known_end) = known_end {
+            let detail = format!("ends at offset {end}, but had reached at least {known_end}");
+            self.note("partition", &name, detail);
+        }
         Ok(())
     }
 }

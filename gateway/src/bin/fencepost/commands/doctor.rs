@@ -310,6 +310,14 @@ async fn compare_admin(admin: &Admin, cluster: &Cluster, findings: &mut Findings
             findings.add("admin", State::Degraded, found, None);
         }
     }
+    let health = admin.get("health").await;
+    let health: Option<serde_json::Value> = health.and_then(|it| admin.parse(it)).ok();
+    if let Some(found) = health
+        .as_ref()
+        .and_then(|it| it["brokers"][0]["durability"].as_str())
+    {
+        findings.ok("durability", found);
+    }
 }
 
 /// Returns the smallest clock skew consistent with a response's `Date` header, which is rounded

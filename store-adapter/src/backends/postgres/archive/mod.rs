@@ -1,5 +1,8 @@
 //! The queries of an archive's index, which `schema.sql` defines.
 
+mod index;
+mod notes;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,12 +10,13 @@ use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 use uuid::Uuid;
 
-use super::attach::IDLE_TIMEOUT;
+pub(crate) use self::index::{IndexedLog, RunCursor};
+use super::attach::{IDLE_TIMEOUT, extend_archive};
 use super::connection::{Session, store_error};
 use super::pool::Purpose;
 use super::reads::Query;
 use super::{Postgres, batch_range};
-use crate::ids::ShardId;
+use crate::ids::{LogId, ShardId};
 use crate::remote::{ArchivedRun, Claim, Logs, ObjectName, RowSpan};
 use crate::store::StoreError;
 
@@ -46,9 +50,20 @@ fn shard(row: &Row) -> ShardId {
     ShardId(row.get::<_, i64>("shard").try_into().unwrap_or(u32::MAX))
 }
 
+fn log_id(row: &Row) -> LogId {
+    LogId {
+        topic: row.get("topic_id"),
+        partition: (row.get::<_, i64>("partition").try_into()).unwrap_or(u32::MAX),
+    }
+}
+
 fn object(row: &Row) -> ObjectName {
+    let home = row.try_get::<_, i64>("home").ok();
     ObjectName {
-        shard: shard(row),
+        shard: home.map_or_else(
+            || shard(row),
+            |it| ShardId(it.try_into().unwrap_or(u32::MAX)),
+        ),
         created_ms: row.get("created_ms"),
         nonce: row.get("nonce"),
     }
@@ -144,6 +159,7 @@ impl Postgres {
             let txn = session.transaction().await?;
             txn.batch_execute(&format!("{IDLE_TIMEOUT}; LOCK archive IN EXCLUSIVE MODE"))
                 .await?;
+            extend_archive(&txn).await?;
             txn.execute("DELETE FROM archive WHERE $1", &[&replaces])
                 .await?;
             let insert = "INSERT INTO archive SELECT $1, current_setting('fencepost.archive'), \
@@ -157,6 +173,21 @@ impl Postgres {
         let work = async move |session: &mut Session| bind(session).await.map_err(store_error);
         self.in_time(Box::pin(self.pool.with_session(Purpose::Write, work)))
             .await
+    }
+
+    /// Raises the format to 3, unless it has that.
+    pub(crate) async fn share_objects(&self) -> Result {
+        self.query(include_str!("share.sql"), &[]).await.map(drop)
+    }
+
+    /// Some runs from the start of a span.
+    pub(crate) async fn first_runs(&self, span: &RowSpan) -> Result<Vec<ArchivedRun>> {
+        let sql = "SELECT * FROM archive_runs WHERE shard = $1 AND log = $2 \
+                   AND last_offset BETWEEN $3 AND $4 ORDER BY last_offset LIMIT 2048";
+        let shard = i64::from(span.shard.0);
+        let keys = &span.keys;
+        let rows = (self.query(sql, &[&shard, &span.log, keys.start(), keys.end()])).await?;
+        Ok(rows.iter().map(run).collect())
     }
 
     pub(crate) async fn raise_generation(&self, id: Uuid, to: i64) -> Result {
@@ -266,30 +297,17 @@ impl Postgres {
         Ok(self.query(sql, &[]).await?.iter().map(object).collect())
     }
 
-    pub(crate) async fn used_objects(&self, shard: ShardId) -> Result<Vec<ObjectName>> {
-        let sql = "SELECT shard, created_ms, nonce FROM archive_objects \
-                   WHERE shard = $1 AND runs > 0";
-        Ok(self
-            .query(sql, &[&i64::from(shard.0)])
-            .await?
-            .iter()
-            .map(object)
-            .collect())
-    }
-
-    /// The partitions and offsets of each object that has any which are not deleted.
-    pub(crate) async fn contents(
-        &self,
-        objects: &[ObjectName],
-    ) -> Result<Vec<(ObjectName, String)>> {
-        let sql = "SELECT shard, created_ms, nonce, string_agg(offsets, ', ') FROM (
-            SELECT shard, created_ms, nonce, format('%s-%s offsets %s to %s',
-                topic, partition, min(first_offset), max(last_offset)) AS offsets
-            FROM unnest($1::bigint[], $2::bigint[], $3::bigint[]) o (shard, created_ms, nonce)
-            JOIN archive_runs USING (shard, created_ms, nonce) JOIN logs USING (shard, log)
-            WHERE NOT deleted AND last_offset >= start_offset GROUP BY 1, 2, 3, topic, partition
-        ) it GROUP BY 1, 2, 3 ORDER BY 1, 2";
-        let rows = self.query_objects(sql, objects).await?;
-        Ok(rows.iter().map(|it| (object(it), it.get(3))).collect())
+    /// The partitions and offsets of an object, if it has any that are not deleted.
+    pub(crate) async fn contents(&self, object: ObjectName) -> Result<Option<String>> {
+        let sql = "SELECT string_agg(offsets, ', ') FROM (
+            SELECT format('%s-%s offsets %s to %s',
+                topic, partition % 65536, min(first_offset), max(last_offset)) AS offsets
+            FROM archive_runs JOIN logs USING (shard, log) WHERE created_ms = $1 AND nonce = $2
+            AND NOT deleted AND last_offset >= start_offset GROUP BY topic, partition % 65536
+        ) it";
+        let rows = self
+            .query(sql, &[&object.created_ms, &object.nonce])
+            .await?;
+        Ok(rows.first().and_then(|it| it.get(0)))
     }
 }

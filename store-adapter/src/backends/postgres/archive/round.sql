@@ -2,16 +2,16 @@
 , put_runs AS (
     INSERT INTO archive_runs (
         shard, log, first_offset, last_offset, size, max_timestamp, created_ms, nonce, at, len, crc,
-        last_epoch
+        last_epoch, home
     )
     SELECT * FROM fence, unnest(
         $26::bigint[], $27::bigint[], $28::bigint[], $29::bigint[], $30::bigint[], $31::bigint[],
-        $32::bigint[], $33::bigint[], $34::bigint[], $35::integer[], $36::integer[]
+        $32::bigint[], $33::bigint[], $34::bigint[], $35::integer[], $36::integer[], $37::bigint[]
     )
     RETURNING *
 ), put_objects AS (
     INSERT INTO archive_objects AS o
-    SELECT shard, created_ms, nonce, count(*), NULL FROM put_runs GROUP BY 1, 2, 3
+    SELECT home, created_ms, nonce, count(*), NULL FROM put_runs GROUP BY 1, 2, 3
     ON CONFLICT (shard, created_ms, nonce) DO UPDATE SET
         runs = o.runs + excluded.runs, unused_since = NULL
 ), put_offsets AS (

@@ -3,7 +3,7 @@
 DO $$ BEGIN
     -- Otherwise a publication of all tables would forbid the update.
     ALTER TABLE format REPLICA IDENTITY FULL;
-    UPDATE format SET version = 2;
+    UPDATE format SET version = greatest(version, 2);
     DROP TRIGGER IF EXISTS require_archive ON shards;
     EXECUTE format($sql$
         CREATE TRIGGER require_archive BEFORE UPDATE ON shards

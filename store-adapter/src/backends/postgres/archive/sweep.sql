@@ -9,12 +9,12 @@ WITH step AS (
 ), delete_runs AS (
     DELETE FROM archive_runs
     WHERE shard = $1 AND log = $2 AND last_offset >= $3 AND last_offset < (TABLE step)
-    RETURNING created_ms, nonce
+    RETURNING coalesce(home, shard) AS shard, created_ms, nonce
 ), release_objects AS (
     UPDATE archive_objects o
     SET runs = runs - count, unused_since = CASE runs WHEN count THEN now() END
-    FROM (SELECT created_ms, nonce, count(*) FROM delete_runs GROUP BY 1, 2) r
-    WHERE shard = $1 AND o.created_ms = r.created_ms AND o.nonce = r.nonce
+    FROM (SELECT shard, created_ms, nonce, count(*) FROM delete_runs GROUP BY 1, 2, 3) r
+    WHERE o.shard = r.shard AND o.created_ms = r.created_ms AND o.nonce = r.nonce
     RETURNING 1
 ), delete_parts AS (
     DELETE FROM parts

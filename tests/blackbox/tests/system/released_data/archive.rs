@@ -1,9 +1,13 @@
-//! PostgreSQL format 2, and the archive's format 1.
+//! PostgreSQL formats 2 and 3, and the archive's format 1 with its catalog.
 
+use std::path::Path;
+
+use blackbox::gatewayproc::Gateway;
 use blackbox::migration::command;
 use blackbox::process::output;
+use blackbox::raw::{RawClient, ops};
 use blackbox::servers::{Product, Server, credentials};
-use blackbox::wallclock::eventually;
+use blackbox::wallclock::{await_eq, eventually};
 
 use super::{
     assert_intact, minio_with, open, pack, pack_objects, postgres_with, read, start, unpack,
@@ -15,6 +19,94 @@ fn urls(database: &Server, bucket: &Server) -> String {
         database.url("fixture"),
         bucket.url("fixture")
     )
+}
+
+fn pack_all(fixture: &str, database: &Server, bucket: &Server, data: &Path) {
+    if std::env::var_os("UPDATE_FIXTURE").is_some() {
+        let dump = output(database.client("pg_dump").args(["-n", "fixture"])).unwrap();
+        std::fs::write(database.path("dump/store.sql"), dump).unwrap();
+        pack(&database.path("dump"), &format!("{fixture}/store.tar.gz"));
+        pack(data, &format!("{fixture}/volume.tar.gz"));
+        pack_objects(bucket, &format!("{fixture}/archive.tar.gz"));
+    }
+}
+
+/// Whether the bucket alone has the records before the open transaction, without the aborted one.
+fn has_catalog(bucket: &Server) -> bool {
+    let url = bucket.url("fixture");
+    let mut export = command(&format!(
+        "store export orders --partition 0 --committed --archive {url}"
+    ));
+    let text = output(export.envs(credentials())).unwrap_or_default();
+    let values =
+        ["plain", "committed", "aborted"].map(|it| text.contains(&format!(r#""value":"{it}""#)));
+    values == [true, true, false]
+}
+
+fn assert_orders(gateway: &Gateway) {
+    assert_eq!(read(gateway, "orders -p 0"), "0:a=plain,1:b=committed,");
+    assert_eq!(
+        read(gateway, "orders -p 0 --isolation read_uncommitted"),
+        "0:a=plain,1:b=committed,3:c=aborted,5:d=open,6:e=later,"
+    );
+}
+
+#[tokio::test]
+#[ignore = "stage stores: needs PostgreSQL and MinIO"]
+async fn archive_format_1_gains_a_catalog_and_shares_its_objects() {
+    let database = postgres_with("archive-1/store.tar.gz");
+    let bucket = minio_with("archive-1/archive.tar.gz");
+    let urls = urls(&database, &bucket);
+    let data = bucket.path("volume");
+    unpack("archive-1/volume.tar.gz", &data);
+    let mut recover = command(&format!(
+        "store recover --execute --original-is-gone --store {urls}"
+    ));
+    output(recover.arg("--data-dir").arg(&data).envs(credentials())).unwrap();
+    let objects = bucket.objects("fixture%2Fshard-0").unwrap();
+    let flags = urls + " --override log.local.retention.ms=10000";
+    let mut first = start(&data, &flags);
+    let mut second = start(&data, &format!("{flags} --broker-id 1"));
+    let client = &mut RawClient::connect(&first.address()).await.unwrap();
+    await_eq(
+        async || ops::reassign(client, "orders", 0, &[1]).await.unwrap(),
+        0,
+    )
+    .await;
+    eventually("it has moved", || {
+        first.log().unwrap().contains("a move has ended")
+    });
+    eventually("it has a catalog", || has_catalog(&bucket));
+    assert_eq!(
+        database.sql("SELECT version FROM fixture.format").unwrap(),
+        "3"
+    );
+    assert!(
+        bucket
+            .objects("fixture%2Fshard-0")
+            .unwrap()
+            .starts_with(&objects)
+    );
+    assert_orders(&first);
+    second.stop().unwrap();
+    first.stop().unwrap();
+    pack_all("archive-2", &database, &bucket, &data);
+}
+
+#[test]
+#[ignore = "stage stores: needs PostgreSQL and MinIO"]
+fn postgres_format_3_and_catalog_format_1() {
+    let bucket = minio_with("archive-2/archive.tar.gz");
+    assert!(has_catalog(&bucket));
+    let database = postgres_with("archive-2/store.tar.gz");
+    let urls = urls(&database, &bucket);
+    let data = bucket.path("volume");
+    unpack("archive-2/volume.tar.gz", &data);
+    let mut recover = command(&format!(
+        "store recover --execute --original-is-gone --store {urls}"
+    ));
+    output(recover.arg("--data-dir").arg(&data).envs(credentials())).unwrap();
+    assert_orders(&start(&data, &urls));
 }
 
 #[tokio::test]
@@ -31,13 +123,7 @@ async fn postgres_format_1_gains_an_archive() {
         database.sql(local).unwrap() == "5"
     });
     gateway.process().kill().unwrap();
-    if std::env::var_os("UPDATE_FIXTURE").is_some() {
-        let dump = output(database.client("pg_dump").args(["-n", "fixture"])).unwrap();
-        std::fs::write(database.path("dump/store.sql"), dump).unwrap();
-        pack(&database.path("dump"), "archive-1/store.tar.gz");
-        pack(&dir.path().join("data"), "archive-1/volume.tar.gz");
-        pack_objects(&bucket, "archive-1/archive.tar.gz");
-    }
+    pack_all("archive-1", &database, &bucket, &dir.path().join("data"));
     gateway.restart().unwrap();
     assert_intact(gateway).await;
 }
@@ -70,10 +156,5 @@ fn archive_format_1() {
     // As after an interruption.
     run("store recover --execute").unwrap();
     run("store check --deep").unwrap();
-    let gateway = start(&data, &urls);
-    assert_eq!(read(&gateway, "orders -p 0"), "0:a=plain,1:b=committed,");
-    assert_eq!(
-        read(&gateway, "orders -p 0 --isolation read_uncommitted"),
-        "0:a=plain,1:b=committed,3:c=aborted,5:d=open,6:e=later,"
-    );
+    assert_orders(&start(&data, &urls));
 }

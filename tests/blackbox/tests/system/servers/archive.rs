@@ -1,5 +1,9 @@
 //! A PostgreSQL store with an archive, as its operator sees it.
 
+mod custody;
+mod search;
+mod world;
+
 use std::path::PathBuf;
 
 use blackbox::cluster::Cluster;

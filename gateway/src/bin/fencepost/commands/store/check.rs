@@ -61,7 +61,9 @@ impl Check {
 
     pub(super) async fn run(self, env: &Env, store: &OpenedStore) -> Result<String, Failure> {
         // With `--live`, a running broker may be changing the coordinator's files, so skip them.
-        let mut findings = if store.live {
+        let mut findings = if let Some(bucket) = &store.bucket {
+            bucket.damage.iter().map(archive::finding).collect()
+        } else if store.live {
             Vec::new()
         } else {
             audit_findings(env, store).await
@@ -85,8 +87,10 @@ impl Check {
             outcome.logs += shard.logs().len();
             findings.extend(shard.check(self.deep).await);
         }
-        let partition_findings = partition_files::findings(store).await.into_iter();
-        findings.extend(partition_findings.filter(|finding| !reported.contains(&finding.path)));
+        if store.bucket.is_none() {
+            let partition_findings = partition_files::findings(store).await.into_iter();
+            findings.extend(partition_findings.filter(|it| !reported.contains(&it.path)));
+        }
         let findings = findings.into_iter();
         let findings = findings.map(|Finding { path, what }| FindingRow { path, what });
         outcome.findings = findings.collect();

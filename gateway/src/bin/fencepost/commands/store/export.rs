@@ -29,7 +29,7 @@ impl Export {
         for (shard, log) in store.topic(&self.topic, &self.part)? {
             let range = self.part.offsets(log);
             let mut next = range.start;
-            let mut outcomes = TxnOutcomes::new(shard, log, next);
+            let mut outcomes = TxnOutcomes::new(store, shard, log, next).await?;
             while next < range.end {
                 let batches = unreadable.batches((shard, log), next, range.end).await;
                 let Some(last) = batches.last() else { break };

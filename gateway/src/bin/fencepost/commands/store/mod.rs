@@ -10,6 +10,7 @@ mod export;
 mod holes;
 mod json;
 pub(crate) mod location;
+mod loss;
 mod partition_files;
 mod producers;
 pub(super) mod recover;
@@ -17,6 +18,7 @@ mod scratch;
 mod shard;
 mod txn_outcomes;
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,7 +30,7 @@ use coordinator::volume::format::{Registration, decode};
 use coordinator::volume::layout::brokers_dir;
 use dump::Dump;
 use export::Export;
-use gateway_commands::output::{Failure, terminal};
+use gateway_commands::output::{Failure, print_diagnostic, terminal};
 use gateway_commands::signals::SignalsWithHangUp;
 use location::Location;
 use recover::Recover;
@@ -41,7 +43,8 @@ use store_adapter::local::{Host, ProcHost};
 use store_adapter::offline::{Layout, OfflineLog, StoredShard, layouts};
 use store_adapter::runtime::Env;
 use store_adapter::server::Server;
-use store_adapter::volume::{Volume, VolumeError, VolumeStatus, block_on};
+use store_adapter::store::archive::{Aborted, Damage};
+use store_adapter::volume::{MemoryVolume, Volume, VolumeError, VolumeStatus, block_on};
 use tokio::sync::oneshot;
 
 use crate::sources::data_dir_or_default;
@@ -63,7 +66,7 @@ pub(crate) struct Store {
     /// URL of the store, if it is on a server: postgres://... or s3://...
     #[arg(id = "store-url", long = "store", value_name = "URL", global = true)]
     url: Option<String>,
-    /// URL of the archive, if the store has one: s3://...
+    /// URL of the archive, if the store has one: s3://... Without --store, only its bucket is read
     #[arg(
         id = "archive-url",
         long = "archive",
@@ -92,6 +95,7 @@ enum Verb {
     Export(Export),
     /// Make the data directory agree with a store on a server, after the directory was lost or
     /// either was restored or failed over. Stop all clients and brokers first. Reads every record
+    /// that is not archived
     Recover(Recover),
 }
 
@@ -185,6 +189,9 @@ impl Store {
         location: &Location,
         scratch: &Scratch,
     ) -> Result<OpenedStore, Failure> {
+        if let (None, Some(url)) = (&self.url, &self.archive) {
+            return OpenedStore::of_bucket(env, url).await;
+        }
         let (volume, status) = location.read(env).await?;
         let no_cluster = || to_failure(&format!("{location} holds no cluster"));
         if status == VolumeStatus::Missing {
@@ -241,9 +248,43 @@ struct OpenedStore {
     mismatched_shards: Vec<(ShardId, String)>,
     /// Whether a broker may be writing to the store.
     live: bool,
+    /// Present if only an archive's bucket is read.
+    bucket: Option<Bucket>,
+}
+
+struct Bucket {
+    aborted: BTreeMap<LogId, Vec<Aborted>>,
+    damage: Vec<Damage>,
 }
 
 impl OpenedStore {
+    async fn of_bucket(env: &Env, url: &str) -> Result<Self, Failure> {
+        let server = shard::parse_server(url, None);
+        let server =
+            server.map_err(|it| Failure::Usage(it.to_string().replace("--store", "--archive")))?;
+        let task_env = env.clone();
+        let catalog = archive::spawn(env, async move { server.catalog(task_env).await }).await?;
+        let time = jiff::Timestamp::from_millisecond(catalog.written_ms).unwrap_or_default();
+        print_diagnostic(&format!(
+            "The bucket's catalog was last changed at {time:.0}."
+        ));
+        let store = Arc::new(catalog.store);
+        let shards = store.inspect("").await.map_err(|it| to_failure(&it))?;
+        Ok(Self {
+            volume: Arc::new(MemoryVolume::new()),
+            status: VolumeStatus::Usable,
+            server: None,
+            shards: Shard::of(env, &store, "archive", shards),
+            failed_shards: Vec::new(),
+            mismatched_shards: Vec::new(),
+            live: false,
+            bucket: Some(Bucket {
+                aborted: catalog.aborted,
+                damage: catalog.damage,
+            }),
+        })
+    }
+
     async fn read(
         volume: Arc<dyn Volume>,
         shard_layouts: &[(ShardId, Layout)],
@@ -276,6 +317,7 @@ impl OpenedStore {
             failed_shards,
             mismatched_shards: Vec::new(),
             live,
+            bucket: None,
         })
     }
 

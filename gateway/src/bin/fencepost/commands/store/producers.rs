@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 
 use coordinator::machine::producer::id_block::LOCAL_MAX;
 use coordinator::machine::producer::{IMPORTED_MS, Image, ProducerEntry};
-use coordinator::volume::format::restore;
+use coordinator::volume::format::{RestoredState, restore};
 use coordinator::volume::layout::StateFile;
 use futures_util::future::try_join_all;
 use gateway_commands::output::Failure;
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::control::EndTxnMarker;
-use store_adapter::ids::{ProducerEpoch, ProducerId};
+use store_adapter::ids::{LogId, ProducerEpoch, ProducerId};
 use store_adapter::offline::OfflineLog;
 use store_adapter::store::StoredBatch;
+use store_adapter::store::archive::Filling;
 use store_adapter::volume::Volume;
 
 use super::log_name;
@@ -24,6 +25,8 @@ const CONCURRENT_LOGS: usize = 256;
 /// A transaction that has been open for longer is hanging, and other logs may have forgotten its
 /// producer.
 const HANGING_MS: i64 = 15 * 60 * 1000;
+/// How much earlier than a transaction's batches the clock of another broker may date its marker.
+const LOOK_BACK_MS: i64 = 4 * HANGING_MS;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OpenTxn {
@@ -93,29 +96,32 @@ pub(super) struct Scan<'a> {
     pub(super) shard: &'a Shard,
     pub(super) log: &'a OfflineLog,
     pub(super) producers: BTreeMap<ProducerId, Producer>,
+    /// What will replace the batches that are lost.
+    holes: &'a [Filling],
     skips_imported: bool,
     has_skipped: bool,
     last_append_ms: i64,
 }
 
+/// A log's snapshot files, if they are complete. They have not been compared with the log.
+pub(super) async fn volume_snapshot(
+    volume: &dyn Volume,
+    log: &OfflineLog,
+) -> Option<RestoredState> {
+    let file =
+        |kind: fn(String, u32) -> StateFile| kind(log.name.clone(), log.id.logical().partition);
+    let producers = read(volume, &file(StateFile::ProducerState)).await.ok()??;
+    let index = read(volume, &file(StateFile::TxnIndex)).await.ok()??;
+    restore(&producers, &index, log.id.topic).ok()?
+}
+
 impl Scan<'_> {
     async fn snapshot(&mut self, volume: &dyn Volume) -> Option<Image> {
-        let OfflineLog {
-            id, name, bounds, ..
-        } = self.log;
-        let producers = read(
-            volume,
-            &StateFile::ProducerState(name.clone(), id.logical().partition),
-        )
-        .await
-        .ok()??;
-        let index = read(
-            volume,
-            &StateFile::TxnIndex(name.clone(), id.logical().partition),
-        )
-        .await
-        .ok()??;
-        let image = restore(&producers, &index, id.topic).ok()??.image;
+        let OfflineLog { id, bounds, .. } = self.log;
+        let image = volume_snapshot(volume, self.log).await?.image;
+        if self.shard.is_archived(*id, image.log_end_offset) {
+            return None;
+        }
         let last = image
             .last_batch
             .filter(|_| image.log_end_offset <= bounds.end)?;
@@ -171,9 +177,38 @@ impl Scan<'_> {
         self.producers = entries
             .map(|(id, entry)| (*id, Producer::restore(entry)))
             .collect();
-        let (log, mut next) = (self.log, self.log.bounds.start.max(image.log_end_offset));
-        self.has_skipped = next > log.bounds.start;
+        self.has_skipped = image.log_end_offset > self.log.bounds.start;
+        self.replay(image.log_end_offset).await
+    }
+
+    /// Adds the commits from a time on, which the snapshot may hide.
+    async fn find_commits(&mut self, since_ms: i64) -> Result<(), Failure> {
+        let known = std::mem::take(&mut self.producers);
+        (self.replay(self.shard.offset_by_time(self.log, since_ms))).await?;
+        for (id, found) in std::mem::replace(&mut self.producers, known) {
+            if let Some((txn_seq, _)) = found.commit {
+                let it = self.producers.entry(id).or_insert(found);
+                it.txn_seq = it.txn_seq.max(Some(txn_seq));
+                it.commit = it.commit.max(found.commit);
+            }
+        }
+        Ok(())
+    }
+
+    async fn replay(&mut self, from: i64) -> Result<(), Failure> {
+        let log = self.log;
+        let mut next = log.bounds.start.max(from);
         while next < log.bounds.end {
+            let later = &self.holes[self.holes.partition_point(|it| *it.offsets.end() < next)..];
+            if let Some(hole) = later.first().filter(|it| it.offsets.contains(&next)) {
+                for (id, _) in hole.aborts.range(next..).map(|it| it.1) {
+                    self.producers
+                        .entry(*id)
+                        .and_modify(|it| it.open_txn = None);
+                }
+                next = hole.offsets.end() + 1;
+                continue;
+            }
             let failed = |reason: &dyn std::fmt::Display| {
                 Failure::Rejected(format!(
                     "failed to read {} at offset {next}: {reason}",
@@ -210,6 +245,7 @@ impl Scan<'_> {
 pub(super) async fn scan<'a>(
     shards: &'a [Shard],
     volume: &dyn Volume,
+    holes: &'a BTreeMap<LogId, Vec<Filling>>,
     skips_imported: bool,
 ) -> Result<Vec<Scan<'a>>, Failure> {
     let mut scans = Vec::new();
@@ -222,6 +258,7 @@ pub(super) async fn scan<'a>(
             shard,
             log,
             producers: BTreeMap::new(),
+            holes: holes.get(&log.id).map_or(&[], Vec::as_slice),
             has_skipped: false,
             last_append_ms: 0,
             skips_imported,
@@ -229,7 +266,10 @@ pub(super) async fn scan<'a>(
     }
     for chunk in scans.chunks_mut(CONCURRENT_LOGS) {
         try_join_all(chunk.iter_mut().map(|it| async move {
-            let image = it.snapshot(volume).await;
+            let image = match it.snapshot(volume).await {
+                None => it.shard.archived_snapshot(it.log.id).await?,
+                own => own,
+            };
             it.read_from(image.unwrap_or_default()).await
         }))
         .await?;
@@ -240,11 +280,14 @@ pub(super) async fn scan<'a>(
         .collect();
     let now_ms = scans.iter().map(|it| it.last_append_ms).max().unwrap_or(0);
     for chunk in scans.chunks_mut(CONCURRENT_LOGS) {
-        let doubtful = chunk.iter_mut().filter(|it| {
-            open.iter()
-                .any(|(id, txn)| it.may_hide_commit(*id, *txn, now_ms))
+        let doubtful = chunk.iter_mut().filter_map(|it| {
+            let hidden = open
+                .iter()
+                .filter(|(id, txn)| it.may_hide_commit(*id, *txn, now_ms));
+            let since_ms = hidden.map(|it| it.1.began_ms).min()?;
+            Some(it.find_commits(since_ms.saturating_sub(LOOK_BACK_MS)))
         });
-        try_join_all(doubtful.map(|it| it.read_from(Image::default()))).await?;
+        try_join_all(doubtful).await?;
     }
     Ok(scans)
 }

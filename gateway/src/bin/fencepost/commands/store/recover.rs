@@ -12,14 +12,16 @@ use gateway_commands::checks::{Check, Policy, Verdict, require};
 use gateway_commands::output::{Columns, Failure, Format, Row, help, render};
 use serde::Serialize;
 use store_adapter::ids::{LogId, OwnerEpoch, ProducerEpoch, ShardId};
-use store_adapter::offline::layouts;
+use store_adapter::offline::{Finding, layouts};
 use store_adapter::remote::forget_commit_counts;
 use store_adapter::runtime::Env;
 use store_adapter::server::Server;
+use store_adapter::store::archive::Depth;
 use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::{MemoryVolume, Overlay, Volume, VolumeStatus};
 
 use super::location::{Location, host_for};
+use super::loss::{Holes, Repair, holes};
 use super::producers::{Scan, scan};
 use super::shard::{Shard, cluster_id, parse_server};
 use super::{archive, ensure_stopped, to_failure};
@@ -29,6 +31,7 @@ const ACCEPT_MISSING: &str = "accept-missing-objects";
 
 #[derive(Debug, Clone, Args)]
 #[group(skip)]
+#[allow(clippy::struct_excessive_bools, reason = "flags")]
 pub(crate) struct Recover {
     /// ID of the store's cluster, if the data directory or state is empty
     #[arg(long, value_name = "ID")]
@@ -40,9 +43,12 @@ pub(crate) struct Recover {
     /// cluster must never run again, unless it is the one being recovered
     #[arg(long)]
     original_is_gone: bool,
-    /// Recover although the archive lacks objects. Their records stay unreadable
+    /// Give up the records that a store with an archive has lost. Consumers then skip them
     #[arg(long)]
     accept_missing_objects: bool,
+    /// Read every archived object, to find corrupt ones that no broker has reported
+    #[arg(long)]
+    deep: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -92,7 +98,7 @@ impl Recover {
             changes.await.map_err(|error| to_failure(&error))
         };
         let server = &parse_server(url, archive_url)?;
-        let mut rows = self.check_archive(env, server).await?;
+        let (mut rows, holes) = self.check_archive(env, server).await?;
         // An overlay keeps all writes in memory, which gives a dry run.
         let overlay = || -> Arc<dyn Volume> { Arc::new(Overlay::new(Arc::clone(&existing))) };
         // Fail on a running broker or a corrupt file now, before the long scan or any change.
@@ -103,13 +109,22 @@ impl Recover {
         contents.is_rollback = matches!(location, Location::Server(_));
         // If the store matches a state that was rolled back, the coordinators know every outcome.
         let may_lack_markers = !contents.is_rollback || !mismatches.is_empty();
+        let repair = Repair::plan(&shards, &*existing, &holes).await?;
         // After a rollback, a mirror still ends the transactions that it has copied.
-        for log in scan(&shards, &*existing, contents.is_rollback).await? {
+        for log in scan(&shards, &*existing, &repair.fillings, contents.is_rollback).await? {
             open_txns.extend(add_log(&log, may_lack_markers, &mut contents));
         }
         for log in shards.iter().flat_map(Shard::logs) {
             contents.add_generation(log.id, log.epoch.map_or(0, |it| it.unsealed().0));
         }
+        for log in &repair.outdated {
+            contents.discard_snapshots(*log);
+        }
+        open_txns.extend(repair.doubts.iter().map(|it| Change {
+            kind: "transaction",
+            name: it.partition.clone(),
+            what: it.what.clone(),
+        }));
         let changes = if self.execute {
             let (volume, locked) = location.write(env, true).await?;
             archive::call(env, server, |it| it.adopt()).await?;
@@ -121,6 +136,11 @@ impl Recover {
                 ));
             }
             let changes = run(volume.clone(), &contents).await?;
+            if !repair.fillings.is_empty() {
+                // After an interruption, the earliest loss must still lead to the later markers.
+                let fillings = repair.fillings.into_values().flatten().rev().collect();
+                archive::call_custody(env, server, |it| it.fill(fillings)).await?;
+            }
             // Brokers leave a shard offline if the volume's count of its commits differs from the
             // store's (INV-S7). Removing the counts accepts the store as it is.
             let forgotten = forget_commit_counts(&*volume).await;
@@ -147,16 +167,32 @@ impl Recover {
     }
 
     /// Fails before any change, unless the operator has accepted what it finds.
-    async fn check_archive(&self, env: &Env, server: &Server) -> Result<Vec<Change>, Failure> {
+    async fn check_archive(
+        &self,
+        env: &Env,
+        server: &Server,
+    ) -> Result<(Vec<Change>, Holes), Failure> {
         let Some(name) = server.archive() else {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         };
         let is_original = archive::call(env, server, |it| it.is_original()).await?;
-        let missing = archive::missing_objects(env, server).await?;
+        let depth = if self.deep {
+            Depth::Everything
+        } else {
+            Depth::Database
+        };
+        let damage = archive::call_custody(env, server, move |it| it.examine(depth)).await?;
+        let mut missing: Vec<_> = damage.iter().map(archive::finding).collect();
+        if archive::call_custody(env, server, |it| it.lacks_marker()).await? {
+            missing.push(Finding {
+                path: "format.json".to_owned(),
+                what: "the object is missing or corrupt; it is written again".to_owned(),
+            });
+        }
         let first_missing = missing.first().filter(|_| self.execute);
         let checks = archive_checks(
             is_original.then_some(&name),
-            first_missing.map(|it| (&*it.path, missing.len())),
+            first_missing.map(|it| (it, missing.len())),
         );
         let policy = Policy::default()
             .with(ORIGINAL_IS_GONE, self.original_is_gone)
@@ -168,13 +204,12 @@ impl Recover {
             what: it.what,
         });
         let what = "given to this database; objects that it does not know will be deleted".into();
-        Ok(missing
-            .chain([Change {
-                kind: "archive",
-                name,
-                what,
-            }])
-            .collect())
+        let adoption = Change {
+            kind: "archive",
+            name,
+            what,
+        };
+        Ok((missing.chain([adoption]).collect(), holes(&damage)))
     }
 
     fn report(&self, rows: &[Change], is_rollback: bool) -> Result<String, Failure> {
@@ -184,7 +219,8 @@ impl Recover {
                 "Fenced every producer and raised every epoch. Start the brokers, and restart \
                  the clients.\n"
             } else if self.execute {
-                "Raised every leader epoch. Start the brokers.\n"
+                "Raised every leader epoch. Start the brokers. End any transaction whose outcome \
+                 is unknown with `fencepost txn abort`.\n"
             } else {
                 "Nothing was changed. Pass --execute to accept the store as it is.\n"
             });
@@ -211,7 +247,7 @@ impl Recover {
 
 /// `used` is the archive's name if a cluster has used it. `missing` has the first of the objects
 /// that it lacks, and their number.
-fn archive_checks(used: Option<&String>, missing: Option<(&str, usize)>) -> Vec<Check> {
+fn archive_checks(used: Option<&String>, missing: Option<(&Finding, usize)>) -> Vec<Check> {
     let used = used.map(|name| {
         let detail = format!(
             "a cluster has used {name}, and this recovery would take it away from that cluster; \
@@ -221,8 +257,10 @@ fn archive_checks(used: Option<&String>, missing: Option<(&str, usize)>) -> Vec<
     });
     let missing = missing.map(|(first, count)| {
         let detail = format!(
-            "the archive lacks objects, {count} in all, such as {first}; copy the prefix after the \
-             dump"
+            "the archive has damaged ranges, {count} in all, such as {}: {}; restore them, and \
+             copy a prefix only after its dump. `store export --archive` without --store may still \
+             have the records of lost rows",
+            first.path, first.what
         );
         Check::new("archive-whole", Verdict::Fails, detail).overridden_by(ACCEPT_MISSING)
     });

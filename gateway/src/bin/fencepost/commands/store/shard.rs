@@ -3,19 +3,22 @@
 
 use std::sync::Arc;
 
+use coordinator::machine::producer::Image;
 use coordinator::service::cluster::read_cluster_id;
 use futures_util::{StreamExt as _, stream};
 use gateway::config::{Config, Origin, Settings, StoreKind};
+use gateway::partition::archived_image;
 use gateway_commands::output::Failure;
+use store_adapter::batch::BatchHeader;
 use store_adapter::ids::{LogId, ShardId};
 use store_adapter::offline::{Finding, Layout, OfflineFile, OfflineLog, StoredShard};
-use store_adapter::remote::{LogMetadata, RemoteStore};
+use store_adapter::remote::{LogMetadata, Logs, RemoteStore};
 use store_adapter::runtime::Env;
 use store_adapter::server::Server;
 use store_adapter::store::{BatchRange, LogStore as _, StoreError, StoredBatch, generation};
 use store_adapter::volume::Volume;
 
-use super::{log_name, to_failure};
+use super::{archive, log_name, to_failure};
 
 const READ_BYTES: usize = 1 << 20;
 const CONCURRENT_CHECKS: usize = 32;
@@ -23,6 +26,7 @@ const CONCURRENT_CHECKS: usize = 32;
 pub(super) enum Shard {
     Local(Box<StoredShard>),
     Remote {
+        env: Env,
         store: Arc<RemoteStore>,
         /// The kind of server, for output.
         label: &'static str,
@@ -108,18 +112,28 @@ impl Shard {
             None => Ok(Vec::new()),
         };
         let mismatches = mismatches.map_err(|error| to_failure(&error))?;
+        Ok((Self::of(env, &store, server.label(), shards), mismatches))
+    }
+
+    /// The shards that [`RemoteStore::inspect`] has returned.
+    pub(super) fn of(
+        env: &Env,
+        store: &Arc<RemoteStore>,
+        label: &'static str,
+        shards: Vec<(ShardId, Logs)>,
+    ) -> Vec<Self> {
         let shards = shards.into_iter().map(|(id, logs)| {
             let mut logs: Vec<_> = logs.into_iter().map(to_offline_log).collect();
             logs.sort_by_key(|log| log.id);
-            let (store, label) = (Arc::clone(&store), server.label());
             Self::Remote {
-                store,
+                env: env.clone(),
+                store: Arc::clone(store),
                 label,
                 id,
                 logs,
             }
         });
-        Ok((shards.collect(), mismatches))
+        shards.collect()
     }
 
     fn local(&self) -> Option<&StoredShard> {
@@ -186,6 +200,42 @@ impl Shard {
             return false;
         };
         store.archive().and_then(|it| it.local_start(id)) > Some(offset)
+    }
+
+    /// That of the batch at an offset, unless it can't be read.
+    pub(super) async fn header(&self, id: LogId, offset: i64) -> Option<BatchHeader> {
+        let batches = match self {
+            Self::Local(shard) => shard.batches(id, offset).await,
+            Self::Remote { store, .. } => store.read(id, offset, 1, i64::MAX).await,
+        };
+        BatchHeader::read(&batches.ok()?.first()?.bytes).ok()
+    }
+
+    /// The snapshot that the store has of a log with archived records.
+    pub(super) async fn archived_snapshot(&self, id: LogId) -> Result<Option<Image>, Failure> {
+        let Self::Remote { env, store, .. } = self else {
+            return Ok(None);
+        };
+        let Some(bounds) = store.bounds(id).filter(|it| self.is_archived(id, it.start)) else {
+            return Ok(None);
+        };
+        let store = Arc::clone(store);
+        let read = async move {
+            let custody = store.archive().and_then(|it| it.custody());
+            custody.ok_or(StoreError::NotFound)?.snapshot(id).await
+        };
+        let image = archived_image(archive::spawn(env, read).await?, id);
+        Ok(image.filter(|it| it.log_end_offset <= bounds.end))
+    }
+
+    /// The first offset whose batch has at least this timestamp, or an earlier one.
+    pub(super) fn offset_by_time(&self, log: &OfflineLog, ms: i64) -> i64 {
+        let Self::Remote { store, .. } = self else {
+            return log.bounds.start;
+        };
+        let parts = store.parts(log.id, log.bounds.start).unwrap_or_default();
+        let first = parts.iter().find(|it| it.max_timestamp >= ms);
+        first.map_or(log.bounds.end, |it| it.base.max(log.bounds.start))
     }
 
     /// Where reading may resume after an unreadable batch.

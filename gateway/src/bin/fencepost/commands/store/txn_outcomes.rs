@@ -3,12 +3,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use gateway_commands::output::Failure;
 use store_adapter::batch::BatchHeader;
 use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::ProducerId;
 use store_adapter::offline::OfflineLog;
 use store_adapter::store::StoredBatch;
 
+use super::OpenedStore;
 use super::shard::Shard;
 
 /// The outcome of a transaction.
@@ -47,24 +49,67 @@ pub(super) struct TxnOutcomes<'a> {
     markers: BTreeMap<ProducerId, VecDeque<(i64, bool)>>,
     /// Start offsets of the unreadable ranges that later queries may need.
     unreadable: VecDeque<i64>,
+    /// Below this offset, `aborted` decides, because an archive may lack markers.
+    decided_end: i64,
+    /// The offset of each abort marker, by its producer and the transaction's first offset.
+    aborted: BTreeMap<(i64, i64), i64>,
 }
 
 impl<'a> TxnOutcomes<'a> {
     /// Starts at offset `from`. Batches must be queried in offset order.
-    pub(super) fn new(shard: &'a Shard, log: &'a OfflineLog, from: i64) -> Self {
-        Self {
+    pub(super) async fn new(
+        store: &OpenedStore,
+        shard: &'a Shard,
+        log: &'a OfflineLog,
+        from: i64,
+    ) -> Result<Self, Failure> {
+        let mut decided_end = 0;
+        let mut aborted = BTreeMap::new();
+        if let Some(listed) = store.bucket.as_ref().and_then(|it| it.aborted.get(&log.id)) {
+            decided_end = log.bounds.end;
+            aborted.extend(
+                listed
+                    .iter()
+                    .map(|it| ((it.producer_id, it.first_offset), it.last_offset)),
+            );
+        } else if let Some(image) = shard.archived_snapshot(log.id).await? {
+            let open = image
+                .entries
+                .values()
+                .filter_map(|it| it.current_txn_first_offset);
+            decided_end = open.min().unwrap_or(image.log_end_offset);
+            let listed = image.aborted.iter();
+            aborted.extend(listed.map(|it| ((it.producer_id.0, it.first_offset), it.last_offset)));
+        }
+        Ok(Self {
             shard,
             log,
-            next: from,
+            next: from.max(decided_end),
             markers: BTreeMap::new(),
             unreadable: VecDeque::new(),
-        }
+            decided_end,
+            aborted,
+        })
     }
 
     /// The outcome of a batch's transaction; `None` if the batch is not transactional.
     pub(super) async fn for_batch(&mut self, header: &BatchHeader) -> Option<TxnOutcome> {
         if !header.is_transactional() {
             return None;
+        }
+        if header.base_offset < self.decided_end {
+            let id = header.producer_id.0;
+            let mut earlier = self
+                .aborted
+                .range((id, i64::MIN)..=(id, header.last_offset()));
+            let is_aborted = earlier
+                .next_back()
+                .is_some_and(|it| header.base_offset < *it.1);
+            return Some(if is_aborted {
+                TxnOutcome::Aborted
+            } else {
+                TxnOutcome::Committed
+            });
         }
         loop {
             match (self.next_marker(header), self.next_unreadable(header)) {

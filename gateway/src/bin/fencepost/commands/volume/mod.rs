@@ -35,7 +35,7 @@ enum Verb {
     Copy(CopyState),
     /// Make a state in PostgreSQL usable after a restore or a failover that lost writes: abort open
     /// transactions, fence all producers and raise all epochs. Stop all brokers first. Reads every
-    /// record
+    /// record that is not archived
     Recover {
         /// URL of the state: postgres://...
         #[arg(long, value_name = "URL")]

@@ -1,0 +1,286 @@
+//! A seeded search for damage that spreads, goes unreported, or turns an abort into a commit.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use blackbox::http;
+use blackbox::migration::command;
+use blackbox::servers::Server;
+use blackbox::wallclock::{eventually, pause};
+use fastrand::Rng;
+
+use super::Archived;
+use super::world::{PARTITIONS, Place, World};
+
+fn load(world: &mut World<'_>, random: &mut Rng) {
+    for _ in 0..8 {
+        let partition = random.i32(0..2);
+        match random.u8(..8) {
+            0 | 1 => world.write(partition, None, 0),
+            2..6 => world.write(partition, Some(random.usize(..2)), 0),
+            _ => world.end(random.usize(..2), random.bool()),
+        }
+    }
+}
+
+fn disturb(world: &mut World<'_>, random: &mut Rng) {
+    match random.u8(..3) {
+        0 => {
+            let link = &world.links[random.usize(..3)];
+            link.set_delay(Duration::from_secs(3));
+            pause(Duration::from_secs(1));
+            link.set_delay(Duration::ZERO);
+        }
+        // Whatever is stable is archived meanwhile.
+        _ => pause(Duration::from_millis(1200)),
+    }
+    if random.bool() {
+        world.reassign(random.i32(0..2));
+    }
+}
+
+/// The places of the rows that a query selects.
+fn places(it: &Archived, rows: &str) -> BTreeSet<Place> {
+    let sql = format!(
+        "SELECT partition % 65536, generate_series(greatest(first_offset, start_offset), \
+         last_offset) FROM ({rows}) r JOIN logs USING (shard, log)"
+    );
+    let text = it.sql(&sql).unwrap();
+    let pairs = text.lines().filter_map(|it| it.split_once('|'));
+    (pairs.map(|it| (it.0.parse().unwrap(), it.1.parse().unwrap()))).collect()
+}
+
+/// Picks a row with offsets that are not deleted. Returns a condition for it, and more `columns`.
+fn pick(it: &Archived, random: &mut Rng, table: &str, columns: &str) -> Option<Vec<String>> {
+    let sql = format!(
+        "SELECT format('(shard, log, last_offset) = (%s, %s, %s)', shard, log, last_offset), \
+         {columns} FROM {table} JOIN logs USING (shard, log) WHERE last_offset >= start_offset \
+         ORDER BY partition % 65536, last_offset"
+    );
+    let text = it.sql(&sql).unwrap();
+    let row = random.choice(text.lines().collect::<Vec<_>>())?;
+    Some(row.split('|').map(str::to_owned).collect())
+}
+
+fn damage_object(it: &Archived, random: &mut Rng) -> Option<BTreeSet<Place>> {
+    let key = "format('shard-%s/segment/%s-%s', home, lpad(created_ms::text, 20, '0'), nonce)";
+    let row = pick(
+        it,
+        random,
+        "archive_runs",
+        &format!("{key}, nonce, at, len"),
+    )?;
+    let key = format!("{}/{}", it.setup.name, row[1]);
+    let [at, len]: [usize; 2] = [3, 4].map(|it| row[it].parse().unwrap());
+    let at = at + random.usize(..len);
+    let file = it.setup.dir.path().join("object");
+    let name = file.to_str().unwrap();
+    it.bucket.curl(&key, &["-o", name]).ok()?;
+    let mut bytes = std::fs::read(&file).unwrap();
+    let condition = match random.u8(..3) {
+        0 => {
+            it.bucket.curl(&key, &["-X", "DELETE"]).unwrap();
+            return Some(places(
+                it,
+                &format!("SELECT * FROM archive_runs WHERE nonce = {}", row[2]),
+            ));
+        }
+        1 => {
+            bytes.truncate(at);
+            format!("nonce = {} AND at + len > {at}", row[2])
+        }
+        _ => {
+            *bytes.get_mut(at)? ^= 1;
+            row[0].clone()
+        }
+    };
+    std::fs::write(&file, bytes).unwrap();
+    it.bucket.curl(&key, &["-T", name]).unwrap();
+    Some(places(
+        it,
+        &format!("SELECT * FROM archive_runs WHERE {condition}"),
+    ))
+}
+
+/// Returns the offsets that it has damaged.
+fn damage(world: &World<'_>, random: &mut Rng) -> Option<BTreeSet<Place>> {
+    let it = world.it;
+    let (table, change) = match random.u8(..10) {
+        0..4 => return damage_object(it, random),
+        4 => ("archive_runs", "DELETE FROM archive_runs"),
+        5 | 6 => ("batches", "DELETE FROM batches"),
+        7 => (
+            "batches",
+            r"UPDATE batches SET bytes = overlay(bytes PLACING '\xfe' FROM 44)",
+        ),
+        _ => {
+            let names = it.bucket.objects(&it.setup.name).unwrap();
+            let names: Vec<_> = names
+                .iter()
+                .filter(|it| !it.contains("/segment/"))
+                .collect();
+            let name = random.choice(names)?;
+            let arguments = random.choice([["-X", "DELETE"], ["-XPUT", "-d0"]])?;
+            it.bucket.curl(name, &arguments).unwrap();
+            return None;
+        }
+    };
+    let condition = &pick(it, random, table, "0")?[0];
+    let lost = places(it, &format!("SELECT * FROM {table} WHERE {condition}"));
+    it.sql(&format!("{change} WHERE {condition}")).unwrap();
+    Some(lost)
+}
+
+/// The ranges that follow each `start` in a text, as `t-PARTITION ... offsets FIRST to LAST`.
+fn ranges(text: &str, start: &str) -> Vec<(i32, RangeInclusive<i64>)> {
+    let lines = text.lines().filter(|it| it.contains(start));
+    let ranges = lines.filter_map(|line| {
+        let partition = line.split_once("t-")?.1[..1].parse().ok()?;
+        let mut words = line.split_once("offsets ")?.1.split([' ', ';', '"']);
+        Some((
+            partition,
+            words.next()?.parse().ok()?..=words.nth(1)?.parse().ok()?,
+        ))
+    });
+    ranges.collect()
+}
+
+fn is_logged(world: &World<'_>, (partition, offset): Place) -> bool {
+    let logs = world.cluster.brokers.iter().map(|it| it.log().unwrap());
+    let is_there = |line: &str| {
+        let it: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
+        let offsets = it["first_offset"].as_i64()..=it["last_offset"].as_i64();
+        it["partition"] == partition && offsets.contains(&Some(offset))
+    };
+    logs.into_iter().any(|it| it.lines().any(is_there))
+}
+
+fn readiness(world: &World<'_>) -> String {
+    let get = |it: String| http::get(&it, "/readyz?verbose").unwrap().body;
+    (world.cluster.running().map(|it| get(it.admin_address()))).collect()
+}
+
+fn play(it: &Archived, random: &mut Rng) {
+    let mut world = World::new(it);
+    for _ in 0..3 {
+        load(&mut world, random);
+        disturb(&mut world, random);
+    }
+    world.await_moves();
+    for producer in [0, 1] {
+        world.end(producer, random.bool());
+    }
+    it.await_rows("batches", 0);
+    if let Some(place) = world.committed.keys().nth(random.usize(..12)) {
+        world.trim(*place);
+    }
+    let switch = |world: &World<'_>, value| {
+        let alter = format!("topic alter t -s remote.storage.enable={value}");
+        world.broker().command(&alter, "").unwrap();
+    };
+    switch(&world, false);
+    load(&mut world, random);
+    for producer in [0, 1] {
+        world.end(producer, random.bool());
+    }
+    eventually("all is committed", || world.read() == world.committed);
+    it.await_rows("outcomes WHERE outcome IS NULL", 0);
+    world.stop();
+
+    let local = places(it, "TABLE batches");
+    let lost: BTreeSet<Place> = (0..3)
+        .filter_map(|_| damage(&world, random))
+        .flatten()
+        .collect();
+    world.cluster.heal().unwrap();
+    // A partition that has lost a batch in the database may fail to open, and then reports no more.
+    let is_blocked = |partition| lost.intersection(&local).any(|it| it.0 == partition);
+    let mut reported = BTreeSet::new();
+    for &(partition, offset) in &lost {
+        let read = format!("consume t -p {partition} -o {offset} -n 1 --timeout 300 -b");
+        eventually(&format!("t-{partition} reports offset {offset}"), || {
+            reported.extend(lost.iter().filter(|it| is_logged(&world, **it)));
+            let is_excused =
+                is_blocked(partition) && reported.iter().any(|it: &Place| it.0 == partition);
+            reported.contains(&(partition, offset)) || is_excused || {
+                let output = command(&read).arg(world.broker().address()).output();
+                assert!(output.unwrap().stdout.is_empty());
+                false
+            }
+        });
+    }
+    let flags = "--original-is-gone --accept-missing-objects";
+    eventually("/readyz names the remedy", || {
+        lost.is_empty() || readiness(&world).contains(flags)
+    });
+    world.stop();
+
+    let urls = it.urls(&it.setup.name);
+    let loses_state = random.bool();
+    if loses_state {
+        std::fs::remove_dir_all(world.data()).unwrap();
+    }
+    let cluster = it.sql("SELECT cluster_id FROM format").unwrap();
+    let deep = if reported == lost { "" } else { "--deep" };
+    let report = world.store(&format!(
+        "recover --execute {flags} {deep} --cluster-id={cluster} --store {urls}"
+    ));
+    let report = report.unwrap();
+    let expand =
+        |(partition, offsets): (i32, RangeInclusive<i64>)| offsets.map(move |it| (partition, it));
+    let listed: BTreeSet<Place> = ranges(&report, "it holds")
+        .into_iter()
+        .flat_map(expand)
+        .collect();
+    assert_eq!(listed, lost, "{report}");
+    let doubts = ranges(&report, "outcome lost");
+    assert!(doubts.is_empty() || !lost.is_disjoint(&local), "{report}");
+    let doubts: BTreeSet<Place> = doubts.into_iter().flat_map(expand).collect();
+    world
+        .store(&format!("check --deep --store {urls}"))
+        .unwrap();
+
+    world.cluster.heal().unwrap();
+    for partition in PARTITIONS {
+        world.write(partition, None, 0);
+    }
+    let served = world.read();
+    let mut expected = world.committed.clone();
+    expected
+        .retain(|it, _| !lost.contains(it) && (!doubts.contains(it) || served.contains_key(it)));
+    assert_eq!(served, expected, "{report}");
+    switch(&world, true);
+    it.await_rows("batches", 0);
+    world.await_export(&served);
+    assert!(!readiness(&world).contains(flags));
+    // Nothing is uploaded again and again.
+    let objects = it.bucket.objects(&it.setup.name).unwrap();
+    assert!(objects.len() < 80, "{objects:?}");
+}
+
+fn search(seeds: impl Iterator<Item = u64>) {
+    let mut it = Archived::new();
+    for seed in seeds {
+        println!("seed {seed}");
+        it.setup.dir = tempfile::tempdir().unwrap();
+        it.setup.name = Server::name_for(&it.setup.dir.path().join("data"));
+        it.setup.url = it.setup.server.url(&it.setup.name);
+        play(&it, &mut Rng::with_seed(seed));
+    }
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL and MinIO"]
+fn damage_stays_where_it_is() {
+    search(0..1);
+}
+
+/// `FENCEPOST_DAMAGE_SEEDS` is the first seed and the last, as in `1-100`.
+#[test]
+#[ignore = "stage stores: needs PostgreSQL and MinIO"]
+fn damage_stays_where_it_is_for_many_seeds() {
+    let seeds = std::env::var("FENCEPOST_DAMAGE_SEEDS").unwrap_or("1-6".to_owned());
+    let (first, last) = seeds.split_once('-').unwrap();
+    search(first.parse().unwrap()..=last.parse().unwrap());
+}
