@@ -16,7 +16,7 @@ fn page(path: &str) -> String {
 }
 
 /// Runs a script in `dir` with `fencepost` on the path, and returns its output.
-fn shell(dir: &Path, script: &str) -> String {
+pub(crate) fn shell(dir: &Path, script: &str) -> String {
     let bin = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(binary().unwrap(), bin.path().join("fencepost")).unwrap();
     let path = format!("{}:{}", bin.path().display(), env!("PATH"));
@@ -117,11 +117,11 @@ fn a_restored_backup_has_the_records_from_before_the_backup() {
         dir.path(),
         "mkdir data/lost+found; cd data/lost+found; ln -s .topic-id.json .topic-id.json",
     );
-    for (record, heading) in [("before\n", "Back up"), ("after\n", "Restore")] {
+    for (record, step) in [("before\n", 0), ("after\n", 1)] {
         gateway.command("produce orders --txn t", record).unwrap();
         assert!(gateway.stop().unwrap().success());
-        let steps = manual::blocks("docs/operations.md", heading, "sh").unwrap();
-        shell(dir.path(), &steps[0]);
+        let steps = manual::blocks("docs/backup.md", "A data directory", "sh").unwrap();
+        shell(dir.path(), &steps[step]);
         gateway.restart().unwrap();
     }
     gateway.command("produce orders --txn t", "new\n").unwrap();

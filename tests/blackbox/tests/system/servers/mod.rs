@@ -1,6 +1,7 @@
 //! A broker on PostgreSQL and on S3, as its operator sees it.
 
 mod archive;
+mod backup;
 mod budgets;
 mod postgres;
 mod recovery;
