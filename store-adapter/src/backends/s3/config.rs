@@ -93,7 +93,8 @@ fn check_sendable(builder: &AmazonS3Builder, endpoint: Option<&str>) -> Result<(
     Ok(())
 }
 
-/// Trusts only the certificates of `AWS_CA_BUNDLE`, if that is set.
+/// Also trusts the certificates of `AWS_CA_BUNDLE`. If they replaced the system's, a variable meant
+/// for other programs would override `SSL_CERT_FILE`.
 fn client_options(bundle: Option<&str>) -> Result<ClientOptions, String> {
     let Some(path) = bundle else {
         return Ok(ClientOptions::new());
@@ -103,10 +104,9 @@ fn client_options(bundle: Option<&str>) -> Result<ClientOptions, String> {
     if certificates.is_empty() {
         return Err("AWS_CA_BUNDLE names a readable file with PEM certificates".into());
     }
-    let options = ClientOptions::new().with_config(ClientConfigKey::NoSystemCertificates, "true");
     Ok(certificates
         .into_iter()
-        .fold(options, ClientOptions::with_root_certificate))
+        .fold(ClientOptions::new(), ClientOptions::with_root_certificate))
 }
 
 /// The library knows only the domain of Amazon's other regions.
