@@ -98,8 +98,8 @@ fn postgres_is_checked_at_startup_and_by_store_check() {
     it.expect(1, &check, &[], "the batch that ends at offset 1 is corrupt");
     sql(&format!("DELETE FROM {name}.batches WHERE last_offset = 1"));
     it.expect(1, &check, &[], "batches are missing");
-    sql(&format!("UPDATE {name}.format SET version = 3"));
-    rejects(url, "has format 3");
+    sql(&format!("UPDATE {name}.format SET version = 4"));
+    rejects(url, "has format 4");
     sql("ALTER SYSTEM SET fsync = off");
     it.server.kill().unwrap();
     it.server.restart().unwrap();
