@@ -32,7 +32,7 @@ def test_zero_null_and_tombstone_are_applied(broker, registry, topic, kind, sche
         values = [json.dumps(dict(zip(["id", "n", "note"], it))) * (len(it) > 1) for it in rows]
         lines = "\n".join(f'{{"id":{it[0]}}}={value}' for it, value in zip(rows, values))
         broker.run(f"produce {topic} -Z --key-delimiter== {flag}", stdin=lines)
-        broker.run(apply(topic, f"--upsert {flag}"))
+        broker.run(apply(topic, f"--upsert --forget-forms {flag}"))
     assert sql(f"TABLE {topic} ORDER BY id") == f"1|0|\n2|{large}|b"
     check = f"table check --db {database()} --table {topic} {flag}"
     broker.run(check)
@@ -101,8 +101,8 @@ def test_a_placeholder_needs_a_sign_of_debezium(broker, topic):
     broker.send(topic, ['{"id": 1, "big": "kept"}', flat], headers=DEBEZIUM)
     for flag, big in [("--debezium", "kept"), ("--source-form big=text", flat[18:-2])]:
         broker.send(topic, [flat])
-        assert flag in broker.run(apply(topic, "--upsert"), code=1)
-        broker.run(apply(topic, f"--upsert {flag}"))
+        assert flag in broker.run(apply(topic, "--upsert --forget-forms"), code=1)
+        broker.run(apply(topic, f"--upsert --forget-forms {flag}"))
         assert sql(f"SELECT big FROM {topic}") == big
 
 

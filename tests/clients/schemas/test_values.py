@@ -44,6 +44,21 @@ def test_flattened_rows_need_a_form(broker, topic, kind, value, form, text):
     assert "--source-form" in broker.run(check(topic), code=1)
 
 
+def test_a_restart_needs_the_forms_of_the_last_start(broker, topic):
+    table(topic, "v interval, w bytea")
+    broker.send(topic, ['{"id": 1, "v": 90}'])
+    broker.run(apply(topic, "--upsert --source-form v=milliseconds --source-form w=hex"))
+    broker.send(topic, ['{"id": 2, "v": 90}'])
+    sql(f"ALTER TABLE {topic} DROP w")
+    assert "with --source-form v=milliseconds;" in broker.run(apply(topic, "--upsert"), code=1)
+    broker.run(apply(topic, "--upsert --source-form v=days"))
+    assert "v=days" in broker.run(apply(topic, "--upsert"), code=1)
+    broker.run(apply(topic, "--upsert --forget-forms"))
+    broker.send(topic, ['{"id": 3, "v": 90}'])
+    broker.run(apply(topic, "--upsert"))
+    assert sql(f"SELECT v FROM {topic} ORDER BY id") == "00:00:00.09\n2160:00:00\n00:01:30"
+
+
 def test_flags_must_suit_the_table(broker, topic):
     table(topic, "v timestamptz")
     broker.send(topic, ['{"id": 1, "v": 1700000000000}'])
@@ -92,8 +107,16 @@ def test_a_loss_must_be_allowed(broker, topic, kind, value, text):
         ("date", "2024-01-02T0304Z", None),
         ("timestamp[]", "{now}", None),
         ("oid", -1, None),
+        ("interval", "P1.1Y", None),
+        ("interval", "P11e-1Y", None),
+        ("interval", "P1.1-2-3", None),
+        ("interval", "1 day 0.01 Decades", None),
+        ("interval year", 1.01, None),
+        ("interval[]", '{"1.5 us"}', None),
+        ("interval", "0.0001 ms", None),
+        ("interval", "1.25 years 0.5 mon 0.001 ms", "1 year 3 mons 15 days 00:00:00.000001"),
     ],
-    ids=range(12),
+    ids=range(20),
 )
 def test_unusual_spellings_are_exact_or_rejected(broker, topic, kind, value, text):
     table(topic, f"v {kind}")

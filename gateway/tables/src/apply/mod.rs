@@ -47,6 +47,7 @@ use crate::reader::{bounds, read};
 const COLUMN_TYPES: [&str; 3] = ["bytea", "text", "jsonb"];
 
 #[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "flags")]
 pub(super) struct Apply {
     #[command(flatten)]
     job: JobArgs,
@@ -62,6 +63,9 @@ pub(super) struct Apply {
     /// Skip JSON fields that have no column
     #[arg(long, requires = "upsert")]
     ignore_unknown_fields: bool,
+    /// Continue without a --source-form or --debezium that the last start had
+    #[arg(long, requires = "upsert")]
+    forget_forms: bool,
     /// Type of the key column of a new table
     #[arg(long, value_name = "TYPE", default_value = "bytea", value_parser = COLUMN_TYPES)]
     key_type: String,

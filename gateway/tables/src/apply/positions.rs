@@ -9,6 +9,10 @@ use super::upsert::Stray;
 use crate::chunk::{Offsets, has_reached};
 use crate::database::{Table, has_state, is_readable, transact};
 
+const UNDEFINED_COLUMN: &str = "42703";
+const NEEDS_UPGRADE: &str =
+    "which fencepost_apply.positions cannot note; start this command once as that table's owner";
+
 /// A `regclass` follows its table through renames and dumps. A recreated table has no offsets.
 const INSTALL: &str = "DO $$ BEGIN
         IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'fencepost_apply') THEN
@@ -27,10 +31,11 @@ const INSTALL: &str = "DO $$ BEGIN
             EXCEPTION WHEN insufficient_privilege OR lock_not_available THEN NULL;
             END;
         END IF;
-        IF NOT EXISTS (SELECT FROM pg_attribute WHERE attname = 'stray_offset'
+        IF NOT EXISTS (SELECT FROM pg_attribute WHERE attname = 'forms'
                 AND attrelid = 'fencepost_apply.positions'::regclass) THEN
             BEGIN
-                ALTER TABLE fencepost_apply.positions ADD stray_offset bigint;
+                ALTER TABLE fencepost_apply.positions
+                    ADD IF NOT EXISTS stray_offset bigint, ADD forms text[];
             EXCEPTION WHEN insufficient_privilege OR lock_not_available THEN NULL;
             END;
         END IF;
@@ -210,11 +215,12 @@ impl Positions<'_> {
             .execute(sql, &[&table.oid, &topic, &partition, &offset])
             .await
         {
-            Err(error) if has_state(&error, &["42703"]) => Err(Failure::Rejected(format!(
-                "the key of offset {offset} of {topic}-{partition} is not its row's primary key, \
-                 which fencepost_apply.positions cannot note; start this command once as that \
-                 table's owner"
-            ))),
+            Err(error) if has_state(&error, &[UNDEFINED_COLUMN]) => {
+                Err(Failure::Rejected(format!(
+                    "the key of offset {offset} of {topic}-{partition} is not its row's primary key, \
+                 {NEEDS_UPGRADE}"
+                )))
+            }
             Err(error) => Err(error.into()),
             Ok(_) => {
                 print_diagnostic(&format!(
@@ -223,6 +229,27 @@ impl Positions<'_> {
                 ));
                 Ok(())
             }
+        }
+    }
+
+    /// The forms with which the table was applied last. Format 4 has that column.
+    pub(super) async fn forms(self) -> Result<Vec<String>, Failure> {
+        let sql = "SELECT DISTINCT form FROM fencepost_apply.positions p,
+                jsonb_array_elements_text(nullif(to_jsonb(p.*) -> 'forms', 'null')) form
+            WHERE relation = $1::oid AND topic = $2 ORDER BY 1";
+        let rows = self.db.query(sql, &[&self.table.oid, &self.topic]).await?;
+        Ok(rows.iter().map(|it| it.get(0)).collect())
+    }
+
+    pub(super) async fn remember_forms(self, forms: &[&str]) -> Result<(), Failure> {
+        let sql = "UPDATE fencepost_apply.positions SET forms = $3 \
+            WHERE relation = $1::oid AND topic = $2";
+        let Self { db, table, topic } = self;
+        match db.execute(sql, &[&table.oid, &topic, &forms]).await {
+            Err(error) if has_state(&error, &[UNDEFINED_COLUMN]) => Err(Failure::Rejected(
+                format!("a flag says what values mean, {NEEDS_UPGRADE}"),
+            )),
+            outcome => Ok(outcome.map(drop)?),
         }
     }
 

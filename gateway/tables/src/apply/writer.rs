@@ -6,7 +6,7 @@ use std::pin::pin;
 
 use futures_util::SinkExt as _;
 use futures_util::future::{join_all, try_join3};
-use gateway_commands::output::{Failure, print_diagnostic};
+use gateway_commands::output::{Failure, joined, print_diagnostic};
 use gateway_schemas::Decoder;
 use serde_json::value::RawValue;
 use store_adapter::postgres::Session;
@@ -83,7 +83,7 @@ impl Writer<'_> {
         if !self.applier.args.upsert {
             return log::types(&columns(db, table).await?).map(drop);
         }
-        self.columns().await?;
+        self.check_forms(&self.columns().await?).await?;
         let temporal = "SELECT attname::text FROM pg_index JOIN pg_attribute
             ON attrelid = indrelid AND attnum = indkey[indnkeyatts - 1]
             WHERE indrelid = $1 AND indisprimary AND indisexclusion";
@@ -118,6 +118,28 @@ impl Writer<'_> {
                  {problem}",
                 table.name
             )));
+        }
+        Ok(())
+    }
+
+    /// Without a form that earlier records had, the same value could silently mean another.
+    async fn check_forms(&self, columns: &[Column]) -> Result<(), Failure> {
+        let args = self.applier.args;
+        let saved = self.positions.forms().await?;
+        let omitted = saved
+            .iter()
+            .filter_map(|it| args.values.omitted(it, columns));
+        let omitted = joined(omitted, " ");
+        if !omitted.is_empty() && !args.forget_forms {
+            return Err(Failure::Rejected(format!(
+                "{} was applied with {omitted}; pass that again, or --forget-forms if the values \
+                 have changed",
+                self.positions.table.name
+            )));
+        }
+        let forms = args.values.forms();
+        if !forms.is_empty() || !saved.is_empty() {
+            self.positions.remember_forms(&forms).await?;
         }
         Ok(())
     }

@@ -111,6 +111,49 @@ fn is_finer(text: &str, point: char, places: i32) -> bool {
     })
 }
 
+/// Whether PostgreSQL would round none of an interval's numbers. It keeps whole months of a year or
+/// more, and microseconds of anything less.
+fn is_exact_interval(text: &str) -> bool {
+    /// How the names of units begin, and how many of those steps they have. Others have at least
+    /// as many as a second.
+    const STEPS: [(&str, i128); 8] = [
+        ("millis", 1_000),
+        ("ms", 1_000),
+        ("mic", 1),
+        ("u", 1),
+        ("mil", 12_000),
+        ("c", 1_200),
+        ("dec", 120),
+        ("y", 12),
+    ];
+    let is_iso = text.starts_with('P');
+    let mut rest = text;
+    while let Some(start) = rest.find(|it: char| it.is_ascii_digit() || it == '.') {
+        let (before, from) = rest.split_at(start);
+        let is_part = |(at, it): &(usize, u8)| {
+            let is_exponent = *it | 0x20 == b'e' || from[..*at].ends_with(['e', 'E']);
+            it.is_ascii_digit() || *it == b'.' || (is_iso && is_exponent && it.is_ascii())
+        };
+        let number;
+        (number, rest) = from.split_at(from.bytes().enumerate().take_while(is_part).count());
+        let unit = rest.trim_start();
+        let begins = |name: &str| {
+            unit.get(..name.len())
+                .is_some_and(|it| is_one_of(it, &[name]))
+        };
+        let steps = match STEPS.iter().find(|it| begins(it.0)) {
+            Some(found) => found.1,
+            // The year of `P1-2-3`.
+            None if before.starts_with('P') && !unit.starts_with(['M', 'W', 'D']) => 12,
+            None => 1_000_000,
+        };
+        if Decimal::parse(number).is_some_and(|it| it.places > 0 && it.times(steps).is_none()) {
+            return false;
+        }
+    }
+    true
+}
+
 /// The text of a date or time, divided at its time of day. That may be empty.
 pub(super) struct Moment<'a> {
     before: &'a str,
@@ -246,7 +289,8 @@ impl Type {
             (Base::Money, Limit::Places(places)) if self.node.is_regional => {
                 !is_finer(text, ',', places)
             }
-            (Base::Money | Base::Interval, Limit::Places(places)) => !is_finer(text, '.', places),
+            (Base::Money, Limit::Places(places)) => !is_finer(text, '.', places),
+            (Base::Interval, _) => is_exact_interval(text),
             (Base::Date, _) | (_, Limit::Places(_)) => {
                 return check_moment(text, self.base, self.limit);
             }

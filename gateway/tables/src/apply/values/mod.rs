@@ -228,10 +228,11 @@ impl Converter<'_> {
             return Err(self.rejection(form, json, of));
         }
         if of.has_limits() {
-            if let Some(text) = of.with_interval_unit(&text_of(json)?) {
+            let text = text_of(json)?;
+            if let Some(text) = of.with_interval_unit(&text) {
                 return self.read_number(&text, of, out);
             }
-            self.check(&text_of(json)?, of, out)?;
+            self.check(&text, of, out)?;
         }
         Ok(Text::Given)
     }

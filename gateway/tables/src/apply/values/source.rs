@@ -13,6 +13,7 @@ use super::exact::{Decimal, Moment};
 use super::types::{Base, Type};
 use crate::apply::columns::Column;
 
+const DEBEZIUM: &str = "debezium";
 const SECOND: i128 = 1_000_000_000;
 const DAY: i128 = 86_400 * SECOND;
 /// Julian days, in which PostgreSQL also reads dates.
@@ -24,7 +25,7 @@ pub(crate) struct ValueArgs {
     /// What a column's values are: days, seconds, milliseconds, microseconds, nanoseconds, utc,
     /// base64, hex, decimal:SCALE, json, json-text or text; can be repeated
     #[arg(long, value_name = "COLUMN=FORM", value_parser = parse_source_form)]
-    source_form: Vec<(String, SourceForm)>,
+    source_form: Vec<Stated>,
     /// Let this column round values, or drop what it cannot hold; can be repeated
     #[arg(long, value_name = "COLUMN")]
     allow_loss: Vec<String>,
@@ -34,6 +35,14 @@ pub(crate) struct ValueArgs {
     /// Delete by a tombstone's key, although another record's key was not its primary key
     #[arg(long)]
     pub(in crate::apply) trust_tombstones: bool,
+}
+
+/// The argument of a `--source-form`.
+#[derive(Debug, Clone)]
+struct Stated {
+    text: String,
+    column: String,
+    form: SourceForm,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,9 +88,13 @@ impl FromStr for SourceForm {
     }
 }
 
-fn parse_source_form(text: &str) -> Result<(String, SourceForm), String> {
+fn parse_source_form(text: &str) -> Result<Stated, String> {
     let (column, form) = text.rsplit_once('=').ok_or("expected COLUMN=FORM")?;
-    Ok((column.to_owned(), form.parse()?))
+    Ok(Stated {
+        text: text.to_owned(),
+        column: column.to_owned(),
+        form: form.parse()?,
+    })
 }
 
 impl ValueArgs {
@@ -90,8 +103,27 @@ impl ValueArgs {
         names_columns || self.debezium || self.trust_tombstones
     }
 
+    /// What decides the meaning of values, as it is stored: `COLUMN=FORM` and `debezium`.
+    pub(in crate::apply) fn forms(&self) -> Vec<&str> {
+        let stated = self.source_form.iter().map(|it| it.text.as_str());
+        stated.chain(self.debezium.then_some(DEBEZIUM)).collect()
+    }
+
+    /// The flag of a `saved` form that these neither repeat nor replace, if its column exists.
+    pub(in crate::apply) fn omitted(&self, saved: &str, columns: &[Column]) -> Option<String> {
+        let Some((name, form)) = saved.rsplit_once('=') else {
+            return (!self.debezium).then(|| format!("--{DEBEZIUM}"));
+        };
+        let is_omitted = |it: &&Column| it.name == name && it.source_form.is_none();
+        let column = columns.iter().find(is_omitted)?;
+        Some(column.flag("--source-form", &format!("={form}")))
+    }
+
     pub(in crate::apply) fn annotate(&self, columns: &mut [Column]) -> Result<(), Failure> {
-        let forms = self.source_form.iter().map(|it| (&it.0, Some(it.1)));
+        let forms = self
+            .source_form
+            .iter()
+            .map(|it| (&it.column, Some(it.form)));
         for (name, form) in forms.chain(self.allow_loss.iter().map(|it| (it, None))) {
             let usage = |problem: &str| Failure::Usage(format!("column {name:?} {problem}"));
             let column = columns.iter_mut().find(|it| it.name == *name);

@@ -61,17 +61,16 @@ fn apply_format_1_resumes() {
     assert_eq!(appended, "0|2\n0|3\n1|0");
 }
 
-#[test]
-#[ignore = "stage servers: needs PostgreSQL"]
-fn apply_format_3_remembers_a_key_that_was_no_primary_key() {
-    let archive = "apply-3/database-and-broker.tar.gz";
+/// Restores a format's fixture, in which `record` was applied with `flags`, and sends `next`.
+fn continue_fixture(format: u8, record: &str, flags: &str, next: &str, check: impl Fn(&Shop)) {
+    let archive = &format!("apply-{format}/database-and-broker.tar.gz");
     if fixture::is_updating() {
         let (it, mut broker) = start();
         broker
             .command("topic create orders --config retention.ms=-1", "")
             .unwrap();
-        it.send("orders", r#"5={"id":2}"#);
-        it.once(UPSERT);
+        it.send("orders", record);
+        it.once(&format!("{UPSERT} {flags}"));
         broker.stop().unwrap();
         std::fs::write(it.server.path("database.sql"), it.dump()).unwrap();
         fixture::pack(archive, &it.server.path(""), &["database.sql", "broker"]).unwrap();
@@ -80,9 +79,28 @@ fn apply_format_3_remembers_a_key_that_was_no_primary_key() {
     fixture::unpack(archive, &it.server.path("")).unwrap();
     it.restore(&std::fs::read_to_string(it.server.path("database.sql")).unwrap());
     let _broker = it.use_new_broker("broker");
-    it.send("orders", "2=");
-    it.rejects(UPSERT, &["key of offset 0", "--trust-tombstones"]);
-    assert_eq!(it.sql("SELECT id FROM replica"), "2");
+    it.send("orders", next);
+    check(&it);
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn apply_format_3_remembers_a_key_that_was_no_primary_key() {
+    continue_fixture(3, r#"5={"id":2}"#, "", "2=", |it| {
+        it.rejects(UPSERT, &["key of offset 0", "--trust-tombstones"]);
+        assert_eq!(it.sql("SELECT id FROM replica"), "2");
+    });
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn apply_format_4_remembers_the_forms() {
+    let flags = "--debezium --source-form id=text";
+    continue_fixture(4, r#"1={"id":1}"#, flags, r#"2={"id":2}"#, |it| {
+        it.rejects(UPSERT, &[flags, "--forget-forms"]);
+        it.once(&format!("{UPSERT} {flags}"));
+        assert_eq!(it.sql("SELECT count(*) FROM replica"), "2");
+    });
 }
 
 #[tokio::test]
