@@ -15,7 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 use store_adapter::runtime::Clock;
 
-use crate::protocol::api::{ApiRequest, api_name};
+use crate::protocol::api::{AnyRequest, api_name};
 use crate::protocol::facts::TopicNames;
 
 const CLIENTS_MAX: usize = 4_000;
@@ -55,7 +55,7 @@ pub(crate) struct Sighting<'a> {
     pub(crate) key: i16,
     pub(crate) version: i16,
     /// `None` for an API or version that Fencepost does not support.
-    pub(crate) request: Option<&'a ApiRequest>,
+    pub(crate) request: Option<&'a AnyRequest>,
     pub(crate) client_id: Option<&'a str>,
     pub(crate) software: Option<&'a (StrBytes, StrBytes)>,
     pub(crate) peer: Option<SocketAddr>,
@@ -220,21 +220,21 @@ impl Inventory {
 }
 
 /// Verdicts depend on these, so they are exempt from the limit on names.
-fn record_settings(client: &mut KafkaClient, request: &ApiRequest) {
+fn record_settings(client: &mut KafkaClient, request: &AnyRequest) {
     match request {
-        ApiRequest::Produce(it) if (-1..=1).contains(&it.acks) => drop(client.acks.insert(it.acks)),
-        ApiRequest::Fetch(it) => {
+        AnyRequest::Produce(it) if (-1..=1).contains(&it.acks) => drop(client.acks.insert(it.acks)),
+        AnyRequest::Fetch(it) => {
             let level =
                 ["read_uncommitted", "read_committed"][usize::from(it.isolation_level == 1)];
             if !client.isolation_levels.contains(level) {
                 client.isolation_levels.insert(level.to_owned());
             }
         }
-        ApiRequest::InitProducerId(it) if it.transactional_id.is_some() => {
+        AnyRequest::InitProducerId(it) if it.transactional_id.is_some() => {
             let timeout = Some(it.transaction_timeout_ms);
             client.transaction_timeout_ms = client.transaction_timeout_ms.max(timeout);
         }
-        ApiRequest::ConsumerGroupHeartbeat(it) if client.assignors.len() < ASSIGNORS_MAX => {
+        AnyRequest::ConsumerGroupHeartbeat(it) if client.assignors.len() < ASSIGNORS_MAX => {
             client.assignors.extend(
                 it.server_assignor
                     .as_deref()
@@ -246,7 +246,7 @@ fn record_settings(client: &mut KafkaClient, request: &ApiRequest) {
 }
 
 /// Calls `add` with each name in a request, and the list that it belongs in.
-fn visit_names(request: &ApiRequest, topic_names: &dyn TopicNames, add: &dyn Fn(Names<'_>, &str)) {
+fn visit_names(request: &AnyRequest, topic_names: &dyn TopicNames, add: &dyn Fn(Names<'_>, &str)) {
     let groups: Names<'_> = &|it| Some(&mut it.groups);
     let consumed: Names<'_> = &|it| Some(&mut it.consumed_topics);
     let id = request.transactional_id().map_or("", |it| it.as_str());
@@ -256,24 +256,24 @@ fn visit_names(request: &ApiRequest, topic_names: &dyn TopicNames, add: &dyn Fn(
     }
     request.any_topic_name(topic_names, &|name| {
         match request {
-            ApiRequest::Produce(_) => {
+            AnyRequest::Produce(_) => {
                 add(&|it| Some(&mut it.produced_topics), name);
                 add(&|it| Some(&mut it.transactions.get_mut(id)?.topics), name);
             }
-            ApiRequest::Fetch(_) | ApiRequest::ShareFetch(_) => add(consumed, name),
+            AnyRequest::Fetch(_) | AnyRequest::ShareFetch(_) => add(consumed, name),
             _ => {}
         }
         add(&|it| Some(&mut it.topics), name);
         false
     });
     match request {
-        ApiRequest::FindCoordinator(it) if it.key_type == 0 => {
+        AnyRequest::FindCoordinator(it) if it.key_type == 0 => {
             it.coordinator_keys
                 .iter()
                 .chain([&it.key])
                 .for_each(|it| add(groups, it));
         }
-        ApiRequest::JoinGroup(it) if it.protocol_type.as_str() == "consumer" => {
+        AnyRequest::JoinGroup(it) if it.protocol_type.as_str() == "consumer" => {
             let mut topics = BTreeSet::new();
             it.protocols
                 .first()
@@ -282,7 +282,7 @@ fn visit_names(request: &ApiRequest, topic_names: &dyn TopicNames, add: &dyn Fn(
                 add(consumed, topic);
             }
         }
-        ApiRequest::ConsumerGroupHeartbeat(it) => {
+        AnyRequest::ConsumerGroupHeartbeat(it) => {
             it.subscribed_topic_names
                 .iter()
                 .flatten()

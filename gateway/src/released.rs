@@ -21,7 +21,7 @@ use crate::broker::fetch_session::{FetchKey, FetchSessions, ResponseSummary};
 use crate::broker::txns::hold::Holds;
 use crate::broker::{Broker, Coordinators, StorageHealth};
 use crate::config::{CompactionRules, Config, ConfigError, Setting, Settings, TopicRules};
-use crate::metrics::{CompactionMetrics, ProduceCheckCounters, StoreFailures};
+use crate::metrics::{CompactionMetrics, Metrics, ProduceCheckCounters, StoreFailures};
 use crate::net::connection::Activity;
 use crate::net::frame::{FrameReader, ReadProgress};
 use crate::net::order::Pipeline;
@@ -32,7 +32,7 @@ use crate::partition::{
     TxnStart, VisibleOffsets,
 };
 use crate::protocol::admitted::RequestMemory;
-use crate::protocol::api::ApiResponse;
+use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
 use crate::protocol::request_budget::{ByteBudget, PoolSet};
 use crate::protocol::response_budget::{Reservation, ResponseBudget, ResponseReservation};
 
@@ -77,6 +77,18 @@ impl BootError {
 
 #[doc(hidden)]
 impl Broker {
+    pub async fn call(
+        self: &Arc<Self>,
+        context: &RequestContext,
+        request: ApiRequest,
+    ) -> Staged<ApiResponse> {
+        let staged = self.call_any(context, request.into()).await;
+        staged.map(|it| match it.into_released() {
+            Some(response) => response,
+            None => unreachable!("a response has the API of its request"),
+        })
+    }
+
     pub async fn relinquish(&self) {
         self.close().await;
     }
@@ -180,6 +192,13 @@ impl Guard {
 impl Holds {
     pub fn around(self: &Arc<Self>, ports: TxnPorts) -> TxnPorts {
         self.wrap(ports)
+    }
+}
+
+#[doc(hidden)]
+impl Metrics {
+    pub fn count_errors(&self, response: &ApiResponse) {
+        self.count_any_errors(&response.clone().into());
     }
 }
 

@@ -9,41 +9,37 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use store_adapter::runtime::Clock;
-use tower::ServiceBuilder;
 use tower::util::BoxCloneSyncService;
+use tower::{ServiceBuilder, ServiceExt as _, service_fn};
 
 use crate::broker::Broker;
 use crate::layers::admit::AdmitLayer;
 use crate::layers::authenticate::AuthenticateLayer;
 use crate::layers::authorize::AuthorizeLayer;
-use crate::layers::dispatch::Dispatch;
+use crate::layers::dispatch::{Dispatch, dispatch};
 use crate::layers::faults::FaultLayer;
-use crate::layers::guard_decode::GuardDecodeLayer;
+use crate::layers::guard_decode::{GuardDecode, GuardDecodeLayer};
 use crate::layers::observe::ObserveLayer;
 use crate::layers::record_client::record_client;
+pub(crate) use crate::layers::request::AnyOrdered;
 pub use crate::layers::request::{DecodedRequest, Ordered, RawRequest};
 use crate::layers::rescue::RescueLayer;
 use crate::layers::throttle::ThrottleLayer;
 use crate::layers::version_gate::VersionGateLayer;
 use crate::metrics::Metrics;
-use crate::protocol::api::ApiService;
+use crate::protocol::api::{AnyRequest, ApiService};
 
-/// The composed stack: cloned per connection, shared state inside.
-pub type Stack = BoxCloneSyncService<RawRequest, Ordered, Infallible>;
+/// A broker's stack: cloned per connection, shared state inside.
+pub(crate) type AnyStack = BoxCloneSyncService<RawRequest, AnyOrdered, Infallible>;
 
-/// Composes the stack around `service`.
-pub fn compose(service: impl ApiService, metrics: &Arc<Metrics>, clock: &Arc<dyn Clock>) -> Stack {
-    compose_with_security(service, metrics, clock, (None, FaultLayer(None)))
-}
-
-/// Like [`compose`], with a broker's security settings and injected faults. Without a broker,
-/// requests are neither authenticated nor authorized.
-pub(crate) fn compose_with_security(
-    service: impl ApiService,
+/// Composes a broker's stack.
+pub(crate) fn compose_for(
+    broker: &Arc<Broker>,
     metrics: &Arc<Metrics>,
     clock: &Arc<dyn Clock>,
-    (broker, faults): (Option<&Arc<Broker>>, FaultLayer),
-) -> Stack {
+    faults: FaultLayer,
+) -> AnyStack {
+    let handler = Arc::clone(broker);
     BoxCloneSyncService::new(
         ServiceBuilder::new()
             // Outermost, so that rejections and panics are counted and timed too.
@@ -53,19 +49,38 @@ pub(crate) fn compose_with_security(
             // Rejects an unsupported API key or version before the body is parsed.
             .layer(VersionGateLayer::new())
             // Nothing below sees a client that has yet to authenticate, except for ApiVersions.
-            .layer(AuthenticateLayer(
-                broker.and_then(|it| it.security()).cloned(),
-            ))
+            .layer(AuthenticateLayer(broker.security().cloned()))
             // Keeps the request's bytes charged to the memory budget until its response is written.
             .layer(AdmitLayer)
             // Validates the frame before decoding, because the decoder trusts its input (`INV-W1`).
-            .layer(GuardDecodeLayer)
-            .map_request(record_client(broker.cloned()))
+            .layer_fn(|inner| GuardDecode::new(inner, AnyRequest::decode))
+            .map_request(record_client(Arc::clone(broker)))
             // Charges byte rate quotas, also for records that are then denied or rejected.
             .layer(ThrottleLayer::new(broker))
             // Nothing below sees a name that the ACLs deny.
-            .layer(AuthorizeLayer(broker.cloned()))
+            .layer(AuthorizeLayer(Arc::clone(broker)))
             .layer(faults)
+            .service(service_fn(move |it| dispatch(Arc::clone(&handler), it))),
+    )
+}
+
+/// The stack around an [`ApiService`].
+pub type Stack = BoxCloneSyncService<RawRequest, Ordered, Infallible>;
+
+/// Composes the layers that need no broker around `service`. Requests are neither authenticated nor
+/// authorized.
+pub fn compose(service: impl ApiService, metrics: &Arc<Metrics>, clock: &Arc<dyn Clock>) -> Stack {
+    BoxCloneSyncService::new(
+        ServiceBuilder::new()
+            .layer(ObserveLayer::new(Arc::clone(metrics), Arc::clone(clock)))
+            .layer(RescueLayer)
+            .layer(VersionGateLayer::new())
+            .layer(AdmitLayer)
+            .layer(GuardDecodeLayer)
             .service(Dispatch::new(service)),
     )
+}
+
+pub(crate) fn widen(stack: Stack) -> AnyStack {
+    BoxCloneSyncService::new(stack.map_response(|it| it.map(Into::into)))
 }

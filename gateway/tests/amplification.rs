@@ -12,7 +12,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use gateway::wire::codec;
+use gateway::api::AnyRequest;
 use gateway_formats::samples::{self, Rng};
 use gateway_formats::schema;
 use parking_lot::Mutex;
@@ -66,7 +66,7 @@ fn an_element_takes_at_most_128_times_its_bytes() {
     for api in gateway::api::api_table() {
         for version in api.versions {
             let decodes =
-                |body: &[u8]| codec::decode(api.key, version, body.to_vec().into()).is_ok();
+                |body: &[u8]| AnyRequest::decode(api.key, version, body.to_vec().into()).is_ok();
             for body in samples::dense(schema::request(api.key).unwrap(), version) {
                 assert!(assert_bounded(&body, decodes));
                 arrays += 1;

@@ -173,7 +173,7 @@ stage_kafka() {
     FENCEPOST_WIRE_TXN_VERSION=1 wire 3 --ignored txn_apis::
     FENCEPOST_WIRE_TARGET=kafka wire 8 frames:: bodies:: records:: errors:: groups:: offsets:: \
         broker_configs:: compression:: admin_tools:: configs:: security:: share:: quotas:: \
-        stale_leader_epoch_gets_the_current_leader
+        stale_leader_epoch_gets_the_current_leader a_replica_can_be_moved
     for version in 1 2; do
         FENCEPOST_WIRE_TARGET=kafka FENCEPOST_WIRE_TXN_VERSION=$version \
             wire 8 --include-ignored txn_apis:: transactions::

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use gateway::api::CloseReason;
+use gateway::api::{AnyRequest, CloseReason};
 use gateway::config::{jaas, keystore, principal, users};
 use gateway::partition::validate::{self, TimestampType, TopicRules};
 use gateway::sasl::{Exchange, Step};
 use gateway::scram::Scram;
-use gateway::wire::{codec, header};
+use gateway::wire::header;
 use gateway_formats::samples::RESPONSES;
 use store_adapter::batch::{Batch, BatchHeader, HEADER_LEN};
 use store_adapter::blob::Batches;
@@ -57,7 +57,7 @@ pub(crate) fn decodes(frame: &[u8]) -> bool {
     let Ok((header, body)) = header::decode(&frame) else {
         return false;
     };
-    match codec::decode(header.key, header.version, body) {
+    match AnyRequest::decode(header.key, header.version, body) {
         Ok(request) => {
             assert_eq!(request.key(), header.key);
             true

@@ -35,7 +35,6 @@ use crate::layers::faults::{FaultLayer, Injector};
 use crate::metrics::{Metrics, Sources};
 use crate::net::connection::{Senders, Shared};
 use crate::net::server::{Listener, Server};
-use crate::protocol::api::{ApiRequest, ApiResponse, ApiService, RequestContext, Staged};
 use crate::protocol::request_budget::ByteBudget;
 use crate::security::Security;
 use crate::stack;
@@ -222,10 +221,8 @@ impl Gateway {
             stop_admin.clone(),
         );
         peer_port.serve(&running, stop_admin.clone());
-        let service = Service(running.broker.clone());
-        // The broker whose ACLs authorize requests, and the layer that injects faults.
-        let guards = (Some(&running.broker), FaultLayer(faults.clone()));
-        let stack = stack::compose_with_security(service, &metrics, &env.clock, guards);
+        let layer = FaultLayer(faults.clone());
+        let stack = stack::compose_for(&running.broker, &metrics, &env.clock, layer);
         security::start_reloading(&running.broker, &security, stop_admin.clone());
         let (stack, limits) = ((&stack, Some(&running.broker)), config.limits.clone());
         let server = Server::start_secured(sockets, stack, &env, shared, limits);
@@ -325,21 +322,6 @@ impl Gateway {
             }
         }
         complete
-    }
-}
-
-/// Adapts the broker as the stack's innermost service.
-#[derive(Debug, Clone)]
-struct Service(Arc<Broker>);
-
-impl ApiService for Service {
-    fn call(
-        &self,
-        ctx: RequestContext,
-        request: ApiRequest,
-    ) -> BoxFuture<'static, Staged<ApiResponse>> {
-        let broker = Arc::clone(&self.0);
-        Box::pin(async move { broker.call(&ctx, request).await })
     }
 }
 

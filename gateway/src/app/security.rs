@@ -15,7 +15,7 @@ use crate::broker::Broker;
 use crate::config::Config;
 use crate::config::admin::TokenFiles;
 use crate::config::security::{SecurityConfig, initial_users};
-use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyRequest, AnyResponse, RequestContext, Staged};
 use crate::security::Security;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -80,11 +80,11 @@ async fn add_users(broker: &Arc<Broker>, config: &Config) -> Result<(), StartErr
         return Ok(());
     }
     let request = AlterUserScramCredentialsRequest::default().with_upsertions(users);
-    let request = ApiRequest::AlterUserScramCredentials(Box::new(request));
+    let request = AnyRequest::AlterUserScramCredentials(Box::new(request));
     let context = RequestContext::internal(None, 0, broker.env().clock.monotonic());
     // Send a version 0 request to this broker's own handler. `Later` holds the pending response.
-    if let Staged::Later(response) = broker.call(&context, request).await
-        && let ApiResponse::AlterUserScramCredentials(response) = response.await
+    if let Staged::Later(response) = broker.call_any(&context, request).await
+        && let AnyResponse::AlterUserScramCredentials(response) = response.await
     {
         for result in response.results {
             let user = result.user.as_str();

@@ -18,7 +18,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::shared::failed::{failed, or_storage_error};
 use super::text;
 use crate::broker::Broker;
-use crate::protocol::api::{ApiRequest, ApiResponse, Staged};
+use crate::protocol::api::{AnyRequest, AnyResponse, Staged};
 
 const NO_AUTHORIZER: ResponseError = ResponseError::SecurityDisabled;
 const INVALID: ResponseError = ResponseError::InvalidRequest;
@@ -54,7 +54,7 @@ fn matches(filter: &DeleteAclsFilter, acl: &Acl) -> bool {
         && code(filter.permission_type, acl.permission.code())
 }
 
-pub(crate) fn describe(broker: &Broker, request: kp::DescribeAclsRequest) -> Staged<ApiResponse> {
+pub(crate) fn describe(broker: &Broker, request: kp::DescribeAclsRequest) -> Staged<AnyResponse> {
     // Both APIs have the same filter fields, so DeleteAcls' type serves for both.
     let filter = DeleteAclsFilter::default()
         .with_resource_type_filter(request.resource_type_filter)
@@ -79,7 +79,7 @@ pub(crate) fn describe(broker: &Broker, request: kp::DescribeAclsRequest) -> Sta
     };
     response.error_code = error.map_or(0, |it| it.0.code());
     response.error_message = error.map(|it| text(it.1));
-    Staged::Now(ApiResponse::DescribeAcls(Box::new(response)))
+    Staged::Now(AnyResponse::DescribeAcls(Box::new(response)))
 }
 
 /// The ACLs of one pattern.
@@ -99,7 +99,7 @@ fn describe_resource(acls: &[&Acl]) -> DescribeAclsResource {
 }
 
 /// Serves CreateAcls and DeleteAcls.
-pub(crate) fn change(broker: &Arc<Broker>, request: ApiRequest) -> Staged<ApiResponse> {
+pub(crate) fn change(broker: &Arc<Broker>, request: AnyRequest) -> Staged<AnyResponse> {
     let Some(node) = broker.node().filter(|_| broker.has_authorizer()).cloned() else {
         return Staged::Now(failed(
             &request,
@@ -109,15 +109,15 @@ pub(crate) fn change(broker: &Arc<Broker>, request: ApiRequest) -> Staged<ApiRes
     };
     let request_copy = request.clone();
     let edit = move |acls: &mut BTreeSet<Acl>| match &request_copy {
-        ApiRequest::CreateAcls(it) => {
+        AnyRequest::CreateAcls(it) => {
             let results = it.creations.iter().map(|it| create(acls, it)).collect();
             let response = kp::CreateAclsResponse::default().with_results(results);
-            ApiResponse::CreateAcls(Box::new(response))
+            AnyResponse::CreateAcls(Box::new(response))
         }
-        ApiRequest::DeleteAcls(it) => {
+        AnyRequest::DeleteAcls(it) => {
             let results = it.filters.iter().map(|it| delete(acls, it)).collect();
             let response = kp::DeleteAclsResponse::default().with_filter_results(results);
-            ApiResponse::DeleteAcls(Box::new(response))
+            AnyResponse::DeleteAcls(Box::new(response))
         }
         other => failed(other, INVALID, "Not a change of ACLs."),
     };

@@ -10,13 +10,13 @@ use super::shared::txn_request;
 use super::shared_text;
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &AddOffsetsToTxnRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, client) = (broker.clone(), txn_request::client(context));
     let add_kind = AddKind::Client(context.version);
     let id = txn_request::shared_id(&request.transactional_id);
@@ -33,6 +33,6 @@ pub(crate) fn handle(
         };
         let code = added.err().map_or(0, |error| error_code::txn(error).code());
         let response = AddOffsetsToTxnResponse::default().with_error_code(code);
-        ApiResponse::AddOffsetsToTxn(Box::new(response))
+        AnyResponse::AddOffsetsToTxn(Box::new(response))
     })
 }

@@ -24,7 +24,7 @@ use super::shared::txn_request;
 use super::{shared_text, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// One transaction's part of the request.
 struct TxnRequest {
@@ -50,7 +50,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: AddPartitionsToTxnRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, client) = (broker.clone(), txn_request::client(context));
     if context.version < 4 {
         let (pid, epoch) = (
@@ -68,13 +68,13 @@ pub(crate) fn handle(
             let topics = results(&broker, &txn, &client).await;
             let response =
                 AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics);
-            ApiResponse::AddPartitionsToTxn(Box::new(response))
+            AnyResponse::AddPartitionsToTxn(Box::new(response))
         });
     }
     if !txn_request::is_cluster_admin(&broker, context) {
         let code = ResponseError::ClusterAuthorizationFailed.code();
         let response = AddPartitionsToTxnResponse::default().with_error_code(code);
-        return Staged::Now(ApiResponse::AddPartitionsToTxn(Box::new(response)));
+        return Staged::Now(AnyResponse::AddPartitionsToTxn(Box::new(response)));
     }
     txn_request::start(async move {
         let mut response = AddPartitionsToTxnResponse::default();
@@ -96,7 +96,7 @@ pub(crate) fn handle(
                 .with_topic_results(topics);
             response.results_by_transaction.push(result);
         }
-        ApiResponse::AddPartitionsToTxn(Box::new(response))
+        AnyResponse::AddPartitionsToTxn(Box::new(response))
     })
 }
 

@@ -11,13 +11,13 @@ use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
 use super::shared::config_resource::{self, Change, Rejection, alter_each};
 use super::shared::mirror;
 use crate::broker::Broker;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: AlterConfigsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     alter_each!(AlterConfigs, broker, context, request, alter_resource)
 }
 

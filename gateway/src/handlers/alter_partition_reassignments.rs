@@ -20,7 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 use store_adapter::ids::{BrokerId, LogId};
 
 use crate::broker::Broker;
-use crate::protocol::api::{ApiResponse, Staged};
+use crate::protocol::api::{AnyResponse, Staged};
 
 /// How long a response waits for cancelled moves to end, so that the next request can start others.
 const CANCEL_WAIT: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ struct Wanted {
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     request: AlterPartitionReassignmentsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let broker = Arc::clone(broker);
     Staged::Later(Box::pin(async move {
         let (may_resize, mut checked) = (request.allow_replication_factor_change, Vec::new());
@@ -82,7 +82,7 @@ pub(crate) fn handle(
                     .with_name(topic.name),
             );
         }
-        ApiResponse::AlterPartitionReassignments(Box::new(response))
+        AnyResponse::AlterPartitionReassignments(Box::new(response))
     }))
 }
 

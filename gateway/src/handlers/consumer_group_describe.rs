@@ -16,13 +16,13 @@ use super::describe_groups::not_found_message;
 use super::shared::operations;
 use super::{error_code, stage_within_budget, text};
 use crate::broker::Broker;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut request: ConsumerGroupDescribeRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let mut seen = BTreeSet::new();
     let is_enabled = broker.has_consumer_groups();
     request
@@ -38,7 +38,7 @@ pub(crate) fn handle(
             group
         });
         let response = ConsumerGroupDescribeResponse::default().with_groups(groups.collect());
-        ApiResponse::ConsumerGroupDescribe(Box::new(response))
+        AnyResponse::ConsumerGroupDescribe(Box::new(response))
     })
 }
 

@@ -22,7 +22,7 @@ use super::join_group::client_host;
 use super::shared::config_resource::Rejection;
 use super::{error_code, shared_text, text};
 use crate::broker::Broker;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::protocol::re2;
 
 /// Maximum number of topic names in a subscription.
@@ -32,12 +32,12 @@ pub(crate) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     // The KIP-848 protocol is disabled while the feature `group.version` is 0.
     if !broker.has_consumer_groups() {
         let disabled = ConsumerGroupHeartbeatResponse::default();
         let disabled = disabled.with_error_code(error_code::NO_CONSUMER_PROTOCOL.code());
-        return Staged::Now(ApiResponse::ConsumerGroupHeartbeat(Box::new(disabled)));
+        return Staged::Now(AnyResponse::ConsumerGroupHeartbeat(Box::new(disabled)));
     }
     let (member_id, reply, pending) = match apply_heartbeat(broker, context, request).await {
         Ok(decided) => decided,
@@ -178,7 +178,7 @@ pub(super) fn to_rejection(error: &ConsumerError) -> Rejection {
     Rejection::new(error_code::consumer(error), error.to_string())
 }
 
-fn response(outcome: Result<(Arc<str>, HeartbeatReply), Rejection>) -> ApiResponse {
+fn response(outcome: Result<(Arc<str>, HeartbeatReply), Rejection>) -> AnyResponse {
     let mut response = ConsumerGroupHeartbeatResponse::default();
     match outcome {
         Ok((member_id, reply)) => {
@@ -192,7 +192,7 @@ fn response(outcome: Result<(Arc<str>, HeartbeatReply), Rejection>) -> ApiRespon
             response.error_message = Some(StrBytes::from_string(rejection.message));
         }
     }
-    ApiResponse::ConsumerGroupHeartbeat(Box::new(response))
+    AnyResponse::ConsumerGroupHeartbeat(Box::new(response))
 }
 
 fn assignment(partitions: Partitions) -> Assignment {

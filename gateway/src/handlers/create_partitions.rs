@@ -17,7 +17,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 type Rejection = (ResponseError, String);
 
@@ -25,7 +25,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: CreatePartitionsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let broker = broker.clone();
     Staged::Later(Box::pin(async move {
         let mut occurrences = BTreeMap::new();
@@ -51,7 +51,7 @@ pub(crate) fn handle(
             }
             response.results.push(result);
         }
-        ApiResponse::CreatePartitions(Box::new(response))
+        AnyResponse::CreatePartitions(Box::new(response))
     }))
 }
 

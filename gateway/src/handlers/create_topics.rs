@@ -22,7 +22,7 @@ use super::shared::mirror;
 use crate::broker::{Broker, NewTopic, TopicError};
 use crate::config::topic_config::keys::INTERNAL_KEYS;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// Above this many topics, the response omits configs, which would make it many times larger.
 const TOPICS_WITH_CONFIGS_MAX: usize = 64;
@@ -33,7 +33,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: CreateTopicsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, context) = (broker.clone(), context.clone());
     let with_configs = context.version >= 5 && request.topics.len() <= TOPICS_WITH_CONFIGS_MAX;
     Staged::Later(Box::pin(async move {
@@ -67,7 +67,7 @@ pub(crate) fn handle(
                 Err(error) => *result = rejected(rejection(&error)).with_name(result.name.clone()),
             }
         }
-        ApiResponse::CreateTopics(Box::new(response))
+        AnyResponse::CreateTopics(Box::new(response))
     }))
 }
 

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// The number of groups that are deleted concurrently.
 const CONCURRENT_DELETES: usize = 256;
@@ -19,7 +19,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: DeleteGroupsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let broker = broker.clone();
     Staged::Later(Box::pin(async move {
         let mut seen = BTreeSet::new();
@@ -44,6 +44,6 @@ pub(crate) fn handle(
                 response.results.push(result);
             }
         }
-        ApiResponse::DeleteGroups(Box::new(response))
+        AnyResponse::DeleteGroups(Box::new(response))
     }))
 }

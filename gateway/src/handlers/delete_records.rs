@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// The minimum timeout. Kafka does not fsync here, so its clients may send a timeout of 0.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     mut request: DeleteRecordsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     for topic in &mut request.topics {
         resolve_high_watermarks(broker, topic);
     }
@@ -94,7 +94,7 @@ async fn build_response(
     topics: Arc<Vec<DeleteRecordsTopic>>,
     mut outcomes: mpsc::UnboundedReceiver<Outcome>,
     mut timeout: BoxFuture<'static, ()>,
-) -> ApiResponse {
+) -> AnyResponse {
     let mut response = DeleteRecordsResponse::default();
     let mut timed_out = false;
     for topic in topics.iter() {
@@ -124,7 +124,7 @@ async fn build_response(
         }
         response.topics.push(topic_result);
     }
-    ApiResponse::DeleteRecords(Box::new(response))
+    AnyResponse::DeleteRecords(Box::new(response))
 }
 
 async fn trim_partition(

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// A topic by name or by id.
 type TopicRef = (Option<TopicName>, Uuid);
@@ -25,7 +25,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: DeleteTopicsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, version) = (broker.clone(), context.version);
     let supports_ids = version >= 6;
     Staged::Later(Box::pin(async move {
@@ -49,7 +49,7 @@ pub(crate) fn handle(
                 .into_iter()
                 .map(|(topic_ref, _)| disabled(topic_ref, version));
             response.responses = disabled.collect();
-            return ApiResponse::DeleteTopics(Box::new(response));
+            return AnyResponse::DeleteTopics(Box::new(response));
         }
         let duplicates = name_and_id_duplicates(&broker, &requested);
         for ((name, id), occurrences) in requested {
@@ -64,7 +64,7 @@ pub(crate) fn handle(
             };
             response.responses.push(result);
         }
-        ApiResponse::DeleteTopics(Box::new(response))
+        AnyResponse::DeleteTopics(Box::new(response))
     }))
 }
 

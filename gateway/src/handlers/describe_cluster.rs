@@ -10,7 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::shared::operations;
 use crate::broker::Broker;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
@@ -19,7 +19,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &DescribeClusterRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let mut response = DescribeClusterResponse::default();
     response.error_message = None;
     response.cluster_authorized_operations = operations::OMITTED;
@@ -42,7 +42,7 @@ pub(crate) fn handle(
             "Unsupported endpoint type.",
         ),
     }
-    Staged::Now(ApiResponse::DescribeCluster(Box::new(response)))
+    Staged::Now(AnyResponse::DescribeCluster(Box::new(response)))
 }
 
 fn reject(response: &mut DescribeClusterResponse, code: ResponseError, reason: &'static str) {

@@ -30,7 +30,7 @@ use crate::config::mirror::is_mirror_config;
 use crate::config::topic_config::TOPIC_KEYS;
 use crate::config::topic_config::is_dynamic_in_effect;
 use crate::config::topic_config::keys::{ConfigType, INTERNAL_KEYS, TopicKey, Use, find_dynamic};
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 const NO_EFFECT: &str = "Has no effect in Fencepost.";
 
@@ -81,7 +81,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: DescribeConfigsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let include = Include {
         synonyms: request.include_synonyms,
         documentation: request.include_documentation,
@@ -93,7 +93,7 @@ pub(crate) fn handle(
             .iter()
             .map(|requested| result(broker, requested, include));
         response.results = results.collect();
-        ApiResponse::DescribeConfigs(Box::new(response.into()))
+        AnyResponse::DescribeConfigs(Box::new(response.into()))
     })
 }
 

@@ -16,13 +16,13 @@ use super::shared::operations;
 use super::{stage_within_budget, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: DescribeGroupsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let version = context.version;
     let with_operations = request.include_authorized_operations;
     let mut seen = BTreeSet::new();
@@ -33,7 +33,7 @@ pub(crate) fn handle(
         let groups = groups.iter();
         let described = groups.map(|group| describe_group(broker, group, version, with_operations));
         let response = DescribeGroupsResponse::default().with_groups(described.collect());
-        ApiResponse::DescribeGroups(Box::new(response.into()))
+        AnyResponse::DescribeGroups(Box::new(response.into()))
     })
 }
 

@@ -20,7 +20,7 @@ use store_adapter::volume::Space;
 use super::{build_within_budget, text};
 use crate::broker::{Broker, HostedTopic};
 use crate::partition::Partition;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// The requested partitions by topic; `None` for all.
 type PartitionFilter = Option<BTreeMap<StrBytes, BTreeSet<i32>>>;
@@ -29,7 +29,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: DescribeLogDirsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, version) = (Arc::clone(broker), context.version);
     let requested = request.topics.map(deduplicate);
     Staged::Later(Box::pin(async move {
@@ -39,7 +39,7 @@ pub(crate) fn handle(
         build_within_budget(&broker, version, |broker| {
             let mut response = DescribeLogDirsResponse::default();
             response.results = vec![directory(broker, &requested, &start_bytes, space)];
-            ApiResponse::DescribeLogDirs(Box::new(response.into()))
+            AnyResponse::DescribeLogDirs(Box::new(response.into()))
         })
         .await
     }))

@@ -23,13 +23,13 @@ use crate::broker::Broker;
 use crate::broker::link::PeerLink;
 use crate::broker::link::message::{Producer, Request, Response};
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: DescribeProducersRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let mut topics = request.topics;
     let mut seen = BTreeSet::new();
     for topic in &mut topics {
@@ -92,7 +92,7 @@ pub(super) fn serve(broker: &Broker, partitions: &[(String, i32)]) -> Response {
     Response::Producers(partitions.iter().map(local_producers).collect())
 }
 
-fn response(broker: &Broker, topics: &[TopicRequest], remote: &RemoteProducers) -> ApiResponse {
+fn response(broker: &Broker, topics: &[TopicRequest], remote: &RemoteProducers) -> AnyResponse {
     let topics = topics.iter().map(|topic| {
         let partitions = topic.partition_indexes.iter().map(|&index| {
             let remote = || remote.get(&(topic.name.to_string(), index)).cloned();
@@ -104,7 +104,7 @@ fn response(broker: &Broker, topics: &[TopicRequest], remote: &RemoteProducers) 
             .with_partitions(partitions.collect())
     });
     let response = DescribeProducersResponse::default().with_topics(topics.collect());
-    ApiResponse::DescribeProducers(Box::new(response.into()))
+    AnyResponse::DescribeProducers(Box::new(response.into()))
 }
 
 fn partition(index: i32, producers: Result<Vec<Producer>, ResponseError>) -> PartitionResponse {

@@ -9,11 +9,11 @@ use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaS
 use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 
 use crate::broker::Broker;
-use crate::protocol::api::{ApiResponse, Staged};
+use crate::protocol::api::{AnyResponse, Staged};
 
 pub(super) const METADATA_TOPIC: &str = "__cluster_metadata";
 
-pub(crate) fn handle(broker: &Broker, request: DescribeQuorumRequest) -> Staged<ApiResponse> {
+pub(crate) fn handle(broker: &Broker, request: DescribeQuorumRequest) -> Staged<AnyResponse> {
     let is_valid = matches!(&request.topics[..], [topic]
         if topic.topic_name.as_str() == METADATA_TOPIC
             && matches!(&topic.partitions[..], [partition] if partition.partition_index == 0));
@@ -31,7 +31,7 @@ pub(crate) fn handle(broker: &Broker, request: DescribeQuorumRequest) -> Staged<
             .with_topic_name(topic.topic_name)
     });
     let response = DescribeQuorumResponse::default().with_topics(topics.collect());
-    Staged::Now(ApiResponse::DescribeQuorum(Box::new(response)))
+    Staged::Now(AnyResponse::DescribeQuorum(Box::new(response)))
 }
 
 fn quorum(broker: &Broker) -> PartitionData {

@@ -22,14 +22,14 @@ use super::shared::operations;
 use super::stage_within_budget;
 use crate::broker::{Broker, HostedTopic, LeaderError};
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::security::Access;
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: DescribeTopicPartitionsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (access, listener) = (broker.access(context), context.connection.listener);
     // A large response is dropped, and built again once the memory budget has space for it.
     stage_within_budget(broker, context, move |broker| {
@@ -37,7 +37,7 @@ pub(crate) fn handle(
             Ok(plan) => page(broker, &plan, &access, listener),
             Err(code) => error_response(&request, code),
         };
-        ApiResponse::DescribeTopicPartitions(Box::new(response.into()))
+        AnyResponse::DescribeTopicPartitions(Box::new(response.into()))
     })
 }
 

@@ -20,7 +20,7 @@ use kafka_protocol::messages::{
 use super::text;
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, Staged};
+use crate::protocol::api::{AnyResponse, Staged};
 
 /// The topic in which Kafka stores group offsets.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -28,7 +28,7 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     request: &DescribeTransactionsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let describe_id = |id: &TransactionalId| {
         let mut state = match describe(broker, id) {
             Ok(found) => transaction_state(found),
@@ -42,7 +42,7 @@ pub(crate) fn handle(
     let ids = request.transactional_ids.iter();
     let states = ids.filter(|id| seen.insert(*id)).map(describe_id).collect();
     let response = DescribeTransactionsResponse::default().with_transaction_states(states);
-    Staged::Now(ApiResponse::DescribeTransactions(Box::new(response)))
+    Staged::Now(AnyResponse::DescribeTransactions(Box::new(response)))
 }
 
 fn describe(broker: &Broker, id: &str) -> Result<TxnView, ResponseError> {

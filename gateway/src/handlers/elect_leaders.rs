@@ -12,7 +12,7 @@ use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicN
 use kafka_protocol::protocol::StrBytes;
 
 use crate::broker::Broker;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
@@ -21,7 +21,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: &ElectLeadersRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let mut response = ElectLeadersResponse::default();
     if ![PREFERRED, UNCLEAN].contains(&request.election_type) {
         response.error_code = ResponseError::InvalidRequest.code();
@@ -42,7 +42,7 @@ pub(crate) fn handle(
             .collect();
         response.replica_election_results.push(topic_result);
     }
-    Staged::Now(ApiResponse::ElectLeaders(Box::new(response)))
+    Staged::Now(AnyResponse::ElectLeaders(Box::new(response)))
 }
 
 fn outcome(

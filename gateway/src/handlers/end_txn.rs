@@ -14,13 +14,13 @@ use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 use super::shared::txn_request;
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &EndTxnRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let broker = broker.clone();
     let id = txn_request::shared_id(&request.transactional_id);
     let request = EndTxn {
@@ -49,7 +49,7 @@ pub(crate) fn handle(
     })
 }
 
-fn build_response(result: Result<EndReply, TxnError>) -> ApiResponse {
+fn build_response(result: Result<EndReply, TxnError>) -> AnyResponse {
     let mut response = EndTxnResponse::default();
     match result {
         Ok(Some(next)) => {
@@ -59,5 +59,5 @@ fn build_response(result: Result<EndReply, TxnError>) -> ApiResponse {
         Ok(None) => {}
         Err(error) => response.error_code = error_code::txn(error).code(),
     }
-    ApiResponse::EndTxn(Box::new(response))
+    AnyResponse::EndTxn(Box::new(response))
 }

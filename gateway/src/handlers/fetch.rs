@@ -34,7 +34,7 @@ use crate::broker::fetch_session::{
 use crate::broker::{Broker, HostedTopic, OwnershipChecks};
 use crate::handlers::error_code;
 use crate::partition::{Isolation, Partition, ReadError};
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::protocol::response_budget::ResponseReservation;
 use crate::protocol::wire::fetch::{FetchPartitionReply, FetchReply, FetchTopicReply};
 
@@ -72,7 +72,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &FetchRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let by_id = context.version >= 13;
     let limits = limits(broker, request, by_id);
     let session = session_request(request, by_id);
@@ -142,7 +142,7 @@ pub(crate) fn handle(
             .map(ResponseReservation::from)
             .unwrap_or_default();
         drop((request_memory, poll_permit));
-        ApiResponse::Fetch(Box::new(reply))
+        AnyResponse::Fetch(Box::new(reply))
     });
     if is_parked {
         Staged::Parked(response)
@@ -257,13 +257,13 @@ fn session_request(request: &FetchRequest, by_id: bool) -> SessionRequest {
     }
 }
 
-fn session_error_response(error: SessionError) -> ApiResponse {
+fn session_error_response(error: SessionError) -> AnyResponse {
     let code = match error {
         SessionError::NotFound => ResponseError::FetchSessionIdNotFound,
         SessionError::InvalidEpoch => ResponseError::InvalidFetchSessionEpoch,
         SessionError::TopicIdMismatch => ResponseError::FetchSessionTopicIdError,
     };
-    ApiResponse::Fetch(Box::new(FetchReply {
+    AnyResponse::Fetch(Box::new(FetchReply {
         error_code: code.code(),
         ..FetchReply::default()
     }))

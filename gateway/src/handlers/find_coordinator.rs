@@ -16,7 +16,7 @@ use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinator
 use kafka_protocol::protocol::StrBytes;
 
 use crate::broker::{Broker, Routing};
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 const KEY_TYPE_GROUP: i8 = 0;
 const KEY_TYPE_TRANSACTION: i8 = 1;
@@ -26,7 +26,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &FindCoordinatorRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let routing = broker.routing();
     let find = |key: &StrBytes| find(&routing, context, request.key_type, key);
     let mut response = FindCoordinatorResponse::default();
@@ -43,7 +43,7 @@ pub(crate) fn handle(
         response.error_code = found.error_code;
         response.error_message = found.error_message;
     }
-    Staged::Now(ApiResponse::FindCoordinator(Box::new(response)))
+    Staged::Now(AnyResponse::FindCoordinator(Box::new(response)))
 }
 
 fn find(

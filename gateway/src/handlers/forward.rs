@@ -16,8 +16,7 @@ use super::{quotas, text};
 use crate::broker::link::message::{ForwardedRequest, Request, Response};
 use crate::broker::link::{PEER_TIMEOUT, PeerLink};
 use crate::broker::{Broker, PeerError};
-use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
-use crate::protocol::wire::codec;
+use crate::protocol::api::{AnyRequest, AnyResponse, RequestContext, Staged};
 
 /// How long a request waits for a controller, which is longer than an election takes, and then for
 /// its response.
@@ -28,29 +27,29 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Defines the conversions for the APIs that only the controller serves.
 macro_rules! forwarded {
     ($($name:ident),*) => {
-        fn is_forwarded(request: &ApiRequest) -> bool {
-            matches!(request, $(ApiRequest::$name(_))|*)
+        fn is_forwarded(request: &AnyRequest) -> bool {
+            matches!(request, $(AnyRequest::$name(_))|*)
         }
 
-        fn encode_request(request: &ApiRequest, version: i16) -> Option<String> {
+        fn encode_request(request: &AnyRequest, version: i16) -> Option<String> {
             match request {
-                $(ApiRequest::$name(body) => encode(&**body, version),)*
+                $(AnyRequest::$name(body) => encode(&**body, version),)*
                 _ => None,
             }
         }
 
-        fn encode_response(response: &ApiResponse, version: i16) -> Option<String> {
+        fn encode_response(response: &AnyResponse, version: i16) -> Option<String> {
             match response {
-                $(ApiResponse::$name(body) => encode(&**body, version),)*
+                $(AnyResponse::$name(body) => encode(&**body, version),)*
                 _ => None,
             }
         }
 
-        fn decode_response(to: &ApiRequest, version: i16, body: &str) -> Option<ApiResponse> {
+        fn decode_response(to: &AnyRequest, version: i16, body: &str) -> Option<AnyResponse> {
             let mut body = Bytes::from(STANDARD.decode(body).ok()?);
             Some(match to {
-                $(ApiRequest::$name(_) => {
-                    ApiResponse::$name(Box::new(Decodable::decode(&mut body, version).ok()?))
+                $(AnyRequest::$name(_) => {
+                    AnyResponse::$name(Box::new(Decodable::decode(&mut body, version).ok()?))
                 })*
                 _ => return None,
             })
@@ -58,7 +57,7 @@ macro_rules! forwarded {
 
         #[test]
         fn every_forwarded_api_has_a_failure_response() {
-            for request in [$(ApiRequest::$name(Box::default())),*] {
+            for request in [$(AnyRequest::$name(Box::default())),*] {
                 let response = failed(&request, ResponseError::RequestTimedOut, "");
                 assert_eq!(response.key(), request.key());
             }
@@ -86,15 +85,15 @@ fn encode(body: &impl Encodable, version: i16) -> Option<String> {
 }
 
 /// Whether this broker is part of a cluster, and the request is for its controller.
-pub(super) fn applies(broker: &Broker, request: &ApiRequest) -> bool {
+pub(super) fn applies(broker: &Broker, request: &AnyRequest) -> bool {
     is_forwarded(request) && broker.cluster_link().is_some()
 }
 
 pub(super) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
-    request: ApiRequest,
-) -> Staged<ApiResponse> {
+    request: AnyRequest,
+) -> Staged<AnyResponse> {
     if let Some(rejection) = quotas::reject_during_upgrade(broker, &request) {
         return Staged::Now(rejection);
     }
@@ -123,7 +122,7 @@ pub(super) async fn auto_create(
             .with_replication_factor(-1)
     });
     let request = kp::CreateTopicsRequest::default().with_topics(topics.collect());
-    let request = ApiRequest::CreateTopics(Box::new(request));
+    let request = AnyRequest::CreateTopics(Box::new(request));
     let context = RequestContext {
         // The first version in which -1 selects the default replication factor.
         version: 4,
@@ -140,8 +139,8 @@ async fn call_controller(
     broker: &Arc<Broker>,
     link: &PeerLink,
     context: &RequestContext,
-    request: &ApiRequest,
-) -> Option<ApiResponse> {
+    request: &AnyRequest,
+) -> Option<AnyResponse> {
     let (clock, version) = (&broker.env().clock, context.version);
     let deadline = clock.monotonic() + CONTROLLER_TIMEOUT;
     while clock.monotonic() < deadline {
@@ -193,8 +192,8 @@ async fn as_controller(
     broker: &Arc<Broker>,
     link: &PeerLink,
     context: &RequestContext,
-    request: ApiRequest,
-) -> Option<ApiResponse> {
+    request: AnyRequest,
+) -> Option<AnyResponse> {
     // A new controller may not have loaded its predecessor's last changes yet.
     broker.refresh_assignment().await;
     let before = (broker.assignment_version(), link.node().security());
@@ -219,7 +218,7 @@ pub(super) async fn serve(broker: &Arc<Broker>, forwarded: ForwardedRequest) -> 
         return Some(Response::NotController);
     };
     let (body, version) = (STANDARD.decode(forwarded.body).ok()?, forwarded.version);
-    let request = codec::decode(forwarded.key, version, body.into()).ok();
+    let request = AnyRequest::decode(forwarded.key, version, body.into()).ok();
     let request = request.filter(is_forwarded)?;
     let now = broker.env().clock.monotonic();
     let mut context = RequestContext::internal(forwarded.client, version, now);

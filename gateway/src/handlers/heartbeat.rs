@@ -8,13 +8,13 @@ use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: &HeartbeatRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let caller = Caller {
         member_id: &request.member_id,
         instance_id: request.group_instance_id.as_deref(),
@@ -27,5 +27,5 @@ pub(crate) fn handle(
         Ok(()) | Err(GroupError::CoordinatorLoading) => 0,
         Err(error) => error_code::group(error).code(),
     };
-    Staged::Now(ApiResponse::Heartbeat(Box::new(response)))
+    Staged::Now(AnyResponse::Heartbeat(Box::new(response)))
 }

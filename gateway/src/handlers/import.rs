@@ -20,7 +20,7 @@ use super::{error_code, text};
 use crate::broker::{Broker, HostedTopic};
 use crate::partition::{AppendError, ImportError};
 use crate::protocol::admitted::RequestMemory;
-use crate::protocol::api::{ApiResponse, CloseReason, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, CloseReason, RequestContext, Staged};
 use crate::protocol::import::{ABORT_TAG, ACKS, LOG_START_TAG, SOURCE_CONFIG, VERSION};
 
 pub(super) fn is_import(context: &RequestContext, request: &ProduceRequest) -> bool {
@@ -32,7 +32,7 @@ pub(super) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: ProduceRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let import = Import {
         authorization: mirror::authorize(broker, context),
         broker: Arc::clone(broker),
@@ -47,7 +47,7 @@ pub(super) async fn handle(
     // A separate task, so that a log trim cannot be canceled halfway.
     drop(broker.env().runtime.spawn("import", Box::pin(task)));
     match response.await {
-        Ok(response) => Staged::Now(ApiResponse::Produce(response)),
+        Ok(response) => Staged::Now(AnyResponse::Produce(response)),
         Err(_) => Staged::Close(CloseReason::Internal),
     }
 }

@@ -16,7 +16,7 @@ use super::shared::config_resource::{self, Change, Rejection, alter_each};
 use super::shared::mirror;
 use crate::broker::Broker;
 use crate::config::topic_config::ConfigOp;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -27,7 +27,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: IncrementalAlterConfigsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     // Calls `alter_resource` for each resource, and collects the results into the response.
     alter_each!(
         IncrementalAlterConfigs,

@@ -18,13 +18,13 @@ use super::shared::audit::Auditor;
 use super::shared::txn_request;
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &InitProducerIdRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     if has_only_id_or_epoch(request) {
         return Staged::Now(build_response(Err(ResponseError::InvalidRequest)));
     }
@@ -84,7 +84,7 @@ fn has_only_id_or_epoch(request: &InitProducerIdRequest) -> bool {
     (request.producer_id.0 == -1) != (request.producer_epoch == -1)
 }
 
-fn build_response(outcome: Result<Session, ResponseError>) -> ApiResponse {
+fn build_response(outcome: Result<Session, ResponseError>) -> AnyResponse {
     let mut response = InitProducerIdResponse::default();
     match outcome {
         Ok(session) => {
@@ -97,5 +97,5 @@ fn build_response(outcome: Result<Session, ResponseError>) -> ApiResponse {
             response.producer_epoch = -1;
         }
     }
-    ApiResponse::InitProducerId(Box::new(response))
+    AnyResponse::InitProducerId(Box::new(response))
 }

@@ -18,13 +18,13 @@ use kafka_protocol::protocol::StrBytes;
 use super::{shared_text, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &JoinGroupRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let version = context.version;
     match broker
         .groups()
@@ -81,7 +81,7 @@ fn protocol(protocol: &JoinGroupRequestProtocol) -> Protocol {
     }
 }
 
-fn build_response(version: i16, reply: JoinReply) -> ApiResponse {
+fn build_response(version: i16, reply: JoinReply) -> AnyResponse {
     let mut response = JoinGroupResponse::default();
     match reply {
         Ok(joined) => {
@@ -104,7 +104,7 @@ fn build_response(version: i16, reply: JoinReply) -> ApiResponse {
         // The protocol name is nullable only from v7.
         response.protocol_name.get_or_insert_with(StrBytes::default);
     }
-    ApiResponse::JoinGroup(Box::new(response))
+    AnyResponse::JoinGroup(Box::new(response))
 }
 
 fn member(member: JoinedMember) -> JoinGroupResponseMember {

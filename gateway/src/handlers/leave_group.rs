@@ -10,13 +10,13 @@ use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use super::{shared_text, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &LeaveGroupRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let is_single_member = context.version < 3;
     let leaving: Vec<LeavingMember> = if is_single_member {
         vec![LeavingMember {
@@ -50,7 +50,7 @@ pub(crate) fn handle(
             }
         }
     }
-    let response = ApiResponse::LeaveGroup(Box::new(response));
+    let response = AnyResponse::LeaveGroup(Box::new(response));
     // If the leave is being written, wait for it, so that a restart does not restore the member.
     let Some(write) = broker.groups().pending_leave_write(&request.group_id) else {
         return Staged::Now(response);

@@ -10,7 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::shared::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use super::{stage_within_budget, text};
 use crate::broker::Broker;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// The supported resource types.
 const TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
@@ -19,7 +19,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: ListConfigResourcesRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let types = match context.version {
         0 => vec![CLIENT_METRICS],
         _ if request.resource_types.is_empty() => TYPES.to_vec(),
@@ -33,7 +33,7 @@ pub(crate) fn handle(
         } else {
             response.error_code = ResponseError::UnsupportedVersion.code();
         }
-        ApiResponse::ListConfigResources(Box::new(response.into()))
+        AnyResponse::ListConfigResources(Box::new(response.into()))
     })
 }
 

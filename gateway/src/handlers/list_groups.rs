@@ -12,18 +12,18 @@ use kafka_protocol::protocol::StrBytes;
 use super::{stage_within_budget, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: ListGroupsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let version = context.version;
     // The list can be large, so it counts against the broker's memory budget for responses.
     stage_within_budget(broker, context, move |broker| {
         let response = list(broker, &request, version);
-        ApiResponse::ListGroups(Box::new(response.into()))
+        AnyResponse::ListGroups(Box::new(response.into()))
     })
 }
 

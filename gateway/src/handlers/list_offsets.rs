@@ -19,7 +19,7 @@ use super::shared::leadership;
 use crate::broker::{Broker, OwnershipChecks};
 use crate::handlers::error_code;
 use crate::partition::{Isolation, ListedOffset, Partition};
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -31,7 +31,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: ListOffsetsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let broker = broker.clone();
     let version = context.version;
     Staged::Later(Box::pin(async move {
@@ -78,7 +78,7 @@ pub(crate) fn handle(
                     .with_partitions(partitions),
             );
         }
-        ApiResponse::ListOffsets(Box::new(response))
+        AnyResponse::ListOffsets(Box::new(response))
     }))
 }
 

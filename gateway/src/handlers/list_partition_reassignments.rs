@@ -16,12 +16,12 @@ use store_adapter::ids::LogId;
 
 use super::text;
 use crate::broker::{Broker, Routing};
-use crate::protocol::api::{ApiResponse, Staged};
+use crate::protocol::api::{AnyResponse, Staged};
 
 pub(crate) fn handle(
     broker: &Broker,
     request: &ListPartitionReassignmentsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let mut response = ListPartitionReassignmentsResponse::default().with_error_message(None);
     if let Some(node) = broker.node() {
         let (view, routing) = (node.view(), broker.routing());
@@ -56,11 +56,11 @@ pub(crate) fn handle(
                 .with_partitions(it)
         }));
     }
-    Staged::Now(ApiResponse::ListPartitionReassignments(Box::new(response)))
+    Staged::Now(AnyResponse::ListPartitionReassignments(Box::new(response)))
 }
 
 /// A partition that is copied stays in the list until its new shard has reached its broker.
-fn describe(
+pub(super) fn describe(
     view: &ClusterView,
     routing: &Routing<'_>,
     log: LogId,

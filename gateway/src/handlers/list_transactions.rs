@@ -23,9 +23,8 @@ use regex_automata::meta::Regex;
 use super::{BUDGETED_RESPONSE_MIN, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::protocol::re2;
-use crate::protocol::wire::codec;
 
 /// Kafka states that are valid in a filter but never occur here.
 const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
@@ -44,11 +43,11 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: ListTransactionsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, version) = (Arc::clone(broker), context.version);
     Staged::Later(Box::pin(async move {
         let response = build_response(&broker, &request).await;
-        let bytes = codec::body_len(&response, version);
+        let bytes = response.body_len(version);
         if bytes < BUDGETED_RESPONSE_MIN {
             return response;
         }
@@ -61,7 +60,7 @@ pub(crate) fn handle(
     }))
 }
 
-async fn build_response(broker: &Broker, request: &ListTransactionsRequest) -> ApiResponse {
+async fn build_response(broker: &Broker, request: &ListTransactionsRequest) -> AnyResponse {
     let mut response = ListTransactionsResponse::default();
     match list(broker, request).await {
         Ok((unknown, transactions)) => {
@@ -70,7 +69,7 @@ async fn build_response(broker: &Broker, request: &ListTransactionsRequest) -> A
         }
         Err(code) => response.error_code = code.code(),
     }
-    ApiResponse::ListTransactions(Box::new(response))
+    AnyResponse::ListTransactions(Box::new(response))
 }
 
 /// Returns the unknown state filters and the matching transactions.

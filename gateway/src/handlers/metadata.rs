@@ -25,7 +25,7 @@ use super::shared::operations;
 use super::{build_within_budget, forward, stage_within_budget};
 use crate::broker::{Broker, HostedTopic, LeaderError, Routing, TopicLookupError};
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::security::Access;
 
 /// First version that can request a topic by ID, and whose responses may have a null name.
@@ -55,7 +55,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: MetadataRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let version = context.version;
     let may_create = version < 4 || request.allow_auto_topic_creation;
     // v0 has no null list: an empty one means all.
@@ -144,7 +144,7 @@ fn missing_names(broker: &Broker, query: &Query) -> Vec<StrBytes> {
         .collect()
 }
 
-fn build_response(broker: &Broker, query: &Query) -> ApiResponse {
+fn build_response(broker: &Broker, query: &Query) -> AnyResponse {
     let mut response = MetadataResponse::default();
     let routing = broker.routing();
     let brokers = routing.brokers(query.listener).into_iter();
@@ -186,7 +186,7 @@ fn build_response(broker: &Broker, query: &Query) -> ApiResponse {
             topic.topic_authorized_operations = allowed;
         }
     }
-    ApiResponse::Metadata(Box::new(response.into()))
+    AnyResponse::Metadata(Box::new(response.into()))
 }
 
 /// Whether the topic is requested by ID, which needs [`BY_ID`] or later.
@@ -195,7 +195,7 @@ fn is_by_id(topic: &MetadataRequestTopic) -> bool {
 }
 
 /// Fails every topic. As in Kafka, the response does not even list the brokers.
-fn error_response(query: &Query) -> ApiResponse {
+fn error_response(query: &Query) -> AnyResponse {
     let topics = query.topics.iter().flatten().map(|topic| {
         let name = topic.name.clone();
         topic_error(
@@ -210,7 +210,7 @@ fn error_response(query: &Query) -> ApiResponse {
     response.cluster_id = None;
     response.controller_id = BrokerId(-1);
     response.cluster_authorized_operations = operations::OMITTED;
-    ApiResponse::Metadata(Box::new(response.into()))
+    AnyResponse::Metadata(Box::new(response.into()))
 }
 
 fn topic_metadata(

@@ -6,6 +6,7 @@ mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_partition_reassignments;
+mod alter_replica_log_dirs;
 pub mod api_versions;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
@@ -65,10 +66,9 @@ use store_adapter::ids::ProducerId;
 
 use crate::broker::Broker;
 use crate::protocol::api::{
-    ADD_PARTITIONS_BATCHED_FROM, ApiRequest, ApiResponse, CloseReason, RequestContext, Staged,
+    ADD_PARTITIONS_BATCHED_FROM, AnyRequest, AnyResponse, CloseReason, RequestContext, Staged,
 };
 use crate::protocol::turns::{Key, Keys, Turn};
-use crate::protocol::wire::codec;
 
 /// A response of at least this size must first reserve memory from the response budget.
 const BUDGETED_RESPONSE_MIN: usize = 64 << 10;
@@ -80,11 +80,12 @@ impl Broker {
     /// requests of its connection. It waits only for conflicting earlier requests or, in Produce,
     /// for validation and transaction verification, and must not be dropped before it completes
     /// (`INV-W2`). The returned [`Staged`] holds the response, or a future that yields it.
-    pub async fn call(
+    #[doc(hidden)]
+    pub async fn call_any(
         self: &Arc<Self>,
         context: &RequestContext,
-        request: ApiRequest,
-    ) -> Staged<ApiResponse> {
+        request: AnyRequest,
+    ) -> Staged<AnyResponse> {
         // In a cluster, some admin requests must run on the controller.
         if forward::applies(self, &request) {
             return forward::handle(self, context, request);
@@ -108,103 +109,104 @@ impl Broker {
 async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
-    request: ApiRequest,
-) -> Staged<ApiResponse> {
+    request: AnyRequest,
+) -> Staged<AnyResponse> {
     match request {
         // `fencepost mirror` copies another cluster's batches as Produce with a reserved `acks`.
-        ApiRequest::Produce(request) if import::is_import(context, &request) => {
+        AnyRequest::Produce(request) if import::is_import(context, &request) => {
             import::handle(broker, context, *request).await
         }
-        ApiRequest::Produce(request) => produce::handle(broker, context, *request).await,
-        ApiRequest::Fetch(request) => fetch::handle(broker, context, &request),
-        ApiRequest::ListOffsets(request) => list_offsets::handle(broker, context, *request),
-        ApiRequest::Metadata(request) => metadata::handle(broker, context, *request),
-        ApiRequest::OffsetCommit(request) => offset_commit::handle(broker, context, &request),
-        ApiRequest::OffsetFetch(request) => offset_fetch::handle(broker, context, *request),
-        ApiRequest::FindCoordinator(request) => find_coordinator::handle(broker, context, &request),
-        ApiRequest::JoinGroup(request) => join_group::handle(broker, context, &request),
-        ApiRequest::Heartbeat(request) => heartbeat::handle(broker, context, &request),
-        ApiRequest::LeaveGroup(request) => leave_group::handle(broker, context, &request),
-        ApiRequest::SyncGroup(request) => sync_group::handle(broker, context, &request),
-        ApiRequest::DescribeGroups(request) => describe_groups::handle(broker, context, *request),
-        ApiRequest::ConsumerGroupHeartbeat(request) => {
+        AnyRequest::Produce(request) => produce::handle(broker, context, *request).await,
+        AnyRequest::Fetch(request) => fetch::handle(broker, context, &request),
+        AnyRequest::ListOffsets(request) => list_offsets::handle(broker, context, *request),
+        AnyRequest::Metadata(request) => metadata::handle(broker, context, *request),
+        AnyRequest::OffsetCommit(request) => offset_commit::handle(broker, context, &request),
+        AnyRequest::OffsetFetch(request) => offset_fetch::handle(broker, context, *request),
+        AnyRequest::FindCoordinator(request) => find_coordinator::handle(broker, context, &request),
+        AnyRequest::JoinGroup(request) => join_group::handle(broker, context, &request),
+        AnyRequest::Heartbeat(request) => heartbeat::handle(broker, context, &request),
+        AnyRequest::LeaveGroup(request) => leave_group::handle(broker, context, &request),
+        AnyRequest::SyncGroup(request) => sync_group::handle(broker, context, &request),
+        AnyRequest::DescribeGroups(request) => describe_groups::handle(broker, context, *request),
+        AnyRequest::ConsumerGroupHeartbeat(request) => {
             consumer_group_heartbeat::handle(broker, context, &request).await
         }
-        ApiRequest::ConsumerGroupDescribe(request) => {
+        AnyRequest::ConsumerGroupDescribe(request) => {
             consumer_group_describe::handle(broker, context, *request)
         }
-        ApiRequest::ShareGroupHeartbeat(r) => share::members::heartbeat(broker, context, &r),
-        ApiRequest::ShareGroupDescribe(r) => share::members::describe(broker, context, *r),
-        ApiRequest::ShareFetch(r) => share::session::fetch(broker, context, *r),
-        ApiRequest::ShareAcknowledge(r) => share::session::acknowledge(broker, context, *r),
-        ApiRequest::DescribeShareGroupOffsets(r) => share::offsets::describe(broker, context, r.0),
-        ApiRequest::AlterShareGroupOffsets(r) => share::offsets::alter(broker, context, *r),
-        ApiRequest::DeleteShareGroupOffsets(r) => share::offsets::delete(broker, context, *r),
-        ApiRequest::ListGroups(request) => list_groups::handle(broker, context, *request),
-        ApiRequest::ApiVersions(request) => {
+        AnyRequest::ShareGroupHeartbeat(r) => share::members::heartbeat(broker, context, &r),
+        AnyRequest::ShareGroupDescribe(r) => share::members::describe(broker, context, *r),
+        AnyRequest::ShareFetch(r) => share::session::fetch(broker, context, *r),
+        AnyRequest::ShareAcknowledge(r) => share::session::acknowledge(broker, context, *r),
+        AnyRequest::DescribeShareGroupOffsets(r) => share::offsets::describe(broker, context, r.0),
+        AnyRequest::AlterShareGroupOffsets(r) => share::offsets::alter(broker, context, *r),
+        AnyRequest::DeleteShareGroupOffsets(r) => share::offsets::delete(broker, context, *r),
+        AnyRequest::ListGroups(request) => list_groups::handle(broker, context, *request),
+        AnyRequest::ApiVersions(request) => {
             let response = api_versions::build_response(context, &request, &broker.features());
-            Staged::Now(ApiResponse::ApiVersions(Box::new(response)))
+            Staged::Now(AnyResponse::ApiVersions(Box::new(response)))
         }
-        ApiRequest::CreateTopics(request) => create_topics::handle(broker, context, *request),
-        ApiRequest::DeleteTopics(request) => delete_topics::handle(broker, context, *request),
-        ApiRequest::InitProducerId(request) => init_producer_id::handle(broker, context, &request),
-        ApiRequest::DeleteRecords(request) => delete_records::handle(broker, context, *request),
-        ApiRequest::OffsetForLeaderEpoch(request) => {
+        AnyRequest::CreateTopics(request) => create_topics::handle(broker, context, *request),
+        AnyRequest::DeleteTopics(request) => delete_topics::handle(broker, context, *request),
+        AnyRequest::InitProducerId(request) => init_producer_id::handle(broker, context, &request),
+        AnyRequest::DeleteRecords(request) => delete_records::handle(broker, context, *request),
+        AnyRequest::OffsetForLeaderEpoch(request) => {
             offset_for_leader_epoch::handle(broker, context, *request)
         }
-        ApiRequest::AlterConfigs(request) => alter_configs::handle(broker, context, *request),
-        ApiRequest::CreatePartitions(request) => {
+        AnyRequest::AlterConfigs(request) => alter_configs::handle(broker, context, *request),
+        AnyRequest::CreatePartitions(request) => {
             create_partitions::handle(broker, context, *request)
         }
-        ApiRequest::IncrementalAlterConfigs(request) => {
+        AnyRequest::IncrementalAlterConfigs(request) => {
             incremental_alter_configs::handle(broker, context, *request)
         }
-        ApiRequest::ElectLeaders(request) => elect_leaders::handle(broker, context, &request),
-        ApiRequest::AlterPartitionReassignments(request) => {
+        AnyRequest::ElectLeaders(request) => elect_leaders::handle(broker, context, &request),
+        AnyRequest::AlterPartitionReassignments(request) => {
             alter_partition_reassignments::handle(broker, *request)
         }
-        ApiRequest::ListPartitionReassignments(request) => {
+        AnyRequest::ListPartitionReassignments(request) => {
             list_partition_reassignments::handle(broker, &request)
         }
-        ApiRequest::UpdateFeatures(request) => update_features::handle(broker, context, *request),
-        ApiRequest::DescribeProducers(request) => {
+        AnyRequest::UpdateFeatures(request) => update_features::handle(broker, context, *request),
+        AnyRequest::DescribeProducers(request) => {
             describe_producers::handle(broker, context, *request)
         }
-        ApiRequest::DescribeConfigs(request) => describe_configs::handle(broker, context, *request),
-        ApiRequest::DescribeLogDirs(r) => describe_log_dirs::handle(broker, context, *r),
-        ApiRequest::ListConfigResources(r) => list_config_resources::handle(broker, context, *r),
-        ApiRequest::DescribeCluster(request) => describe_cluster::handle(broker, context, &request),
-        ApiRequest::DescribeTopicPartitions(request) => {
+        AnyRequest::DescribeConfigs(request) => describe_configs::handle(broker, context, *request),
+        AnyRequest::AlterReplicaLogDirs(r) => alter_replica_log_dirs::handle(broker, &r),
+        AnyRequest::DescribeLogDirs(r) => describe_log_dirs::handle(broker, context, *r),
+        AnyRequest::ListConfigResources(r) => list_config_resources::handle(broker, context, *r),
+        AnyRequest::DescribeCluster(request) => describe_cluster::handle(broker, context, &request),
+        AnyRequest::DescribeTopicPartitions(request) => {
             describe_topic_partitions::handle(broker, context, *request)
         }
-        ApiRequest::SaslHandshake(_) => security::handshake(),
-        ApiRequest::SaslAuthenticate(_) => security::authenticate(),
-        ApiRequest::DescribeAcls(request) => acls::describe(broker, *request),
-        ApiRequest::CreateAcls(_) | ApiRequest::DeleteAcls(_) => acls::change(broker, request),
-        ApiRequest::DescribeClientQuotas(request) => quotas::describe(broker, &request),
-        ApiRequest::AlterClientQuotas(request) => quotas::alter(broker, context, request),
-        ApiRequest::DescribeUserScramCredentials(request) => users::describe(broker, &request),
-        ApiRequest::AlterUserScramCredentials(request) => users::alter(broker, request),
-        ApiRequest::DescribeQuorum(request) => describe_quorum::handle(broker, *request),
-        ApiRequest::DeleteGroups(request) => delete_groups::handle(broker, context, *request),
-        ApiRequest::OffsetDelete(request) => offset_delete::handle(broker, context, &request),
-        ApiRequest::AddPartitionsToTxn(request) => {
+        AnyRequest::SaslHandshake(_) => security::handshake(),
+        AnyRequest::SaslAuthenticate(_) => security::authenticate(),
+        AnyRequest::DescribeAcls(request) => acls::describe(broker, *request),
+        AnyRequest::CreateAcls(_) | AnyRequest::DeleteAcls(_) => acls::change(broker, request),
+        AnyRequest::DescribeClientQuotas(request) => quotas::describe(broker, &request),
+        AnyRequest::AlterClientQuotas(request) => quotas::alter(broker, context, request),
+        AnyRequest::DescribeUserScramCredentials(request) => users::describe(broker, &request),
+        AnyRequest::AlterUserScramCredentials(request) => users::alter(broker, request),
+        AnyRequest::DescribeQuorum(request) => describe_quorum::handle(broker, *request),
+        AnyRequest::DeleteGroups(request) => delete_groups::handle(broker, context, *request),
+        AnyRequest::OffsetDelete(request) => offset_delete::handle(broker, context, &request),
+        AnyRequest::AddPartitionsToTxn(request) => {
             add_partitions_to_txn::handle(broker, context, *request)
         }
-        ApiRequest::AddOffsetsToTxn(request) => {
+        AnyRequest::AddOffsetsToTxn(request) => {
             add_offsets_to_txn::handle(broker, context, &request)
         }
-        ApiRequest::EndTxn(request) => end_txn::handle(broker, context, &request),
-        ApiRequest::WriteTxnMarkers(request) => {
+        AnyRequest::EndTxn(request) => end_txn::handle(broker, context, &request),
+        AnyRequest::WriteTxnMarkers(request) => {
             write_txn_markers::handle(broker, context, *request)
         }
-        ApiRequest::TxnOffsetCommit(request) => {
+        AnyRequest::TxnOffsetCommit(request) => {
             txn_offset_commit::handle(broker, context, &request)
         }
-        ApiRequest::DescribeTransactions(request) => {
+        AnyRequest::DescribeTransactions(request) => {
             describe_transactions::handle(broker, &request)
         }
-        ApiRequest::ListTransactions(request) => {
+        AnyRequest::ListTransactions(request) => {
             list_transactions::handle(broker, context, *request)
         }
     }
@@ -215,7 +217,7 @@ async fn handle(
 /// its own ordering, and the remaining APIs need none here.
 async fn await_ordering(
     context: &RequestContext,
-    request: &ApiRequest,
+    request: &AnyRequest,
 ) -> Result<Option<Turn>, CloseReason> {
     let connection = &context.connection;
     let session_keys = |id: &StrBytes, producer: kp::ProducerId| {
@@ -226,18 +228,18 @@ async fn await_ordering(
         keys
     };
     let keys: Keys = match request {
-        ApiRequest::OffsetCommit(request) => {
+        AnyRequest::OffsetCommit(request) => {
             let group = || smallvec![Key::Group(shared_text(&request.group_id))];
             connection.turns.wait_unlocked(group).await?;
             return Ok(None);
         }
-        ApiRequest::InitProducerId(request) => {
+        AnyRequest::InitProducerId(request) => {
             let Some(id) = &request.transactional_id else {
                 return Ok(None);
             };
             session_keys(id, request.producer_id)
         }
-        ApiRequest::AddPartitionsToTxn(request)
+        AnyRequest::AddPartitionsToTxn(request)
             if context.version < ADD_PARTITIONS_BATCHED_FROM =>
         {
             session_keys(
@@ -245,11 +247,11 @@ async fn await_ordering(
                 request.v3_and_below_producer_id,
             )
         }
-        ApiRequest::AddOffsetsToTxn(request) => {
+        AnyRequest::AddOffsetsToTxn(request) => {
             session_keys(&request.transactional_id, request.producer_id)
         }
-        ApiRequest::EndTxn(request) => session_keys(&request.transactional_id, request.producer_id),
-        ApiRequest::TxnOffsetCommit(request) => {
+        AnyRequest::EndTxn(request) => session_keys(&request.transactional_id, request.producer_id),
+        AnyRequest::TxnOffsetCommit(request) => {
             let mut keys = session_keys(&request.transactional_id, request.producer_id);
             keys.push(Key::Group(shared_text(&request.group_id)));
             keys
@@ -264,8 +266,8 @@ async fn await_ordering(
 fn stage_within_budget(
     broker: &Arc<Broker>,
     context: &RequestContext,
-    build: impl Fn(&Arc<Broker>) -> ApiResponse + Send + 'static,
-) -> Staged<ApiResponse> {
+    build: impl Fn(&Arc<Broker>) -> AnyResponse + Send + 'static,
+) -> Staged<AnyResponse> {
     match build_if_small(broker, context.version, &build) {
         Ok(response) => Staged::Now(response),
         Err(bytes) => {
@@ -281,8 +283,8 @@ fn stage_within_budget(
 async fn build_within_budget(
     broker: &Arc<Broker>,
     version: i16,
-    build: impl Fn(&Arc<Broker>) -> ApiResponse,
-) -> ApiResponse {
+    build: impl Fn(&Arc<Broker>) -> AnyResponse,
+) -> AnyResponse {
     match build_if_small(broker, version, &build) {
         Ok(response) => response,
         Err(bytes) => reserve_and_build(broker, bytes, build).await,
@@ -293,10 +295,10 @@ async fn build_within_budget(
 fn build_if_small(
     broker: &Arc<Broker>,
     version: i16,
-    build: &impl Fn(&Arc<Broker>) -> ApiResponse,
-) -> Result<ApiResponse, usize> {
+    build: &impl Fn(&Arc<Broker>) -> AnyResponse,
+) -> Result<AnyResponse, usize> {
     let response = build(broker);
-    let bytes = codec::body_len(&response, version);
+    let bytes = response.body_len(version);
     if bytes < BUDGETED_RESPONSE_MIN {
         Ok(response)
     } else {
@@ -307,8 +309,8 @@ fn build_if_small(
 async fn reserve_and_build(
     broker: &Arc<Broker>,
     bytes: usize,
-    build: impl Fn(&Arc<Broker>) -> ApiResponse,
-) -> ApiResponse {
+    build: impl Fn(&Arc<Broker>) -> AnyResponse,
+) -> AnyResponse {
     let reservation = broker.response_budget().reserve(bytes).await;
     let mut response = build(broker);
     response.set_reservation(reservation.into());

@@ -22,7 +22,7 @@ use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use super::shared::new_offsets::{self, Outcomes, RequestedOffset};
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// The `retention_time_ms` that selects the broker's retention.
 const DEFAULT_RETENTION: i64 = -1;
@@ -31,7 +31,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &OffsetCommitRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let mut offsets = Vec::new();
     let topics = request.topics.iter();
     let topics = topics.map(|topic| (&topic.name, topic.partitions.iter().map(requested_offset)));
@@ -85,7 +85,7 @@ fn requested_offset(requested_offset: &OffsetCommitRequestPartition) -> Requeste
     }
 }
 
-fn build_response(outcomes: Outcomes, group_error: Option<ResponseError>) -> ApiResponse {
+fn build_response(outcomes: Outcomes, group_error: Option<ResponseError>) -> AnyResponse {
     let topics = outcomes.codes(group_error).map(|(name, codes)| {
         let partitions = codes.map(|(index, code)| {
             OffsetCommitResponsePartition::default()
@@ -97,5 +97,5 @@ fn build_response(outcomes: Outcomes, group_error: Option<ResponseError>) -> Api
             .with_partitions(partitions.collect())
     });
     let response = OffsetCommitResponse::default().with_topics(topics.collect());
-    ApiResponse::OffsetCommit(Box::new(response))
+    AnyResponse::OffsetCommit(Box::new(response))
 }

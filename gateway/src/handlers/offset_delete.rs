@@ -16,7 +16,7 @@ use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicN
 use super::{shared_text, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;
 
@@ -24,7 +24,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: &OffsetDeleteRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let mut unknown = Vec::new();
     let mut known = Vec::new();
     for topic in &request.topics {
@@ -81,9 +81,9 @@ fn entry(topic: &TopicPartitions, code: i16) -> OffsetDeleteResponseTopic {
         .with_partitions(partitions.collect())
 }
 
-fn build_response(topics: Vec<OffsetDeleteResponseTopic>, code: i16) -> ApiResponse {
+fn build_response(topics: Vec<OffsetDeleteResponseTopic>, code: i16) -> AnyResponse {
     let response = OffsetDeleteResponse::default()
         .with_error_code(code)
         .with_topics(topics);
-    ApiResponse::OffsetDelete(Box::new(response))
+    AnyResponse::OffsetDelete(Box::new(response))
 }

@@ -27,7 +27,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::{build_within_budget, shared_text, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// The offset of an unstable partition from v8 on. If librdkafka's assignment changes while it
 /// retries, it reads Kafka's -1 as "no offset", applies `auto.offset.reset`, and so repeats or
@@ -42,7 +42,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: OffsetFetchRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, version) = (broker.clone(), context.version);
     Staged::Later(Box::pin(async move {
         let unconfirmed = unconfirmed_groups(&broker, version, &request).await;
@@ -53,7 +53,7 @@ pub(crate) fn handle(
             } else {
                 single_group_response(broker, &unconfirmed, version, &request)
             };
-            ApiResponse::OffsetFetch(Box::new(response.into()))
+            AnyResponse::OffsetFetch(Box::new(response.into()))
         })
         .await
     }))

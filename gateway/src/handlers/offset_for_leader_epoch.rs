@@ -15,13 +15,13 @@ use super::shared::leadership;
 use crate::broker::{Broker, OwnershipChecks};
 use crate::handlers::error_code;
 use crate::partition::{EpochEnd, Partition};
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     _context: &RequestContext,
     request: OffsetForLeaderEpochRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let broker = broker.clone();
     Staged::Later(Box::pin(async move {
         let (mut checks, mut lookups) = (OwnershipChecks::new(), Vec::new());
@@ -55,7 +55,7 @@ pub(crate) fn handle(
                     .with_partitions(partitions),
             );
         }
-        ApiResponse::OffsetForLeaderEpoch(Box::new(response))
+        AnyResponse::OffsetForLeaderEpoch(Box::new(response))
     }))
 }
 

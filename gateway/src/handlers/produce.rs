@@ -39,7 +39,7 @@ use crate::broker::{Broker, HostedTopic};
 use crate::handlers::error_code;
 use crate::partition::validate::{self, ValidateError};
 use crate::partition::{AppendError, AppendInfo, AppendTicket, Partition, TxnStart};
-use crate::protocol::api::{ApiResponse, CloseReason, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, CloseReason, RequestContext, Staged};
 use crate::protocol::turns::{Key, Keys, Turn};
 
 /// A partition's position in the request and response: indexes into the topic and partition arrays.
@@ -92,7 +92,7 @@ pub(crate) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: ProduceRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (request_error, batches) = match request_checks::classify(&request) {
         Ok(batches) => (None, batches),
         Err(code) => (Some(code), BatchKinds::default()),
@@ -168,7 +168,7 @@ impl PendingAppend {
         outcomes
     }
 
-    fn enqueue_now(mut self, verified: &BTreeMap<Position, Verification>) -> Staged<ApiResponse> {
+    fn enqueue_now(mut self, verified: &BTreeMap<Position, Verification>) -> Staged<AnyResponse> {
         let outcomes = self.enqueue(verified);
         if self.request.acks == 0 {
             return unacknowledged(outcomes, self.context.version);
@@ -184,7 +184,7 @@ impl PendingAppend {
         keys: Keys,
         positions: Vec<Position>,
         verification: VerifyRequest,
-    ) -> Staged<ApiResponse> {
+    ) -> Staged<AnyResponse> {
         let response = PendingResponse::new(&self);
         let runtime = self.broker.env().runtime.clone();
         let connection = self.context.connection.clone();
@@ -349,7 +349,7 @@ fn duplicate_partitions(topics: &[TopicProduceData]) -> BTreeSet<Position> {
 
 /// Handles acks=0, which has no response. A failure on any partition closes the connection, either
 /// immediately or when its commit fails.
-fn unacknowledged(outcomes: Vec<(Position, Outcome)>, version: i16) -> Staged<ApiResponse> {
+fn unacknowledged(outcomes: Vec<(Position, Outcome)>, version: i16) -> Staged<AnyResponse> {
     let close = move |code: ResponseError| CloseReason::UnacknowledgedError(code.code());
     let mut queued = Vec::new();
     for (_, outcome) in outcomes {
@@ -418,7 +418,7 @@ impl PendingResponse {
     }
 
     /// Waits for the commits and fills in each partition's result.
-    async fn complete(mut self, outcomes: Vec<(Position, Outcome)>) -> ApiResponse {
+    async fn complete(mut self, outcomes: Vec<(Position, Outcome)>) -> AnyResponse {
         let mut deadline = Some(self.broker.env().clock.sleep(self.timeout));
         for ((t, p), outcome) in outcomes {
             let result = match outcome {
@@ -452,7 +452,7 @@ impl PendingResponse {
         leader::set_endpoints(&mut self.response, |id| {
             broker.routing().address(id, self.listener)
         });
-        ApiResponse::Produce(Box::new(self.response))
+        AnyResponse::Produce(Box::new(self.response))
     }
 }
 

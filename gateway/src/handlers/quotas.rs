@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 use super::shared::failed::{failed, or_storage_error, quota_entity};
 use super::text;
 use crate::broker::Broker;
-use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyRequest, AnyResponse, RequestContext, Staged};
 
 const INVALID: ResponseError = ResponseError::InvalidRequest;
 /// The first peer protocol version whose brokers store and enforce quotas.
@@ -86,7 +86,7 @@ fn describe_entry(quota: &Quota) -> described::EntryData {
 pub(crate) fn describe(
     broker: &Broker,
     request: &kp::DescribeClientQuotasRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let error = check_filter(&request.components).err();
     let view = broker.node().map(ClusterNode::security);
     let all = view.iter().flat_map(|it| it.quotas.iter());
@@ -95,13 +95,13 @@ pub(crate) fn describe(
         .with_error_code(error.map_or(0, |it| it.0.code()))
         .with_error_message(error.map(|it| text(it.1)))
         .with_entries(error.is_none().then(|| found.map(describe_entry).collect()));
-    Staged::Now(ApiResponse::DescribeClientQuotas(Box::new(response)))
+    Staged::Now(AnyResponse::DescribeClientQuotas(Box::new(response)))
 }
 
 /// Rejects AlterClientQuotas while an older broker runs. It would not enforce the quotas, and as
 /// the controller it could not decode the forwarded request.
-pub(super) fn reject_during_upgrade(broker: &Broker, request: &ApiRequest) -> Option<ApiResponse> {
-    let ApiRequest::AlterClientQuotas(_) = request else {
+pub(super) fn reject_during_upgrade(broker: &Broker, request: &AnyRequest) -> Option<AnyResponse> {
+    let AnyRequest::AlterClientQuotas(_) = request else {
         return None;
     };
     let old = broker.node()?.broker_older_than(PEER_VERSION_MIN)?.0;
@@ -114,7 +114,7 @@ fn operation(op: &OpData) -> (&str, Option<f64>) {
 }
 
 /// Returns a result for each distinct entity, and the valid changes.
-fn validate(entries: &[EntryData]) -> (ApiResponse, Vec<Alteration>) {
+fn validate(entries: &[EntryData]) -> (AnyResponse, Vec<Alteration>) {
     let mut by_entity: BTreeMap<Entity, Vec<&EntryData>> = BTreeMap::new();
     for entry in entries {
         let entity = entry.entity.iter().map(|it| {
@@ -136,19 +136,19 @@ fn validate(entries: &[EntryData]) -> (ApiResponse, Vec<Alteration>) {
             .with_entity(quota_entity(entries[0]));
         response.entries.push(result);
     }
-    (ApiResponse::AlterClientQuotas(Box::new(response)), valid)
+    (AnyResponse::AlterClientQuotas(Box::new(response)), valid)
 }
 
 pub(crate) fn alter(
     broker: &Broker,
     context: &RequestContext,
     body: Box<kp::AlterClientQuotasRequest>,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (response, valid) = validate(&body.entries);
     if body.validate_only || valid.is_empty() {
         return Staged::Now(response);
     }
-    let request = ApiRequest::AlterClientQuotas(body);
+    let request = AnyRequest::AlterClientQuotas(body);
     let Some(node) = broker.node().cloned() else {
         let reason = "This broker cannot store quotas.";
         return Staged::Now(failed(&request, ResponseError::NotController, reason));

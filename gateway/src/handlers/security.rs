@@ -5,20 +5,20 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as kp;
 
 use super::text;
-use crate::protocol::api::{ApiResponse, Staged};
+use crate::protocol::api::{AnyResponse, Staged};
 
 const ILLEGAL: ResponseError = ResponseError::IllegalSaslState;
 
 /// SaslHandshake (key 17).
-pub(crate) fn handshake() -> Staged<ApiResponse> {
+pub(crate) fn handshake() -> Staged<AnyResponse> {
     let response = kp::SaslHandshakeResponse::default().with_error_code(ILLEGAL.code());
-    Staged::Now(ApiResponse::SaslHandshake(Box::new(response)))
+    Staged::Now(AnyResponse::SaslHandshake(Box::new(response)))
 }
 
 /// SaslAuthenticate (key 36).
-pub(crate) fn authenticate() -> Staged<ApiResponse> {
+pub(crate) fn authenticate() -> Staged<AnyResponse> {
     let response = kp::SaslAuthenticateResponse::default()
         .with_error_code(ILLEGAL.code())
         .with_error_message(Some(text("No SASL exchange is in progress.")));
-    Staged::Now(ApiResponse::SaslAuthenticate(Box::new(response)))
+    Staged::Now(AnyResponse::SaslAuthenticate(Box::new(response)))
 }

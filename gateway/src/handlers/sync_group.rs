@@ -15,13 +15,13 @@ use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use super::{shared_text, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &SyncGroupRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     if context.version >= 5 && !has_protocol {
         return Staged::Now(build_response(Err(GroupError::InconsistentGroupProtocol)));
@@ -50,7 +50,7 @@ pub(crate) fn handle(
     }
 }
 
-fn build_response(reply: SyncReply) -> ApiResponse {
+fn build_response(reply: SyncReply) -> AnyResponse {
     let mut response = SyncGroupResponse::default();
     match reply {
         Ok(synced) => {
@@ -60,5 +60,5 @@ fn build_response(reply: SyncReply) -> ApiResponse {
         }
         Err(error) => response.error_code = error_code::group(error).code(),
     }
-    ApiResponse::SyncGroup(Box::new(response))
+    AnyResponse::SyncGroup(Box::new(response))
 }

@@ -23,7 +23,7 @@ use super::shared::txn_request;
 use super::shared_text;
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// The request's fields, apart from the offsets.
 struct Commit {
@@ -42,7 +42,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &TxnOffsetCommitRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let mut offsets = Vec::new();
     let topics = request.topics.iter();
     let topics = topics.map(|topic| (&topic.name, topic.partitions.iter().map(requested_offset)));
@@ -139,7 +139,7 @@ fn requested_offset(requested_offset: &TxnOffsetCommitRequestPartition) -> Reque
     }
 }
 
-fn build_response(outcomes: Outcomes, error: Option<ResponseError>) -> ApiResponse {
+fn build_response(outcomes: Outcomes, error: Option<ResponseError>) -> AnyResponse {
     let topics = outcomes.codes(error).map(|(name, codes)| {
         let partitions = codes.map(|(index, code)| {
             TxnOffsetCommitResponsePartition::default()
@@ -151,5 +151,5 @@ fn build_response(outcomes: Outcomes, error: Option<ResponseError>) -> ApiRespon
             .with_partitions(partitions.collect())
     });
     let response = TxnOffsetCommitResponse::default().with_topics(topics.collect());
-    ApiResponse::TxnOffsetCommit(Box::new(response))
+    AnyResponse::TxnOffsetCommit(Box::new(response))
 }

@@ -15,7 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::broker::Broker;
 use crate::handlers::error_code;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::protocol::features::Features;
 
 const UPGRADE: i8 = 1;
@@ -25,7 +25,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: UpdateFeaturesRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, version) = (broker.clone(), context.version);
     Staged::Later(Box::pin(async move {
         let features = broker.features();
@@ -49,15 +49,15 @@ pub(crate) fn handle(
             let results = request.feature_updates.iter();
             response.results = results.map(|update| success(&update.feature)).collect();
         }
-        ApiResponse::UpdateFeatures(Box::new(response))
+        AnyResponse::UpdateFeatures(Box::new(response))
     }))
 }
 
-fn error_response(code: ResponseError, reason: String) -> ApiResponse {
+fn error_response(code: ResponseError, reason: String) -> AnyResponse {
     let mut response = UpdateFeaturesResponse::default();
     response.error_code = code.code();
     response.error_message = Some(StrBytes::from_string(reason));
-    ApiResponse::UpdateFeatures(Box::new(response))
+    AnyResponse::UpdateFeatures(Box::new(response))
 }
 
 fn success(feature: &StrBytes) -> UpdatableFeatureResult {

@@ -15,7 +15,7 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
 use super::shared::failed::{failed, or_storage_error};
 use super::text;
 use crate::broker::Broker;
-use crate::protocol::api::{ApiRequest, ApiResponse, Staged};
+use crate::protocol::api::{AnyRequest, AnyResponse, Staged};
 use crate::protocol::scram::{ITERATIONS, Scram};
 
 type Credentials = BTreeSet<Credential>;
@@ -37,7 +37,7 @@ const LEN_MAX: usize = 1024;
 pub(crate) fn describe(
     broker: &Broker,
     request: &kp::DescribeUserScramCredentialsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let credentials = broker
         .node()
         .and_then(|it| it.security().credentials.clone());
@@ -65,7 +65,7 @@ pub(crate) fn describe(
     });
     let response = kp::DescribeUserScramCredentialsResponse::default();
     let response = response.with_results(results.collect());
-    Staged::Now(ApiResponse::DescribeUserScramCredentials(Box::new(
+    Staged::Now(AnyResponse::DescribeUserScramCredentials(Box::new(
         response,
     )))
 }
@@ -73,8 +73,8 @@ pub(crate) fn describe(
 pub(crate) fn alter(
     broker: &Arc<Broker>,
     body: Box<kp::AlterUserScramCredentialsRequest>,
-) -> Staged<ApiResponse> {
-    let request = ApiRequest::AlterUserScramCredentials(body.clone());
+) -> Staged<AnyResponse> {
+    let request = AnyRequest::AlterUserScramCredentials(body.clone());
     let Some(node) = broker.node().cloned() else {
         let reason = "This broker has no volume.";
         return Staged::Now(failed(&request, ResponseError::SecurityDisabled, reason));
@@ -94,7 +94,7 @@ pub(crate) fn alter(
                 .with_error_message(error.map(|it| text(it.1)))
         });
         let response = kp::AlterUserScramCredentialsResponse::default();
-        ApiResponse::AlterUserScramCredentials(Box::new(response.with_results(results.collect())))
+        AnyResponse::AlterUserScramCredentials(Box::new(response.with_results(results.collect())))
     };
     Staged::Later(Box::pin(async move {
         or_storage_error(&request, node.change_credentials(edit).await)

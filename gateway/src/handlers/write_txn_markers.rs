@@ -29,7 +29,7 @@ use super::text;
 use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::partition::{AppendTicket, Marker};
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// One partition's queued marker, or the error that rejected it.
 type QueuedMarker = Result<AppendTicket, ResponseError>;
@@ -47,7 +47,7 @@ pub(crate) fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: WriteTxnMarkersRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let allowed = txn_request::is_cluster_admin(broker, context);
     // A client without the permission must not be able to displace entries.
     let auditor = Auditor::of(broker, context).filter(|_| allowed);
@@ -62,7 +62,7 @@ pub(crate) fn handle(
         if let Some(auditor) = auditor {
             audit(&auditor, &request, &response);
         }
-        ApiResponse::WriteTxnMarkers(Box::new(response))
+        AnyResponse::WriteTxnMarkers(Box::new(response))
     }))
 }
 

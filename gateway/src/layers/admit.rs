@@ -33,11 +33,11 @@ pub struct Admit<S> {
     inner: S,
 }
 
-impl<S> Service<RawRequest> for Admit<S>
+impl<S, R> Service<RawRequest> for Admit<S>
 where
-    S: Service<RawRequest, Response = Ordered, Future: Unpin>,
+    S: Service<RawRequest, Response = Ordered<R>, Future: Unpin>,
 {
-    type Response = Ordered;
+    type Response = Ordered<R>;
     type Error = S::Error;
     type Future = AdmitFuture<S::Future>;
 
@@ -61,9 +61,9 @@ pub struct AdmitFuture<F> {
     request_memory: RequestMemory,
 }
 
-impl<F, E> Future for AdmitFuture<F>
+impl<F, R, E> Future for AdmitFuture<F>
 where
-    F: Future<Output = Result<Ordered, E>> + Unpin,
+    F: Future<Output = Result<Ordered<R>, E>> + Unpin,
 {
     type Output = F::Output;
 

@@ -13,10 +13,10 @@ use store_adapter::runtime::reload::Reloading;
 use tower::{Layer, Service};
 
 use super::guard_decode::decode;
-use super::request::{Ordered, RawRequest};
+use super::request::{AnyOrdered, RawRequest};
 use crate::config::security::Sasl;
 use crate::config::security::oauth::OAUTHBEARER;
-use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason, RequestContext, Staged};
+use crate::protocol::api::{AnyRequest, AnyResponse, CloseReason, RequestContext, Staged};
 use crate::protocol::sasl::Step;
 use crate::protocol::scram;
 use crate::security::{Admission, INVALID_TOKEN, Security, Session};
@@ -46,11 +46,11 @@ pub(crate) struct Authenticate<S> {
 
 impl<S> Service<RawRequest> for Authenticate<S>
 where
-    S: Service<RawRequest, Response = Ordered, Error = CloseReason>,
+    S: Service<RawRequest, Response = AnyOrdered, Error = CloseReason>,
 {
-    type Response = Ordered;
+    type Response = AnyOrdered;
     type Error = CloseReason;
-    type Future = Either<Ready<Result<Ordered, CloseReason>>, S::Future>;
+    type Future = Either<Ready<Result<AnyOrdered, CloseReason>>, S::Future>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
         self.inner.poll_ready(cx)
@@ -88,12 +88,12 @@ fn exchange(
     sasl: &Sasl,
     session: &mut Session,
     raw: RawRequest,
-) -> Result<Ordered, CloseReason> {
-    let decoded = decode(raw)?;
+) -> Result<AnyOrdered, CloseReason> {
+    let decoded = decode(raw, AnyRequest::decode)?;
     let context = &decoded.context;
     let response = match &decoded.request {
-        ApiRequest::SaslHandshake(it) => handshake(security, sasl, session, context, &it.mechanism),
-        ApiRequest::SaslAuthenticate(it) => {
+        AnyRequest::SaslHandshake(it) => handshake(security, sasl, session, context, &it.mechanism),
+        AnyRequest::SaslAuthenticate(it) => {
             token(security, sasl, session, context, &it.auth_bytes)?
         }
         _ => return Err(CloseReason::Internal),
@@ -109,7 +109,7 @@ fn exchange(
     } else {
         Staged::Now(response)
     };
-    Ok(Ordered::new(
+    Ok(AnyOrdered::of(
         staged,
         context.version,
         decoded.correlation_id,
@@ -122,7 +122,7 @@ fn handshake(
     session: &mut Session,
     context: &RequestContext,
     mechanism: &str,
-) -> ApiResponse {
+) -> AnyResponse {
     let offered = sasl.mechanisms.iter();
     let names = offered.clone().map(|it| StrBytes::from_static_str(it.name));
     let mut response = kp::SaslHandshakeResponse::default().with_mechanisms(names.collect());
@@ -134,7 +134,7 @@ fn handshake(
         security.report_failure(context.connection.peer, ("other", ""), &reason);
         response.error_code = ResponseError::UnsupportedSaslMechanism.code();
     }
-    ApiResponse::SaslHandshake(Box::new(response))
+    AnyResponse::SaslHandshake(Box::new(response))
 }
 
 fn token(
@@ -143,7 +143,7 @@ fn token(
     session: &mut Session,
     context: &RequestContext,
     token: &[u8],
-) -> Result<ApiResponse, CloseReason> {
+) -> Result<AnyResponse, CloseReason> {
     let credentials = security.node.security().credentials.clone();
     let passwords = sasl
         .passwords
@@ -184,5 +184,5 @@ fn token(
             response.error_message = Some(StrBytes::from_static_str(message));
         }
     }
-    Ok(ApiResponse::SaslAuthenticate(Box::new(response)))
+    Ok(AnyResponse::SaslAuthenticate(Box::new(response)))
 }

@@ -1,14 +1,17 @@
-//! The innermost service of the stack: passes the decoded request to the [`ApiService`].
+//! The innermost service of the stack: passes the decoded request to the broker, or to an
+//! [`ApiService`].
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use store_adapter::runtime::BoxFuture;
 use tower::Service;
 
-use crate::layers::request::{DecodedRequest, Ordered};
-use crate::protocol::api::{ApiResponse, ApiService, CloseReason, Staged};
+use crate::broker::Broker;
+use crate::layers::request::{AnyDecoded, DecodedRequest, Ordered};
+use crate::protocol::api::{AnyResponse, ApiResponse, ApiService, CloseReason, Staged};
 
 /// Adapts an [`ApiService`] to tower's `Service`.
 #[derive(Debug, Clone)]
@@ -41,26 +44,35 @@ impl<S: ApiService> Service<DecodedRequest> for Dispatch<S> {
     }
 }
 
+/// Passes a request of any API to the broker.
+pub(crate) fn dispatch(broker: Arc<Broker>, request: AnyDecoded) -> DispatchFuture<AnyResponse> {
+    DispatchFuture {
+        version: request.context.version,
+        correlation_id: request.correlation_id,
+        inner: Box::pin(async move { broker.call_any(&request.context, request.request).await }),
+    }
+}
+
 /// Awaits the handler, and adds the version and correlation ID that are needed to encode its
 /// response. The response itself may still be pending ([`Staged`]), but the request's effects are
 /// now [`Ordered`], so the connection can read its next request.
-pub struct DispatchFuture {
-    inner: BoxFuture<'static, Staged<ApiResponse>>,
+pub struct DispatchFuture<R = ApiResponse> {
+    inner: BoxFuture<'static, Staged<R>>,
     version: i16,
     correlation_id: i32,
 }
 
-impl std::fmt::Debug for DispatchFuture {
+impl<R> std::fmt::Debug for DispatchFuture<R> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("DispatchFuture").finish_non_exhaustive()
     }
 }
 
-impl Future for DispatchFuture {
-    type Output = Result<Ordered, CloseReason>;
+impl<R> Future for DispatchFuture<R> {
+    type Output = Result<Ordered<R>, CloseReason>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let staged = ready!(self.inner.as_mut().poll(cx));
-        Poll::Ready(Ok(Ordered::new(staged, self.version, self.correlation_id)))
+        Poll::Ready(Ok(Ordered::of(staged, self.version, self.correlation_id)))
     }
 }

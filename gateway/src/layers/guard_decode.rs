@@ -6,11 +6,12 @@
 use std::future::{Future, Ready, ready};
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use futures_util::future::Either;
 use tower::{Layer, Service};
 
 use crate::layers::request::{DecodedRequest, Ordered, RawRequest};
-use crate::protocol::api::{CloseReason, RequestContext};
+use crate::protocol::api::{ApiRequest, CloseReason, RequestContext};
 use crate::protocol::wire::{codec, header};
 
 /// Validates and decodes request frames.
@@ -20,40 +21,53 @@ pub struct GuardDecodeLayer;
 impl<S> Layer<S> for GuardDecodeLayer {
     type Service = GuardDecode<S>;
     fn layer(&self, inner: S) -> GuardDecode<S> {
-        GuardDecode { inner }
+        GuardDecode::new(inner, codec::decode)
     }
 }
 
 /// The service of [`GuardDecodeLayer`].
 #[derive(Debug, Clone)]
-pub struct GuardDecode<S> {
+pub struct GuardDecode<S, Q = ApiRequest> {
     inner: S,
+    decode_body: DecodeBody<Q>,
 }
 
-impl<S> Service<RawRequest> for GuardDecode<S>
+/// Takes a request's key, version and body.
+type DecodeBody<Q> = fn(i16, i16, Bytes) -> Result<Q, CloseReason>;
+
+impl<S, Q> GuardDecode<S, Q> {
+    pub(crate) fn new(inner: S, decode_body: DecodeBody<Q>) -> Self {
+        Self { inner, decode_body }
+    }
+}
+
+impl<S, Q, R> Service<RawRequest> for GuardDecode<S, Q>
 where
-    S: Service<DecodedRequest, Response = Ordered, Error: From<CloseReason>>,
-    S::Future: Future<Output = Result<Ordered, S::Error>>,
+    S: Service<DecodedRequest<Q>, Response = Ordered<R>, Error: From<CloseReason>>,
+    S::Future: Future<Output = Result<Ordered<R>, S::Error>>,
 {
-    type Response = Ordered;
+    type Response = Ordered<R>;
     type Error = S::Error;
-    type Future = Either<Ready<Result<Ordered, S::Error>>, S::Future>;
+    type Future = Either<Ready<Result<Ordered<R>, S::Error>>, S::Future>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)
     }
 
     fn call(&mut self, raw: RawRequest) -> Self::Future {
-        match decode(raw) {
+        match decode(raw, self.decode_body) {
             Ok(request) => Either::Right(self.inner.call(request)),
             Err(reason) => Either::Left(ready(Err(reason.into()))),
         }
     }
 }
 
-pub(super) fn decode(raw: RawRequest) -> Result<DecodedRequest, CloseReason> {
+pub(super) fn decode<Q>(
+    raw: RawRequest,
+    decode_body: DecodeBody<Q>,
+) -> Result<DecodedRequest<Q>, CloseReason> {
     let (header, body) = header::decode(&raw.frame)?;
-    let request = codec::decode(header.key, header.version, body)?;
+    let request = decode_body(header.key, header.version, body)?;
     Ok(DecodedRequest {
         context: RequestContext {
             connection: raw.connection,
@@ -70,12 +84,11 @@ pub(super) fn decode(raw: RawRequest) -> Result<DecodedRequest, CloseReason> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use tower_test::mock;
 
     use super::*;
     use crate::layers::testing::{raw, silent};
-    use crate::protocol::api::{ApiRequest, Staged};
+    use crate::protocol::api::Staged;
 
     #[tokio::test]
     async fn valid_frame_is_decoded() {

@@ -83,11 +83,11 @@ pub struct Observe<S> {
     clock: Arc<dyn Clock>,
 }
 
-impl<S> Service<RawRequest> for Observe<S>
+impl<S, R> Service<RawRequest> for Observe<S>
 where
-    S: Service<RawRequest, Response = Ordered, Future: Unpin>,
+    S: Service<RawRequest, Response = Ordered<R>, Future: Unpin>,
 {
-    type Response = Ordered;
+    type Response = Ordered<R>;
     type Error = S::Error;
     type Future = ObserveFuture<S::Future>;
 
@@ -123,9 +123,9 @@ pub struct ObserveFuture<F> {
     span: Span,
 }
 
-impl<F, E> Future for ObserveFuture<F>
+impl<F, R, E> Future for ObserveFuture<F>
 where
-    F: Future<Output = Result<Ordered, E>> + Unpin,
+    F: Future<Output = Result<Ordered<R>, E>> + Unpin,
 {
     type Output = F::Output;
 

@@ -2,19 +2,15 @@
 
 use std::sync::Arc;
 
-use super::request::DecodedRequest;
+use super::request::AnyDecoded;
 use crate::broker::Broker;
 use crate::inventory::{CachedEntry, Sighting};
 
 /// For tower's `map_request`. Each connection has its own clone.
-pub(crate) fn record_client(
-    broker: Option<Arc<Broker>>,
-) -> impl FnMut(DecodedRequest) -> DecodedRequest + Clone {
+pub(crate) fn record_client(broker: Arc<Broker>) -> impl FnMut(AnyDecoded) -> AnyDecoded + Clone {
     let mut cached = CachedEntry::default();
     move |decoded| {
-        if let Some(broker) = broker.as_deref()
-            && let Some(security) = broker.security()
-        {
+        if let Some(security) = broker.security() {
             let connection = &decoded.context.connection;
             let login = || {
                 let mechanism = security
@@ -33,7 +29,7 @@ pub(crate) fn record_client(
                 software: connection.software.get(),
                 peer: connection.peer,
                 login: &login,
-                topic_names: broker,
+                topic_names: &*broker,
             };
             security.clients.record(&mut cached, &seen);
         }

@@ -5,17 +5,17 @@ use kafka_protocol::messages::ProduceRequest;
 use store_adapter::batch::BatchHeader;
 
 use crate::broker::Broker;
-use crate::layers::request::{DecodedRequest, Ordered};
-use crate::protocol::api::{ApiRequest, CloseReason, Staged};
+use crate::layers::request::{AnyDecoded, AnyOrdered};
+use crate::protocol::api::{AnyRequest, CloseReason, Staged};
 use crate::protocol::retriable::is_retriable;
 
 /// Builds the API's error response, or closes the connection if the request cannot have one.
 pub(super) fn reject(
     broker: &Broker,
-    request: &DecodedRequest,
+    request: &AnyDecoded,
     error: ResponseError,
-) -> Result<Ordered, CloseReason> {
-    if let ApiRequest::Produce(produce) = &request.request {
+) -> Result<AnyOrdered, CloseReason> {
+    if let AnyRequest::Produce(produce) = &request.request {
         if produce.acks == 0 {
             return Err(CloseReason::UnacknowledgedError(error.code()));
         }
@@ -26,7 +26,7 @@ pub(super) fn reject(
     let version = request.context.version;
     let response = request.request.rejection(version, error);
     let staged = Staged::Now(response.ok_or(CloseReason::Internal)?);
-    Ok(Ordered::new(staged, version, request.correlation_id))
+    Ok(AnyOrdered::of(staged, version, request.correlation_id))
 }
 
 /// Records the rejection on each partition, so that the producer's later in-flight batches cannot

@@ -15,7 +15,7 @@ use store_adapter::runtime::BoxFuture;
 use tower::{BoxError, Layer, Service};
 
 use crate::layers::request::{Ordered, RawRequest};
-use crate::protocol::api::{ApiResponse, CloseReason, Staged};
+use crate::protocol::api::{CloseReason, Staged};
 
 // Former names, kept for compatibility.
 #[doc(hidden)]
@@ -44,11 +44,11 @@ pub struct Rescue<S> {
     ready_error: Option<CloseReason>,
 }
 
-impl<S> Service<RawRequest> for Rescue<S>
+impl<S, R> Service<RawRequest> for Rescue<S>
 where
-    S: Service<RawRequest, Response = Ordered, Error: Into<BoxError>, Future: Unpin>,
+    S: Service<RawRequest, Response = Ordered<R>, Error: Into<BoxError>, Future: Unpin>,
 {
-    type Response = Ordered;
+    type Response = Ordered<R>;
     type Error = Infallible;
     type Future = RescueFuture<S::Future>;
 
@@ -81,12 +81,12 @@ pub struct RescueFuture<F> {
     correlation_id: i32,
 }
 
-impl<F, E> Future for RescueFuture<F>
+impl<F, R, E> Future for RescueFuture<F>
 where
-    F: Future<Output = Result<Ordered, E>> + Unpin,
+    F: Future<Output = Result<Ordered<R>, E>> + Unpin,
     E: Into<BoxError>,
 {
-    type Output = Result<Ordered, Infallible>;
+    type Output = Result<Ordered<R>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = match &mut self.inner {
@@ -100,7 +100,7 @@ where
             Err(reason) => Err(reason.clone()),
         };
         Poll::Ready(Ok(outcome.unwrap_or_else(|reason| {
-            Ordered::new(Staged::Close(reason), self.version, self.correlation_id)
+            Ordered::of(Staged::Close(reason), self.version, self.correlation_id)
         })))
     }
 }
@@ -119,9 +119,7 @@ fn reason(error: BoxError) -> CloseReason {
 ///
 /// # Errors
 /// [`CloseReason::Internal`] after a panic, which closes the connection.
-pub async fn await_response(
-    response: &mut BoxFuture<'static, ApiResponse>,
-) -> Result<ApiResponse, CloseReason> {
+pub async fn await_response<R>(response: &mut BoxFuture<'static, R>) -> Result<R, CloseReason> {
     AssertUnwindSafe(response)
         .catch_unwind()
         .await
@@ -135,6 +133,7 @@ mod tests {
 
     use super::*;
     use crate::layers::testing::raw;
+    use crate::protocol::api::ApiResponse;
 
     #[tokio::test]
     async fn errors_close_the_connection() {

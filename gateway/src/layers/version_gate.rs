@@ -70,7 +70,10 @@ impl<S> VersionGate<S> {
     }
 
     /// The response to send (`Ok`) or the reason to close (`Err`); `None` lets the request through.
-    fn rejection(&self, request: &RawRequest) -> Option<Result<Ordered, CloseReason>> {
+    fn rejection<R: From<ApiResponse>>(
+        &self,
+        request: &RawRequest,
+    ) -> Option<Result<Ordered<R>, CloseReason>> {
         let (key, version) = (request.key, request.version);
         match self.supported_versions(key) {
             None => Some(Err(CloseReason::UnsupportedKey(key))),
@@ -79,22 +82,23 @@ impl<S> VersionGate<S> {
                 let response = ApiResponse::ApiVersions(Box::new(
                     api_versions::unsupported_version_response(),
                 ));
-                let staged = Staged::Now(response);
-                Some(Ok(Ordered::new(staged, 0, request.correlation_id)))
+                let staged = Staged::Now(response.into());
+                Some(Ok(Ordered::of(staged, 0, request.correlation_id)))
             }
             Some(_) => Some(Err(CloseReason::UnsupportedVersion { key, version })),
         }
     }
 }
 
-impl<S> Service<RawRequest> for VersionGate<S>
+impl<S, R> Service<RawRequest> for VersionGate<S>
 where
-    S: Service<RawRequest, Response = Ordered, Error: From<CloseReason>>,
-    S::Future: Future<Output = Result<Ordered, S::Error>>,
+    S: Service<RawRequest, Response = Ordered<R>, Error: From<CloseReason>>,
+    S::Future: Future<Output = Result<Ordered<R>, S::Error>>,
+    R: From<ApiResponse>,
 {
-    type Response = Ordered;
+    type Response = Ordered<R>;
     type Error = S::Error;
-    type Future = Either<Ready<Result<Ordered, S::Error>>, S::Future>;
+    type Future = Either<Ready<Result<Ordered<R>, S::Error>>, S::Future>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)

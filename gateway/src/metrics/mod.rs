@@ -30,7 +30,7 @@ use store_adapter::volume::SyncCounters;
 use self::copies::{HistoryMetrics, JournalMetrics, OffsetMetrics, VolumeMetrics};
 pub use self::log_limit::LogLimit;
 pub(crate) use self::security::SecurityMetrics;
-use crate::protocol::api::{ApiResponse, api_table};
+use crate::protocol::api::{AnyResponse, api_table};
 pub use crate::protocol::error_name::name as error_name;
 
 pub use compaction::{CompactionMetrics, CompactionOutcome};
@@ -352,7 +352,7 @@ impl Metrics {
     }
 
     /// Counts the error codes in `response`.
-    pub fn count_errors(&self, response: &ApiResponse) {
+    pub(crate) fn count_any_errors(&self, response: &AnyResponse) {
         response.for_each_error_code(&mut |code| {
             if code == 0 {
                 return;
@@ -486,8 +486,8 @@ mod tests {
             .compactions
             .count(&CompactionOutcome { rewritten, sealed });
         let denied = ApiVersionsResponse::default().with_error_code(35);
-        metrics.count_errors(&ApiResponse::ApiVersions(Box::new(denied)));
-        metrics.count_errors(&ApiResponse::Metadata(Box::default()));
+        metrics.count_any_errors(&AnyResponse::ApiVersions(Box::new(denied)));
+        metrics.count_any_errors(&AnyResponse::Metadata(Box::default()));
         let text = metrics.encode().unwrap();
         for line in [
             "fencepost_requests_total{api=\"Metadata\"} 1",

@@ -3,7 +3,7 @@
 //! Unauthenticated connections do not use the memory budgets, and they all run on one dedicated
 //! thread, so they cannot starve authenticated clients.
 //!
-//! SASL requests go through [`Stack`], the tower service that decodes and handles all requests.
+//! SASL requests go through [`AnyStack`], the tower service that decodes and handles all requests.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,10 +26,10 @@ use super::connection::Stream;
 use super::receive_buffer::SharedReadHalf;
 use crate::config::security::{ListenerSecurity, SMALL_FRAME_MAX, principal};
 use crate::protocol::admitted::RequestMemory;
-use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
-use crate::protocol::wire::{codec, header};
+use crate::protocol::api::{AnyResponse, CloseReason, ConnectionContext, Staged};
+use crate::protocol::wire::header;
 use crate::security::{ANONYMOUS, Security, SessionGuard};
-use crate::stack::{RawRequest, Stack};
+use crate::stack::{AnyStack, RawRequest};
 
 /// Timeout for the TLS handshake and the SASL exchange together.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,7 +87,7 @@ impl Authenticator {
     pub(super) async fn authenticate(
         &self,
         socket: TcpStream,
-        (connection, stack): (&Arc<ConnectionContext>, &Stack),
+        (connection, stack): (&Arc<ConnectionContext>, &AnyStack),
         stop: CancellationToken,
     ) -> Option<(Stream, SessionGuard)> {
         {
@@ -127,7 +127,7 @@ impl Authenticator {
 struct Handshake {
     security: Arc<Security>,
     connection: Arc<ConnectionContext>,
-    stack: Stack,
+    stack: AnyStack,
     chunks: Arc<Semaphore>,
 }
 
@@ -212,15 +212,15 @@ impl Handshake {
                 .map(|it| it.finish(self.security.clock.monotonic()))
                 .unwrap_or_default();
             let bytes = match &response {
-                ApiResponse::SaslAuthenticate(it) if is_raw_token && it.error_code != 0 => {
+                AnyResponse::SaslAuthenticate(it) if is_raw_token && it.error_code != 0 => {
                     Vec::new()
                 }
-                ApiResponse::SaslAuthenticate(it) if is_raw_token => {
+                AnyResponse::SaslAuthenticate(it) if is_raw_token => {
                     let len = u32::try_from(it.auth_bytes.len()).map_err(invalid)?;
                     [&len.to_be_bytes()[..], &it.auth_bytes].concat()
                 }
                 _ => {
-                    let reply = codec::encode(&response, ordered.version, ordered.correlation_id);
+                    let reply = response.encode(ordered.version, ordered.correlation_id);
                     reply.map_err(invalid)?.to_vec()
                 }
             };

@@ -27,7 +27,7 @@ use crate::net::connection::{self, Activity, Contended, Eviction, Shared, Stream
 use crate::protocol::api::ConnectionContext;
 use crate::protocol::turns::Turns;
 use crate::security::SessionGuard;
-use crate::stack::Stack;
+use crate::stack::{AnyStack, Stack, widen};
 
 /// Connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
@@ -135,13 +135,14 @@ impl Server {
         connection: Shared,
         limits: Limits,
     ) -> Self {
+        let stack = &widen(stack.clone());
         Self::start_secured(listeners, (stack, None), env, connection, limits)
     }
 
     /// Like [`Server::start`], with a broker's TLS, SASL and connection settings.
     pub(crate) fn start_secured(
         listeners: Vec<Listener>,
-        (stack, broker): (&Stack, Option<&Arc<Broker>>),
+        (stack, broker): (&AnyStack, Option<&Arc<Broker>>),
         env: &Env,
         connection: Shared,
         limits: Limits,
@@ -259,7 +260,7 @@ impl Drop for ConnectionPermit {
     }
 }
 
-async fn accept(shared: Arc<ServerShared>, socket: TcpListener, index: usize, stack: Stack) {
+async fn accept(shared: Arc<ServerShared>, socket: TcpListener, index: usize, stack: AnyStack) {
     let mut failing = false;
     loop {
         let accepted = tokio::select! {
@@ -291,7 +292,7 @@ fn open(
     stream: TcpStream,
     peer: SocketAddr,
     listener: usize,
-    stack: &Stack,
+    stack: &AnyStack,
 ) {
     let metrics = &shared.connection.metrics;
     let Some(permit) = shared.admit(peer.ip().to_canonical()) else {
@@ -333,7 +334,7 @@ fn open(
 fn serve(
     (stream, session): (Stream, Option<SessionGuard>),
     context: Arc<ConnectionContext>,
-    stack: Stack,
+    stack: AnyStack,
     permit: ConnectionPermit,
 ) {
     let (shared, activity) = (Arc::clone(&permit.server), &permit.activity);

@@ -25,6 +25,7 @@ use crate::protocol::admitted::RequestMemory;
 use crate::protocol::error_name;
 use crate::protocol::response_budget::ResponseReservation;
 use crate::protocol::turns::Turns;
+use crate::protocol::wire::codec::Reply;
 use crate::protocol::wire::fetch::FetchReply;
 use crate::protocol::wire::wide::Wide;
 
@@ -167,7 +168,7 @@ impl RequestContext {
     }
 }
 
-/// Handles decoded requests: the broker in production, a test double in tests of the network code.
+/// Handles the decoded requests of the APIs in [`ApiRequest`], in place of a broker.
 pub trait ApiService: Clone + Send + Sync + 'static {
     /// Returns the first stage, which orders the request. That future is never dropped half-way.
     /// Its waits must be bounded, because the connection's next request is read only after it. The
@@ -196,14 +197,29 @@ pub struct ApiInfo {
     pub notes: &'static str,
 }
 
-/// The API table: the single source of supported keys and versions. It generates [`ApiRequest`],
-/// [`ApiResponse`], decoding, encoding, dispatch, the ApiVersions response and the docs table.
+/// The API table: the single source of supported keys and versions. It generates [`AnyRequest`],
+/// [`AnyResponse`], decoding, encoding, dispatch, the ApiVersions response and the docs table.
 ///
 /// Row: variant, key, supported versions, advertised minimum, request type, response type, notes.
 /// `Wide` wraps a response that can be large, and so counts against the response memory budget.
+macro_rules! all_apis {
+    ($apply:ident) => {
+#[rustfmt::skip]
+        $crate::api_list! { $apply;
+            AlterReplicaLogDirs, 34, 1..=2, 1,
+                kp::AlterReplicaLogDirsRequest, kp::AlterReplicaLogDirsResponse,
+                "Accepts the broker's one directory, so nothing moves. Any other gets \
+                 LOG_DIR_NOT_FOUND (57).";
+        }
+    };
+}
+pub(crate) use all_apis;
+
+/// The rows of release 0.3.0, which generate [`ApiRequest`] and [`ApiResponse`]. Those are
+/// exhaustive, so later APIs are in `all_apis!`.
 #[macro_export]
 macro_rules! api_list {
-    ($apply:ident) => {
+    ($apply:ident $(; $($later:tt)*)?) => {
         #[rustfmt::skip]
         $apply! {
             Produce, 0, 3..=13, 0, kp::ProduceRequest, kp::ProduceResponse,
@@ -396,31 +412,34 @@ macro_rules! api_list {
             DeleteShareGroupOffsets, 92, 0..=0, 0,
                 kp::DeleteShareGroupOffsetsRequest, kp::DeleteShareGroupOffsetsResponse,
                 "A group with members gets NON_EMPTY_GROUP (68).";
+            $($($later)*)?
         }
     };
 }
 
-macro_rules! define_messages {
-    ($($name:ident, $key:literal, $versions:expr, $min:literal, $request:ty, $response:ty,
-       $notes:literal;)*) => {
+macro_rules! define_enums {
+    ($(#[$attribute:meta])* $requests:ident, $responses:ident;
+     $($name:ident, $key:literal, $request:ty, $response:ty;)*) => {
         /// A decoded request.
         #[derive(Debug, Clone)]
         #[allow(missing_docs, reason = "the variants are Kafka's api names")]
-        pub enum ApiRequest { $($name(Box<$request>),)* }
+        $(#[$attribute])*
+        pub enum $requests { $($name(Box<$request>),)* }
 
         /// A response before encoding.
         #[derive(Debug, Clone)]
         #[allow(missing_docs, reason = "the variants are Kafka's api names")]
-        pub enum ApiResponse { $($name(Box<$response>),)* }
+        $(#[$attribute])*
+        pub enum $responses { $($name(Box<$response>),)* }
 
-        impl ApiRequest {
+        impl $requests {
             /// The API key.
             pub fn key(&self) -> i16 {
                 match self { $(Self::$name(_) => $key,)* }
             }
         }
 
-        impl ApiResponse {
+        impl $responses {
             /// The API key.
             pub fn key(&self) -> i16 {
                 match self { $(Self::$name(_) => $key,)* }
@@ -430,31 +449,73 @@ macro_rules! define_messages {
             pub fn name(&self) -> &'static str {
                 match self { $(Self::$name(_) => stringify!($name),)* }
             }
+
+            /// Takes the response's share of the response memory budget. Keep it until the write
+            /// completes.
+            pub fn take_reservation(&mut self) -> ResponseReservation {
+                self.reservation_mut().map(std::mem::take).unwrap_or_default()
+            }
+
+            /// Only responses that can be large for a small request have a reservation.
+            pub(crate) fn reservation_mut(&mut self) -> Option<&mut ResponseReservation> {
+                match self { $(Self::$name(body) => <$response as Reply>::reservation_mut(body),)* }
+            }
+        }
+    };
+}
+
+macro_rules! define_messages {
+    ($($name:ident, $key:literal, $versions:expr, $min:literal, $request:ty, $response:ty,
+       $notes:literal;)*) => {
+        define_enums! {
+            #[doc(hidden)]
+            #[non_exhaustive]
+            AnyRequest, AnyResponse; $($name, $key, $request, $response;)*
         }
 
         /// The API table as data, sorted by key.
         pub fn api_table() -> Vec<ApiInfo> {
-            vec![$(ApiInfo {
+            let mut table = vec![$(ApiInfo {
                 key: $key,
                 name: stringify!($name),
                 versions: $versions,
                 advertised_min: $min,
                 notes: $notes,
-            },)*]
+            },)*];
+            table.sort_by_key(|it| it.key);
+            table
         }
     };
 }
 
-api_list!(define_messages);
+all_apis!(define_messages);
 
-impl ApiResponse {
-    /// Takes the response's share of the response memory budget. Keep it until the write completes.
-    pub fn take_reservation(&mut self) -> ResponseReservation {
-        self.reservation_mut()
-            .map(std::mem::take)
-            .unwrap_or_default()
-    }
+macro_rules! define_released_messages {
+    ($($name:ident, $key:literal, $versions:expr, $min:literal, $request:ty, $response:ty,
+       $notes:literal;)*) => {
+        define_enums! { ApiRequest, ApiResponse; $($name, $key, $request, $response;)* }
+        define_released_messages!(@convert ApiRequest, AnyRequest, $($name)*);
+        define_released_messages!(@convert ApiResponse, AnyResponse, $($name)*);
+    };
+    (@convert $released:ident, $any:ident, $($name:ident)*) => {
+        impl From<$released> for $any {
+            fn from(message: $released) -> Self {
+                match message { $($released::$name(it) => Self::$name(it),)* }
+            }
+        }
 
+        impl $any {
+            /// `None` for a later API.
+            pub(crate) fn into_released(self) -> Option<$released> {
+                match self { $(Self::$name(it) => Some($released::$name(it)),)* _ => None }
+            }
+        }
+    };
+}
+
+api_list!(define_released_messages);
+
+impl AnyResponse {
     /// Attaches a share of the response memory budget, if this type of response can hold one.
     pub(crate) fn set_reservation(&mut self, reservation: ResponseReservation) {
         if let Some(field) = self.reservation_mut() {

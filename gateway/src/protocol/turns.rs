@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::read_ahead::ReadAhead;
 use crate::protocol::admitted::RequestMemory;
-use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
+use crate::protocol::api::{AnyResponse, CloseReason, ConnectionContext, Staged};
 use crate::protocol::receive_limit::ReceiveLimit;
 
 /// An ordering key. Requests that share one take effect in the order in which they were sent.
@@ -172,8 +172,8 @@ impl Turn {
         self,
         runtime: &dyn Runtime,
         request_memory: RequestMemory,
-        staged: Staged<ApiResponse>,
-    ) -> Staged<ApiResponse> {
+        staged: Staged<AnyResponse>,
+    ) -> Staged<AnyResponse> {
         let response = match staged {
             Staged::Later(response) => response,
             other => return other,
@@ -244,7 +244,7 @@ mod tests {
         let response = Box::pin(async move {
             released.await.unwrap();
             done.send(()).unwrap();
-            ApiResponse::Heartbeat(Box::default())
+            AnyResponse::Heartbeat(Box::default())
         });
         let runtime = Env::real().runtime;
         drop(turn.hold_until_response(
@@ -283,7 +283,7 @@ mod tests {
         let connection = connection(&CancellationToken::new());
         let turn = Turn::acquire(&connection, keys()).await.unwrap();
         let panics = Box::pin(async {
-            let lazy: fn() -> ApiResponse = || panic!("a defect");
+            let lazy: fn() -> AnyResponse = || panic!("a defect");
             lazy()
         });
         let runtime = Env::real().runtime;

@@ -16,7 +16,7 @@ use super::stack::Session;
 use super::{Mode, Proxy};
 use crate::client::transactions::fence;
 use crate::layers::faults::{Effect, RequestAttributes};
-use crate::protocol::api::ApiRequest;
+use crate::protocol::api::AnyRequest;
 use crate::protocol::retriable::is_retriable;
 
 /// How long batches may still be in flight after their predecessor was rejected.
@@ -101,7 +101,7 @@ impl Session {
             Some(Effect::LoseResponse) => Ok(request.with(Action::LoseResponse)),
             Some(Effect::Delay(time)) => Ok(request.with(Action::Delay(time))),
             Some(Effect::Fence) => {
-                if let Some(id) = request.body.as_ref().and_then(ApiRequest::transactional_id) {
+                if let Some(id) = request.body.as_ref().and_then(AnyRequest::transactional_id) {
                     Box::pin(self.fence(id)).await;
                 }
                 Ok(request)
@@ -128,7 +128,7 @@ impl Session {
         let now = proxy.env.clock.monotonic();
         let fired = proxy.rules.fire(&subject, txn, now);
         match body {
-            ApiRequest::Produce(it) => self.rejected.lock().keep_order(it, fired, now),
+            AnyRequest::Produce(it) => self.rejected.lock().keep_order(it, fired, now),
             _ => fired,
         }
     }

@@ -12,8 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::frames::LENGTH_LEN;
 use super::rewrite;
 use crate::handlers::api_versions::unsupported_version_response;
-use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason, api_name};
-use crate::protocol::wire::codec;
+use crate::protocol::api::{AnyRequest, AnyResponse, CloseReason, api_name};
 use crate::protocol::wire::header::{self, PEEK_LEN, Peek};
 
 /// A response is buffered whole, because its length precedes the addresses that change.
@@ -41,7 +40,7 @@ pub(super) struct Request {
     pub(super) head: Peek,
     pub(super) client_id: Option<StrBytes>,
     /// `None` for an API or version that Fencepost does not support.
-    pub(super) body: Option<ApiRequest>,
+    pub(super) body: Option<AnyRequest>,
     /// False for Produce with `acks=0`.
     pub(super) has_response: bool,
     pub(super) action: Action,
@@ -69,17 +68,17 @@ impl Request {
                 api_name(key)
             );
             request.head.version = 0;
-            return request.respond(&ApiResponse::ApiVersions(Box::new(
+            return request.respond(&AnyResponse::ApiVersions(Box::new(
                 unsupported_version_response(),
             )));
         }
         let decoded = header::decode(&content)
-            .and_then(|(_, body)| Ok((body.len(), codec::decode(key, version, body)?)));
+            .and_then(|(_, body)| Ok((body.len(), AnyRequest::decode(key, version, body)?)));
         match decoded {
             Ok((len, body)) => {
                 match &body {
-                    ApiRequest::Produce(it) => request.has_response = it.acks != 0,
-                    ApiRequest::Fetch(it) if it.max_bytes > FETCH_BYTES_MAX => {
+                    AnyRequest::Produce(it) => request.has_response = it.acks != 0,
+                    AnyRequest::Fetch(it) if it.max_bytes > FETCH_BYTES_MAX => {
                         request.limit_fetch(len);
                     }
                     _ => {}
@@ -108,8 +107,8 @@ impl Request {
         Self { action, ..self }
     }
 
-    pub(super) fn respond(self, response: &ApiResponse) -> Result<Self> {
-        let encoded = codec::encode(response, self.head.version, self.head.correlation_id)?;
+    pub(super) fn respond(self, response: &AnyResponse) -> Result<Self> {
+        let encoded = response.encode(self.head.version, self.head.correlation_id)?;
         Ok(self.with(Action::Respond(encoded.to_vec().into())))
     }
 

@@ -9,7 +9,7 @@ use super::request::{Action, Request};
 use crate::client::error::ClientError;
 use crate::client::sandbox::{Kind, Resource, Sandbox};
 use crate::handlers::shared::config_resource::TOPIC;
-use crate::protocol::api::{ADD_PARTITIONS_BATCHED_FROM, ApiRequest as Api, api_name};
+use crate::protocol::api::{ADD_PARTITIONS_BATCHED_FROM, AnyRequest as Api, api_name};
 use crate::protocol::facts::TopicNames;
 
 /// What a request changes; `None` if it changes the cluster itself. A new API is rejected until it

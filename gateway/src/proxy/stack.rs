@@ -20,7 +20,7 @@ use super::sasl::{Login, MECHANISMS};
 use super::tap::Tapped;
 use super::{Mode, Proxy};
 use crate::inventory::{CachedEntry, Sighting};
-use crate::protocol::api::{ApiRequest, ApiResponse};
+use crate::protocol::api::{AnyRequest, AnyResponse};
 
 /// The state of one client connection.
 pub(super) struct Session {
@@ -67,7 +67,7 @@ impl Session {
     fn follow_setup(&self, request: Request) -> Result<Request> {
         let version = request.head.version;
         match &request.body {
-            Some(ApiRequest::ApiVersions(it)) if version >= 3 => {
+            Some(AnyRequest::ApiVersions(it)) if version >= 3 => {
                 let copy = |it: &str| StrBytes::from_string(format!("{it:.255}"));
                 self.software.get_or_init(|| {
                     (
@@ -76,7 +76,7 @@ impl Session {
                     )
                 });
             }
-            Some(ApiRequest::SaslHandshake(it)) => {
+            Some(AnyRequest::SaslHandshake(it)) => {
                 // A response to the first exchange would count for the second.
                 ensure!(
                     !self.login.lock().is_in_progress(),
@@ -100,9 +100,9 @@ impl Session {
                     response.error_code = ResponseError::UnsupportedSaslMechanism.code();
                     response.mechanisms = MECHANISMS.map(StrBytes::from_static_str).into();
                 }
-                return request.respond(&ApiResponse::SaslHandshake(response));
+                return request.respond(&AnyResponse::SaslHandshake(response));
             }
-            Some(ApiRequest::SaslAuthenticate(it)) => self.login.lock().on_token(&it.auth_bytes),
+            Some(AnyRequest::SaslAuthenticate(it)) => self.login.lock().on_token(&it.auth_bytes),
             _ => {}
         }
         Ok(request)

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::frames::LENGTH_LEN;
 use super::request::{Action, Request};
 use super::rewrite::{edit, replace_body};
-use crate::protocol::api::{ApiRequest as Api, ApiResponse};
+use crate::protocol::api::{AnyRequest as Api, AnyResponse};
 use crate::protocol::facts::TopicNames;
 use crate::protocol::wire::codec::decode_response;
 use crate::protocol::wire::header::{self, Peek};
@@ -123,7 +123,7 @@ impl Tapped {
                 match ApiKey::try_from(request.key) {
                     $(Ok(ApiKey::$api) => {
                         let (body, _) = decode_response(request.key, request.version, frame)?;
-                        ApiResponse::$api(Box::new(body))
+                        AnyResponse::$api(Box::new(body))
                     })*
                     _ => bail!("the request does not write"),
                 }

@@ -372,6 +372,16 @@ pub fn request(key: i16) -> Option<&'static Message> {
             )))),
             since(0, BOOL), // ValidateOnly
         )) },
+        // AlterReplicaLogDirsRequest
+        34 => &const { Message::request(34, 2, record!(
+            since(0, Array(&Kind::Struct(&record!( // Dirs
+                since(0, STRING), // Path
+                since(0, Array(&Kind::Struct(&record!( // Topics
+                    since(0, STRING), // Name
+                    since(0, Array(&INT32)), // Partitions
+                )))),
+            )))),
+        )) },
         // DescribeLogDirsRequest
         35 => &const { Message::request(35, 2, record!(
             since(0, Array(&Kind::Struct(&record!( // Topics
@@ -1143,6 +1153,17 @@ pub fn response(key: i16) -> Option<&'static Message> {
                 since(0, STRING), // ResourceName
             )))),
         )) },
+        // AlterReplicaLogDirsResponse
+        34 => &const { Message::response(2, record!(
+            since(0, INT32), // ThrottleTimeMs
+            since(0, Array(&Kind::Struct(&record!( // Results
+                since(0, STRING), // TopicName
+                since(0, Array(&Kind::Struct(&record!( // Partitions
+                    since(0, INT32), // PartitionIndex
+                    since(0, INT16), // ErrorCode
+                )))),
+            )))),
+        )) },
         // DescribeLogDirsResponse
         35 => &const { Message::response(2, record!(
             since(0, INT32), // ThrottleTimeMs
@@ -1696,6 +1717,7 @@ macro_rules! request_types {
         DeleteAclsRequest
         DescribeConfigsRequest
         AlterConfigsRequest
+        AlterReplicaLogDirsRequest
         DescribeLogDirsRequest
         SaslAuthenticateRequest
         CreatePartitionsRequest

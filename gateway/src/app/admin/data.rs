@@ -26,7 +26,7 @@ use crate::client::groups::{COMMIT_VERSION_MAX, commit_request};
 use crate::client::share_groups::alter_request;
 use crate::client::topics::PartitionId;
 use crate::partition::{Isolation, Partition};
-use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyRequest, AnyResponse, RequestContext, Staged};
 
 #[derive(Debug)]
 pub(super) struct BrokerData {
@@ -209,22 +209,22 @@ impl DataViews for BrokerData {
         Box::pin(async move {
             let (request, version) = if let Ok(Some(_)) = self.broker.groups().share_group(group) {
                 let request = Box::new(alter_request(group, &offsets));
-                (ApiRequest::AlterShareGroupOffsets(request), 0)
+                (AnyRequest::AlterShareGroupOffsets(request), 0)
             } else {
                 let commits = offsets.iter().map(|(tp, offset)| (tp, *offset, ""));
                 let request = Box::new(commit_request(group, commits));
-                (ApiRequest::OffsetCommit(request), COMMIT_VERSION_MAX)
+                (AnyRequest::OffsetCommit(request), COMMIT_VERSION_MAX)
             };
             let now = self.broker.env().clock.monotonic();
             let context = RequestContext::internal(None, version, now);
-            let response = match self.broker.call(&context, request).await {
+            let response = match self.broker.call_any(&context, request).await {
                 Staged::Now(response) => Some(response),
                 Staged::Later(response) => Some(response.await),
                 _ => None,
             };
             match response {
-                Some(ApiResponse::OffsetCommit(response)) => check_commit(&response, offsets.len()),
-                Some(ApiResponse::AlterShareGroupOffsets(it)) => check_altered(&it, offsets.len()),
+                Some(AnyResponse::OffsetCommit(response)) => check_commit(&response, offsets.len()),
+                Some(AnyResponse::AlterShareGroupOffsets(it)) => check_altered(&it, offsets.len()),
                 _ => Err(Problem::internal("the reset had no response".to_owned())),
             }
         })

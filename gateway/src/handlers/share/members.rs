@@ -18,14 +18,14 @@ use crate::handlers::join_group::client_host;
 use crate::handlers::shared::config_resource::Rejection;
 use crate::handlers::shared::operations;
 use crate::handlers::{shared_text, stage_within_budget, text};
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::security::Access;
 
 pub(crate) fn heartbeat(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &kp::ShareGroupHeartbeatRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let mut heartbeat = Heartbeat::default();
     (heartbeat.member_id, heartbeat.epoch) =
         (shared_text(&request.member_id), request.member_epoch);
@@ -55,7 +55,7 @@ pub(crate) fn heartbeat(
                     (it.code.code(), Some(it.message.into()));
             }
         }
-        ApiResponse::ShareGroupHeartbeat(Box::new(response))
+        AnyResponse::ShareGroupHeartbeat(Box::new(response))
     }))
 }
 
@@ -99,7 +99,7 @@ pub(crate) fn describe(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut request: kp::ShareGroupDescribeRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (access, mut seen) = (broker.access(context), BTreeSet::new());
     request.group_ids.retain(|it| seen.insert(it.clone()));
     stage_within_budget(broker, context, move |broker| {
@@ -117,7 +117,7 @@ pub(crate) fn describe(
             group.with_group_id(id.clone())
         });
         let response = kp::ShareGroupDescribeResponse::default().with_groups(groups.collect());
-        ApiResponse::ShareGroupDescribe(Box::new(response.into()))
+        AnyResponse::ShareGroupDescribe(Box::new(response.into()))
     })
 }
 

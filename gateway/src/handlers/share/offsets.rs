@@ -17,7 +17,7 @@ use super::{Key, authorize_topic, check_enabled, code_of, find_group, find_log, 
 use crate::broker::link::message::{Request, Response};
 use crate::broker::{Broker, HostedTopic};
 use crate::handlers::{build_within_budget, error_code};
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::protocol::wire::share::OffsetsResponse;
 use crate::security::Access;
 
@@ -28,7 +28,7 @@ pub(crate) fn describe(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut request: kp::DescribeShareGroupOffsetsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, access, version) = (broker.clone(), broker.access(context), context.version);
     let mut seen = BTreeSet::new();
     request.groups.retain(|it| seen.insert(it.group_id.clone()));
@@ -57,7 +57,7 @@ pub(crate) fn describe(
             for group in request.groups.iter().zip(&groups) {
                 add_group(&mut response, (broker, &access), group, &ranges);
             }
-            ApiResponse::DescribeShareGroupOffsets(Box::new(response.into()))
+            AnyResponse::DescribeShareGroupOffsets(Box::new(response.into()))
         })
         .await
     }))
@@ -134,7 +134,7 @@ pub(crate) fn alter(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: kp::AlterShareGroupOffsetsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, access) = (broker.clone(), broker.access(context));
     let (mut response, mut offsets) = (kp::AlterShareGroupOffsetsResponse::default(), Vec::new());
     for requested in request.topics {
@@ -161,7 +161,7 @@ pub(crate) fn alter(
         {
             (response.error_code, response.responses) = (error.code(), Vec::new());
         }
-        ApiResponse::AlterShareGroupOffsets(Box::new(response))
+        AnyResponse::AlterShareGroupOffsets(Box::new(response))
     }))
 }
 
@@ -169,7 +169,7 @@ pub(crate) fn delete(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: kp::DeleteShareGroupOffsetsRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (broker, access) = (broker.clone(), broker.access(context));
     Staged::Later(Box::pin(async move {
         let (id, names) = (
@@ -191,7 +191,7 @@ pub(crate) fn delete(
             it.error_code =
                 code_of(&found.and_then(|id| deleted.binary_search(&id).or(Err(unknown))));
         }
-        ApiResponse::DeleteShareGroupOffsets(Box::new(response))
+        AnyResponse::DeleteShareGroupOffsets(Box::new(response))
     }))
 }
 

@@ -17,7 +17,7 @@ use crate::broker::Broker;
 use crate::broker::shares::{Session, ShareError, Stored};
 use crate::handlers::fetch::reserve_poll_memory;
 use crate::handlers::{error_code, shared_text};
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::protocol::wire::share::{AckRequest, AckResponse, FetchRequest, FetchResponse};
 use crate::protocol::wire::wide::Wide;
 
@@ -143,7 +143,7 @@ pub(crate) fn acknowledge(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut request: AckRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let common = common!(request);
     let checked = require(common.epoch != 0, ResponseError::InvalidShareSessionEpoch);
     let applied = common.apply((broker, context), checked, (&[], &[]));
@@ -163,7 +163,7 @@ pub(crate) fn acknowledge(
                 }
             );
         }
-        ApiResponse::ShareAcknowledge(Box::new(response))
+        AnyResponse::ShareAcknowledge(Box::new(response))
     }))
 }
 
@@ -171,7 +171,7 @@ pub(crate) fn fetch(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut request: FetchRequest,
-) -> Staged<ApiResponse> {
+) -> Staged<AnyResponse> {
     let (common, limits) = (common!(request), limits(broker, &request));
     let checked = validate(&request, &common);
     let listed: Vec<_> = common.listed.keys().copied().collect();
@@ -238,7 +238,7 @@ pub(crate) fn fetch(
             Err(_) => {}
         }
         drop(permit);
-        ApiResponse::ShareFetch(Box::new(response))
+        AnyResponse::ShareFetch(Box::new(response))
     }))
 }
 

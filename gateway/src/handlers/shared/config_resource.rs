@@ -205,8 +205,8 @@ macro_rules! alter_each {
             let named = $request.resources.iter();
             let named = named.map(|one| (one.resource_type, &one.resource_name));
             let duplicates = config_resource::duplicates(named);
-            let mut response = ApiResponse::$api(Box::default());
-            if let ApiResponse::$api(body) = &mut response {
+            let mut response = AnyResponse::$api(Box::default());
+            if let AnyResponse::$api(body) = &mut response {
                 for resource in $request.resources {
                     let key = (resource.resource_type, resource.resource_name.clone());
                     let outcome = if duplicates.contains(&key) {

@@ -9,13 +9,13 @@ use kafka_protocol::messages::alter_client_quotas_request::EntryData;
 use kafka_protocol::messages::alter_client_quotas_response::EntityData;
 
 use crate::handlers::text;
-use crate::protocol::api::{ApiRequest, ApiResponse};
+use crate::protocol::api::{AnyRequest, AnyResponse};
 
 /// Returns the response, or `KAFKA_STORAGE_ERROR (56)` if the change could not be stored.
 pub(crate) fn or_storage_error(
-    request: &ApiRequest,
-    outcome: Result<ApiResponse, NodeError>,
-) -> ApiResponse {
+    request: &AnyRequest,
+    outcome: Result<AnyResponse, NodeError>,
+) -> AnyResponse {
     let code = ResponseError::KafkaStorageError;
     outcome.unwrap_or_else(|error| failed(request, code, &error.to_string()))
 }
@@ -30,13 +30,13 @@ pub(crate) fn quota_entity(entry: &EntryData) -> Vec<EntityData> {
     parts.collect()
 }
 
-pub(crate) fn failed(request: &ApiRequest, error: ResponseError, reason: &str) -> ApiResponse {
+pub(crate) fn failed(request: &AnyRequest, error: ResponseError, reason: &str) -> AnyResponse {
     let code = error.code();
     /// A response with one failed result for each item; `fill` copies what identifies the item.
     macro_rules! failed {
         ($api:ident . $list:ident, $items:expr, |$result:ident, $item:pat_param| $fill:expr) => {{
-            let mut response = ApiResponse::$api(Box::default());
-            if let ApiResponse::$api(body) = &mut response {
+            let mut response = AnyResponse::$api(Box::default());
+            if let AnyResponse::$api(body) = &mut response {
                 for $item in $items {
                     let $result = body.$list.push_mut(Default::default());
                     $fill;
@@ -47,17 +47,17 @@ pub(crate) fn failed(request: &ApiRequest, error: ResponseError, reason: &str) -
         }};
     }
     match request {
-        ApiRequest::CreateTopics(it) => {
+        AnyRequest::CreateTopics(it) => {
             failed!(CreateTopics.topics, &it.topics, |result, item| {
                 result.name = item.name.clone();
             })
         }
-        ApiRequest::CreatePartitions(it) => {
+        AnyRequest::CreatePartitions(it) => {
             failed!(CreatePartitions.results, &it.topics, |result, item| {
                 result.name = item.name.clone();
             })
         }
-        ApiRequest::DeleteTopics(it) => {
+        AnyRequest::DeleteTopics(it) => {
             let by_name = it
                 .topic_names
                 .iter()
@@ -68,13 +68,13 @@ pub(crate) fn failed(request: &ApiRequest, error: ResponseError, reason: &str) -
                 (result.name, result.topic_id) = item;
             })
         }
-        ApiRequest::AlterConfigs(it) => {
+        AnyRequest::AlterConfigs(it) => {
             failed!(AlterConfigs.responses, &it.resources, |result, item| {
                 (result.resource_type, result.resource_name) =
                     (item.resource_type, item.resource_name.clone());
             })
         }
-        ApiRequest::IncrementalAlterConfigs(it) => {
+        AnyRequest::IncrementalAlterConfigs(it) => {
             failed!(
                 IncrementalAlterConfigs.responses,
                 &it.resources,
@@ -84,11 +84,11 @@ pub(crate) fn failed(request: &ApiRequest, error: ResponseError, reason: &str) -
                 }
             )
         }
-        ApiRequest::CreateAcls(it) => failed!(CreateAcls.results, &it.creations, |result, _| {}),
-        ApiRequest::DeleteAcls(it) => {
+        AnyRequest::CreateAcls(it) => failed!(CreateAcls.results, &it.creations, |result, _| {}),
+        AnyRequest::DeleteAcls(it) => {
             failed!(DeleteAcls.filter_results, &it.filters, |result, _| {})
         }
-        ApiRequest::AlterUserScramCredentials(it) => {
+        AnyRequest::AlterUserScramCredentials(it) => {
             let deleted = it.deletions.iter().map(|it| &it.name);
             let users = deleted.chain(it.upsertions.iter().map(|it| &it.name));
             let users: BTreeSet<_> = users.cloned().collect();
@@ -96,7 +96,7 @@ pub(crate) fn failed(request: &ApiRequest, error: ResponseError, reason: &str) -
                 result.user = item;
             })
         }
-        ApiRequest::AlterClientQuotas(it) => {
+        AnyRequest::AlterClientQuotas(it) => {
             failed!(AlterClientQuotas.entries, &it.entries, |result, item| {
                 result.entity = quota_entity(item);
             })
@@ -104,7 +104,7 @@ pub(crate) fn failed(request: &ApiRequest, error: ResponseError, reason: &str) -
         // UpdateFeatures is the only other controller API.
         _ => {
             let response = kp::UpdateFeaturesResponse::default().with_error_code(code);
-            ApiResponse::UpdateFeatures(Box::new(response.with_error_message(Some(text(reason)))))
+            AnyResponse::UpdateFeatures(Box::new(response.with_error_message(Some(text(reason)))))
         }
     }
 }

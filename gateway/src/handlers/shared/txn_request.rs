@@ -11,15 +11,15 @@ use store_adapter::ids;
 use store_adapter::runtime::BoxFuture;
 
 use crate::broker::Broker;
-use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// Polls the response future once, so that its state change is queued before the connection's next
 /// request is read and the two can share a write. The connection's later requests for the same
 /// transactional ID wait until the future completes.
 pub(crate) fn start(
-    response: impl Future<Output = ApiResponse> + Send + 'static,
-) -> Staged<ApiResponse> {
-    let mut response: BoxFuture<'static, ApiResponse> = Box::pin(response);
+    response: impl Future<Output = AnyResponse> + Send + 'static,
+) -> Staged<AnyResponse> {
+    let mut response: BoxFuture<'static, AnyResponse> = Box::pin(response);
     match (&mut response).now_or_never() {
         Some(response) => Staged::Now(response),
         None => Staged::Later(response),

@@ -7,7 +7,7 @@ use kafka_protocol::messages as kp;
 
 use super::ruling::{Check, Ruling};
 use crate::handlers::shared::failed::failed;
-use crate::protocol::api::ApiRequest;
+use crate::protocol::api::AnyRequest;
 
 /// Removes denied resources from the request, and adds an error entry for each to the response.
 pub(super) fn describe_configs(c: &Check<'_>, request: &mut kp::DescribeConfigsRequest) -> Ruling {
@@ -60,7 +60,7 @@ pub(super) fn elect_leaders(c: &Check<'_>, request: &kp::ElectLeadersRequest) ->
     })
 }
 
-pub(super) fn alter(c: &Check<'_>, operation: Operation, request: &ApiRequest) -> Ruling {
+pub(super) fn alter(c: &Check<'_>, operation: Operation, request: &AnyRequest) -> Ruling {
     match c.need_on_cluster(operation) {
         Ok(()) => Ruling::Pass,
         Err(error) => Ruling::Respond(failed(request, error, "Cluster authorization failed.")),

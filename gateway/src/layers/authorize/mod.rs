@@ -24,9 +24,9 @@ use tower::{Layer, Service};
 
 use self::ruling::{Check, Ruling};
 use super::rejection::reject;
-use super::request::{DecodedRequest, Ordered};
+use super::request::{AnyDecoded, AnyOrdered};
 use crate::broker::Broker;
-use crate::protocol::api::{ApiRequest as Api, CloseReason, Staged};
+use crate::protocol::api::{AnyRequest as Api, CloseReason, Staged};
 
 /// The rule of each API. `Err` rejects the whole request. There is no wildcard arm, so a new API
 /// does not compile without a rule.
@@ -106,6 +106,7 @@ fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
         Api::DescribeLogDirs(_) => cluster::log_dirs(c),
         Api::ListPartitionReassignments(_) => on_cluster!(c, Describe, ListPartitionReassignments),
         Api::AlterPartitionReassignments(_) => on_cluster!(c, Alter, AlterPartitionReassignments),
+        Api::AlterReplicaLogDirs(_) => c.need_on_cluster(Alter).map(|()| Ruling::Pass)?,
         Api::ElectLeaders(it) => cluster::elect_leaders(c, it),
         Api::UpdateFeatures(_)
         | Api::CreateAcls(_)
@@ -115,9 +116,9 @@ fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
     })
 }
 
-/// Applies the ACLs to requests; `None` disables it.
+/// Applies the ACLs to requests.
 #[derive(Debug, Clone)]
-pub(crate) struct AuthorizeLayer(pub(crate) Option<Arc<Broker>>);
+pub(crate) struct AuthorizeLayer(pub(crate) Arc<Broker>);
 
 impl<S> Layer<S> for AuthorizeLayer {
     type Service = Authorize<S>;
@@ -132,30 +133,30 @@ impl<S> Layer<S> for AuthorizeLayer {
 #[derive(Debug, Clone)]
 pub(crate) struct Authorize<S> {
     inner: S,
-    broker: Option<Arc<Broker>>,
+    broker: Arc<Broker>,
 }
 
-impl<S> Service<DecodedRequest> for Authorize<S>
+impl<S> Service<AnyDecoded> for Authorize<S>
 where
-    S: Service<DecodedRequest, Response = Ordered, Error = CloseReason, Future: Send + 'static>,
+    S: Service<AnyDecoded, Response = AnyOrdered, Error = CloseReason, Future: Send + 'static>,
 {
-    type Response = Ordered;
+    type Response = AnyOrdered;
     type Error = CloseReason;
-    type Future = Either<BoxFuture<'static, Result<Ordered, CloseReason>>, S::Future>;
+    type Future = Either<BoxFuture<'static, Result<AnyOrdered, CloseReason>>, S::Future>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, mut request: DecodedRequest) -> Self::Future {
-        let check = self.broker.as_deref().map(|broker| Check {
-            broker,
-            access: broker.access(&request.context),
+    fn call(&mut self, mut request: AnyDecoded) -> Self::Future {
+        let check = Check {
+            broker: &self.broker,
+            access: self.broker.access(&request.context),
             version: request.context.version,
-        });
-        let Some(check) = check.filter(|it| it.access.is_restricted()) else {
-            return Either::Right(self.inner.call(request));
         };
+        if !check.access.is_restricted() {
+            return Either::Right(self.inner.call(request));
+        }
         let outcome = match rule(&check, &mut request.request) {
             Ok(Ruling::Pass) => return Either::Right(self.inner.call(request)),
             // Run the handler on the allowed items, then let `amend` edit its response.
@@ -174,7 +175,11 @@ where
             }
             Ok(Ruling::Respond(response)) => {
                 let staged = Staged::Now(response);
-                Ok(Ordered::new(staged, check.version, request.correlation_id))
+                Ok(AnyOrdered::of(
+                    staged,
+                    check.version,
+                    request.correlation_id,
+                ))
             }
             Err(error) => reject(check.broker, &request, error),
         };

@@ -8,11 +8,11 @@ use kafka_protocol::protocol::StrBytes;
 use crate::broker::Broker;
 use crate::config::mirror::is_mirror_config;
 use crate::handlers::shared::config_resource::{GROUP, TOPIC};
-use crate::protocol::api::ApiResponse;
+use crate::protocol::api::AnyResponse;
 use crate::security::Access;
 
 /// An edit of the handler's response.
-pub(super) type Amend = Box<dyn FnOnce(ApiResponse) -> ApiResponse + Send>;
+pub(super) type Amend = Box<dyn FnOnce(AnyResponse) -> AnyResponse + Send>;
 
 /// The authorization decision for a request.
 pub(super) enum Ruling {
@@ -20,7 +20,7 @@ pub(super) enum Ruling {
     /// The handler runs, and this function then edits its response.
     Amend(Amend),
     /// The handler is skipped, and this response is sent.
-    Respond(ApiResponse),
+    Respond(AnyResponse),
 }
 
 impl Ruling {
@@ -93,9 +93,9 @@ pub(super) fn take_denied<T>(
 /// An [`Amend`] for the body of a response.
 macro_rules! amend {
     ($api:ident, |$body:ident| $change:expr) => {{
-        use crate::protocol::api::ApiResponse;
-        let amend = move |mut response: ApiResponse| {
-            if let ApiResponse::$api($body) = &mut response {
+        use crate::protocol::api::AnyResponse;
+        let amend = move |mut response: AnyResponse| {
+            if let AnyResponse::$api($body) = &mut response {
                 $change;
             }
             response
@@ -107,9 +107,9 @@ macro_rules! amend {
 /// Responds with a default body that is then filled in.
 macro_rules! respond {
     ($api:ident, |$body:ident| $fill:expr) => {{
-        use crate::protocol::api::ApiResponse;
-        let mut response = ApiResponse::$api(Box::default());
-        if let ApiResponse::$api($body) = &mut response {
+        use crate::protocol::api::AnyResponse;
+        let mut response = AnyResponse::$api(Box::default());
+        if let AnyResponse::$api($body) = &mut response {
             $fill;
         }
         Ruling::Respond(response)
@@ -130,7 +130,7 @@ macro_rules! authorize_each {
                 $fill;
             });
             if $items.is_empty() {
-                Ruling::Respond(amend(crate::protocol::api::ApiResponse::$api(
+                Ruling::Respond(amend(crate::protocol::api::AnyResponse::$api(
                     Box::default(),
                 )))
             } else {

@@ -20,10 +20,10 @@ pub(crate) use self::rule::Effect;
 pub(crate) use self::rules::Rules;
 pub(crate) use self::subject::RequestAttributes;
 use super::rejection::reject;
-use super::request::{DecodedRequest, Ordered};
+use super::request::{AnyDecoded, AnyOrdered};
 use crate::broker::Broker;
 use crate::broker::txns::hold::Holds;
-use crate::protocol::api::{ApiRequest, CloseReason, Staged};
+use crate::protocol::api::{AnyRequest, CloseReason, Staged};
 
 /// The request faults of a broker.
 #[derive(Debug)]
@@ -86,9 +86,9 @@ impl Injector {
     async fn inject(
         self: Arc<Self>,
         (effect, id): (Effect, Option<String>),
-        mut inner: impl Service<DecodedRequest, Response = Ordered, Error = CloseReason>,
-        request: DecodedRequest,
-    ) -> Result<Ordered, CloseReason> {
+        mut inner: impl Service<AnyDecoded, Response = AnyOrdered, Error = CloseReason>,
+        request: AnyDecoded,
+    ) -> Result<AnyOrdered, CloseReason> {
         let id = id.unwrap_or_default();
         let prepared = match effect {
             // The firing has been logged, so the connection is closed without another line.
@@ -112,7 +112,7 @@ impl Injector {
                 Box::pin(std::future::ready(response))
             }
             (Effect::LoseResponse | Effect::Delay(_), Staged::Later(it) | Staged::Parked(it)) => it,
-            (_, answer) => return Ok(Ordered { answer, ..ordered }),
+            (_, answer) => return Ok(AnyOrdered { answer, ..ordered }),
         };
         let Effect::Delay(time) = effect else {
             response.await;
@@ -150,23 +150,23 @@ pub(crate) struct Inject<S> {
     injector: Option<Arc<Injector>>,
 }
 
-impl<S> Service<DecodedRequest> for Inject<S>
+impl<S> Service<AnyDecoded> for Inject<S>
 where
-    S: Service<DecodedRequest, Response = Ordered, Error = CloseReason, Future: Send>,
+    S: Service<AnyDecoded, Response = AnyOrdered, Error = CloseReason, Future: Send>,
     S: Clone + Send + 'static,
 {
-    type Response = Ordered;
+    type Response = AnyOrdered;
     type Error = CloseReason;
-    type Future = Either<BoxFuture<'static, Result<Ordered, CloseReason>>, S::Future>;
+    type Future = Either<BoxFuture<'static, Result<AnyOrdered, CloseReason>>, S::Future>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, request: DecodedRequest) -> Self::Future {
+    fn call(&mut self, request: AnyDecoded) -> Self::Future {
         // ApiVersions is exempt: without it, no client would reach the fault under test.
         if let Some(injector) = &self.injector
-            && !matches!(request.request, ApiRequest::ApiVersions(_))
+            && !matches!(request.request, AnyRequest::ApiVersions(_))
             && let subject = RequestAttributes::new(
                 &request.request,
                 request.context.client_id.as_deref(),

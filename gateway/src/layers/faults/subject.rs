@@ -3,7 +3,7 @@
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
 
-use crate::protocol::api::ApiRequest;
+use crate::protocol::api::AnyRequest;
 use crate::protocol::facts::TopicNames;
 
 /// The APIs by which a producer takes part in a transaction.
@@ -36,7 +36,7 @@ pub(super) enum CoordinatorKey {
 
 pub(crate) struct RequestAttributes<'a> {
     topic_names: &'a dyn TopicNames,
-    request: &'a ApiRequest,
+    request: &'a AnyRequest,
     pub(super) key: i16,
     pub(super) client_id: Option<&'a str>,
     software: Option<&'a (StrBytes, StrBytes)>,
@@ -46,7 +46,7 @@ pub(crate) struct RequestAttributes<'a> {
 
 impl<'a> RequestAttributes<'a> {
     pub(crate) fn new(
-        request: &'a ApiRequest,
+        request: &'a AnyRequest,
         client_id: Option<&'a str>,
         software: Option<&'a (StrBytes, StrBytes)>,
         topic_names: &'a dyn TopicNames,
@@ -74,7 +74,7 @@ impl<'a> RequestAttributes<'a> {
             .find(|api| **api as i16 == self.key)?;
         match (self.request, self.group) {
             // AddOffsetsToTxn names a group, but goes to the transaction coordinator.
-            (ApiRequest::AddOffsetsToTxn(_), _) | (_, None) => Some(CoordinatorKey::Transaction(
+            (AnyRequest::AddOffsetsToTxn(_), _) | (_, None) => Some(CoordinatorKey::Transaction(
                 self.transactional_id?.to_owned(),
             )),
             (_, Some(group)) => Some(CoordinatorKey::Group(group.to_owned())),

@@ -23,10 +23,10 @@ use store_adapter::runtime::{BoxFuture, Runtime};
 use tower::{Layer, Service};
 
 use self::usage::{Account, Usage, Window};
-use super::request::{DecodedRequest, Ordered};
+use super::request::{AnyDecoded, AnyOrdered};
 use crate::broker::Broker;
 use crate::config::connections::receive_buffer;
-use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason, ConnectionContext, Staged};
+use crate::protocol::api::{AnyRequest, AnyResponse, CloseReason, ConnectionContext, Staged};
 use crate::protocol::wire::fetch::FetchReply;
 use crate::protocol::wire::segment::Segment;
 use crate::security::Security;
@@ -48,7 +48,7 @@ struct Shared {
 
 impl Shared {
     /// `None` if no quota of this kind applies to the request's client.
-    fn account(&self, kind: ByteRate, request: &DecodedRequest) -> Option<Account> {
+    fn account(&self, kind: ByteRate, request: &AnyDecoded) -> Option<Account> {
         let (view, context) = (self.security.node.security(), &request.context);
         if !view.quotas.has(kind) {
             return None;
@@ -102,13 +102,13 @@ struct Meter {
 
 impl Meter {
     /// `None` if no quota applies to the request.
-    fn of(shared: &Arc<Shared>, request: &DecodedRequest) -> Option<Self> {
+    fn of(shared: &Arc<Shared>, request: &AnyDecoded) -> Option<Self> {
         let kind = match request.request {
             // Clients begin with the latter two, so their buffers are limited before they grow.
-            ApiRequest::Produce(_) | ApiRequest::ApiVersions(_) | ApiRequest::Metadata(_) => {
+            AnyRequest::Produce(_) | AnyRequest::ApiVersions(_) | AnyRequest::Metadata(_) => {
                 ByteRate::Producer
             }
-            ApiRequest::Fetch(_) | ApiRequest::ShareFetch(_) => ByteRate::Consumer,
+            AnyRequest::Fetch(_) | AnyRequest::ShareFetch(_) => ByteRate::Consumer,
             _ => return None,
         };
         let (account, connection) = (shared.account(kind, request), &request.context.connection);
@@ -126,25 +126,25 @@ impl Meter {
     }
 
     /// Charges or limits a request. Returns its response if it must not reach the handler.
-    fn on_request(&mut self, request: &mut ApiRequest) -> Option<ApiResponse> {
+    fn on_request(&mut self, request: &mut AnyRequest) -> Option<AnyResponse> {
         match request {
-            ApiRequest::Produce(it) => {
+            AnyRequest::Produce(it) => {
                 let partitions = it.topic_data.iter().flat_map(|it| &it.partition_data);
                 self.charge_produce(partitions.flat_map(|it| &it.records).map(Bytes::len).sum());
             }
-            ApiRequest::Fetch(it) => {
+            AnyRequest::Fetch(it) => {
                 // Otherwise a client could skip its delay by reconnecting. Clients read an empty,
                 // throttled response to a full fetch as "no session", and repeat the request.
                 if self.is_full_fetch_without_wait(it) && self.charge(0) > 0 {
                     let mut reply = FetchReply::default();
                     reply.room.throttle_time_ms = self.throttle_time_ms;
-                    return Some(ApiResponse::Fetch(Box::new(reply)));
+                    return Some(AnyResponse::Fetch(Box::new(reply)));
                 }
                 self.limit_fetch(&mut it.min_bytes, &mut it.max_bytes);
             }
             // A member must acknowledge before its locks expire. So it is muted only briefly, and
             // gets no records until its quota has covered the earlier ones.
-            ApiRequest::ShareFetch(it) if it.max_records > 0 => {
+            AnyRequest::ShareFetch(it) if it.max_records > 0 => {
                 if self.mute(self.add(0).min(SHARE_DELAY_MAX)) > 0 {
                     it.max_records = 0;
                 }
@@ -156,15 +156,15 @@ impl Meter {
     }
 
     /// Charges the records of a response, and reports the delay in it.
-    fn on_response(mut self, mut response: ApiResponse) -> ApiResponse {
+    fn on_response(mut self, mut response: AnyResponse) -> AnyResponse {
         match &mut response {
-            ApiResponse::Produce(it) => it.throttle_time_ms = self.throttle_time_ms,
-            ApiResponse::Fetch(it) => {
+            AnyResponse::Produce(it) => it.throttle_time_ms = self.throttle_time_ms,
+            AnyResponse::Fetch(it) => {
                 let partitions = it.topics.iter().flat_map(|it| &it.partitions);
                 let sizes = partitions.flat_map(|it| &it.records).map(Segment::len);
                 it.room.throttle_time_ms = self.charge(sizes.sum());
             }
-            ApiResponse::ShareFetch(it) => {
+            AnyResponse::ShareFetch(it) => {
                 let partitions = it.responses.iter().flat_map(|it| &it.partitions);
                 self.add(partitions.flat_map(|it| &it.records).map(Bytes::len).sum());
                 it.throttle_time_ms = self.throttle_time_ms;
@@ -229,22 +229,21 @@ impl Meter {
 pub(crate) struct ThrottleLayer(Option<Arc<Shared>>);
 
 impl ThrottleLayer {
-    /// `None` disables the layer.
-    pub(crate) fn new(broker: Option<&Arc<Broker>>) -> Self {
-        Self(broker.and_then(|broker| {
+    pub(crate) fn new(broker: &Broker) -> Self {
+        Self(broker.security().map(|security| {
             let settings = &broker.config().settings;
             let number = |key| settings.number::<u32>(key).unwrap_or(1);
             let window = Window {
                 samples: number("quota.window.num"),
                 sample: Duration::from_secs(number("quota.window.size.seconds").into()),
             };
-            Some(Arc::new(Shared {
-                security: Arc::clone(broker.security()?),
+            Arc::new(Shared {
+                security: Arc::clone(security),
                 hasher: RandomState::new(),
                 usage: Mutex::new(Usage::new(window)),
                 runtime: Arc::clone(&broker.env().runtime),
                 resizes_buffers: receive_buffer(settings).is_none(),
-            }))
+            })
         }))
     }
 }
@@ -265,25 +264,25 @@ pub(crate) struct Throttle<S> {
     shared: Option<Arc<Shared>>,
 }
 
-impl<S> Service<DecodedRequest> for Throttle<S>
+impl<S> Service<AnyDecoded> for Throttle<S>
 where
-    S: Service<DecodedRequest, Response = Ordered, Error = CloseReason, Future: Send + 'static>,
+    S: Service<AnyDecoded, Response = AnyOrdered, Error = CloseReason, Future: Send + 'static>,
 {
-    type Response = Ordered;
+    type Response = AnyOrdered;
     type Error = CloseReason;
-    type Future = Either<BoxFuture<'static, Result<Ordered, CloseReason>>, S::Future>;
+    type Future = Either<BoxFuture<'static, Result<AnyOrdered, CloseReason>>, S::Future>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, mut request: DecodedRequest) -> Self::Future {
+    fn call(&mut self, mut request: AnyDecoded) -> Self::Future {
         let Some(mut meter) = self.shared.as_ref().and_then(|it| Meter::of(it, &request)) else {
             return Either::Right(self.inner.call(request));
         };
         if let Some(response) = meter.on_request(&mut request.request) {
             let (staged, version) = (Staged::Now(response), request.context.version);
-            let ordered = Ordered::new(staged, version, request.correlation_id);
+            let ordered = AnyOrdered::of(staged, version, request.correlation_id);
             return Either::Left(Box::pin(ready(Ok(ordered))));
         }
         Either::Left(Box::pin(self.inner.call(request).map_ok(|mut ordered| {

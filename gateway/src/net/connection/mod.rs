@@ -47,11 +47,11 @@ use crate::metrics::Metrics;
 use crate::net::frame::{FrameReader, TlsSocket};
 use crate::net::order::{Pipeline, ReadyCounter};
 use crate::protocol::admitted::RequestMemory;
-use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
+use crate::protocol::api::{AnyResponse, CloseReason, ConnectionContext, Staged};
 use crate::protocol::request_budget::{Admission, ByteBudget};
 use crate::protocol::response_budget::{ResponseBudget, ResponseReservation};
-use crate::protocol::wire::codec::{self, EncodedReply};
-use crate::stack::{Ordered, Stack};
+use crate::protocol::wire::codec::EncodedReply;
+use crate::stack::{AnyOrdered, AnyStack, Stack, widen};
 
 /// Maximum number of queued responses per connection, except for small Produce requests. At the
 /// limit, the reader stops reading.
@@ -89,7 +89,13 @@ pub fn tasks(
     shared: &Shared,
     activity: &Arc<Activity>,
 ) -> (BoxFuture<'static, ()>, BoxFuture<'static, ()>) {
-    stream_tasks(Either::Left(stream), context, stack, shared, activity)
+    stream_tasks(
+        Either::Left(stream),
+        context,
+        widen(stack),
+        shared,
+        activity,
+    )
 }
 
 /// A client's connection.
@@ -99,7 +105,7 @@ pub(super) type Stream = Either<TcpStream, TlsSocket>;
 pub(super) fn stream_tasks(
     stream: Stream,
     context: Arc<ConnectionContext>,
-    stack: Stack,
+    stack: AnyStack,
     shared: &Shared,
     activity: &Arc<Activity>,
 ) -> (BoxFuture<'static, ()>, BoxFuture<'static, ()>) {
@@ -184,7 +190,7 @@ fn is_disconnect(error: &io::Error) -> bool {
 /// An ordered request, queued for the writer to send its response.
 struct QueuedRequest {
     _place: Place,
-    ordered: Ordered,
+    ordered: AnyOrdered,
     /// Request bytes attributed to this connection until the response is written.
     held_bytes: HeldBytes,
 }
@@ -201,8 +207,8 @@ struct PendingRequest {
 }
 
 enum ResponseState {
-    Ready(Result<ApiResponse, CloseReason>),
-    Later(BoxFuture<'static, ApiResponse>),
+    Ready(Result<AnyResponse, CloseReason>),
+    Later(BoxFuture<'static, AnyResponse>),
 }
 
 impl PendingRequest {
@@ -359,8 +365,8 @@ impl Writer {
             return false;
         };
         let encoded = result.and_then(|mut response| {
-            self.shared.metrics.count_errors(&response);
-            let reply = codec::encode(&response, request.version, request.correlation_id);
+            self.shared.metrics.count_any_errors(&response);
+            let reply = response.encode(request.version, request.correlation_id);
             let reply = reply.map_err(|error| {
                 tracing::error!(%error, "failed to encode response");
                 CloseReason::Internal

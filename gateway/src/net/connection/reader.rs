@@ -19,7 +19,7 @@ use crate::net::frame::{Frame, FrameError, FrameReader};
 use crate::net::order::{self, Pipeline};
 use crate::net::receive_buffer::{self, SharedReadHalf};
 use crate::protocol::api::{CloseReason, ConnectionContext, Staged};
-use crate::stack::{RawRequest, Stack};
+use crate::stack::{AnyStack, RawRequest};
 
 /// What the reader waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub(super) struct Reader {
     /// Whether the receive buffer has the size for a throttled producer.
     pub(super) is_limited: bool,
     pub(super) context: Arc<ConnectionContext>,
-    pub(super) stack: Stack,
+    pub(super) stack: AnyStack,
     /// The queue to the writer task.
     pub(super) outcomes: mpsc::UnboundedSender<QueuedRequest>,
     /// Bounds that queue.

@@ -1,6 +1,6 @@
 //! Where the error metric finds the error codes in responses of the admin, inspection and
 //! connection setup APIs. The other accessors in [`Facts`] are empty: fault injection matches none
-//! of these requests' fields, and authorization builds its own rejections for them.
+//! of these requests' fields, and authorization builds its own rejections for most.
 
 use super::{Facts, Table};
 
@@ -16,6 +16,26 @@ macro_rules! errors_only {
                 reject: None,
             };)*
         }
+    };
+}
+
+impl Table {
+    pub(super) const AlterReplicaLogDirs: super::AlterReplicaLogDirs = Facts {
+        errors: codes!(results.partitions.error_code),
+        transactional_id: |_| None,
+        group: |_| None,
+        any_topic: |_, _| false,
+        reject: Some(|request, body, _, error| {
+            for topic in request.dirs.iter().flat_map(|it| &it.topics) {
+                let result = body.results.push_mut(Default::default());
+                result.topic_name = topic.name.clone();
+                for index in &topic.partitions {
+                    let partition = result.partitions.push_mut(Default::default());
+                    partition.partition_index = *index;
+                    partition.error_code = error.code();
+                }
+            }
+        }),
     };
 }
 
@@ -64,7 +84,7 @@ errors_only! {
 mod tests {
     use kafka_protocol::messages as kp;
 
-    use crate::protocol::api::ApiResponse;
+    use crate::protocol::api::AnyResponse;
 
     #[test]
     fn top_level_authorization_errors_are_visited() {
@@ -73,9 +93,9 @@ mod tests {
         let users = kp::DescribeUserScramCredentialsResponse::default().with_error_code(31);
         let mut codes = Vec::new();
         for response in [
-            ApiResponse::DescribeClientQuotas(Box::new(quotas)),
-            ApiResponse::DescribeQuorum(Box::new(quorum)),
-            ApiResponse::DescribeUserScramCredentials(Box::new(users)),
+            AnyResponse::DescribeClientQuotas(Box::new(quotas)),
+            AnyResponse::DescribeQuorum(Box::new(quorum)),
+            AnyResponse::DescribeUserScramCredentials(Box::new(users)),
         ] {
             response.for_each_error_code(&mut |code| codes.push(code));
         }

@@ -1,7 +1,7 @@
 //! Per-API accessors, called *facts*, that let metrics, authorization and fault injection handle
 //! every API alike: list a response's error codes, read a request's IDs, or reject the request.
 //!
-//! Each row of `api_list!` needs a constant of the same name in [`Table`], or the crate does not
+//! Each row of `all_apis!` needs a constant of the same name in [`Table`], or the crate does not
 //! compile. The files of this folder hold those constants, by API family.
 
 #![allow(non_upper_case_globals, reason = "the constants are Kafka's API names")]
@@ -12,8 +12,8 @@ use kafka_protocol::messages::{self as kp, GroupId, TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use crate::api_list;
-use crate::protocol::api::{ApiRequest, ApiResponse};
+use crate::protocol::api::all_apis;
+use crate::protocol::api::{AnyRequest, AnyResponse};
 use crate::protocol::wire::fetch::FetchReply;
 use crate::protocol::wire::wide::Wide;
 
@@ -79,12 +79,12 @@ macro_rules! define_dispatch {
        $notes:literal;)*) => {
         $(type $name = Facts<$request, $response>;)*
 
-        /// Whether [`ApiRequest::rejection`] returns a response for API `key`.
+        /// Whether [`AnyRequest::rejection`] returns a response for API `key`.
         pub(crate) fn is_rejectable(key: i16) -> bool {
             match key { $($key => Table::$name.reject.is_some(),)* _ => false }
         }
 
-        impl ApiRequest {
+        impl AnyRequest {
             pub(crate) fn transactional_id(&self) -> Option<&TransactionalId> {
                 match self { $(Self::$name(it) => (Table::$name.transactional_id)(it),)* }
             }
@@ -106,19 +106,19 @@ macro_rules! define_dispatch {
 
             /// The response that rejects the whole request with `error`, if the API has one.
             pub(crate) fn rejection(&self, version: i16, error: ResponseError)
-                -> Option<ApiResponse>
+                -> Option<AnyResponse>
             {
                 match self {
                     $(Self::$name(it) => Table::$name.reject.map(|fill| {
                         let mut body = Box::<$response>::default();
                         fill(it, &mut body, version, error);
-                        ApiResponse::$name(body)
+                        AnyResponse::$name(body)
                     }),)*
                 }
             }
         }
 
-        impl ApiResponse {
+        impl AnyResponse {
             /// Calls `visit` with each error code, including 0.
             pub(crate) fn for_each_error_code(&self, visit: &mut dyn FnMut(i16)) {
                 match self { $(Self::$name(it) => (Table::$name.errors)(it, visit),)* }
@@ -127,4 +127,4 @@ macro_rules! define_dispatch {
     };
 }
 
-api_list!(define_dispatch);
+all_apis!(define_dispatch);

@@ -10,8 +10,8 @@ use super::header::malformed;
 use super::segment::Segment;
 use super::wide::Wide;
 use super::{fetch, guard, schema};
-use crate::api_list;
-use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason};
+use crate::protocol::api::all_apis;
+use crate::protocol::api::{AnyRequest, AnyResponse, ApiRequest, ApiResponse, CloseReason};
 use crate::protocol::response_budget::ResponseReservation;
 
 /// A response cannot be encoded. This is a broker bug, such as a field that the version lacks.
@@ -52,7 +52,7 @@ impl EncodedReply {
 }
 
 /// A response body that can be encoded.
-trait Reply {
+pub(crate) trait Reply {
     fn encode(&self, version: i16, correlation_id: i32) -> anyhow::Result<EncodedReply>;
 
     /// Size of the encoded body in bytes.
@@ -133,73 +133,92 @@ pub(crate) fn decode_response<T: Decodable + HeaderVersion>(
 macro_rules! define_codec {
     ($($name:ident, $key:literal, $versions:expr, $min:literal, $request:ty, $response:ty,
        $notes:literal;)*) => {
-        /// Decodes the body of a request; its strings and records point into `body`.
-        ///
-        /// The body reaches the decoder only after schema validation (`INV-W1`). Trailing bytes are
-        /// ignored, as in Kafka.
-        ///
-        /// # Errors
-        /// [`CloseReason::UnsupportedKey`] or [`CloseReason::UnsupportedVersion`] if the API table
-        /// has no such key or version, [`CloseReason::Malformed`] if the body is invalid.
-        pub fn decode(key: i16, version: i16, body: Bytes) -> Result<ApiRequest, CloseReason> {
-            let is_supported = match key {
-                $($key => ($versions).contains(&version),)*
-                _ => return Err(CloseReason::UnsupportedKey(key)),
-            };
-            if !is_supported {
-                return Err(CloseReason::UnsupportedVersion { key, version });
-            }
-            let schema = schema::request(key).ok_or(CloseReason::UnsupportedKey(key))?;
-            let accepted = guard::check_body(schema, version, &body).map_err(malformed)?;
-            // Rewrites every length below -1 as -1, which means null.
-            let mut body = accepted.normalize(body);
-            match key {
-                $($key => <$request as Decodable>::decode(&mut body, version)
-                    .map(|request| ApiRequest::$name(Box::new(request)))
-                    .map_err(|why| CloseReason::Malformed(format!("failed to decode: {why}"))),)*
-                _ => Err(CloseReason::UnsupportedKey(key)),
-            }
-        }
-
-        impl ApiResponse {
-            /// Only responses that can be large for a small request have a reservation.
-            pub(crate) fn reservation_mut(&mut self) -> Option<&mut ResponseReservation> {
-                match self { $(Self::$name(body) => <$response as Reply>::reservation_mut(body),)* }
+        impl AnyRequest {
+            /// Decodes the body of a request; its strings and records point into `body`.
+            ///
+            /// The body reaches the decoder only after schema validation (`INV-W1`). Trailing bytes
+            /// are ignored, as in Kafka.
+            ///
+            /// # Errors
+            /// [`CloseReason::UnsupportedKey`] or [`CloseReason::UnsupportedVersion`] if the API
+            /// table has no such key or version, [`CloseReason::Malformed`] if the body is invalid.
+            pub fn decode(key: i16, version: i16, body: Bytes) -> Result<Self, CloseReason> {
+                let is_supported = match key {
+                    $($key => ($versions).contains(&version),)*
+                    _ => return Err(CloseReason::UnsupportedKey(key)),
+                };
+                if !is_supported {
+                    return Err(CloseReason::UnsupportedVersion { key, version });
+                }
+                let schema = schema::request(key).ok_or(CloseReason::UnsupportedKey(key))?;
+                let accepted = guard::check_body(schema, version, &body).map_err(malformed)?;
+                // Rewrites every length below -1 as -1, which means null.
+                let mut body = accepted.normalize(body);
+                let failed = |why| CloseReason::Malformed(format!("failed to decode: {why}"));
+                match key {
+                    $($key => <$request as Decodable>::decode(&mut body, version)
+                        .map(|request| Self::$name(Box::new(request)))
+                        .map_err(failed),)*
+                    _ => Err(CloseReason::UnsupportedKey(key)),
+                }
             }
         }
 
-        /// Size of the encoded body in bytes, or 0 if [`encode`] would fail for `version`.
-        pub fn body_len(response: &ApiResponse, version: i16) -> usize {
-            let len = match response {
-                $(ApiResponse::$name(body) => <$response as Reply>::body_len(body, version),)*
-            };
-            len.unwrap_or(0)
-        }
+        impl AnyResponse {
+            /// Size of the encoded body in bytes, or 0 if it cannot be encoded in `version`.
+            pub(crate) fn body_len(&self, version: i16) -> usize {
+                let len = match self {
+                    $(Self::$name(body) => <$response as Reply>::body_len(body, version),)*
+                };
+                len.unwrap_or(0)
+            }
 
-        /// Encodes a response with its length prefix and header. ApiVersions always uses header v0.
-        ///
-        /// # Errors
-        /// [`EncodeError`] if the response cannot be represented in `version`.
-        pub fn encode(
-            response: &ApiResponse,
-            version: i16,
-            correlation_id: i32,
-        ) -> Result<EncodedReply, EncodeError> {
-            let encoded = match response {
-                $(ApiResponse::$name(body) => {
-                    <$response as Reply>::encode(body, version, correlation_id)
-                })*
-            };
-            encoded.map_err(|why| EncodeError {
-                key: response.key(),
-                version,
-                why: why.to_string(),
-            })
+            /// Encodes it with its length prefix and header. ApiVersions always uses header v0.
+            pub(crate) fn encode(&self, version: i16, correlation_id: i32)
+                -> Result<EncodedReply, EncodeError>
+            {
+                let encoded = match self {
+                    $(Self::$name(body) => {
+                        <$response as Reply>::encode(body, version, correlation_id)
+                    })*
+                };
+                encoded.map_err(|why| EncodeError {
+                    key: self.key(),
+                    version,
+                    why: why.to_string(),
+                })
+            }
         }
     };
 }
 
-api_list!(define_codec);
+all_apis!(define_codec);
+
+/// Decodes a request of an API that [`ApiRequest`] has.
+///
+/// # Errors
+/// Those of [`AnyRequest::decode`]. A later API counts as unsupported.
+pub fn decode(key: i16, version: i16, body: Bytes) -> Result<ApiRequest, CloseReason> {
+    let request = AnyRequest::decode(key, version, body)?.into_released();
+    request.ok_or(CloseReason::UnsupportedKey(key))
+}
+
+/// Size of the encoded body in bytes, or 0 if [`encode`] would fail for `version`.
+pub fn body_len(response: &ApiResponse, version: i16) -> usize {
+    AnyResponse::from(response.clone()).body_len(version)
+}
+
+/// Encodes a response with its length prefix and header.
+///
+/// # Errors
+/// [`EncodeError`] if the response cannot be represented in `version`.
+pub fn encode(
+    response: &ApiResponse,
+    version: i16,
+    correlation_id: i32,
+) -> Result<EncodedReply, EncodeError> {
+    AnyResponse::from(response.clone()).encode(version, correlation_id)
+}
 
 #[cfg(test)]
 mod tests;

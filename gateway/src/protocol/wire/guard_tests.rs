@@ -7,8 +7,8 @@ use proptest::prelude::*;
 
 use super::guard::{GuardError, check_body};
 use super::samples::{Rng, body, supported_versions};
-use super::{codec, schema};
-use crate::protocol::api::api_table;
+use super::schema;
+use crate::protocol::api::{AnyRequest, api_table};
 
 fn check(key: i16, version: i16, bytes: &[u8]) -> Result<usize, GuardError> {
     check_body(schema::request(key).unwrap(), version, bytes).map(|accepted| accepted.consumed)
@@ -58,7 +58,7 @@ macro_rules! define_decoded_len {
     };
 }
 
-crate::api_list!(define_decoded_len);
+crate::protocol::api::all_apis!(define_decoded_len);
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
@@ -87,7 +87,7 @@ proptest! {
                 mutate(&mut bytes, &mut rng);
             }
             let accepted = check(key, version, &bytes).is_ok();
-            let decoded = codec::decode(key, version, Bytes::from(bytes.clone()));
+            let decoded = AnyRequest::decode(key, version, Bytes::from(bytes.clone()));
             prop_assert_eq!(
                 accepted,
                 decoded.is_ok(),
@@ -100,7 +100,7 @@ proptest! {
     fn random_bytes_are_rejected_or_decode(noise in prop::collection::vec(any::<u8>(), 0..40)) {
         for (key, version) in supported_versions() {
             let accepted = check(key, version, &noise).is_ok();
-            let decoded = codec::decode(key, version, Bytes::from(noise.clone()));
+            let decoded = AnyRequest::decode(key, version, Bytes::from(noise.clone()));
             prop_assert_eq!(accepted, decoded.is_ok(), "key {} v{}", key, version);
         }
     }

@@ -82,7 +82,6 @@ pub const KAFKA_APIS: [(i16, &str, i16, i16); 77] = [
 ];
 
 const TOKENS: &str = "delegation tokens are not supported";
-const DIRECTORIES: &str = "there is only one data directory";
 const QUORUM: &str = "there is no KRaft quorum";
 const SHARE: &str = "only Kafka's brokers send it, to their share coordinator";
 const STREAMS: &str = "streams groups are not supported";
@@ -96,7 +95,6 @@ pub const UNSUPPORTED: &[(i16, &str)] = &[
     (18, SCHEMA),
     (27, SCHEMA),
     (28, SCHEMA),
-    (34, DIRECTORIES),
     (
         35,
         "the decoder has no newer schema; v5 only adds cordoning",

@@ -326,17 +326,24 @@ fn kafka_reassign_partitions_executes_lists_cancels_and_verifies() {
         );
         let text = output(&mut tool).unwrap();
         assert!(text.contains(part), "{text}");
+        text
     };
     expect("--execute --throttle 1", "Successfully started");
     expect("--list", "t-1: replicas: 2,1,0. adding: 2.");
     expect("--verify", "still in progress");
     expect("--cancel", "Successfully cancelled");
     assert_eq!((it.moves(), it.leader(1)), (json!([]), 0));
-    expect("--execute", "Successfully started");
+    let printed = expect("--execute", "Successfully started");
     eventually("it moves", || it.leader(1) == 2);
     expect("--verify", "t-1 is completed");
     it.cluster.roll().unwrap();
     eventually("it returns to its broker", || it.leader(1) == 2);
+    // It names the directory of the first leader.
+    let rollback = printed.lines().find(|it| it.starts_with('{')).unwrap();
+    std::fs::write(&file, rollback).unwrap();
+    expect("--execute", "started moving log directory");
+    eventually("it moves back", || it.leader(1) == 0);
+    expect("--verify", "replica t-1-0 completed successfully");
     assert_eq!(it.read(), [ALL; 3]);
 }
 

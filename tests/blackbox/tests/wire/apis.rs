@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 use crate::kit::{Target, on_kafka, text};
 
 /// API key, lowest version and highest version of every supported API.
-pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 60] = [
+pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 61] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 10),
@@ -41,6 +41,7 @@ pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 60] = [
     (31, 1, 3),
     (32, 1, 4),
     (33, 0, 2),
+    (34, 1, 2),
     (35, 1, 4),
     (36, 0, 2),
     (37, 0, 3),

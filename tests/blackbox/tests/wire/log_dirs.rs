@@ -1,9 +1,12 @@
-//! DescribeLogDirs and ListConfigResources.
+//! DescribeLogDirs, AlterReplicaLogDirs and ListConfigResources.
 
 use std::collections::BTreeMap;
 
 use blackbox::raw::{RawClient, ops};
 use bytes::Bytes;
+use kafka_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -56,6 +59,30 @@ fn names(directory: &DescribeLogDirsResult) -> Vec<&str> {
     let mut names: Vec<&str> = directory.topics.iter().map(|t| t.name.as_str()).collect();
     names.sort_unstable();
     names
+}
+
+#[tokio::test]
+async fn a_replica_can_be_moved_only_to_the_directory_that_it_is_in() {
+    let target = Target::shared();
+    let mut client = target.with_topic("dirs-alter", 2).await;
+    let own = describe_log_dir(&mut client, 4, None).await.log_dir;
+    let dir = |path, name, partitions: &[i32]| {
+        let topic = AlterReplicaLogDirTopic::default().with_name(ops::topic_name(name));
+        let topics = vec![topic.with_partitions(partitions.to_vec())];
+        (AlterReplicaLogDir::default().with_path(path)).with_topics(topics)
+    };
+    let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![
+        dir(own.clone(), "dirs-alter", &[0, 1, 2]),
+        dir("/other".into(), "dirs-alter", &[1, 3]),
+        dir(own, "dirs-missing", &[4]),
+    ]);
+    for version in 1..=2 {
+        let response = client.call(&request, version).await.unwrap();
+        let results = response.results.iter().flat_map(|it| &it.partitions);
+        let mut codes: Vec<_> = (results.map(|it| (it.partition_index, it.error_code))).collect();
+        codes.sort_unstable();
+        assert_eq!(codes, [(0, 0), (1, 57), (2, 3), (3, 57), (4, 3)]);
+    }
 }
 
 #[tokio::test]

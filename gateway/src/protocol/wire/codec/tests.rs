@@ -18,11 +18,13 @@ macro_rules! define_ranges {
     };
 }
 
-api_list!(define_ranges);
+all_apis!(define_ranges);
 
 #[test]
 fn decoder_covers_every_supported_version() {
-    for (row, (key, min, max)) in api_table().iter().zip(ranges()) {
+    let mut ranges = ranges();
+    ranges.sort_unstable();
+    for (row, (key, min, max)) in api_table().iter().zip(ranges) {
         assert_eq!(row.key, key);
         assert!(
             min <= *row.versions.start() && *row.versions.end() <= max,

@@ -144,6 +144,8 @@ fn rows(id: Uuid) -> Vec<Row> {
             resources[resource_type = 32, resource_name = n("g")] };
         ALL, [topic(alter_configs)] => AlterConfigsRequest { validate_only = true,
             resources[resource_type = 2, resource_name = n("t")] };
+        ALL, [cluster(ALTER)] => AlterReplicaLogDirsRequest {
+            dirs[topics[name = n("t"), partitions = vec![0]]] };
         3..=4, [cluster(DESCRIBE)] => DescribeLogDirsRequest { topics = None };
         1..=2, [] => DescribeLogDirsRequest { topics = None };
         ALL, [] => SaslAuthenticateRequest { auth_bytes = Bytes::new() };
