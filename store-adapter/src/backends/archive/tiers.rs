@@ -157,7 +157,7 @@ impl Engine for Tiers {
         Box::pin(async move {
             let (last_commit, mut logs) = self.database.claim(claim).await?;
             self.database
-                .load_archived_offsets(claim.shard, &mut logs)
+                .load_archived_offsets(claim.shard, &mut logs, true)
                 .await?;
             Ok((last_commit, logs))
         })
@@ -168,7 +168,9 @@ impl Engine for Tiers {
             let mut shards = self.database.inspect(cluster_id).await?;
             if self.database.binding().await?.is_some() {
                 for (shard, logs) in &mut shards {
-                    self.database.load_archived_offsets(*shard, logs).await?;
+                    self.database
+                        .load_archived_offsets(*shard, logs, false)
+                        .await?;
                 }
             }
             Ok(shards)

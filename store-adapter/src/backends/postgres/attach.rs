@@ -235,7 +235,7 @@ pub(super) async fn inspect(
         .map_err(store_error)?
     {
         let shard: i64 = row.get(0);
-        let logs = super::commits::logs(&txn, shard)
+        let logs = super::commits::logs(&txn, shard, false)
             .await
             .map_err(store_error)?;
         shards.push((ShardId(shard.try_into().unwrap_or(u32::MAX)), logs));

@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::batch_range;
 use super::connection::{Session, commit_error, store_error};
+use super::mend::mend;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::BatchHeader;
 use crate::record::control::EndTxnMarker;
@@ -85,12 +86,12 @@ async fn try_claim(client: &mut Session, claim: Claim) -> Result<Option<(i64, Lo
     else {
         return Ok(None);
     };
-    let claimed = (shard_row.get(0), logs(&txn, shard).await?);
+    let claimed = (shard_row.get(0), logs(&txn, shard, true).await?);
     txn.commit().await.map(|()| Some(claimed))
 }
 
 /// Loads each log's metadata and its `parts`, which summarize consecutive batches.
-pub(super) async fn logs(txn: &Transaction<'_>, shard: i64) -> Result<Logs, Error> {
+pub(super) async fn logs(txn: &Transaction<'_>, shard: i64, is_owner: bool) -> Result<Logs, Error> {
     let mut parts: BTreeMap<i64, Vec<BatchRange>> = BTreeMap::new();
     let sql = "SELECT first_offset, last_offset, size, max_timestamp, log FROM parts \
                WHERE shard = $1 ORDER BY log, first_offset";
@@ -120,7 +121,9 @@ pub(super) async fn logs(txn: &Transaction<'_>, shard: i64) -> Result<Logs, Erro
         let parts = parts.remove(&metadata.number).unwrap_or_default();
         (metadata, parts)
     });
-    Ok(logs.collect())
+    let mut logs = logs.collect();
+    mend(txn, shard, &mut logs, is_owner).await?;
+    Ok(logs)
 }
 
 /// The producer ID of a batch, and its kind for the `outcomes` view.

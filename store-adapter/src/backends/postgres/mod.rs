@@ -11,6 +11,7 @@ mod commits;
 mod config;
 mod connection;
 mod connector;
+mod mend;
 mod pool;
 mod reads;
 mod replication;

@@ -28,6 +28,9 @@ struct State {
     delay: Duration,
     total: Traffic,
     is_closed: bool,
+    accepted: u64,
+    /// This many of the first connections pass nothing to the server.
+    silent: u64,
 }
 
 /// It accepts connections until it is dropped.
@@ -72,6 +75,17 @@ impl Relay {
         self.state.lock().delay = delay;
     }
 
+    /// While it is cut, nothing reaches the server. Afterwards everything does.
+    pub fn set_cut(&self, is_cut: bool) {
+        self.state.lock().silent = if is_cut { u64::MAX } else { 0 };
+    }
+
+    /// Cuts only the connections that exist, as a failover behind one address does.
+    pub fn silence_connections(&self) {
+        let mut state = self.state.lock();
+        state.silent = state.accepted;
+    }
+
     /// Returns a function that tells the traffic from now on.
     pub fn meter(&self) -> impl Fn() -> Traffic + use<> {
         let (before, state) = (self.state.lock().total, Arc::clone(&self.state));
@@ -105,6 +119,15 @@ fn pump(mut from: &TcpStream, mut pass: impl FnMut(&[u8]) -> bool) {
 /// The whole delay is on the way to the server.
 fn relay(mut client: &TcpStream, mut server: &TcpStream, state: &Mutex<State>) -> Result<()> {
     client.set_nodelay(true).and(server.set_nodelay(true))?;
+    let number = {
+        let accepted = &mut state.lock().accepted;
+        *accepted += 1;
+        *accepted
+    };
+    let is_silent = move || {
+        let state = state.lock();
+        number <= state.silent && !state.is_closed
+    };
     // The position in the longest chain of the last request that the server has received.
     let position = &AtomicU64::new(0);
     let (sender, in_transit) = sync_channel(1024);
@@ -125,6 +148,9 @@ fn relay(mut client: &TcpStream, mut server: &TcpStream, state: &Mutex<State>) -
         scope.spawn(move || {
             for (due, next, bytes) in in_transit {
                 pause(due.saturating_duration_since(now()));
+                while is_silent() {
+                    pause(Duration::from_millis(20));
+                }
                 position.store(next, Ordering::SeqCst);
                 if server.write_all(&bytes).is_err() {
                     break;

@@ -195,9 +195,27 @@ impl Postgres {
         self.query(sql, &[&id, &to]).await.map(drop)
     }
 
-    pub(crate) async fn load_archived_offsets(&self, shard: ShardId, logs: &mut Logs) -> Result {
-        let sql = "SELECT log, archived_offset FROM archive_logs WHERE shard = $1";
-        let rows = self.query(sql, &[&i64::from(shard.0)]).await?;
+    /// A lost or outdated row of `archive_logs` follows from the runs. The owner saves that.
+    pub(crate) async fn load_archived_offsets(
+        &self,
+        shard: ShardId,
+        logs: &mut Logs,
+        is_owner: bool,
+    ) -> Result {
+        let sql = "SELECT log, greatest(archived_offset, last + 1, 0), \
+                   coalesce(last >= coalesce(archived_offset, 0), false) \
+                   FROM logs l LEFT JOIN archive_logs USING (shard, log), LATERAL ( \
+                   SELECT max(last_offset) AS last FROM archive_runs \
+                   WHERE shard = l.shard AND log = l.log) r WHERE shard = $1 AND NOT deleted";
+        let shard = i64::from(shard.0);
+        let rows = self.query(sql, &[&shard]).await?;
+        let outdated = rows.iter().filter(|it| is_owner && it.get(2));
+        let outdated: Vec<_> = outdated.map(|it| [shard, it.get(0), it.get(1)]).collect();
+        let sql = "INSERT INTO archive_logs AS a \
+                   SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::bigint[]) \
+                   ON CONFLICT (shard, log) DO UPDATE \
+                   SET archived_offset = greatest(a.archived_offset, excluded.archived_offset)";
+        self.query_each(sql, &outdated, |it| *it).await?;
         let offsets: BTreeMap<i64, i64> = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
         for (log, _) in logs {
             log.archived_offset = offsets

@@ -1,10 +1,13 @@
 //! The archive as the only copy of history: without its database, its marker, or a link.
 
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use blackbox::http;
+use blackbox::migration::command;
 use blackbox::process::output;
 use blackbox::raw::{RawClient, ops};
+use blackbox::servers::credentials;
 use blackbox::wallclock::{eventually, pause};
 
 use super::world::{PARTITIONS, World};
@@ -237,13 +240,66 @@ fn a_recovery_reads_no_archived_object() {
 
 #[test]
 #[ignore = "stage stores: needs PostgreSQL and MinIO"]
+fn rows_that_summarize_others_are_rebuilt() {
+    let it = Archived::new();
+    let mut broker = it.start();
+    let mut expected = "a,b,".to_owned();
+    for change in [
+        "DELETE FROM parts",
+        "DELETE FROM archive_logs",
+        "UPDATE logs SET end_offset = 2",
+        "UPDATE parts SET last_offset = 1 WHERE first_offset = 0",
+    ] {
+        broker.stop().unwrap();
+        it.sql(change).unwrap();
+        it.store(0, "check --deep", "a", "no problems");
+        broker.restart().unwrap();
+        assert_eq!(read(&broker, "t -o s@1"), expected, "{change}");
+        broker.command("produce t", "c").unwrap();
+        expected += "c,";
+        it.await_rows("batches", 0);
+        assert_eq!(read(&broker, "t"), expected, "{change}");
+    }
+}
+
+#[test]
+#[ignore = "stage stores: needs PostgreSQL and MinIO"]
+fn a_terminated_recovery_does_not_panic_and_can_be_repeated() {
+    let it = Archived::new();
+    let mut broker = it.start();
+    broker.stop().unwrap();
+    let recover = "recover --execute --original-is-gone";
+    for relay in [&it.setup.server.relay, &it.bucket.relay] {
+        relay.set_delay(Duration::from_millis(10));
+    }
+    for step in 1..=12 {
+        let mut command = command(&format!("store {recover} --store {}", it.urls("a")));
+        command.current_dir(&it.setup.dir).envs(credentials());
+        let traffic = it.setup.server.relay.meter();
+        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
+        eventually("it makes progress", || {
+            traffic().in_sequence >= 10 * step || child.try_wait().unwrap().is_some()
+        });
+        if child.try_wait().unwrap().is_none() {
+            output(Command::new("kill").arg(child.id().to_string())).unwrap();
+        }
+        let errors = String::from_utf8(child.wait_with_output().unwrap().stderr).unwrap();
+        assert!(!errors.contains("panicked"), "{errors}");
+    }
+    it.store(0, recover, "a", "");
+    broker.restart().unwrap();
+    assert_eq!(read(&broker, "t"), "a,b,");
+}
+
+#[test]
+#[ignore = "stage stores: needs PostgreSQL and MinIO"]
 fn another_broker_takes_over_from_one_that_has_lost_the_bucket() {
     let it = Archived::new();
     let mut world = World::new(&it);
     write_history(&mut world, 0);
     world.pin(&[("t", &[0])], 1);
     eventually("broker 1 leads", || world.leader(0) == Some(1));
-    world.links[1].set_delay(Duration::from_mins(2));
+    world.links[1].set_cut(true);
     let began = blackbox::wallclock::now();
     eventually("broker 0 leads", || world.leader(0) == Some(0));
     println!("the takeover took {:?}", began.elapsed());
@@ -255,12 +311,9 @@ fn another_broker_takes_over_from_one_that_has_lost_the_bucket() {
 fn a_source_keeps_serving_while_its_broker_cannot_reach_the_controller() {
     let it = Archived::new();
     let mut world = World::new(&it);
-    world.pin(&[("t", &PARTITIONS), ("other", &[0])], 1);
-    eventually("broker 1 leads", || {
-        PARTITIONS.iter().all(|it| world.leader(*it) == Some(1))
-    });
+    world.gather(1);
     assert_eq!(world.cluster.controller().unwrap(), 0);
-    world.links[2].set_delay(Duration::from_mins(2));
+    world.links[2].set_cut(true);
     world.reassign(0);
     pause(Duration::from_secs(3));
     world.write(0, None, 0);

@@ -54,7 +54,7 @@ async fn call<T: Debug>(
     let attempt = async || send(&mut route::connect(bootstrap, role).await?).await;
     let is_final = |it: &anyhow::Result<(i16, T)>| {
         it.as_ref()
-            .is_ok_and(|it| ![3, 6, 14, 15, 16, 19, 51].contains(&it.0))
+            .is_ok_and(|it| ![3, 6, 7, 14, 15, 16, 19, 51, 56].contains(&it.0))
     };
     let (code, value) = retry(attempt, is_final).await.unwrap();
     assert_eq!(code, 0, "{role:?}");
@@ -124,6 +124,10 @@ impl<'a> World<'a> {
         let mut batch = BatchSpec {
             records: values.clone().map(Record::value).into(),
             timestamp_ms: now_ms(),
+            // A producer of its own makes the retries harmless.
+            producer_id: 1_000_000 * i64::try_from(self.written).unwrap(),
+            producer_epoch: 0,
+            base_sequence: 0,
             ..BatchSpec::default()
         };
         let id = &format!("x{}", producer.unwrap_or(0));
@@ -203,6 +207,14 @@ impl<'a> World<'a> {
             leader.is_some()
         });
         self.pin(&[("t", &[partition])], i32::from(leader == Some(0)));
+    }
+
+    /// Moves all partitions to a broker, without a copy if they share a shard.
+    pub(super) fn gather(&self, broker: u8) {
+        self.pin(&[("t", &PARTITIONS), ("other", &[0])], broker.into());
+        eventually("one broker leads", || {
+            (PARTITIONS.iter()).all(|it| self.leader(*it) == Some(broker.into()))
+        });
     }
 
     #[tokio::main(flavor = "current_thread")]
