@@ -2,6 +2,7 @@
 
 #![allow(clippy::cast_precision_loss, reason = "reported to three digits")]
 
+mod archive;
 pub(super) mod clients;
 mod ratios;
 mod raw;
@@ -42,6 +43,7 @@ pub(crate) enum Part {
     Replay,
     Takeover,
     WideTakeover,
+    History,
 }
 
 pub(super) fn measure(args: &Args, only: Option<&str>, parts: &[Part]) -> Result<String> {
@@ -126,6 +128,7 @@ impl Brokers<'_> {
                 .filter(|it| !it.is_transactional)
                 .try_for_each(|shape| self.replay(shape)),
             Part::Takeover => self.takeover(100).and_then(|()| self.takeover(1000)),
+            Part::History => [100, 1000].into_iter().try_for_each(|mb| self.history(mb)),
             Part::WideTakeover => self.wide_takeover(),
         }
     }

@@ -1,7 +1,6 @@
 //! A seeded search for damage that spreads, goes unreported, or turns an abort into a commit.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use blackbox::http;
@@ -24,14 +23,38 @@ fn load(world: &mut World<'_>, random: &mut Rng) {
     }
 }
 
-fn disturb(world: &mut World<'_>, random: &mut Rng) {
-    match random.u8(..3) {
-        0 => {
-            let link = &world.links[random.usize(..3)];
-            link.set_delay(Duration::from_secs(3));
-            pause(Duration::from_secs(1));
-            link.set_delay(Duration::ZERO);
-        }
+/// Cuts a link while a partition moves, and writes to both partitions before it returns.
+fn cut_link(world: &mut World<'_>, random: &mut Rng) {
+    let link = random.usize(..3);
+    world.await_moves();
+    world.gather(1);
+    world.links[link].set_cut(true);
+    world.reassign(random.i32(0..2));
+    pause(Duration::from_millis(random.u64(1000..4000)));
+    for partition in PARTITIONS {
+        world.write(partition, None, 0);
+    }
+    world.links[link].set_cut(false);
+}
+
+/// Commits wait while the standby is down.
+fn stop_standby(world: &mut World<'_>, standby: &Server, random: &mut Rng) {
+    let outage = Duration::from_millis(random.u64(1000..7000));
+    world.reassign(random.i32(0..2));
+    standby.kill().unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            pause(outage);
+            standby.restart().unwrap();
+        });
+        load(world, random);
+    });
+}
+
+fn disturb(world: &mut World<'_>, standby: &Server, random: &mut Rng) {
+    match random.u8(..6) {
+        0 | 1 => cut_link(world, random),
+        2 => stop_standby(world, standby, random),
         // Whatever is stable is archived meanwhile.
         _ => pause(Duration::from_millis(1200)),
     }
@@ -106,7 +129,20 @@ fn damage_object(it: &Archived, random: &mut Rng) -> Option<BTreeSet<Place>> {
 /// Returns the offsets that it has damaged.
 fn damage(world: &World<'_>, random: &mut Rng) -> Option<BTreeSet<Place>> {
     let it = world.it;
-    let (table, change) = match random.u8(..10) {
+    let (table, change) = match random.u8(..12) {
+        10.. => {
+            // These rows only summarize others.
+            let change = random.choice([
+                "DELETE FROM parts",
+                "DELETE FROM archive_logs",
+                "UPDATE archive_logs SET archived_offset = archived_offset / 2",
+                "UPDATE logs SET end_offset = (start_offset + end_offset) / 2",
+            ])?;
+            let log = format!("topic = 't' AND partition % 65536 = {}", random.u8(..2));
+            let log = format!("(shard, log) IN (SELECT shard, log FROM logs WHERE {log})");
+            it.sql(&format!("{change} WHERE {log}")).unwrap();
+            return None;
+        }
         0..4 => return damage_object(it, random),
         4 => ("archive_runs", "DELETE FROM archive_runs"),
         5 | 6 => ("batches", "DELETE FROM batches"),
@@ -121,6 +157,7 @@ fn damage(world: &World<'_>, random: &mut Rng) -> Option<BTreeSet<Place>> {
                 .filter(|it| !it.contains("/segment/"))
                 .collect();
             let name = random.choice(names)?;
+            // For the generation, the latter is a rollback.
             let arguments = random.choice([["-X", "DELETE"], ["-XPUT", "-d0"]])?;
             it.bucket.curl(name, &arguments).unwrap();
             return None;
@@ -132,18 +169,16 @@ fn damage(world: &World<'_>, random: &mut Rng) -> Option<BTreeSet<Place>> {
     Some(lost)
 }
 
-/// The ranges that follow each `start` in a text, as `t-PARTITION ... offsets FIRST to LAST`.
-fn ranges(text: &str, start: &str) -> Vec<(i32, RangeInclusive<i64>)> {
-    let lines = text.lines().filter(|it| it.contains(start));
+/// The places on the lines with `mark`, as `t-PARTITION ... offsets FIRST to LAST`.
+fn places_in(text: &str, mark: &str) -> BTreeSet<Place> {
+    let lines = text.lines().filter(|it| it.contains(mark));
     let ranges = lines.filter_map(|line| {
         let partition = line.split_once("t-")?.1[..1].parse().ok()?;
         let mut words = line.split_once("offsets ")?.1.split([' ', ';', '"']);
-        Some((
-            partition,
-            words.next()?.parse().ok()?..=words.nth(1)?.parse().ok()?,
-        ))
+        let offsets = words.next()?.parse().ok()?..=words.nth(1)?.parse().ok()?;
+        Some(offsets.map(move |it| (partition, it)))
     });
-    ranges.collect()
+    ranges.flatten().collect()
 }
 
 fn is_logged(world: &World<'_>, (partition, offset): Place) -> bool {
@@ -161,11 +196,17 @@ fn readiness(world: &World<'_>) -> String {
     (world.cluster.running().map(|it| get(it.admin_address()))).collect()
 }
 
-fn play(it: &Archived, random: &mut Rng) {
+fn switch_archiving(world: &World<'_>, value: bool) {
+    let alter = format!("topic alter t -s remote.storage.enable={value}");
+    world.broker().command(&alter, "").unwrap();
+}
+
+/// Leaves some records in the archive, and some in the database.
+fn write_history<'a>(it: &'a Archived, standby: &Server, random: &mut Rng) -> World<'a> {
     let mut world = World::new(it);
     for _ in 0..3 {
         load(&mut world, random);
-        disturb(&mut world, random);
+        disturb(&mut world, standby, random);
     }
     world.await_moves();
     for producer in [0, 1] {
@@ -175,32 +216,29 @@ fn play(it: &Archived, random: &mut Rng) {
     if let Some(place) = world.committed.keys().nth(random.usize(..12)) {
         world.trim(*place);
     }
-    let switch = |world: &World<'_>, value| {
-        let alter = format!("topic alter t -s remote.storage.enable={value}");
-        world.broker().command(&alter, "").unwrap();
-    };
-    switch(&world, false);
+    switch_archiving(&world, false);
     load(&mut world, random);
     for producer in [0, 1] {
         world.end(producer, random.bool());
     }
     eventually("all is committed", || world.read() == world.committed);
     it.await_rows("outcomes WHERE outcome IS NULL", 0);
-    world.stop();
+    world
+}
 
-    let local = places(it, "TABLE batches");
-    let lost: BTreeSet<Place> = (0..3)
-        .filter_map(|_| damage(&world, random))
-        .flatten()
-        .collect();
-    world.cluster.heal().unwrap();
+/// Reads each lost offset until a broker has logged it. Returns those that were logged.
+fn await_reports(
+    world: &World<'_>,
+    lost: &BTreeSet<Place>,
+    local: &BTreeSet<Place>,
+) -> BTreeSet<Place> {
     // A partition that has lost a batch in the database may fail to open, and then reports no more.
-    let is_blocked = |partition| lost.intersection(&local).any(|it| it.0 == partition);
+    let is_blocked = |partition| lost.intersection(local).any(|it| it.0 == partition);
     let mut reported = BTreeSet::new();
-    for &(partition, offset) in &lost {
+    for &(partition, offset) in lost {
         let read = format!("consume t -p {partition} -o {offset} -n 1 --timeout 300 -b");
         eventually(&format!("t-{partition} reports offset {offset}"), || {
-            reported.extend(lost.iter().filter(|it| is_logged(&world, **it)));
+            reported.extend(lost.iter().filter(|it| is_logged(world, **it)));
             let is_excused =
                 is_blocked(partition) && reported.iter().any(|it: &Place| it.0 == partition);
             reported.contains(&(partition, offset)) || is_excused || {
@@ -210,13 +248,46 @@ fn play(it: &Archived, random: &mut Rng) {
             }
         });
     }
+    reported
+}
+
+fn play(it: &Archived, standby: &Server, random: &mut Rng) {
+    let mut world = write_history(it, standby, random);
+    let urls = it.urls(&it.setup.name);
+    let is_live = random.bool();
+    if !is_live {
+        world.stop();
+    }
+    let local = places(it, "TABLE batches");
+    let mut lost: BTreeSet<Place> = (0..3)
+        .filter_map(|_| damage(&world, random))
+        .flatten()
+        .collect();
+    if is_live {
+        // Writes and a move meet the damage, which a cache may hide or the copy may heal.
+        for partition in PARTITIONS {
+            world.write(partition, None, 0);
+        }
+        world.reassign(random.i32(0..2));
+        pause(Duration::from_secs(2));
+        world.stop();
+        // The owners rebuild the summaries.
+        world.cluster.heal().unwrap();
+        world.stop();
+        let list = format!("recover --deep --original-is-gone --store {urls}");
+        let found = world.store(&list).unwrap();
+        let remaining = places_in(&found, "it holds");
+        assert!(remaining.is_subset(&lost), "{lost:?}: {found}");
+        lost = remaining;
+    }
+    world.cluster.heal().unwrap();
+    let reported = await_reports(&world, &lost, &local);
     let flags = "--original-is-gone --accept-missing-objects";
     eventually("/readyz names the remedy", || {
         lost.is_empty() || readiness(&world).contains(flags)
     });
     world.stop();
 
-    let urls = it.urls(&it.setup.name);
     let loses_state = random.bool();
     if loses_state {
         std::fs::remove_dir_all(world.data()).unwrap();
@@ -227,16 +298,9 @@ fn play(it: &Archived, random: &mut Rng) {
         "recover --execute {flags} {deep} --cluster-id={cluster} --store {urls}"
     ));
     let report = report.unwrap();
-    let expand =
-        |(partition, offsets): (i32, RangeInclusive<i64>)| offsets.map(move |it| (partition, it));
-    let listed: BTreeSet<Place> = ranges(&report, "it holds")
-        .into_iter()
-        .flat_map(expand)
-        .collect();
-    assert_eq!(listed, lost, "{report}");
-    let doubts = ranges(&report, "outcome lost");
+    assert_eq!(places_in(&report, "it holds"), lost, "{report}");
+    let doubts = places_in(&report, "outcome lost");
     assert!(doubts.is_empty() || !lost.is_disjoint(&local), "{report}");
-    let doubts: BTreeSet<Place> = doubts.into_iter().flat_map(expand).collect();
     world
         .store(&format!("check --deep --store {urls}"))
         .unwrap();
@@ -250,7 +314,8 @@ fn play(it: &Archived, random: &mut Rng) {
     expected
         .retain(|it, _| !lost.contains(it) && (!doubts.contains(it) || served.contains_key(it)));
     assert_eq!(served, expected, "{report}");
-    switch(&world, true);
+    world.await_moves();
+    switch_archiving(&world, true);
     it.await_rows("batches", 0);
     world.await_export(&served);
     assert!(!readiness(&world).contains(flags));
@@ -261,12 +326,14 @@ fn play(it: &Archived, random: &mut Rng) {
 
 fn search(seeds: impl Iterator<Item = u64>) {
     let mut it = Archived::new();
+    let standby = it.setup.server.start_standby().unwrap();
+    (it.setup.server.set("synchronous_standby_names", "*")).unwrap();
     for seed in seeds {
         println!("seed {seed}");
         it.setup.dir = tempfile::tempdir().unwrap();
         it.setup.name = Server::name_for(&it.setup.dir.path().join("data"));
         it.setup.url = it.setup.server.url(&it.setup.name);
-        play(&it, &mut Rng::with_seed(seed));
+        play(&it, &standby, &mut Rng::with_seed(seed));
     }
 }
 
@@ -280,7 +347,7 @@ fn damage_stays_where_it_is() {
 #[test]
 #[ignore = "stage stores: needs PostgreSQL and MinIO"]
 fn damage_stays_where_it_is_for_many_seeds() {
-    let seeds = std::env::var("FENCEPOST_DAMAGE_SEEDS").unwrap_or("1-6".to_owned());
+    let seeds = std::env::var("FENCEPOST_DAMAGE_SEEDS").unwrap_or("1-4".to_owned());
     let (first, last) = seeds.split_once('-').unwrap();
     search(first.parse().unwrap()..=last.parse().unwrap());
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::process::output;
@@ -253,4 +254,31 @@ fn password_follows_the_files_of_config_providers() {
     ));
     broker.command("produce t", "a\n").unwrap();
     assert_eq!(broker.command("consume t -e", "").unwrap(), "a\n");
+}
+
+#[test]
+#[ignore = "stage stores: needs PostgreSQL"]
+fn one_timeout_drops_all_silent_sessions() {
+    let it = Setup::new(Product::Postgres);
+    let mut broker = with_topic(&it, &it.url);
+    broker.stop().and_then(|_| broker.restart()).unwrap();
+    // Slow reads overlap, so each opens a session.
+    it.server.relay.set_delay(Duration::from_millis(300));
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| broker.command("consume t -e", "").unwrap());
+        }
+    });
+    it.server.relay.set_delay(Duration::ZERO);
+    let sessions = "FROM pg_stat_activity WHERE application_name LIKE 'fencepost%'";
+    await_sql(&it.server, &format!("count(*) > 2 {sessions}"));
+    let failures = || (broker.counter("fencepost_store_requests_failed_total")).unwrap_or(0);
+    it.server.relay.silence_connections();
+    broker.command("produce t", "b\n").unwrap();
+    let after_first = failures();
+    assert_eq!(broker.command("consume t -e", "").unwrap(), "a\nb\n");
+    assert!(
+        after_first <= 2 && failures() == after_first,
+        "{after_first}"
+    );
 }
