@@ -195,18 +195,21 @@ impl Postgres {
         self.query(sql, &[&id, &to]).await.map(drop)
     }
 
-    /// A lost or outdated row of `archive_logs` follows from the runs. The owner saves that.
+    /// A lost or outdated row of `archive_logs` follows from the runs, and from the batches that
+    /// have left the database. The owner saves that.
     pub(crate) async fn load_archived_offsets(
         &self,
         shard: ShardId,
         logs: &mut Logs,
         is_owner: bool,
     ) -> Result {
-        let sql = "SELECT log, greatest(archived_offset, last + 1, 0), \
-                   coalesce(last >= coalesce(archived_offset, 0), false) \
+        let sql = "SELECT log, greatest(archived_offset, implied, 0), \
+                   coalesce(implied > coalesce(archived_offset, 0), false) \
                    FROM logs l LEFT JOIN archive_logs USING (shard, log), LATERAL ( \
-                   SELECT max(last_offset) AS last FROM archive_runs \
-                   WHERE shard = l.shard AND log = l.log) r WHERE shard = $1 AND NOT deleted";
+                   SELECT greatest(max(last_offset) + 1, \
+                   CASE WHEN l.swept_offset > start_offset THEN l.swept_offset END) AS implied \
+                   FROM archive_runs WHERE shard = l.shard AND log = l.log \
+                   ) r WHERE shard = $1 AND NOT deleted";
         let shard = i64::from(shard.0);
         let rows = self.query(sql, &[&shard]).await?;
         let outdated = rows.iter().filter(|it| is_owner && it.get(2));

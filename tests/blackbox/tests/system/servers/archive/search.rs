@@ -301,9 +301,6 @@ fn play(it: &Archived, standby: &Server, random: &mut Rng) {
     assert_eq!(places_in(&report, "it holds"), lost, "{report}");
     let doubts = places_in(&report, "outcome lost");
     assert!(doubts.is_empty() || !lost.is_disjoint(&local), "{report}");
-    world
-        .store(&format!("check --deep --store {urls}"))
-        .unwrap();
 
     world.cluster.heal().unwrap();
     for partition in PARTITIONS {
@@ -319,6 +316,9 @@ fn play(it: &Archived, standby: &Server, random: &mut Rng) {
     it.await_rows("batches", 0);
     world.await_export(&served);
     assert!(!readiness(&world).contains(flags));
+    world.stop();
+    let check = format!("check --deep --store {urls}");
+    world.store(&check).unwrap();
     // Nothing is uploaded again and again.
     let objects = it.bucket.objects(&it.setup.name).unwrap();
     assert!(objects.len() < 80, "{objects:?}");
