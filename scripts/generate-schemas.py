@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-API_LIST = Path(__file__).parent.parent / "gateway/src/protocol/api.rs"
+API_LIST = Path(__file__).parent.parent / "gateway/src/protocol/api_table.rs"
 Definition = dict[str, Any]
 
 

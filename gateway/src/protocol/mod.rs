@@ -4,6 +4,7 @@
 
 pub mod admitted;
 pub mod api;
+mod api_table;
 pub(crate) mod facts;
 pub mod features;
 pub(crate) mod re2;

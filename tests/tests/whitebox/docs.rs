@@ -26,7 +26,7 @@ fn protocol() {
         "# Protocol support\n\n\
          This page lists the Kafka APIs and topic configs that Fencepost supports. See also the\n\
          [differences from Apache Kafka](differences.md). The page is generated from\n\
-         `gateway/src/protocol/api.rs` and the topic config definitions.\n\n\
+         `gateway/src/protocol/api_table.rs` and the topic config definitions.\n\n\
          ## APIs\n\n\
          | Key | API | Versions | Notes |\n|---|---|---|---|\n",
     );
