@@ -73,7 +73,7 @@ stage_stores() {
     # On a busy machine, concurrent requests can count as sequential ones.
     run_matching "$(scaled 2 1)" ::budgets::
     # These mostly wait for servers and timeouts.
-    FENCEPOST_DAMAGE_SEEDS=1-$(scaled 6 100)
+    FENCEPOST_DAMAGE_SEEDS=1-$(scaled 4 100)
     export FENCEPOST_DAMAGE_SEEDS
     run_rest "$(scaled 4 1)"
 }

@@ -217,8 +217,8 @@ impl Positions<'_> {
         {
             Err(error) if has_state(&error, &[UNDEFINED_COLUMN]) => {
                 Err(Failure::Rejected(format!(
-                    "the key of offset {offset} of {topic}-{partition} is not its row's primary key, \
-                 {NEEDS_UPGRADE}"
+                    "the key of offset {offset} of {topic}-{partition} is not its row's primary \
+                     key, {NEEDS_UPGRADE}"
                 )))
             }
             Err(error) => Err(error.into()),

@@ -1,5 +1,5 @@
-//! Rebuilds a lost or outdated row of `parts`, and an outdated end offset. Both only summarize other
-//! rows, which one commit writes with them.
+//! Rebuilds a lost or outdated row of `parts`, and an outdated end offset. Both only summarize
+//! other rows, which one commit writes with them.
 
 use std::ops::RangeInclusive;
 
@@ -11,7 +11,8 @@ use crate::store::{BatchRange, Bounds};
 
 /// The offsets of a log that its parts, which are in order, do not cover.
 fn gaps(bounds: Bounds, parts: &[BatchRange]) -> Vec<RangeInclusive<i64>> {
-    let (mut gaps, mut next) = (Vec::new(), bounds.start);
+    let mut gaps = Vec::new();
+    let mut next = bounds.start;
     for part in parts {
         gaps.extend((next < part.base).then(|| next..=part.base - 1));
         next = next.max(part.last + 1);

@@ -18,7 +18,8 @@ use super::{Brokers, load, url};
 
 #[tokio::main(flavor = "current_thread")]
 async fn leaders(cluster: &Cluster) -> Vec<Option<usize>> {
-    let (bootstrap, mut all) = (cluster.brokers[0].address(), Vec::new());
+    let bootstrap = cluster.brokers[0].address();
+    let mut all = Vec::new();
     for partition in 0..16 {
         let found = route::find(&bootstrap, Role::Partition("t", partition)).await;
         all.push(found.ok().map(|it| it.0));
