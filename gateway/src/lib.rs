@@ -19,6 +19,7 @@
 //! | `proxy` | relays clients to another cluster |
 //! | `net` | listeners, connections, frames |
 //! | `stack` | the order of the layers |
+//! | `opened` | serves Apache Kafka's log directories |
 //! | `layers` | tower layers: what applies to every request |
 //! | `handlers` | one handler for each Kafka API |
 //! | `broker` | the state and services that handlers use |
@@ -43,6 +44,7 @@ pub mod layers;
 #[doc(hidden)]
 pub mod metrics;
 mod net;
+mod opened;
 #[doc(hidden)]
 pub mod partition;
 mod protocol;
@@ -57,7 +59,7 @@ pub mod stack;
 pub use admin_api::{Fault, FaultError, FaultRule, Faults};
 pub use app::gateway::{Addresses, Builder, Gateway, StartError};
 #[doc(hidden)]
-pub use app::{boot, gateway, inspector, proxy::start_proxy};
+pub use app::{boot, gateway, inspector, open, proxy::start_proxy};
 #[doc(hidden)]
 pub use broker::{fetch_session, txns};
 #[doc(hidden)]

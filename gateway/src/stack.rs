@@ -27,7 +27,9 @@ use crate::layers::rescue::RescueLayer;
 use crate::layers::throttle::ThrottleLayer;
 use crate::layers::version_gate::VersionGateLayer;
 use crate::metrics::Metrics;
+use crate::opened::Service;
 use crate::protocol::api::{AnyRequest, ApiService};
+use crate::security::Security;
 
 /// A broker's stack: cloned per connection, shared state inside.
 pub(crate) type AnyStack = BoxCloneSyncService<RawRequest, AnyOrdered, Infallible>;
@@ -40,6 +42,12 @@ pub(crate) fn compose_for(
     faults: FaultLayer,
 ) -> AnyStack {
     let handler = Arc::clone(broker);
+    let handle = move |request| {
+        let broker = Arc::clone(&handler);
+        dispatch(request, async move |context, it| {
+            broker.call_any(&context, it).await
+        })
+    };
     BoxCloneSyncService::new(
         ServiceBuilder::new()
             // Outermost, so that rejections and panics are counted and timed too.
@@ -60,7 +68,32 @@ pub(crate) fn compose_for(
             // Nothing below sees a name that the ACLs deny.
             .layer(AuthorizeLayer(Arc::clone(broker)))
             .layer(faults)
-            .service(service_fn(move |it| dispatch(Arc::clone(&handler), it))),
+            .service(service_fn(handle)),
+    )
+}
+
+/// Composes the stack of `fencepost open`, which has no quotas, ACLs or faults.
+pub(crate) fn compose_reader(
+    service: &Arc<Service>,
+    security: &Arc<Security>,
+    metrics: &Arc<Metrics>,
+) -> AnyStack {
+    let clock = Arc::clone(&service.env.clock);
+    let service = Arc::clone(service);
+    let handle = move |request| {
+        dispatch(request, |context, it| {
+            Arc::clone(&service).call(context, it)
+        })
+    };
+    BoxCloneSyncService::new(
+        ServiceBuilder::new()
+            .layer(ObserveLayer::new(Arc::clone(metrics), clock))
+            .layer(RescueLayer)
+            .layer(VersionGateLayer::new())
+            .layer(AuthenticateLayer(Some(Arc::clone(security))))
+            .layer(AdmitLayer)
+            .layer_fn(|inner| GuardDecode::new(inner, AnyRequest::decode))
+            .service(service_fn(handle)),
     )
 }
 

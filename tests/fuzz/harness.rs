@@ -25,7 +25,7 @@ use store_adapter::volume::{MemoryVolume, Volume, VolumePath, block_on};
 pub(crate) type Target = fn(&[u8]);
 
 /// Every target by name; the name is the directory of its corpus.
-pub(crate) const TARGETS: [(&str, Target); 8] = [
+pub(crate) const TARGETS: [(&str, Target); 9] = [
     ("request", request),
     ("response", |input| {
         response_decodes(input);
@@ -36,7 +36,13 @@ pub(crate) const TARGETS: [(&str, Target); 8] = [
     ("sasl", sasl),
     ("keystore", keystore),
     ("settings", settings),
+    ("opened", opened),
 ];
+
+/// The names, small files and internal records of Kafka's log directories.
+pub(crate) fn opened(input: &[u8]) {
+    gateway::open::parse_anything(input);
+}
 
 /// Decodes a response as the client does. The input starts with the API key and the version.
 pub(crate) fn response_decodes(input: &[u8]) -> bool {

@@ -1,6 +1,6 @@
 //! Reads the compact encodings of Kafka's flexible versions.
 
-fn varint(bytes: &mut &[u8]) -> Option<usize> {
+pub fn varint(bytes: &mut &[u8]) -> Option<usize> {
     let len = bytes.iter().take(4).position(|byte| byte & 0x80 == 0)? + 1;
     let digits = bytes.split_off(..len)?.iter().rev();
     Some(digits.fold(0, |value, byte| value << 7 | usize::from(byte & 0x7f)))

@@ -53,14 +53,21 @@ pub struct OffsetCommit<'a> {
     pub metadata: &'a str,
 }
 
-/// Decodes an `OffsetCommitKey` and its value; `None` for another type of record.
-pub fn offset_commit<'a>(mut key: &'a [u8], mut value: &'a [u8]) -> Option<OffsetCommit<'a>> {
+/// The group, topic and partition in an `OffsetCommitKey`; `None` for another type of key.
+pub fn offset_key(mut key: &[u8]) -> Option<(&str, &str, i32)> {
     key.try_get_u16().ok().filter(|version| *version <= 1)?;
+    let group = string(&mut key, false)?;
+    Some((group, string(&mut key, false)?, key.try_get_i32().ok()?))
+}
+
+/// Decodes an `OffsetCommitKey` and its value; `None` for another type of record.
+pub fn offset_commit<'a>(key: &'a [u8], mut value: &'a [u8]) -> Option<OffsetCommit<'a>> {
+    let (group, topic, partition) = offset_key(key)?;
     let version = value.try_get_i16().ok()?;
     Some(OffsetCommit {
-        group: string(&mut key, false)?,
-        topic: string(&mut key, false)?,
-        partition: key.try_get_i32().ok()?,
+        group,
+        topic,
+        partition,
         offset: value.try_get_i64().ok()?,
         leader_epoch: if version >= 3 {
             value.try_get_i32().ok()?

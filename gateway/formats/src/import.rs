@@ -14,6 +14,9 @@ pub const ACKS: i16 = -32_000;
 pub const LOG_START_TAG: i32 = 32_000;
 /// An empty tagged field of a partition: abort the imported transactions that are open.
 pub const ABORT_TAG: i32 = 32_001;
+/// A tagged field of a partition: commit the open imported transactions of these producers, each a
+/// big-endian `i64`. An earlier release rejects it for a promoted topic.
+pub const COMMIT_TAG: i32 = 32_003;
 
 /// The topic config that makes a topic a mirror, with the value `CLUSTER_ID/TOPIC_ID`.
 pub const SOURCE_CONFIG: &str = "fencepost.mirror.source";
@@ -25,3 +28,20 @@ pub const COPIED_CONFIG: &str = "fencepost.mirror.copied.offsets";
 pub const CONFIGS: [&str; 3] = [SOURCE_CONFIG, PROMOTED_CONFIG, COPIED_CONFIG];
 /// The broker config that lists the hosts that may import.
 pub const HOSTS_CONFIG: &str = "mirror.allowed.hosts";
+
+/// Ends the cluster ID that `fencepost open` reports.
+pub const OPENED_SUFFIX: &str = ".opened";
+/// A tagged field of a DescribeProducers request to `fencepost open`. In the response, each
+/// producer with an open transaction then has it too, with the byte of an [`Outcome`].
+pub const OUTCOME_TAG: i32 = 32_002;
+
+/// How an open transaction would end if Kafka started again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// The files do not say.
+    Unknown = 0,
+    /// Its coordinator had decided to commit it.
+    Commit = 1,
+    /// Its coordinator had decided to abort it, or had decided nothing.
+    Abort = 2,
+}

@@ -13,13 +13,19 @@ pub(super) fn set_start(entry: &mut TxnEntry, start_ms: i64) {
 }
 
 /// The transactional ID in a `TransactionLogKey`; `None` for another type of key.
-pub(super) fn txn_key(mut key: &[u8]) -> Option<&str> {
+pub fn txn_key(mut key: &[u8]) -> Option<&str> {
     key.try_get_i16().ok().filter(|version| *version == 0)?;
     string(&mut key, false)
 }
 
 /// Decodes a `TransactionLogValue`.
-pub(super) fn txn_value(mut bytes: &[u8]) -> Option<TxnEntry> {
+pub fn txn_value(bytes: &[u8]) -> Option<TxnEntry> {
+    versioned_txn_value(bytes).map(|it| it.0)
+}
+
+/// The same, with the client's transaction version.
+pub fn versioned_txn_value(mut bytes: &[u8]) -> Option<(TxnEntry, i16)> {
+    const VERSION_TAG: usize = 2;
     use TxnState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
     let bytes = &mut bytes;
     let is_flexible = bytes.try_get_u16().ok().filter(|version| *version <= 1)? == 1;
@@ -47,7 +53,15 @@ pub(super) fn txn_value(mut bytes: &[u8]) -> Option<TxnEntry> {
     }
     entry.last_update_ms = bytes.try_get_i64().ok()?;
     set_start(&mut entry, bytes.try_get_i64().ok()?);
-    Some(entry)
+    let mut version = 0;
+    for _ in 0..compact::varint(bytes).filter(|_| is_flexible).unwrap_or(0) {
+        let [tag, len] = [(); 2].map(|()| compact::varint(bytes));
+        let mut field = bytes.split_off(..len?)?;
+        if tag? == VERSION_TAG {
+            version = field.try_get_i16().ok()?;
+        }
+    }
+    Some((entry, version))
 }
 
 #[cfg(test)]

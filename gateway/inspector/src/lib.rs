@@ -8,7 +8,7 @@ mod actions;
 mod brokers;
 mod epochs;
 mod history;
-mod internal_topics;
+pub mod internal_topics;
 mod poll;
 mod reads;
 pub mod shared;

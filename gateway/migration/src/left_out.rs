@@ -12,7 +12,7 @@ use kafka_protocol::messages::DescribeAclsRequest;
 use serde::Serialize;
 
 use crate::listed;
-use crate::select::{self, Selection, Unselected, is_internal};
+use crate::select::{Selection, Unselected, is_internal};
 
 /// The topics that a cluster hides from this client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -207,7 +207,7 @@ impl Selection {
                 ..Omission::all(Reason::Hidden, kind, detail)
             });
         }
-        omissions.extend(unlisted_groups(cluster));
+        omissions.extend(unlisted_groups(cluster).filter(|_| !self.has_no_groups()));
         omissions
     }
 
@@ -217,7 +217,7 @@ impl Selection {
         remote: &mut ClusterClient,
         is_covered: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<Omission>, Failure> {
-        let listed = select::list(remote).await?.into_iter().map(|it| it.group);
+        let listed = self.listed(remote).await?.into_iter().map(|it| it.group);
         let (mut selected, filtered): (Vec<_>, _) = listed.partition(|it| self.has_group(it));
         selected.retain(|it| !is_covered(it));
         let omissions = [

@@ -8,6 +8,7 @@ use gateway_client::remote::ClusterClient;
 use gateway_client::topics::{Cluster, INTERNAL_TOPICS, PartitionId};
 use gateway_client::{configs, share_groups};
 use gateway_commands::output::Failure;
+use gateway_formats::import::OPENED_SUFFIX;
 use regex_automata::meta::Regex;
 
 use super::pluralize;
@@ -155,7 +156,7 @@ impl Selection {
             patterns.check("topic", &Vec::from_iter(&topics))?;
         }
         if let Some(patterns) = &self.groups {
-            let listed = list(remote).await?;
+            let listed = self.listed(remote).await?;
             let names: Vec<_> = listed.iter().map(|it| &it.group).collect();
             patterns.check("group", &names)?;
         }
@@ -180,6 +181,21 @@ impl Selection {
         self.topics.is_some()
     }
 
+    pub(super) fn has_no_groups(&self) -> bool {
+        self.groups.as_ref().is_some_and(|it| it.0.is_empty())
+    }
+
+    /// All groups. Opened files may lack a coordinator for good, so they are asked only if needed.
+    pub(super) async fn listed(
+        &self,
+        remote: &mut ClusterClient,
+    ) -> Result<Vec<GroupListing>, Failure> {
+        if self.has_no_groups() && remote.cluster.id.ends_with(OPENED_SUFFIX) {
+            return Ok(Vec::new());
+        }
+        list(remote).await
+    }
+
     pub(super) fn has_group(&self, name: &str) -> bool {
         self.groups
             .as_ref()
@@ -200,7 +216,7 @@ impl Selection {
         require_stable: bool,
     ) -> Result<BTreeMap<String, GroupOffsets>, Failure> {
         let mut by_group = BTreeMap::new();
-        let mut listed = list(remote).await?;
+        let mut listed = self.listed(remote).await?;
         listed.retain(|it| self.has_group(&it.group) && !it.is_share());
         let mut batched =
             groups::batched_offsets(&mut remote.client, &listed, require_stable).await;
@@ -234,7 +250,7 @@ impl Selection {
         topics: &[String],
     ) -> Result<ShareGroups, Failure> {
         let mut by_group = ShareGroups::new();
-        for listing in list(remote).await? {
+        for listing in self.listed(remote).await? {
             if !listing.is_share() || !self.has_group(&listing.group) {
                 continue;
             }

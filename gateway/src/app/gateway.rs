@@ -36,6 +36,7 @@ use crate::metrics::{Metrics, Sources};
 use crate::net::connection::{Senders, Shared};
 use crate::net::server::{Listener, Server};
 use crate::protocol::request_budget::ByteBudget;
+use crate::protocol::response_budget::ResponseBudget;
 use crate::security::Security;
 use crate::stack;
 
@@ -199,7 +200,8 @@ impl Gateway {
         let security = security::start((&config, secured), &running).await?;
         let sources = sources(&config, &running, &space, &journal);
         let metrics = metrics(&sources, &running, &security);
-        let shared = connection_state(&env, &config, &running, &metrics);
+        let budget = running.broker.response_budget().clone();
+        let shared = connection_state(&env, &config, budget, &metrics);
         let health = Health::new(HealthDeps {
             env: env.clone(),
             node: running.node.clone(),
@@ -223,9 +225,9 @@ impl Gateway {
         peer_port.serve(&running, stop_admin.clone());
         let layer = FaultLayer(faults.clone());
         let stack = stack::compose_for(&running.broker, &metrics, &env.clock, layer);
-        security::start_reloading(&running.broker, &security, stop_admin.clone());
-        let (stack, limits) = ((&stack, Some(&running.broker)), config.limits.clone());
-        let server = Server::start_secured(sockets, stack, &env, shared, limits);
+        security::start_reloading(&env, &security, stop_admin.clone());
+        let guards = (&stack, Some(&running.broker), Some(security));
+        let server = Server::start_secured(sockets, guards, &env, shared, config.limits.clone());
         Ok(Self {
             config,
             addresses,
@@ -326,17 +328,17 @@ impl Gateway {
 }
 
 /// Builds the state that all connections share.
-fn connection_state(
+pub(super) fn connection_state(
     env: &Env,
     config: &Config,
-    running: &RunningBroker,
+    answers: ResponseBudget,
     metrics: &Arc<Metrics>,
 ) -> Shared {
     Shared {
         clock: Arc::clone(&env.clock),
         metrics: Arc::clone(metrics),
         budget: ByteBudget::new(config.queued_bytes),
-        answers: running.broker.response_budget().clone(),
+        answers,
         senders: Senders::new(&*env.runtime),
         log_limit: Arc::default(),
         frame_max: config.frame_max,

@@ -51,13 +51,31 @@ pub fn console(
     poll_interval: Option<Duration>,
     stop: CancellationToken,
 ) -> Result<(SocketAddr, impl Future<Output = ()> + use<>), StartError> {
+    let needs_token = lacks_token(connect, config);
+    start_console(
+        (connect, config),
+        needs_token,
+        allows_actions,
+        poll_interval,
+        stop,
+    )
+}
+
+/// With `needs_token`, it hides record contents.
+pub(super) fn start_console(
+    (connect, config): (&ConnectOptions, &Config),
+    needs_token: bool,
+    allows_actions: bool,
+    poll_interval: Option<Duration>,
+    stop: CancellationToken,
+) -> Result<(SocketAddr, impl Future<Output = ()> + use<>), StartError> {
     let settings = Settings::clone(&config.broker.settings);
     let security = SecurityConfig::new(&settings, &config.listeners)?;
     let tokens = TokenFiles::new(config, &security.read_tokens);
     let mut options = admin::options(&security);
     options.tokens = tokens.as_ref().map(|it| it.tokens.clone());
     options.registry = schema_registry(&settings, connect.security.as_ref())?;
-    options.needs_token = lacks_token(connect, config);
+    options.needs_token = needs_token;
     let (listener, address) = admin::bind(config.admin)?;
     let setup = Setup {
         rules: Box::new(settings),

@@ -8,6 +8,7 @@ mod builder;
 mod cluster;
 pub mod gateway;
 pub mod inspector;
+pub mod open;
 pub(crate) mod proxy;
 mod security;
 mod sockets;

@@ -61,7 +61,12 @@ pub(super) async fn start(
     }
     let clock = Arc::clone(&broker.env().clock);
     let tokens = TokenFiles::new(config, &security_config.read_tokens);
-    let security = Arc::new(Security::new(security_config, tokens, node.clone(), clock));
+    let security = Arc::new(Security::new(
+        security_config,
+        tokens,
+        Some(node.clone()),
+        clock,
+    ));
     for issuer in security.issuers.values() {
         if let Err(error) = issuer.start().await {
             running.stop().await;
@@ -99,10 +104,10 @@ async fn add_users(broker: &Arc<Broker>, config: &Config) -> Result<(), StartErr
 }
 
 /// Reloads key stores, trust stores, admin tokens and the keys of token issuers, until `stop`.
-pub(super) fn start_reloading(broker: &Broker, security: &Arc<Security>, stop: CancellationToken) {
+pub(super) fn start_reloading(env: &Env, security: &Arc<Security>, stop: CancellationToken) {
     for issuer in security.issuers.values() {
         let (issuer, stop) = (Arc::clone(issuer), stop.clone());
-        let (is_file, runtime) = (issuer.file().is_some(), &broker.env().runtime);
+        let (is_file, runtime) = (issuer.file().is_some(), &env.runtime);
         let task = async move {
             stop.run_until_cancelled(issuer.follow()).await;
         };
@@ -120,7 +125,7 @@ pub(super) fn start_reloading(broker: &Broker, security: &Arc<Security>, stop: C
         return;
     }
     let security = Arc::clone(security);
-    reload_periodically(broker.env(), stop, move || {
+    reload_periodically(env, stop, move || {
         security.config.all_tls().for_each(|tls| tls.reload());
         security
             .config

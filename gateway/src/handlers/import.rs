@@ -12,6 +12,7 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use store_adapter::batch::{Batch, BatchError, BatchHeader};
+use store_adapter::ids::ProducerId;
 use tokio::sync::oneshot;
 
 use super::shared::config_resource::Rejection;
@@ -21,7 +22,7 @@ use crate::broker::{Broker, HostedTopic};
 use crate::partition::{AppendError, ImportError};
 use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{AnyResponse, CloseReason, RequestContext, Staged};
-use crate::protocol::import::{ABORT_TAG, ACKS, LOG_START_TAG, SOURCE_CONFIG, VERSION};
+use crate::protocol::import::{ABORT_TAG, ACKS, COMMIT_TAG, LOG_START_TAG, SOURCE_CONFIG, VERSION};
 
 pub(super) fn is_import(context: &RequestContext, request: &ProduceRequest) -> bool {
     request.acks == ACKS && context.version == VERSION
@@ -98,6 +99,11 @@ impl Import {
         // The abort follows promotion, which makes a mirror writable but keeps `SOURCE_CONFIG`.
         if tags.contains_key(&ABORT_TAG) && topic.configs.contains_key(SOURCE_CONFIG) {
             partition.abort_imported().await.map_err(failed)?;
+        } else if let Some(ids) = tags.get(&COMMIT_TAG)
+            && topic.configs.contains_key(SOURCE_CONFIG)
+        {
+            let chosen = |id: ProducerId| ids.as_chunks().0.contains(&id.0.to_be_bytes());
+            partition.end_imported(true, chosen).await.map_err(failed)?;
         } else if topic.is_mirror {
             let batches = batches(data.records.clone().unwrap_or_default())
                 .map_err(|error| Rejection::new(ResponseError::InvalidRecord, error.to_string()))?;

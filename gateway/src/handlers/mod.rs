@@ -48,7 +48,7 @@ mod offset_for_leader_epoch;
 mod peer;
 mod produce;
 mod quotas;
-mod security;
+pub(crate) mod security;
 mod share;
 pub(crate) mod shared;
 mod sync_group;

@@ -127,7 +127,7 @@ fn handshake(
     let names = offered.clone().map(|it| StrBytes::from_static_str(it.name));
     let mut response = kp::SaslHandshakeResponse::default().with_mechanisms(names.collect());
     // The SCRAM challenge for an unknown user imitates this credential, to hide which users exist.
-    let decoy = security.node.security().decoy.clone();
+    let decoy = security.view().decoy.clone();
     session.begin(offered.copied().find(|it| it.name == mechanism), decoy);
     if session.has_failed() {
         let reason = format!("the mechanism {mechanism:.30} is not enabled");
@@ -144,7 +144,7 @@ fn token(
     context: &RequestContext,
     token: &[u8],
 ) -> Result<AnyResponse, CloseReason> {
-    let credentials = security.node.security().credentials.clone();
+    let credentials = security.view().credentials.clone();
     let passwords = sasl
         .passwords
         .as_ref()

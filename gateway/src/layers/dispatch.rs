@@ -3,15 +3,15 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use store_adapter::runtime::BoxFuture;
 use tower::Service;
 
-use crate::broker::Broker;
 use crate::layers::request::{AnyDecoded, DecodedRequest, Ordered};
-use crate::protocol::api::{AnyResponse, ApiResponse, ApiService, CloseReason, Staged};
+use crate::protocol::api::{
+    AnyRequest, AnyResponse, ApiResponse, ApiService, CloseReason, RequestContext, Staged,
+};
 
 /// Adapts an [`ApiService`] to tower's `Service`.
 #[derive(Debug, Clone)]
@@ -44,12 +44,18 @@ impl<S: ApiService> Service<DecodedRequest> for Dispatch<S> {
     }
 }
 
-/// Passes a request of any API to the broker.
-pub(crate) fn dispatch(broker: Arc<Broker>, request: AnyDecoded) -> DispatchFuture<AnyResponse> {
+/// Passes a request of any API to a handler.
+pub(crate) fn dispatch<F>(
+    request: AnyDecoded,
+    handle: impl FnOnce(RequestContext, AnyRequest) -> F,
+) -> DispatchFuture<AnyResponse>
+where
+    F: Future<Output = Staged<AnyResponse>> + Send + 'static,
+{
     DispatchFuture {
         version: request.context.version,
         correlation_id: request.correlation_id,
-        inner: Box::pin(async move { broker.call_any(&request.context, request.request).await }),
+        inner: Box::pin(handle(request.context, request.request)),
     }
 }
 

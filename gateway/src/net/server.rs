@@ -26,7 +26,7 @@ use crate::net::authenticator::Authenticator;
 use crate::net::connection::{self, Activity, Contended, Eviction, Shared, Stream};
 use crate::protocol::api::ConnectionContext;
 use crate::protocol::turns::Turns;
-use crate::security::SessionGuard;
+use crate::security::{Security, SessionGuard};
 use crate::stack::{AnyStack, Stack, widen};
 
 /// Connections that the kernel queues until they are accepted.
@@ -136,18 +136,17 @@ impl Server {
         limits: Limits,
     ) -> Self {
         let stack = &widen(stack.clone());
-        Self::start_secured(listeners, (stack, None), env, connection, limits)
+        Self::start_secured(listeners, (stack, None, None), env, connection, limits)
     }
 
     /// Like [`Server::start`], with a broker's TLS, SASL and connection settings.
     pub(crate) fn start_secured(
         listeners: Vec<Listener>,
-        (stack, broker): (&AnyStack, Option<&Arc<Broker>>),
+        (stack, broker, security): (&AnyStack, Option<&Arc<Broker>>, Option<Arc<Security>>),
         env: &Env,
         connection: Shared,
         limits: Limits,
     ) -> Self {
-        let security = broker.and_then(|it| it.security()).cloned();
         let receive_buffer = broker.and_then(|it| receive_buffer(&it.config().settings));
         let shared = Arc::new(ServerShared {
             env: env.clone(),

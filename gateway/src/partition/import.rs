@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use store_adapter::batch::{Batch, BatchHeader};
 use store_adapter::control::EndTxnMarker;
+use store_adapter::ids::ProducerId;
 
 use super::open::stored_meta;
 use super::{AppendError, AppendTicket, Partition, State, lagging_read};
@@ -51,22 +52,31 @@ impl Partition {
 
     /// Aborts the imported transactions that are open, so that the partition can accept producers.
     pub(crate) async fn abort_imported(self: &Arc<Self>) -> Result<(), AppendError> {
+        self.end_imported(false, |_| true).await
+    }
+
+    /// Ends those of the producers that are `chosen`.
+    pub(crate) async fn end_imported(
+        self: &Arc<Self>,
+        commit: bool,
+        chosen: impl Fn(ProducerId) -> bool,
+    ) -> Result<(), AppendError> {
         // Wait for queued imports, which may still open a transaction.
         self.drain().await?;
         let now_ms = self.deps.env.clock.wall_ms();
         let tickets = {
             let mut state = self.state.lock();
             state.check_open()?;
-            let open = state.producers.imported_txns();
+            let open = state.producers.imported_txns().filter(|it| chosen(it.0));
             let open: Vec<_> = open.map(|(id, entry)| (id, entry.epoch)).collect();
-            let abort = EndTxnMarker {
-                commit: false,
+            let end = EndTxnMarker {
+                commit,
                 coordinator_epoch: 0,
                 // No local coordinator has given this transaction a number.
                 txn_seq: None,
             };
             let queue = |(id, epoch)| {
-                let marker = abort.to_batch(id, epoch, now_ms);
+                let marker = end.to_batch(id, epoch, now_ms);
                 let header = BatchHeader {
                     base_offset: state.next_offset,
                     ..*marker.header()

@@ -34,7 +34,7 @@ impl Security {
         let is_super = (principal.as_deref()).is_some_and(|it| authorizer.super_users.contains(it));
         Access((!is_super).then(|| AclContext {
             security: Arc::clone(self),
-            acls: Arc::clone(&self.node.security().acls),
+            acls: Arc::clone(&self.view().acls),
             allow_if_no_acl: authorizer.allow_if_no_acl,
             principal,
             peer: connection.peer,

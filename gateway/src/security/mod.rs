@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use admin_api::AuditLog;
-use coordinator::service::cluster::ClusterNode;
+use coordinator::service::cluster::{ClusterNode, SecurityView};
 use parking_lot::{Mutex, RwLock};
 use store_adapter::runtime::Clock;
 use store_adapter::runtime::reload::Reloading;
@@ -42,7 +42,8 @@ pub(crate) struct Security {
     /// The issuers of OAUTHBEARER tokens, by the index of their listener.
     pub(crate) issuers: BTreeMap<usize, Arc<Issuer>>,
     pub(crate) clients: Inventory,
-    pub(crate) node: ClusterNode,
+    /// The source of ACLs, SCRAM users and quotas. `fencepost open` has none.
+    node: Option<ClusterNode>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: SecurityMetrics,
     /// Sessions by connection ID, only for listeners with TLS or SASL.
@@ -66,7 +67,7 @@ impl Security {
     pub(crate) fn new(
         config: SecurityConfig,
         tokens: Option<TokenFiles>,
-        node: ClusterNode,
+        node: Option<ClusterNode>,
         clock: Arc<dyn Clock>,
     ) -> Self {
         let sasl = config.listeners.iter().filter_map(|it| it.sasl.as_ref());
@@ -96,6 +97,10 @@ impl Security {
             failure_log_limit: LogLimit::default(),
             denial_log_limit: LogLimit::default(),
         }
+    }
+
+    pub(crate) fn view(&self) -> Arc<SecurityView> {
+        (self.node.as_ref().map(ClusterNode::security)).unwrap_or_default()
     }
 
     /// Begins the session of a connection. Without a principal, SASL has to supply one.
@@ -140,7 +145,7 @@ impl Security {
 
     /// Why the ACLs, credentials, tokens or certificates in use may be out of date.
     pub(crate) fn reload_error(&self) -> Option<String> {
-        let files = self.node.security().problem.clone();
+        let files = self.view().problem.clone();
         let files = files.or_else(|| self.tokens.as_ref()?.problem());
         let files = files.or_else(|| {
             self.issuers

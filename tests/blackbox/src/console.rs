@@ -1,4 +1,4 @@
-//! A `fencepost console` process, which requires [`TOKEN`].
+//! A `fencepost console` or `fencepost open` process, which requires [`TOKEN`].
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -21,21 +21,39 @@ const STARTUP_TIMEOUT: Duration = Duration::from_mins(2);
 pub struct Console {
     /// HOST:PORT of its pages and routes.
     pub address: String,
+    /// HOST:PORT for the Kafka clients of `open`.
+    pub kafka: String,
     /// The process.
     pub process: Process,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Console {
     /// Starts it on a free port, and awaits its first poll. `arguments` are split at blanks.
     pub fn start(binary: &Path, arguments: &str) -> Result<Self> {
+        Self::run(binary, &["console"], arguments)
+    }
+
+    /// The same for `fencepost open`.
+    pub fn open(binary: &Path, arguments: &str) -> Result<Self> {
+        Self::run(binary, &["open", "--port=0"], arguments)
+    }
+
+    /// What it has logged.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+    }
+
+    fn run(binary: &Path, subcommand: &[&str], arguments: &str) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let (token, log) = (dir.path().join("token"), dir.path().join("log"));
         fs::write(&token, TOKEN)?;
         let mut command = Command::new(binary);
-        command.args(["console", "--admin-listen=127.0.0.1:0", "--print-addresses"]);
+        command.args(subcommand);
+        command.args(["--admin-listen=127.0.0.1:0", "--print-addresses"]);
         command.arg("--admin-token-file").arg(token);
         command.args(arguments.split_whitespace()).env_clear();
+        command.envs(crate::servers::credentials());
         command.stdout(Stdio::piped()).stderr(File::create(&log)?);
         let log = || fs::read_to_string(&log).unwrap_or_default();
         let mut process = Process::new(command.spawn()?);
@@ -43,8 +61,9 @@ impl Console {
         let addresses: Value = serde_json::from_str(&line.with_context(log)?)?;
         let console = Self {
             address: addresses["admin"].as_str().context("no address")?.into(),
+            kafka: addresses["kafka"].as_str().unwrap_or_default().into(),
             process,
-            _dir: dir,
+            dir,
         };
         let ready = poll_until(STARTUP_TIMEOUT, Duration::from_millis(100), || {
             console.get("/readyz").status == 200

@@ -130,6 +130,11 @@ pub struct Log {
 }
 
 impl Log {
+    /// The batches, as in a segment of Apache Kafka.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Adds a batch as it is.
     pub fn batch(mut self, batch: &[u8]) -> Self {
         let delta = i32::from_be_bytes(batch[23..27].try_into().unwrap());

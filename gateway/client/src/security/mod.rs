@@ -111,7 +111,7 @@ impl Security {
         self.tls.is_some() || self.sasl.is_some()
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let properties = Properties::parse(text)?;
         let protocol = properties.get(&["security.protocol"]);
         // Without this check, a missing line would silently connect in plaintext.

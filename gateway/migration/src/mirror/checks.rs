@@ -46,6 +46,7 @@ impl Mirror {
             .with(ALLOW_SPLIT, self.allow_split)
             .with(SKIP_DELETED, self.skip_deleted)
             .with(FORCE, self.force)
+            .with(super::decided::ABORT_UNKNOWN, self.abort_unknown)
     }
 
     /// Stops before any change. Otherwise, the full list of checks shows these too.

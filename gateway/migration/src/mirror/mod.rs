@@ -5,6 +5,7 @@
 mod back;
 mod checks;
 mod copy;
+mod decided;
 mod group_configs;
 mod offsets;
 mod omissions;
@@ -29,7 +30,7 @@ use gateway_commands::output::{
     render,
 };
 use gateway_commands::signals::Signals;
-use gateway_formats::import::HOSTS_CONFIG;
+use gateway_formats::import::{HOSTS_CONFIG, OPENED_SUFFIX};
 use serde::Serialize;
 
 use self::copy::Worker;
@@ -71,6 +72,9 @@ pub struct Mirror {
     /// Copy what is there, then make the copy writable while the source stays in use
     #[arg(long, group = "mode")]
     detach: bool,
+    /// With a source of `fencepost open`, abort the open transactions whose outcome is unknown
+    #[arg(long, requires = "detach")]
+    abort_unknown: bool,
     /// Cut over: check that the source is idle and fully copied, then make the topics writable
     #[arg(long, groups = ["mode", "final"])]
     promote: bool,
@@ -208,6 +212,10 @@ impl Mirror {
                 source.cluster.id
             );
             return Err(Failure::Usage(reason));
+        }
+        if self.promote && source.cluster.id.ends_with(OPENED_SUFFIX) {
+            let reason = "the source is `fencepost open`, which shows no client; use --detach";
+            return Err(Failure::Usage(reason.to_owned()));
         }
         let hidden = Hidden::find(&mut source).await?;
         let omissions = Box::pin(self.omissions(&mut source, &target.cluster, &hidden)).await?;
@@ -367,8 +375,11 @@ impl Run<'_> {
         self.sync_topics().await?;
         // Read the group offsets before the records, so that the copy reaches every offset.
         let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
-        // `false` is OffsetFetch's `require_stable`.
-        let groups = selection.groups(&mut self.source, &mirrors, false).await?;
+        // Opened files then add the offsets of the commits that are about to be completed.
+        let is_stable = self.arguments.detach && self.is_from_files();
+        let groups = selection
+            .groups(&mut self.source, &mirrors, is_stable)
+            .await?;
         let share_groups = selection.share_groups(&mut self.source, &mirrors).await?;
         while !self.copy_to_end().await? {
             self.source.client.sleep(POLL_INTERVAL).await;

@@ -58,7 +58,23 @@ impl Run<'_> {
 
     pub(super) async fn make_writable(&mut self) -> Result<(), Failure> {
         let topics: Vec<String> = self.topics.keys().cloned().collect();
-        promote(&mut self.target, &topics, self.arguments.detach).await?;
+        let mut open = Vec::new();
+        let is_from_files = self.is_from_files();
+        if is_from_files {
+            open = Box::pin(self.open_transactions(&topics)).await?;
+            self.require_outcomes(&open)?;
+        }
+        promote(
+            &mut self.target,
+            &topics,
+            self.arguments.detach,
+            !is_from_files,
+        )
+        .await?;
+        if is_from_files {
+            Box::pin(self.complete_commits(&topics, &open)).await?;
+        }
+        abort_imported(&mut self.target, &topics).await?;
         self.topics
             .values_mut()
             .for_each(|topic| topic.is_promoted = true);
@@ -108,7 +124,9 @@ impl Mirror {
         let (earlier, state) = if self.dry_run {
             (BTreeMap::new(), "would-promote")
         } else {
-            (promote(target, &mirrors, false).await?, "promoted")
+            let earlier = promote(target, &mirrors, false, true).await?;
+            abort_imported(target, &mirrors).await?;
+            (earlier, "promoted")
         };
         let rows = mirrors.into_iter().map(|topic| MirrorRow {
             partitions: target.cluster.partitions_of(&topic).count(),
@@ -120,13 +138,13 @@ impl Mirror {
     }
 }
 
-/// Marks the topics as promoted, then aborts their open copied transactions. A promoted topic
-/// accepts no more copied batches, so none can open a transaction after the abort. Returns the
-/// states of those that were writable already.
+/// Marks the topics as promoted, and `warns` of their open copied transactions. Returns the states
+/// of those that were writable already.
 async fn promote(
     target: &mut ClusterClient,
     topics: &[String],
     detaches: bool,
+    warns: bool,
 ) -> Result<BTreeMap<String, &'static str>, Failure> {
     let (ends, mut earlier) = (read_ends(target).await, BTreeMap::new());
     for (name, configs) in target
@@ -163,6 +181,7 @@ async fn promote(
         set_configs(target, &name, &promoted).await?;
         for open in bounds
             .iter()
+            .filter(|_| warns)
             .filter_map(|(topic_partition, bounds)| open_transaction(topic_partition, bounds))
         {
             print_diagnostic(&format!(
@@ -171,6 +190,12 @@ async fn promote(
             ));
         }
     }
+    Ok(earlier)
+}
+
+/// Aborts the open copied transactions. A promoted topic accepts no more copied batches, so none
+/// can open a transaction afterwards.
+async fn abort_imported(target: &mut ClusterClient, topics: &[String]) -> Result<(), Failure> {
     // A Produce request with this tagged field makes Fencepost abort them.
     let mut abort = PartitionProduceData::default();
     abort.unknown_tagged_fields.insert(ABORT_TAG, Bytes::new());
@@ -180,5 +205,5 @@ async fn promote(
         .into_iter()
         .map(|topic_partition| (topic_partition, abort.clone()));
     all(target.produce(ACKS, &aborts.collect()).await)?;
-    Ok(earlier)
+    Ok(())
 }

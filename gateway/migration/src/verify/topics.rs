@@ -41,6 +41,9 @@ pub(super) async fn compare(
         .with_retries(async |it| configs::by_topic(it, &renamed).await)
         .await?;
     let ends = read_ends(&mut clusters.left).await;
+    let has_files = [&clusters.left, &clusters.right]
+        .iter()
+        .any(|it| it.cluster.id.ends_with(import::OPENED_SUFFIX));
     let mut pairs = Vec::new();
     for (topic, copy) in topics.iter().zip(&renamed) {
         let subject = &format!("topic {topic}");
@@ -78,7 +81,7 @@ pub(super) async fn compare(
         }
         let both = [&left[topic], &right[copy]];
         match both {
-            [Ok(left), Ok(right)] => compare_configs([left, right], subject, report),
+            [Ok(left), Ok(right)] => compare_configs([left, right], has_files, subject, report),
             [Err(reason), _] | [_, Err(reason)] => {
                 report.add(Level::Unknown, subject, "configs", reason.to_string());
             }
@@ -106,14 +109,15 @@ pub(super) async fn compare(
     Ok(pairs)
 }
 
-fn compare_configs(both: [&ConfigMap; 2], subject: &str, report: &mut Report) {
+/// The files of `fencepost open` lack the brokers' defaults, so `has_files` leaves those out.
+fn compare_configs(both: [&ConfigMap; 2], has_files: bool, subject: &str, report: &mut Report) {
     let overrides = both
         .into_iter()
         .flatten()
         .filter(|(_, config)| config.source == Source::Topic);
     let keys: BTreeSet<&str> = overrides
         .map(|(key, _)| key.as_str())
-        .chain(ESSENTIAL)
+        .chain(ESSENTIAL.into_iter().filter(|_| !has_files))
         .collect();
     // `import::CONFIGS` hold the state of `fencepost mirror`, so they are expected to differ.
     for key in keys

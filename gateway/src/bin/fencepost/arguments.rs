@@ -21,6 +21,7 @@ use crate::commands::demo::Demo;
 use crate::commands::doctor::Doctor;
 use crate::commands::fault::Fault;
 use crate::commands::health::Health;
+use crate::commands::open::Open;
 use crate::commands::proxy::Proxy;
 use crate::commands::store::Store;
 use crate::commands::txn::Txn;
@@ -83,6 +84,8 @@ pub(super) enum Command {
     Health(Health),
     /// Copy topics and group offsets from a Kafka cluster into Fencepost, at the same offsets
     Mirror(Mirror),
+    /// Serve Apache Kafka's log directories in place, read-only, with the console
+    Open(Open),
     /// Write records to a topic, one per line of input
     Produce(Produce),
     /// Relay clients to any Kafka cluster, to list what they do and to inject faults

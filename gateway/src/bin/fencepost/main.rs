@@ -52,6 +52,7 @@ fn main() -> ExitCode {
         Command::Doctor(doctor) => run_async(Box::pin(doctor.run())),
         Command::Group(group) => run_async(group.run()),
         Command::Health(health) => run_async(Box::pin(health.run())),
+        Command::Open(open) => output::finish(open.run()),
         Command::Produce(produce) => run_async(produce.run()),
         Command::Proxy(proxy) => output::finish(proxy.run()),
         Command::Store(store) => run_threaded(Box::pin(store.run())),

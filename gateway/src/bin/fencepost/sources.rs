@@ -100,7 +100,7 @@ pub(super) fn data_dir_or_default(flag: Option<PathBuf>) -> PathBuf {
 }
 
 /// Applies `--port`. Malformed listeners are left for the validation to report.
-fn move_first_listener(settings: &mut Settings, port: u16) -> Option<()> {
+pub(super) fn move_first_listener(settings: &mut Settings, port: u16) -> Option<()> {
     let list = |settings: &Settings, key| -> Vec<String> {
         let value = settings.get(key).value;
         value.split(',').map(|it| it.trim().to_owned()).collect()

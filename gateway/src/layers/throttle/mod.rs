@@ -49,7 +49,7 @@ struct Shared {
 impl Shared {
     /// `None` if no quota of this kind applies to the request's client.
     fn account(&self, kind: ByteRate, request: &AnyDecoded) -> Option<Account> {
-        let (view, context) = (self.security.node.security(), &request.context);
+        let (view, context) = (self.security.view(), &request.context);
         if !view.quotas.has(kind) {
             return None;
         }

@@ -104,6 +104,11 @@ impl KafkaNode {
         format!("127.0.0.1:{}", self.ports[0].number())
     }
 
+    /// Its log directory.
+    pub fn data_dir(&self) -> PathBuf {
+        self.dir.path().join("data")
+    }
+
     /// The process.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process

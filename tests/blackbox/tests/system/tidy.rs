@@ -224,6 +224,7 @@ fn things_appear_only_where_they_may() {
                 "gateway/tables/src/ledger.rs",
                 // What a person names on the command line.
                 "gateway/src/bin/fencepost/",
+                "gateway/src/opened/files.rs",
                 "gateway/commands/",
                 "gateway/migration/",
             ],

@@ -23,7 +23,7 @@ const WRAPPER: &str = r#"#!/bin/sh
 case "$*" in
     *" -b "*) ;;
     produce* | consume* | topic* | table*) set -- "$@" -b 127.0.0.1:9092 ;;
-    serve* | health*)
+    serve* | open* | health*)
         export FENCEPOST_LISTENERS=PLAINTEXT://127.0.0.1:9092 FENCEPOST_ADMIN_LISTEN=127.0.0.1:9644
 esac
 exec "$BINARY" "$@"
@@ -163,6 +163,15 @@ fn migration() {
         matches!(&failed[..], [only] if is_the_mistake(only)),
         "{failed:?}"
     );
+}
+
+#[test]
+#[ignore = "stage exactly-once: needs curl and jq"]
+fn open() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = repository().join("tests/fixtures/kafka-logs/kafka-4.4.tar.gz");
+    fs::copy(archive, dir.path().join("kafka-4.4.tar.gz")).unwrap();
+    assert_eq!(follow(&page("open"), dir.path()), [""; 0]);
 }
 
 #[test]

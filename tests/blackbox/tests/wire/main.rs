@@ -42,6 +42,7 @@ mod malformed;
 mod migration;
 mod names;
 mod offsets;
+mod opened;
 mod order;
 mod parked;
 mod pipeline;

@@ -11,6 +11,7 @@ pub(crate) mod doctor;
 pub(crate) mod fault;
 pub(crate) mod health;
 pub(crate) mod migration;
+pub(crate) mod open;
 pub(crate) mod proxy;
 mod service;
 pub(crate) mod store;

@@ -1,4 +1,4 @@
-//! What `console` and `proxy` share: the flags of the admin port, the log and the runtime.
+//! What `console`, `open` and `proxy` share: the flags of the admin port, the log and the runtime.
 
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use gateway::config::{Config, ConfigError, Origin, Settings};
 use gateway_commands::output::Failure;
 
 use crate::serve::{logging, start_runtime, token};
-use crate::sources::{environment, environment_settings, key_and_value};
+use crate::sources::{environment, environment_settings, key_and_value, move_first_listener};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct ServiceArgs {
@@ -36,6 +36,14 @@ impl ServiceArgs {
         &self,
         apply_flags: impl FnOnce(&mut Settings),
     ) -> Result<Config, ConfigError> {
+        self.configure_with_port(None, apply_flags)
+    }
+
+    pub(super) fn configure_with_port(
+        &self,
+        port: Option<u16>,
+        apply_flags: impl FnOnce(&mut Settings),
+    ) -> Result<Config, ConfigError> {
         let mut settings = environment_settings();
         for (key, value) in &self.overrides {
             settings.set(key, value, Origin::Flag("--override"));
@@ -48,6 +56,7 @@ impl ServiceArgs {
         }
         apply_flags(&mut settings);
         settings.complete(&environment().collect::<Vec<_>>());
+        port.and_then(|it| move_first_listener(&mut settings, it));
         if self.generate_admin_token {
             token::generate(&settings)?;
         }

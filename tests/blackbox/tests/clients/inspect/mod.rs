@@ -1,6 +1,7 @@
 //! `fencepost console` against Apache Kafka.
 
 mod cluster;
+mod opened;
 mod outcomes;
 mod secured;
 

@@ -15,7 +15,7 @@ mod partition_files;
 mod producers;
 pub(super) mod recover;
 mod scratch;
-mod shard;
+pub(super) mod shard;
 mod txn_outcomes;
 
 use std::collections::BTreeMap;

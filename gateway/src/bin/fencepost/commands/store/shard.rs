@@ -51,7 +51,7 @@ fn to_offline_log((head, ranges): (LogMetadata, Vec<BatchRange>)) -> OfflineLog 
     }
 }
 
-pub(super) fn parse_server(url: &str, archive: Option<&str>) -> Result<Server, Failure> {
+pub(crate) fn parse_server(url: &str, archive: Option<&str>) -> Result<Server, Failure> {
     let mut settings = Settings::default();
     settings.set("store", url, Origin::Flag("--store"));
     settings.set(

@@ -3,8 +3,10 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use blackbox::console::Console;
+use blackbox::gatewayproc::binary;
 use blackbox::http;
-use blackbox::migration::command;
+use blackbox::migration::{command, expect_text};
 use blackbox::process::output;
 use blackbox::raw::{RawClient, ops};
 use blackbox::servers::credentials;
@@ -104,6 +106,35 @@ fn the_bucket_alone_has_every_archived_record_also_after_a_restore() {
         "{error}"
     );
     assert!(world.export(name).is_err());
+}
+
+#[test]
+#[ignore = "stage stores: needs PostgreSQL and MinIO"]
+fn an_opened_backup_of_the_bucket_restores_a_deleted_topic() {
+    let it = Archived::new();
+    let mut world = World::new(&it);
+    write_history(&mut world, 0);
+    // The marker of the first transaction stays in the database, behind the second.
+    for (partition, commit) in PARTITIONS.into_iter().zip([true, false]) {
+        world.write(partition, Some(0), 0);
+        world.write(partition, Some(1), 0);
+        world.end(0, commit);
+    }
+    it.await_rows("batches", 4);
+    world.await_export(&world.committed);
+    world.stop();
+    it.bucket.copy_prefix(&it.setup.name, "backup").unwrap();
+    world.cluster.heal().unwrap();
+    world.broker().command("topic delete t", "").unwrap();
+    let opened = Console::open(&binary().unwrap(), &it.bucket.url("backup")).unwrap();
+    let to = world.broker().address();
+    let mirror = format!("mirror --from {} --to {to} --detach", opened.kafka);
+    expect_text(
+        0,
+        &mirror,
+        &["committed the transaction", "never committed"],
+    );
+    assert_eq!(world.read(), world.committed);
 }
 
 #[test]
