@@ -70,11 +70,12 @@ async fn every_kafka_key_is_read_or_reported_as_ignored() {
     }
     let target = Target::shared();
     let configs = describe(&mut target.connect().await, BROKER, "0").await;
-    // The string literals of the product, without its tables of keys.
+    // The string literals of a broker, without its tables of keys.
     let mut grep = Command::new("grep");
     grep.args([
         "-rhoE",
         "--exclude-dir=keys",
+        "--exclude-dir=opened",
         "--exclude=keys.rs",
         "--exclude=*tests.rs",
     ]);
