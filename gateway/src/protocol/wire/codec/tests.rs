@@ -62,7 +62,7 @@ fn unsupported_keys_and_versions_close_the_connection() {
 fn requests_decode_to_their_variant() {
     let mut rng = Rng(1);
     for (key, version) in supported_versions() {
-        let request = decode(key, version, body(key, version, &mut rng)).unwrap();
+        let request = AnyRequest::decode(key, version, body(key, version, &mut rng)).unwrap();
         assert_eq!(request.key(), key);
     }
 }
