@@ -175,6 +175,16 @@ async fn logs_that_never_advance_do_not_starve_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_extent_that_overlaps_the_first_read_is_not_behind_it() {
+    let store = store_on(MemoryVolume::new(), 128 << 20);
+    let backlog = (0..300).map(|n| (n % 3, 12_000));
+    let shared = (0..2400).map(|n| (3 + n % 2, 1000));
+    fill(&store, 5, &Vec::from_iter(backlog.chain(shared))).await;
+    let found = sizes(&store, &[(4, 0), (3, 1), (0, 0), (1, 0), (2, 0)]).await;
+    assert!(found[..2].iter().all(|it| *it > 900_000), "{found:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_batch_fails_only_its_own_log() {
     let volume = MemoryVolume::new();
     let store = store_on(volume.clone(), 16 << 10);

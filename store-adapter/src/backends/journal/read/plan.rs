@@ -32,7 +32,7 @@ pub(super) struct Cursor<'a> {
 pub(super) struct Limits {
     /// For all reads together.
     pub(super) max_bytes: usize,
-    /// Extents before this position get at most half of `max_bytes`.
+    /// Extents that end before this position get at most half of `max_bytes`.
     pub(super) lead_position: u64,
     /// Whether the first cursor gets its first extent, however large that is.
     pub(super) has_exemption: bool,
@@ -111,7 +111,7 @@ impl Plan {
             let rest = &cursor.extents[share.extents..];
             let extent = &rest[0];
             if share.extents > 0 || number > 0 || !limits.has_exemption {
-                let divisor = if position < limits.lead_position {
+                let divisor = if extent.end() <= limits.lead_position {
                     2
                 } else {
                     1
