@@ -56,6 +56,8 @@ impl Broker {
             }
             let mut jobs = self.jobs();
             if jobs.is_empty() {
+                // A later move does not pay for the last step of a cancelled one.
+                last_bytes = 0;
                 opened.clear();
                 self.moves.setbacks.lock().clear();
             }

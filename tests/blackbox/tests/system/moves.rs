@@ -25,7 +25,10 @@ struct Grown {
 
 impl Grown {
     fn new(server: Option<Arc<Server>>, third: Option<&PathBuf>) -> Self {
-        let overrides = ["journal.reserved.bytes=0"].map(str::to_owned).into();
+        // Archived records would move without a copy.
+        let overrides = ["journal.reserved.bytes=0", "log.local.retention.ms=3600000"];
+        let overrides = overrides[..=usize::from(server.is_some())].iter();
+        let overrides = overrides.map(|it| (*it).to_owned()).collect();
         let options = GatewayOptions {
             overrides,
             server,
@@ -145,6 +148,13 @@ fn moves_survive_a_kill_and_a_deletion(server: Option<&Arc<Server>>, has_sql: bo
         .and_then(|()| it.cluster.await_balance())
         .unwrap();
     it.start_slowly();
+    if let Some(archive) = server.and_then(|it| it.archive.get()) {
+        let before = archive.objects(&name).unwrap().len();
+        it.run("topic alter t -s local.retention.ms=1", "");
+        eventually("the rest is archived", || {
+            archive.objects(&name).unwrap().len() > before
+        });
+    }
     for (partition, before) in [(0, 5), (1, 1), (2, 1)] {
         it.run(
             &format!("topic delete-records t --partition {partition} --before {before}"),
