@@ -86,21 +86,16 @@ const TESTS: &[&str] = &[
     "test_admin::test_describe_topic_partitions_pagination",
     "test_admin::test_list_partition_offsets",
     "test_admin::test_describe_log_dirs",
+    "test_admin::test_alter_replica_log_dirs",
     "test_admin::test_list_config_resources",
     "test_admin::test_create_describe_delete_acls",
     "test_admin::test_describe_metadata_quorum",
 ];
 
-const SKIPPED: &[(&str, &str)] = &[
-    (
-        "test_consumer::test_kafka_consumer_offsets_for_time_old",
-        "skips itself: applies only to Kafka versions before 0.10.1",
-    ),
-    (
-        "test_admin::test_alter_replica_log_dirs",
-        "AlterReplicaLogDirs (34) is not supported: Fencepost has one data directory",
-    ),
-];
+const SKIPPED: &[(&str, &str)] = &[(
+    "test_consumer::test_kafka_consumer_offsets_for_time_old",
+    "skips itself: applies only to Kafka versions before 0.10.1",
+)];
 
 #[allow(clippy::print_stdout, reason = "for the test log")]
 fn run() -> anyhow::Result<Outcome> {
