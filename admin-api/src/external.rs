@@ -7,6 +7,7 @@ use axum::response::Response;
 
 use crate::app::App;
 use crate::problem::Problem;
+use crate::views::TxnViews;
 
 /// The routes that work while the cluster cannot be read.
 const INDEPENDENT: [&str; 3] = ["/api/v1/health", "/api/v1/audit", "/openapi.json"];
@@ -29,6 +30,11 @@ fn needs_broker(path: &str) -> bool {
     }
 }
 
+/// Whether these are the views of `fencepost open`.
+pub(crate) fn is_opened(views: &dyn TxnViews) -> bool {
+    views.external().is_some_and(|it| it.status().is_opened)
+}
+
 pub(crate) async fn guard(
     State(app): State<App>,
     request: Request,
@@ -45,9 +51,11 @@ pub(crate) async fn guard(
         return Ok(next.run(request).await);
     };
     if is_action && !cluster.allows_actions() {
-        return Err(Problem::forbidden(
-            "this console is read-only; start it with --allow-actions",
-        ));
+        return Err(Problem::forbidden(if cluster.status().is_opened {
+            "opened files are read-only"
+        } else {
+            "this console is read-only; start it with --allow-actions"
+        }));
     }
     if needs_broker(route) {
         return Err(Problem::unsupported(

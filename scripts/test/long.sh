@@ -169,7 +169,7 @@ stage_resources() {
 # Apache Kafka's tools against Fencepost, and the wire tests against Apache Kafka.
 stage_kafka() {
     local version
-    scripts/setup-clients.sh packages java
+    scripts/setup-clients.sh packages toolchains python java go
     FENCEPOST_WIRE_TXN_VERSION=1 wire 3 --ignored txn_apis::
     FENCEPOST_WIRE_TARGET=kafka wire 8 frames:: bodies:: records:: errors:: groups:: offsets:: \
         broker_configs:: compression:: admin_tools:: configs:: security:: share:: quotas:: \

@@ -1,6 +1,7 @@
 //! The extractor that every console page takes. It holds the page's parameters, and calls the JSON
 //! API in process on behalf of the browser.
 
+use maud::{Markup, html};
 use std::collections::BTreeMap;
 
 use axum::body::{Body, to_bytes};
@@ -122,6 +123,16 @@ impl PageRequest {
 
     pub(super) fn allows_actions(&self) -> bool {
         (self.console.app.gateway.external()).is_none_or(ExternalViews::allows_actions)
+    }
+
+    /// Why there are no actions.
+    pub(super) fn read_only_note(&self) -> Markup {
+        html! {
+            "Read-only."
+            @if !crate::external::is_opened(&*self.console.app.gateway) {
+                " Actions need " code.nowrap { "--allow-actions" } "."
+            }
+        }
     }
 
     pub(super) fn is_get(&self) -> bool {

@@ -164,6 +164,10 @@ pub(crate) fn remedies(
 ) -> Vec<Remedy> {
     let is_external = views.external().is_some();
     match status {
+        _ if crate::external::is_opened(views) => vec![Remedy::text_only(
+            "These files never change. If their cluster still runs, explain the transaction there. \
+             An import with fencepost mirror --detach ends it in the copy.",
+        )],
         Standing::Ongoing if txn.outcome.is_some_and(TxnOutcome::is_committed) => {
             vec![Remedy::text_only(
                 "Let the producer commit. Its marker also decides the records of an earlier \

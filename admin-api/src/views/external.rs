@@ -81,6 +81,9 @@ pub struct PollStatus {
     pub unavailable: Vec<String>,
     /// The cluster's ID.
     pub cluster_id: String,
+    /// Whether the cluster is `fencepost open`, whose files never change.
+    #[doc(hidden)]
+    pub is_opened: bool,
     /// Each broker's address and the number of partitions that it leads, by ID.
     pub brokers: BTreeMap<i32, (String, usize)>,
     /// The brokers that did not respond, and why.

@@ -156,8 +156,11 @@ impl Connection {
         let address = &self.address;
         let unsupported = || {
             let name = ApiKey::try_from(key).map_or("API".to_owned(), |api| format!("{api:?}"));
+            let has = |api: ApiKey| self.versions.contains_key(&(api as i16));
+            let is_opened = has(ApiKey::OffsetFetch) && !has(ApiKey::OffsetCommit);
+            let hint = if is_opened { "; it is read-only" } else { "" };
             ClientError::NotFound(format!(
-                "{address} supports no compatible version of {name} (key {key})"
+                "{address} supports no compatible version of {name} (key {key}){hint}"
             ))
         };
         let (min, max) = self.versions.get(&key).ok_or_else(unsupported)?;

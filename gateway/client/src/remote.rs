@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use gateway_formats::guard::UNKNOWN_TAGS_MAX;
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
@@ -183,7 +184,12 @@ impl ClusterClient {
             for (tp, reason) in routes.leaderless {
                 if cluster.topics.contains_key(&tp.topic) {
                     let leaderless = check(LEADER_NOT_AVAILABLE, || reason.to_string()).err();
-                    retriable.extend(leaderless.map(|it| (tp.clone(), Err(it))));
+                    let destination = if cluster.is_opened() {
+                        &mut outcomes
+                    } else {
+                        &mut retriable
+                    };
+                    destination.extend(leaderless.map(|it| (tp.clone(), Err(it))));
                 } else {
                     // It has been deleted.
                     let unknown = check(UNKNOWN_TOPIC, || format!("topic {}", tp.topic)).err();
@@ -211,7 +217,9 @@ impl ClusterClient {
                     let context = || format!("{tp} on {leader}");
                     let outcome =
                         check_with_message(code, message.as_ref(), context).map(|()| value);
-                    let destination = if is_retriable(code) {
+                    let is_lost =
+                        cluster.is_opened() && code == ResponseError::CorruptMessage.code();
+                    let destination = if is_retriable(code) && !is_lost {
                         &mut retriable
                     } else {
                         &mut outcomes

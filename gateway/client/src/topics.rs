@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use gateway_formats::import::OPENED_SUFFIX;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{BrokerId, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -79,6 +80,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Whether it is `fencepost open`, whose files never change.
+    pub fn is_opened(&self) -> bool {
+        self.id.ends_with(OPENED_SUFFIX)
+    }
+
     /// Requests the brokers, and the partitions of `topics` (of all topics, for `None`).
     ///
     /// # Errors

@@ -78,6 +78,9 @@ pub(super) async fn users(client: &mut Client) -> Vec<(Level, String)> {
 
 /// Compares every config that takes effect on Fencepost.
 pub(super) fn broker_configs(fencepost: &dyn Broker, source: &ConfigMap) -> Vec<(Level, String)> {
+    if source.is_empty() {
+        return unchecked("broker configs", &"the source reports none");
+    }
     let keys = fencepost.config_keys().into_iter();
     let differing = keys.filter_map(|key| {
         let name = key.name;

@@ -10,7 +10,7 @@ use gateway_commands::output::Failure;
 use super::assess::{Findings, METADATA_LIMIT, add};
 use super::group_configs::{DEAD_LETTER_TOPIC, own_value};
 use super::report::{Level, Report};
-use super::select::{self, GroupOffsets, Selection, share_notes};
+use super::select::{GroupOffsets, Selection, share_notes};
 use crate::broker::Broker;
 
 pub(super) async fn assess(
@@ -31,7 +31,7 @@ pub(super) async fn assess(
             || !selection.has_topic_patterns()
     };
     report.leave_out(selection.omitted_groups(source, &matters).await?);
-    for listing in select::list(source).await? {
+    for listing in selection.listed(source).await? {
         let (name, kind) = (&listing.group, listing.kind.to_ascii_lowercase());
         let (offsets, starts) = (with_offsets.get(name), share_groups.get(name));
         if !selection.has_group(name) || !matters(name) {
@@ -39,6 +39,10 @@ pub(super) async fn assess(
         }
         let findings = match (kind.as_str(), offsets) {
             ("" | "classic" | "consumer", Some(Err(reason))) => Err(reason.clone()),
+            _ if source.cluster.is_opened() => Ok(vec![(
+                Level::Note,
+                "opened files do not show the protocol; assess the running cluster".to_owned(),
+            )]),
             ("" | "classic", _) => Ok(vec![supported("classic")]),
             ("consumer", _) => assignor(source, name, &kind, &["uniform", "range"]).await,
             ("share", _) => assignor(source, name, &kind, &["simple"]).await,

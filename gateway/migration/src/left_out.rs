@@ -207,7 +207,7 @@ impl Selection {
                 ..Omission::all(Reason::Hidden, kind, detail)
             });
         }
-        omissions.extend(unlisted_groups(cluster).filter(|_| !self.has_no_groups()));
+        omissions.extend(unlisted_groups(cluster).filter(|_| !self.skips_groups(cluster)));
         omissions
     }
 

@@ -82,5 +82,14 @@ pub(super) fn portable(fencepost: &dyn Broker, source: &ConfigMap) -> PortableCo
         *reason =
             format!("{reason}. The target's default could delete records, so set it on the source");
     }
+    if value(source, REQUIRED[0]).is_none() {
+        let hint = "; `fencepost open` takes the default of server.properties, such as --override \
+                    log.cleanup.policy=delete";
+        result
+            .blockers
+            .last_mut()
+            .into_iter()
+            .for_each(|it| it.push_str(hint));
+    }
     result
 }

@@ -8,7 +8,6 @@ use gateway_client::remote::ClusterClient;
 use gateway_client::topics::{Cluster, INTERNAL_TOPICS, PartitionId};
 use gateway_client::{configs, share_groups};
 use gateway_commands::output::Failure;
-use gateway_formats::import::OPENED_SUFFIX;
 use regex_automata::meta::Regex;
 
 use super::pluralize;
@@ -181,16 +180,17 @@ impl Selection {
         self.topics.is_some()
     }
 
-    pub(super) fn has_no_groups(&self) -> bool {
-        self.groups.as_ref().is_some_and(|it| it.0.is_empty())
+    /// Whether the groups are not even listed. Opened files may lack a coordinator for good.
+    pub(super) fn skips_groups(&self, cluster: &Cluster) -> bool {
+        cluster.is_opened() && self.groups.as_ref().is_some_and(|it| it.0.is_empty())
     }
 
-    /// All groups. Opened files may lack a coordinator for good, so they are asked only if needed.
+    /// All groups, unless they are skipped.
     pub(super) async fn listed(
         &self,
         remote: &mut ClusterClient,
     ) -> Result<Vec<GroupListing>, Failure> {
-        if self.has_no_groups() && remote.cluster.id.ends_with(OPENED_SUFFIX) {
+        if self.skips_groups(&remote.cluster) {
             return Ok(Vec::new());
         }
         list(remote).await

@@ -16,7 +16,7 @@ use crate::client::security::Security as ClientSecurity;
 use crate::config::admin::ANONYMOUS_ACCESS;
 use crate::config::security::{ListenerSecurity, SecurityConfig};
 use crate::config::{Config, Origin, Settings};
-use crate::metrics::{LogLimit, Metrics, Sources};
+use crate::metrics::{Metrics, Sources};
 use crate::net::server::Server;
 use crate::opened::Service;
 pub use crate::opened::{Opened, Options, parse_anything};
@@ -124,7 +124,7 @@ pub async fn start(
         opened,
         addresses,
         budget,
-        log_limit: LogLimit::default(),
+        reported: parking_lot::Mutex::default(),
     });
     let stack = compose_reader(&service, &security, &metrics);
     let guards = (&stack, None, Some(security));

@@ -21,10 +21,10 @@ use crate::handlers::error_code;
 use crate::partition::{Isolation, ListedOffset, Partition};
 use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
-const MAX_TIMESTAMP: i64 = -3;
-const EARLIEST_LOCAL: i64 = -4;
+pub(crate) const LATEST: i64 = -1;
+pub(crate) const EARLIEST: i64 = -2;
+pub(crate) const MAX_TIMESTAMP: i64 = -3;
+pub(crate) const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 
 pub(crate) fn handle(

@@ -27,6 +27,7 @@ pub(super) struct Segment {
 #[derive(Debug, Clone)]
 pub(super) struct Replica {
     pub(super) dir: PathBuf,
+    pub(super) broker: Option<i32>,
     pub(super) topic_id: Option<Uuid>,
     /// In order, a swap file first.
     pub(super) segments: Vec<Segment>,
@@ -51,7 +52,7 @@ pub(super) struct Layout {
     /// The high watermarks of replicas that are gone or unreadable.
     orphans: BTreeMap<PartitionId, i64>,
     /// The directory of each broker's replica.
-    owned: BTreeMap<(String, PartitionId), PathBuf>,
+    owned: BTreeMap<(i32, PartitionId), PathBuf>,
 }
 
 fn has_segments(dir: &Path) -> bool {
@@ -118,6 +119,7 @@ fn list_replica(dir: PathBuf) -> Result<Replica, FileError> {
         snapshot,
         producers,
         has_swapped: names.iter().any(|it| it.contains(".swap")),
+        broker: None,
         start: None,
         high_watermark: None,
         was_cleaned: false,
@@ -179,6 +181,7 @@ impl Layout {
         let properties = files::read_small(&dir.join("meta.properties"))?;
         let property = |key| parse::property(properties.as_ref()?, key);
         let broker = property("node.id").or_else(|| property("broker.id"));
+        let broker = broker.and_then(|it| it.parse().ok());
         if let Some(id) = property("cluster.id")
             && let Some(other) = self.cluster_id.replace(id.clone()).filter(|it| *it != id)
         {
@@ -194,7 +197,7 @@ impl Layout {
                 let reason = "Kafka was deleting, moving or disowning it";
                 (self.warnings).push(format!("left out {}: {reason}", path.display()));
             } else if let Some(id) = parse::partition(&name).filter(|_| !path.is_file()) {
-                let key = broker.clone().map(|it| (it, id.clone()));
+                let key = broker.map(|it| (it, id.clone()));
                 if let Some(other) = key.and_then(|it| self.owned.insert(it, dir.clone())) {
                     let other = other.display();
                     let reason = format!("{other} has the same broker's {id}; open only one copy");
@@ -203,6 +206,7 @@ impl Layout {
                 let replicas = self.replicas.entry(id.clone()).or_default();
                 match list_replica(path) {
                     Ok(replica) => replicas.push(Replica {
+                        broker,
                         start: starts.get(&id).copied(),
                         high_watermark: high_watermarks.remove(&id),
                         was_cleaned: cleaned.contains_key(&id),

@@ -1,7 +1,8 @@
-//! Replays KRaft's metadata log for the topics and their configs. Its other records, which hold
-//! secrets, are skipped.
+//! Replays KRaft's metadata log for the topics, their configs and their in-sync replicas. Its other
+//! records, which hold secrets, are skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use bytes::Buf as _;
 use gateway_client::compact;
@@ -19,12 +20,15 @@ use crate::handlers::shared::config_resource::{BROKER, TOPIC};
 const TOPIC_RECORD: usize = 2;
 const PARTITION_RECORD: usize = 3;
 const CONFIG_RECORD: usize = 4;
+const PARTITION_CHANGE_RECORD: usize = 5;
 const REMOVE_TOPIC_RECORD: usize = 9;
 const BEGIN_RECORD: usize = 23;
 const END_RECORD: usize = 24;
 const ABORT_RECORD: usize = 25;
+/// The lowest tag of a change.
+const ISR_TAG: usize = 0;
 /// The topic configs that decide what a copy keeps and accepts, by their brokers' defaults.
-const INHERITED: [(&str, &str); 3] = [
+pub(super) const INHERITED: [(&str, &str); 3] = [
     ("log.cleanup.policy", "cleanup.policy"),
     ("log.message.timestamp.type", "message.timestamp.type"),
     ("message.max.bytes", "max.message.bytes"),
@@ -33,7 +37,8 @@ const INHERITED: [(&str, &str); 3] = [
 #[derive(Debug, Clone, Default)]
 pub(super) struct Described {
     pub(super) id: Uuid,
-    pub(super) partitions: i32,
+    /// The in-sync replicas of each partition.
+    pub(super) partitions: BTreeMap<i32, Vec<i32>>,
     pub(super) configs: BTreeMap<String, String>,
     pub(super) was_compacted: bool,
 }
@@ -53,9 +58,36 @@ fn uuid(bytes: &mut &[u8]) -> Option<Uuid> {
     bytes.try_get_u128().ok().map(Uuid::from_u128)
 }
 
+fn brokers(bytes: &mut &[u8]) -> Option<Vec<i32>> {
+    let len = compact::count(bytes)?.checked_mul(4)?;
+    let ids = bytes.split_off(..len)?.chunks_exact(4);
+    Some(ids.map(|mut it| it.get_i32()).collect())
+}
+
 impl Metadata {
+    /// Reads the copy that reaches furthest, and returns its directory too.
+    pub(super) fn newest(
+        copies: Vec<Replica>,
+        warnings: &mut Vec<String>,
+    ) -> Result<(Self, PathBuf), String> {
+        let mut readable = Vec::new();
+        let mut cause = "no copy has a segment".to_owned();
+        for copy in copies {
+            match Self::read(&copy) {
+                Ok((metadata, reached)) => readable.push((reached, (metadata, copy.dir))),
+                Err(error) => {
+                    warnings.push(format!("left out {}: {error}", copy.dir.display()));
+                    cause = error.to_string();
+                }
+            }
+        }
+        let newest = readable.into_iter().max_by_key(|it| it.0);
+        let advice = "pass --ignore-metadata to do without topic configs and partition counts";
+        (newest.map(|it| it.1)).ok_or_else(|| format!("the metadata log: {cause}; {advice}"))
+    }
+
     /// Returns the state, and the offset that it has reached.
-    pub(super) fn read(replica: &Replica) -> Result<(Self, i64), ReplayError> {
+    fn read(replica: &Replica) -> Result<(Self, i64), ReplayError> {
         let mut metadata = Self::default();
         let mut from = 0;
         if let Some(snapshot) = &replica.snapshot {
@@ -77,7 +109,11 @@ impl Metadata {
         let first = replica.segments.partition_point(|it| it.base <= from);
         let missing = || FileError::new(&replica.dir, format!("no file has offset {from}"));
         let segments = &replica.segments[first.checked_sub(1).ok_or_else(missing)?..];
-        let log = scan(replica, segments, Rules::default());
+        let rules = Rules {
+            allows_late_start: true,
+            ..Rules::default()
+        };
+        let log = scan(replica, segments, rules);
         log.replay(from, |header, batch| {
             metadata.apply_batch(header, batch, from)
         })?;
@@ -97,9 +133,32 @@ impl Metadata {
         })
     }
 
-    /// A broker's outrank the cluster's.
-    pub(super) fn defaults(&self) -> BTreeMap<String, String> {
-        self.defaults.values().flat_map(Clone::clone).collect()
+    /// The cluster's dynamic defaults. A key is `None` if some broker has another value.
+    pub(super) fn defaults(&self) -> BTreeMap<&str, Option<&str>> {
+        let mut all = BTreeMap::new();
+        for (broker, configs) in &self.defaults {
+            for (key, value) in configs {
+                let agreed = all
+                    .entry(&**key)
+                    .or_insert(broker.is_empty().then_some(&**value));
+                agreed.take_if(|it| it != value);
+            }
+        }
+        all
+    }
+
+    fn apply_partition(&mut self, bytes: &mut &[u8], is_change: bool) -> Option<()> {
+        let index = (bytes.try_get_i32().ok()).filter(|it| (0..PARTITIONS_MAX).contains(it))?;
+        let topic = self.topics.get_mut(self.names.get(&uuid(bytes)?)?)?;
+        if !is_change {
+            let _replicas = brokers(bytes)?;
+        } else if compact::varint(bytes)? > 0 && compact::varint(bytes)? == ISR_TAG {
+            let _len = compact::varint(bytes)?;
+        } else {
+            return Some(());
+        }
+        topic.partitions.insert(index, brokers(bytes)?);
+        Some(())
     }
 
     fn apply_config(&mut self, bytes: &mut &[u8]) -> Option<()> {
@@ -132,11 +191,8 @@ impl Metadata {
                 self.topics.entry(name.clone()).or_default().id = id;
                 self.names.insert(id, name);
             }
-            PARTITION_RECORD => {
-                let index = bytes.try_get_i32().ok().filter(|it| *it < PARTITIONS_MAX)?;
-                let topic = self.topics.get_mut(self.names.get(&uuid(bytes)?)?)?;
-                topic.partitions = topic.partitions.max(index + 1);
-            }
+            PARTITION_RECORD => self.apply_partition(bytes, false)?,
+            PARTITION_CHANGE_RECORD => self.apply_partition(bytes, true)?,
             CONFIG_RECORD => self.apply_config(bytes)?,
             REMOVE_TOPIC_RECORD => {
                 let id = uuid(bytes)?;

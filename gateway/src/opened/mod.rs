@@ -36,14 +36,16 @@ use uuid::Uuid;
 pub(crate) use self::handlers::Service;
 use self::layout::{Layout, METADATA_TOPIC};
 use self::log::Log;
-use self::metadata::Metadata;
+use self::metadata::{INHERITED, Metadata};
 use self::partition::Partition;
 use self::slots::{GroupSlot, Slot, Slots, TxnSlot};
 use self::topics::Topic;
+use crate::config::Settings;
 
 /// What to open, and what the files do not say.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "flags")]
 pub struct Options {
     /// Log directories, or directories above them.
     pub dirs: Vec<PathBuf>,
@@ -53,9 +55,25 @@ pub struct Options {
     pub allows_gaps: bool,
     /// Whether each partition ends at its saved high watermark.
     pub stops_at_high_watermark: bool,
+    /// Whether missing first segments count as deleted.
+    pub allows_late_start: bool,
+    /// Whether the metadata log is left out.
+    pub ignores_metadata: bool,
+    /// Whether every topic has unlimited retention.
+    pub ignores_retention: bool,
+    /// The brokers' static defaults, as topic configs.
+    defaults: BTreeMap<String, String>,
 }
 
 impl Options {
+    /// Takes the brokers' static defaults from those that are given.
+    pub fn inherit(&mut self, settings: &Settings) {
+        let given = INHERITED.iter().filter_map(|(broker_key, key)| {
+            Some(((*key).to_owned(), settings.given(broker_key)?.value.clone()))
+        });
+        self.defaults = given.collect();
+    }
+
     fn partition_count(&self, topic: &str) -> Option<i32> {
         Some(self.partitions.iter().rfind(|it| it.0 == topic)?.1)
     }
@@ -102,22 +120,11 @@ impl Opened {
     /// Reads no records, except those of the metadata log. It blocks.
     pub fn new(options: &Options) -> Result<Self, String> {
         let mut layout = Layout::read(&options.dirs).map_err(|it| it.to_string())?;
-        let is_metadata = |id: &PartitionId, _: &mut _| id.topic == METADATA_TOPIC;
-        let mut copies = Vec::new();
-        for replica in layout
-            .replicas
-            .extract_if(.., is_metadata)
-            .flat_map(|it| it.1)
-        {
-            match Metadata::read(&replica) {
-                Ok((metadata, reached)) => copies.push((reached, metadata, replica.dir)),
-                Err(error) => {
-                    (layout.warnings).push(format!("left out {}: {error}", replica.dir.display()));
-                }
-            }
-        }
-        let newest = copies.into_iter().max_by_key(|it| it.0);
-        let (metadata, metadata_dir) = newest.map(|it| (it.1, it.2)).unzip();
+        let copies = layout.replicas.remove(&PartitionId::new(METADATA_TOPIC, 0));
+        layout.replicas.retain(|id, _| id.topic != METADATA_TOPIC);
+        let newest = (copies.filter(|_| !options.ignores_metadata))
+            .map(|it| Metadata::newest(it, &mut layout.warnings));
+        let (metadata, metadata_dir) = newest.transpose()?.unzip();
         let mut warnings = layout.warnings;
         let topics = topics::assemble(layout.replicas, metadata.as_ref(), options, &mut warnings);
         if let Some((name, _)) = (options.partitions.iter()).find(|it| !topics.contains_key(&it.0))
@@ -159,15 +166,14 @@ impl Opened {
         })
     }
 
+    fn partition(&self, topic: &str, index: i32) -> Option<&Partition> {
+        (self.topics.get(topic)?.partitions).get(usize::try_from(index).ok()?)
+    }
+
     /// It blocks.
     fn log(&self, topic: &str, index: i32) -> Result<&Log, ResponseError> {
-        let find = || {
-            self.topics
-                .get(topic)?
-                .partitions
-                .get(usize::try_from(index).ok()?)
-        };
-        let partition = find().ok_or(ResponseError::UnknownTopicOrPartition)?;
+        let partition = self.partition(topic, index);
+        let partition = partition.ok_or(ResponseError::UnknownTopicOrPartition)?;
         partition.log().ok_or(ResponseError::NotLeaderOrFollower)
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use coordinator::machine::txn::{TxnEntry, TxnState};
 use gateway_client::topics::PartitionId;
+use gateway_client::transactions::TXN_TOPIC;
 use gateway_formats::import::Outcome;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
@@ -69,7 +70,8 @@ impl Opened {
     /// It blocks, at first until every partition is scanned.
     pub(super) fn outcome(&self, partition: &PartitionId, producer: ProducerId) -> Outcome {
         let find = || {
-            let log = self.log(&partition.topic, partition.partition).ok()?;
+            let found = self.partition(&partition.topic, partition.partition);
+            let log = found.filter(|it| !it.is_stale)?.log()?;
             let epoch = log.producers.producer(producer)?.epoch;
             let marker_ms = log.last_markers.get(&producer).copied();
             Some(decide(
@@ -88,7 +90,13 @@ impl Opened {
             if self.partitions().any(|it| it.1.rules.stop_at.is_some()) {
                 return BTreeMap::new();
             }
-            let txns = self.txn_slots().flatten().flat_map(|it| it.0.values());
+            let partitions = self
+                .topics
+                .get(TXN_TOPIC)
+                .into_iter()
+                .flat_map(|it| &it.partitions);
+            let slots = self.txn_slots().zip(partitions).filter(|it| !it.1.is_stale);
+            let txns = slots.filter_map(|it| it.0).flat_map(|it| it.0.values());
             let txns = txns.filter(|it| !it.entry.partitions.is_empty());
             let known = |it: &Txn| Known {
                 txn: it.clone(),

@@ -11,6 +11,8 @@ use super::scan::{Rules, scan};
 pub(super) struct Partition {
     pub(super) replicas: Vec<Replica>,
     pub(super) rules: Rules,
+    /// Whether no replica was in sync, so that it may lack acknowledged records.
+    pub(super) is_stale: bool,
     log: OnceLock<Option<Box<Log>>>,
 }
 
@@ -24,7 +26,7 @@ impl Partition {
         Self {
             replicas,
             rules,
-            log: OnceLock::new(),
+            ..Self::default()
         }
     }
 
@@ -70,6 +72,7 @@ impl Partition {
         let rank = |it: &Replica| {
             let last = it.segments.iter().rposition(|it| it.file.len > 0);
             let rules = Rules {
+                allows_late_start: true,
                 stop_at: None,
                 ..self.rules
             };

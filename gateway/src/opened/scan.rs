@@ -21,6 +21,8 @@ const SPAN_BYTES: u64 = 256 << 10;
 pub(super) struct Rules {
     /// Whether compaction may have removed batches. Otherwise a gap is damage.
     pub(super) allows_gaps: bool,
+    /// Whether the first segments may be gone although the leader epochs begin earlier.
+    pub(super) allows_late_start: bool,
     /// The batches from this offset on are left out.
     pub(super) stop_at: Option<i64>,
 }
@@ -56,13 +58,21 @@ fn is_cut(segment: &Segment, end: i64) -> bool {
     parse::last_indexed(segment.base, &offsets, &aborts) >= Some(end)
 }
 
+/// Kafka trims its leader epochs whenever a log's start advances.
+fn epochs_start(replica: &Replica) -> Option<i64> {
+    let epochs = files::read_small(&replica.dir.join("leader-epoch-checkpoint")).ok()??;
+    Some(parse::first_epoch_start(&epochs)?.max(replica.start.unwrap_or(0)))
+}
+
 /// Scans `segments`, which are the replica's, or its last ones.
 pub(super) fn scan(replica: &Replica, segments: &[Segment], rules: Rules) -> Log {
     let base = segments.first().map_or(0, |it| it.base);
     let first = (replica.lost_segments.first()).map_or(base, |it| base.min(*it));
-    let start = first.max(replica.start.unwrap_or(0));
+    let earlier = epochs_start(replica).filter(|it| *it < first && !rules.allows_late_start);
+    let end = earlier.unwrap_or(first);
+    let start = end.max(replica.start.unwrap_or(0));
     let log = Log {
-        end: first,
+        end,
         ..Log::new(&replica.dir, start, initial_producers(replica, base))
     };
     let mut scan = Scan {
@@ -72,6 +82,9 @@ pub(super) fn scan(replica: &Replica, segments: &[Segment], rules: Rules) -> Log
         has_swapped: replica.has_swapped,
         high_watermark: replica.high_watermark,
     };
+    let reason = "the leader epochs have them, but no segment; if they are in tiered storage or \
+                  not needed, pass --allow-late-start";
+    scan.lose(first, FileError::new(&replica.dir, reason));
     let mut replaced_below = 0;
     for (index, segment) in segments.iter().enumerate() {
         if scan.is_done() || (!segment.is_swap && segment.base < replaced_below) {

@@ -135,6 +135,15 @@ impl GroupSlot {
         with_offsets.chain(described).collect()
     }
 
+    /// That of one of its [groups](Self::groups).
+    pub(super) fn protocol(&self, group: &str) -> Option<&str> {
+        let keys = (group.to_owned(), i16::MIN)..=(group.to_owned(), i16::MAX);
+        let mut all = self.staged.values().chain([&self.committed]);
+        let has_offsets = all.any(|it| it.get(group).is_some_and(|it| !it.is_empty()));
+        let described = self.protocols.range(keys).next_back();
+        described.map(|it| &**it.1).or(has_offsets.then_some(""))
+    }
+
     fn apply_record(&mut self, header: &BatchHeader, at: i64, record: &Record<'_>) -> Option<()> {
         let mut key = record.key?;
         match (offset_key(key), record.value) {

@@ -4,11 +4,9 @@ use admin_api::views::OFFSETS_TOPIC;
 use gateway_formats::import::Outcome;
 
 use super::Opened;
-use super::files::read_small;
-use super::parse::first_epoch_start;
 use super::partition::Partition;
 use super::slots::SHARE;
-use super::topics::is_internal;
+use super::topics::{POLICY, is_internal};
 
 /// The most lines of one kind.
 const LINES_MAX: usize = 50;
@@ -40,10 +38,11 @@ impl Opened {
         }
         warn_of(self.warnings.iter().cloned());
         let cleaned = (self.topics.iter()).filter(|it| it.1.was_cleaned && !is_internal(it.0));
-        let cleaned = cleaned.filter(|it| !it.1.configs.contains_key("cleanup.policy"));
+        let cleaned = cleaned.filter(|it| !it.1.configs.contains_key(POLICY));
         warn_of(cleaned.map(|it| {
             format!(
-                "{} was compacted, but no file has its cleanup.policy, so a copy keeps everything",
+                "{} was compacted, but no file has its {POLICY}; pass --override \
+                 log.cleanup.policy=compact if server.properties has that",
                 it.0
             )
         }));
@@ -56,6 +55,8 @@ impl Opened {
                 "{missing} of {count} partitions of {name} are unavailable, such as {name}-{first}"
             ))
         }));
+        let stale = self.partitions().filter(|it| it.1.is_stale);
+        warn_of(stale.map(|it| format!("no replica of {} was in sync; it may lack records", it.0)));
         let partitions = self.partitions().filter(|it| !it.1.is_missing());
         let partitions = partitions.count();
         let topics = self.topics.len();
@@ -88,15 +89,6 @@ impl Opened {
             Some(format!(
                 "{id} ends at offset {} with a torn tail: {cause}",
                 log.end
-            ))
-        }));
-        warn_of(logs().filter_map(|(id, _, log)| {
-            let epochs = read_small(&log.dir.join("leader-epoch-checkpoint")).ok()??;
-            let earlier = first_epoch_start(&epochs).filter(|it| *it < log.start)?;
-            Some(format!(
-                "{id} starts at offset {}, but its leader epochs at {earlier}; its first segments \
-                 may be missing, or in tiered storage",
-                log.start
             ))
         }));
         let unsure = logs()

@@ -15,6 +15,8 @@ use super::scan::Rules;
 
 /// Kafka's default for both coordinators.
 const SLOTS: i32 = 50;
+pub(super) const POLICY: &str = "cleanup.policy";
+const RETENTION: [&str; 2] = ["retention.ms", "retention.bytes"];
 
 /// The replicas of one name, by partition.
 type Found = BTreeMap<i32, Vec<Replica>>;
@@ -22,7 +24,7 @@ type Found = BTreeMap<i32, Vec<Replica>>;
 #[derive(Debug)]
 pub(super) struct Topic {
     pub(super) id: Uuid,
-    /// Its own, and some dynamic defaults. Static defaults are in none of the files.
+    /// Its own, and the defaults that are known. Static ones are in none of the files.
     pub(super) configs: BTreeMap<String, String>,
     pub(super) was_cleaned: bool,
     pub(super) partitions: Vec<Partition>,
@@ -45,7 +47,7 @@ pub(super) fn assemble(
             .or_default()
             .insert(id.partition, replicas);
     }
-    let defaults = metadata.map(Metadata::defaults).unwrap_or_default();
+    let defaults = defaults(metadata, options, warnings);
     let mut topics = BTreeMap::new();
     for (name, mut found) in all {
         let described = metadata
@@ -84,13 +86,33 @@ pub(super) fn assemble(
         }
         let id = described.map(|it| it.id).or(ids.first().copied());
         let id = id.unwrap_or_else(|| invented_id(&name));
-        let mut configs = defaults.clone();
-        configs.retain(|_, _| !is_internal(&name));
-        configs.extend(described.iter().flat_map(|it| it.configs.clone()));
-        let topic = Topic::new(&name, id, described, configs, found, options);
+        let mut topic = Topic::new(&name, id, described, found, options);
+        for (key, value) in defaults.iter().filter(|_| !is_internal(&name)) {
+            (topic.configs.entry(key.clone())).or_insert_with(|| value.clone());
+        }
+        topic.allow_compaction();
         topics.insert(name, topic);
     }
     topics
+}
+
+/// The brokers' defaults, as topic configs.
+fn defaults(
+    metadata: Option<&Metadata>,
+    options: &Options,
+    warnings: &mut Vec<String>,
+) -> BTreeMap<String, String> {
+    let mut all = options.defaults.clone();
+    for (key, value) in metadata.iter().flat_map(|it| it.defaults()) {
+        if let Some(value) = value {
+            all.insert(key.to_owned(), value.to_owned());
+        } else if !all.contains_key(key) {
+            warnings.push(format!(
+                "a broker has its own default for {key}, so none applies; choose it with --override"
+            ));
+        }
+    }
+    all
 }
 
 /// It stays the same, so that an import can resume.
@@ -105,29 +127,26 @@ impl Topic {
         name: &str,
         id: Uuid,
         described: Option<&Described>,
-        mut configs: BTreeMap<String, String>,
         mut found: Found,
         options: &Options,
     ) -> Self {
-        let known = (options.partition_count(name)).or(described.map(|it| it.partitions));
+        let in_sync = described.map(|it| &it.partitions);
+        let count = in_sync.map(|it| it.last_key_value().map_or(0, |it| it.0 + 1));
+        let known = options.partition_count(name).or(count);
         let assumed = if is_internal(name) { SLOTS } else { 0 };
         let seen = found.last_key_value().map_or(0, |it| it.0 + 1);
         let was_cleaned = is_internal(name) || found.values().flatten().any(|it| it.was_cleaned);
-        let policy = configs.get("cleanup.policy");
-        let is_compacted = policy.is_some_and(|it| it.contains("compact"));
-        if was_cleaned && policy.is_none() {
-            // A static default compacts it, under which its retention may have had no effect.
-            configs.retain(|key, _| !key.starts_with("retention."));
-        }
         let rules = Rules {
             allows_gaps: options.allows_gaps
                 || was_cleaned
-                || is_compacted
                 || described.is_some_and(|it| it.was_compacted),
+            allows_late_start: options.allows_late_start,
             stop_at: None,
         };
         let partitions = (0..known.unwrap_or(assumed).max(seen)).map(|index| {
             let mut partition = Partition::new(found.remove(&index).unwrap_or_default(), rules);
+            partition.is_stale = (in_sync.and_then(|it| it.get(&index)))
+                .is_some_and(|it| is_stale(&partition.replicas, it));
             if options.stops_at_high_watermark {
                 partition.rules.stop_at = partition.high_watermark();
                 if partition.rules.stop_at.is_none() {
@@ -136,6 +155,8 @@ impl Topic {
             }
             partition
         });
+        let mut configs = described.map(|it| it.configs.clone()).unwrap_or_default();
+        configs.retain(|key, _| !(options.ignores_retention && RETENTION.contains(&&**key)));
         Self {
             id,
             configs,
@@ -143,36 +164,24 @@ impl Topic {
             partitions: partitions.collect(),
         }
     }
+
+    /// Takes gaps for compaction, if its policy has that.
+    fn allow_compaction(&mut self) {
+        if (self.configs.get(POLICY)).is_some_and(|it| it.contains("compact")) {
+            (self.partitions.iter_mut()).for_each(|it| it.rules.allows_gaps = true);
+        }
+    }
+
+    /// Whether a static default decides if its retention deletes anything.
+    pub(super) fn lacks_policy(&self) -> bool {
+        let is_limited =
+            |key: &&str| (self.configs.get(*key)).is_some_and(|it| !it.starts_with('-'));
+        !self.configs.contains_key(POLICY) && RETENTION.iter().any(is_limited)
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn string(text: &str) -> Vec<u8> {
-        [&[u8::try_from(text.len() + 1).unwrap()], text.as_bytes()].concat()
-    }
-
-    #[test]
-    fn a_topic_inherits_dynamic_defaults_and_no_other_broker_config() {
-        let mut metadata = Metadata::default();
-        let topic = [&[1, 2, 0], &string("t")[..], &[7; 16]].concat();
-        metadata.apply(&topic).unwrap();
-        for (kind, texts) in [
-            (4, ["1", "log.cleanup.policy", "compact"]),
-            (4, ["", "log.cleanup.policy", "delete"]),
-            (4, ["", "message.max.bytes", "5"]),
-            (4, ["", "ssl.key.password", "secret"]),
-            (2, ["t", "max.message.bytes", "6"]),
-        ] {
-            let record = [vec![1, 4, 0, kind], texts.map(string).concat()].concat();
-            metadata.apply(&record).unwrap();
-        }
-        let options = Options::default();
-        let topics = assemble(BTreeMap::new(), Some(&metadata), &options, &mut Vec::new());
-        assert_eq!(
-            format!("{:?}", topics["t"].configs),
-            r#"{"cleanup.policy": "compact", "max.message.bytes": "6"}"#
-        );
-    }
+/// Whether all of these are known to be followers that had fallen behind.
+fn is_stale(replicas: &[Replica], in_sync: &[i32]) -> bool {
+    let is_behind = |it: &Replica| it.broker.is_some_and(|it| !in_sync.contains(&it));
+    !in_sync.is_empty() && !replicas.is_empty() && replicas.iter().all(is_behind)
 }

@@ -27,7 +27,7 @@ pub(super) fn form(request: &PageRequest, group: &GroupSummary) -> Markup {
     ];
     let body = html! {
         @if !request.allows_actions() {
-            p.empty { "Read-only. Actions need " code { "--allow-actions" } "." }
+            p.empty { (request.read_only_note()) }
         } @else if group.member_count != Some(0) {
             p.empty { "Stop the group's consumers to reset its offsets." }
         } @else {

@@ -227,7 +227,7 @@ fn remedies(request: &PageRequest, finding: &Finding) -> Markup {
             @let txn = finding.transactional_id.as_deref().zip(finding.txn_seq);
             @match (finding.cause, txn, &*finding.partitions) {
                 _ if !request.allows_actions() => {
-                    p.muted { "Read-only. Actions need " code.nowrap { "--allow-actions" } "." }
+                    p.muted { (request.read_only_note()) }
                 }
                 (Standing::Ongoing, ..) if is_committed => {}
                 (Standing::Ongoing, Some((id, seq)), _) => { (abort::button(id, pid_epoch, seq)) }

@@ -201,6 +201,7 @@ impl Poll<'_> {
         let mut status = PollStatus::default();
         (status.at_ms, status.is_usable) = (self.at_ms, true);
         status.cluster_id.clone_from(&self.cluster.id);
+        status.is_opened = self.cluster.is_opened();
         for (id, address) in &self.cluster.brokers {
             let led = self
                 .cluster

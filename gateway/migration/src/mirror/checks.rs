@@ -15,6 +15,7 @@ use gateway_commands::checks::{Check, FORCE, Policy, Verdict, enforce};
 use gateway_commands::output::Failure;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 
+use super::files::{ABORT_UNKNOWN, ALLOW_STALE};
 use super::promote::open_transaction;
 use super::{KEY_MEMORY, Mirror, Run, SKIP_DELETED};
 use crate::cut_over::{CutOver, read_ends, was_detached};
@@ -46,7 +47,8 @@ impl Mirror {
             .with(ALLOW_SPLIT, self.allow_split)
             .with(SKIP_DELETED, self.skip_deleted)
             .with(FORCE, self.force)
-            .with(super::decided::ABORT_UNKNOWN, self.abort_unknown)
+            .with(ABORT_UNKNOWN, self.abort_unknown)
+            .with(ALLOW_STALE, self.allow_stale)
     }
 
     /// Stops before any change. Otherwise, the full list of checks shows these too.

@@ -7,16 +7,12 @@ use gateway_client::list_offsets::Isolation;
 use gateway_client::remote::all;
 use gateway_client::topics::PartitionId;
 use gateway_client::transactions::producers_request;
-use gateway_commands::checks::{Check, Verdict, require};
 use gateway_commands::output::{Failure, check, print_diagnostic};
-use gateway_formats::import::{ACKS, COMMIT_TAG, OPENED_SUFFIX, OUTCOME_TAG, Outcome};
+use gateway_formats::import::{ACKS, COMMIT_TAG, OUTCOME_TAG, Outcome};
 use kafka_protocol::messages::describe_producers_response::ProducerState;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
 
 use super::Run;
-
-pub(super) const ABORT_UNKNOWN: &str = "abort-unknown";
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// An open transaction in one partition.
 #[derive(Debug)]
@@ -26,7 +22,7 @@ pub(super) struct Open {
 }
 
 impl Open {
-    fn outcome(&self) -> Outcome {
+    pub(super) fn outcome(&self) -> Outcome {
         let tag = self.producer.unknown_tagged_fields.get(&OUTCOME_TAG);
         let is_tag = |outcome: &Outcome| tag.is_some_and(|it| **it == [*outcome as u8]);
         let mut known = [Outcome::Commit, Outcome::Abort].into_iter();
@@ -50,21 +46,12 @@ impl std::fmt::Display for Open {
 }
 
 impl Run<'_> {
-    pub(super) fn is_from_files(&self) -> bool {
-        self.source.cluster.id.ends_with(OPENED_SUFFIX)
-    }
-
     /// The open transactions of these topics, and those that have staged offsets.
     pub(super) async fn open_transactions(
         &mut self,
         topics: &[String],
     ) -> Result<Vec<Open>, Failure> {
-        let cluster = &self.source.cluster;
-        let mut partitions = cluster.partition_ids(topics);
-        let slots = cluster
-            .partitions_of(OFFSETS_TOPIC)
-            .filter(|it| it.1.leader >= 0 && !self.arguments.selection.has_no_groups());
-        partitions.extend(slots.map(|it| it.0.clone()));
+        let partitions = self.imported_partitions(topics);
         let mut open = Vec::new();
         let bounds = all(self.source.bounds(&partitions).await)?.into_iter();
         let held: Vec<_> = bounds
@@ -93,18 +80,6 @@ impl Run<'_> {
             }
         }
         Ok(open)
-    }
-
-    pub(super) fn require_outcomes(&self, open: &[Open]) -> Result<(), Failure> {
-        let unknown = open
-            .iter()
-            .filter(|it| it.outcome() == Outcome::Unknown)
-            .map(|it| {
-                let detail = format!("the outcome of {it} is unknown; see `fencepost txn explain`");
-                Check::new("outcomes-known", Verdict::Fails, detail).overridden_by(ABORT_UNKNOWN)
-            });
-        let checks: Vec<_> = unknown.collect();
-        require(&checks, &self.arguments.policy(), "nothing was detached")
     }
 
     /// Commits the copied transactions that are open on the target, if the source has decided so.

@@ -6,6 +6,7 @@ mod back;
 mod checks;
 mod copy;
 mod decided;
+mod files;
 mod group_configs;
 mod offsets;
 mod omissions;
@@ -30,7 +31,7 @@ use gateway_commands::output::{
     render,
 };
 use gateway_commands::signals::Signals;
-use gateway_formats::import::{HOSTS_CONFIG, OPENED_SUFFIX};
+use gateway_formats::import::HOSTS_CONFIG;
 use serde::Serialize;
 
 use self::copy::Worker;
@@ -75,6 +76,9 @@ pub struct Mirror {
     /// With a source of `fencepost open`, abort the open transactions whose outcome is unknown
     #[arg(long, requires = "detach")]
     abort_unknown: bool,
+    /// With a source of `fencepost open`, accept partitions of which no replica was in sync
+    #[arg(long, requires = "detach")]
+    allow_stale: bool,
     /// Cut over: check that the source is idle and fully copied, then make the topics writable
     #[arg(long, groups = ["mode", "final"])]
     promote: bool,
@@ -213,7 +217,7 @@ impl Mirror {
             );
             return Err(Failure::Usage(reason));
         }
-        if self.promote && source.cluster.id.ends_with(OPENED_SUFFIX) {
+        if self.promote && source.cluster.is_opened() {
             let reason = "the source is `fencepost open`, which shows no client; use --detach";
             return Err(Failure::Usage(reason.to_owned()));
         }
@@ -376,7 +380,7 @@ impl Run<'_> {
         // Read the group offsets before the records, so that the copy reaches every offset.
         let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
         // Opened files then add the offsets of the commits that are about to be completed.
-        let is_stable = self.arguments.detach && self.is_from_files();
+        let is_stable = self.arguments.detach && self.source.cluster.is_opened();
         let groups = selection
             .groups(&mut self.source, &mirrors, is_stable)
             .await?;
@@ -430,6 +434,9 @@ impl Run<'_> {
             return Ok(is_complete);
         }
         failures.dedup();
+        if self.source.cluster.is_opened() && failures.iter().any(files::is_loss) {
+            failures.push(Failure::Inconclusive(files::LOSS_ADVICE.to_owned()));
+        }
         let (transient, permanent): (Vec<_>, Vec<_>) =
             failures.into_iter().partition(Failure::is_transient);
         if !permanent.is_empty() {

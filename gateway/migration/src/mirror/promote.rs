@@ -59,10 +59,10 @@ impl Run<'_> {
     pub(super) async fn make_writable(&mut self) -> Result<(), Failure> {
         let topics: Vec<String> = self.topics.keys().cloned().collect();
         let mut open = Vec::new();
-        let is_from_files = self.is_from_files();
+        let is_from_files = self.source.cluster.is_opened();
         if is_from_files {
             open = Box::pin(self.open_transactions(&topics)).await?;
-            self.require_outcomes(&open)?;
+            Box::pin(self.require_whole_files(&topics, &open)).await?;
         }
         promote(
             &mut self.target,

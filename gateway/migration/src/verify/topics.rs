@@ -43,7 +43,7 @@ pub(super) async fn compare(
     let ends = read_ends(&mut clusters.left).await;
     let has_files = [&clusters.left, &clusters.right]
         .iter()
-        .any(|it| it.cluster.id.ends_with(import::OPENED_SUFFIX));
+        .any(|it| it.cluster.is_opened());
     let mut pairs = Vec::new();
     for (topic, copy) in topics.iter().zip(&renamed) {
         let subject = &format!("topic {topic}");

@@ -112,7 +112,7 @@ impl Opened {
             group.group_id = id.clone();
             group.error_code = code(&slot);
             let Ok(slot) = slot else { continue };
-            let protocol = slot.and_then(|it| it.0.groups().remove(id.as_str()));
+            let protocol = slot.and_then(|it| it.0.protocol(id));
             if let Some(protocol) = protocol.filter(|it| *it != SHARE) {
                 group.group_state = EMPTY.into();
                 group.protocol_type = str_bytes(protocol);

@@ -7,18 +7,19 @@ mod records;
 mod topics;
 mod transactions;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ApiKey, BrokerId, DescribeAclsResponse};
+use parking_lot::Mutex;
 use store_adapter::runtime::Env;
 use tokio::sync::oneshot;
 
 use super::Opened;
 use crate::broker::AdvertisedAddress;
 use crate::handlers::{api_versions, security};
-use crate::metrics::LogLimit;
 use crate::protocol::api::{AnyRequest, AnyResponse, CloseReason, RequestContext, Staged};
 use crate::protocol::features::Features;
 use crate::protocol::response_budget::ResponseBudget;
@@ -52,7 +53,8 @@ pub(crate) struct Service {
     /// By listener.
     pub(crate) addresses: Vec<AdvertisedAddress>,
     pub(crate) budget: ResponseBudget,
-    pub(crate) log_limit: LogLimit,
+    /// The causes of failed reads that are in the log.
+    pub(crate) reported: Mutex<BTreeSet<String>>,
 }
 
 fn code<T>(outcome: &Result<T, ResponseError>) -> i16 {

@@ -5,15 +5,13 @@ use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, ListOffsetsResponse};
 
 use super::{Service, code};
+use crate::handlers::list_offsets::{EARLIEST, EARLIEST_LOCAL, LATEST, MAX_TIMESTAMP};
 use crate::opened::log::{Log, ReadError};
 use crate::protocol::wire::fetch::{FetchPartitionReply, FetchReply, FetchTopicReply};
 
 const FETCH_BYTES_MAX: usize = 16 << 20;
+const REPORTED_MAX: usize = 1000;
 const READ_COMMITTED: i8 = 1;
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
-const MAX_TIMESTAMP: i64 = -3;
-const EARLIEST_LOCAL: i64 = -4;
 
 /// The memory for a response's records.
 pub(super) fn fetch_bytes(request: &FetchRequest) -> usize {
@@ -36,9 +34,13 @@ struct Room {
 }
 
 impl Service {
-    /// The response has no place for the cause.
+    /// The response has no place for the cause. Clients retry, so each is logged once.
     fn report(&self, cause: &ReadError) -> ResponseError {
-        if self.log_limit.allows(self.env.clock.monotonic()) {
+        let is_new = {
+            let mut reported = self.reported.lock();
+            reported.len() < REPORTED_MAX && reported.insert(cause.to_string())
+        };
+        if is_new {
             tracing::error!("failed to serve a read: {cause}");
         }
         match cause {

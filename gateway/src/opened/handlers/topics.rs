@@ -14,7 +14,7 @@ use super::BROKER;
 use crate::broker::AdvertisedAddress;
 use crate::handlers::shared::config_resource::TOPIC;
 use crate::opened::Opened;
-use crate::opened::topics::{Topic, is_internal};
+use crate::opened::topics::{POLICY, Topic, is_internal};
 
 const TOPIC_SOURCE: i8 = 1;
 const DEFAULT_SOURCE: i8 = 5;
@@ -33,7 +33,7 @@ fn describe(name: &str, topic: &Topic) -> MetadataResponseTopic {
             it.leader_id = (-1).into();
         } else {
             it.leader_id = BROKER;
-            it.isr_nodes = vec![BROKER];
+            it.isr_nodes.extend((!partition.is_stale).then_some(BROKER));
         }
     }
     result
@@ -45,7 +45,7 @@ impl Topic {
     fn all_configs(&self, name: &str) -> BTreeMap<&str, (&str, i8)> {
         let policy = ["delete", "compact"][usize::from(is_internal(name))];
         let assumed = [
-            ("cleanup.policy", policy),
+            (POLICY, policy),
             ("retention.ms", "-1"),
             ("retention.bytes", "-1"),
         ];
@@ -54,7 +54,11 @@ impl Topic {
             .configs
             .iter()
             .map(|it| (&**it.0, (&**it.1, TOPIC_SOURCE)));
-        assumed.into_iter().chain(own).collect()
+        let mut all: BTreeMap<_, _> = assumed.into_iter().chain(own).collect();
+        if self.lacks_policy() {
+            all.remove(POLICY);
+        }
+        all
     }
 }
 

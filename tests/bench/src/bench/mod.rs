@@ -23,6 +23,7 @@ mod hint_filter;
 mod loads;
 mod machine;
 mod migration;
+mod opened;
 mod promotion;
 mod results;
 mod security;
@@ -114,6 +115,12 @@ pub(crate) enum Tool {
         #[arg(long, default_value_t = 16)]
         partitions: i32,
     },
+    /// Measures `fencepost open` beside Kafka on the same files.
+    Open {
+        /// Data in the topic, in MiB.
+        #[arg(long, default_value_t = 1024)]
+        mib: u32,
+    },
     /// Measures the checks of `mirror --promote`.
     Promotion {
         /// Topics of ten partitions, each with a group.
@@ -152,6 +159,7 @@ pub(crate) fn main(args: Args) -> Result<String> {
         Some(Tool::Consumers) => consumers::measure(&args),
         Some(Tool::Console) => console::measure(&args),
         Some(Tool::Migration { mib, partitions }) => migration::measure(&args, mib, partitions),
+        Some(Tool::Open { mib }) => opened::measure(&args, mib),
         Some(Tool::Promotion { topics, ref peer }) => {
             promotion::measure(&args, topics, peer.as_deref())
         }

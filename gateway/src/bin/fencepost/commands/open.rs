@@ -15,6 +15,7 @@ use super::store::shard::parse_server;
 use crate::serve::raise_open_file_limit;
 
 #[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "flags")]
 pub(crate) struct Open {
     /// Kafka's log directories, of one broker or of several, or a directory above them; or the
     /// s3://BUCKET/PREFIX of an archive
@@ -30,6 +31,15 @@ pub(crate) struct Open {
     /// Take missing offsets for the work of compaction, in every topic
     #[arg(long)]
     allow_gaps: bool,
+    /// Start each log at its first segment, even if earlier ones are lost or in tiered storage
+    #[arg(long)]
+    allow_late_start: bool,
+    /// Do without the metadata log
+    #[arg(long)]
+    ignore_metadata: bool,
+    /// Report unlimited retention for every topic, so that an import deletes nothing
+    #[arg(long)]
+    ignore_retention: bool,
     /// Leave out the records past each saved high watermark
     #[arg(long)]
     stop_at_high_watermark: bool,
@@ -70,6 +80,10 @@ impl Open {
         options.partitions.clone_from(&self.partitions);
         options.allows_gaps = self.allow_gaps;
         options.stops_at_high_watermark = self.stop_at_high_watermark;
+        options.allows_late_start = self.allow_late_start;
+        options.ignores_metadata = self.ignore_metadata;
+        options.ignores_retention = self.ignore_retention;
+        options.inherit(&config.broker.settings);
         raise_open_file_limit();
         service::run(None, Box::pin(self.serve(&options, &config)))
     }

@@ -1,20 +1,24 @@
 //! `fencepost open` on directories that Apache Kafka has written, beside Kafka on the originals.
 
+use std::net::TcpStream;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use blackbox::console::Console;
 use blackbox::fixture;
 use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
-use blackbox::migration::{command, expect, expect_text};
+use blackbox::migration::{command, expect, expect_text, spawn};
 use blackbox::oracle::{KAFKA_VERSION, KafkaNode, class_path, start_cluster, tool};
-use blackbox::process::{cache_dir, output};
+use blackbox::pipes::Client;
+use blackbox::process::{Process, cache_dir, free_port, output};
 use blackbox::producer::{Producer, VERIFICATION};
 use blackbox::raw::txn::Dialect;
+use blackbox::secured::certificates;
 use blackbox::wallclock::eventually;
 use serde_json::json;
 
 use super::await_finding;
+use crate::migration::kcat;
 
 const TOPICS: [&str; 5] = ["codecs", "compacted", "orders", "payments", "shipments"];
 const LIBRDKAFKA: &str = "
@@ -58,7 +62,8 @@ fn read(address: &str, topic: &str, level: &str) -> String {
 }
 
 /// `payments` gets an open transaction with a staged offset, and `shipments` a hanging one.
-fn fill(address: &str) {
+fn fill(kafka: &[KafkaNode]) {
+    let address = &kafka[0].address();
     let create = |arguments| expect(0, &format!("topic create {arguments} -p 1 -b {address}"));
     create("codecs orders payments shipments deleted --timeout 60000");
     create("compacted -c cleanup.policy=compact -c segment.ms=1 -c min.cleanable.dirty.ratio=0");
@@ -75,15 +80,19 @@ fn fill(address: &str) {
         &format!("topic delete-records codecs --partition 0 --before 4 -b {address}"),
     );
     produce(address, "compacted -K =", "k=replaced");
-    eventually("Kafka compacts", || {
-        produce(address, "compacted -K =", "k=kept");
-        !read(address, "compacted", "read_committed").contains("replaced")
+    produce(address, "compacted -K =", "k=kept");
+    let mut keys = 0..;
+    eventually("every replica is compacted", || {
+        produce(
+            address,
+            "compacted -K =",
+            &format!("{}=more", keys.next().unwrap()),
+        );
+        let mut grep = Command::new("grep");
+        grep.args(["-rq", "--include=*.log", "replaced"]);
+        grep.args(kafka.iter().map(KafkaNode::data_dir));
+        grep.status().unwrap().code() == Some(1)
     });
-    // No compaction is left for the restarted Kafka.
-    expect(
-        0,
-        &format!("topic alter compacted -s min.compaction.lag.ms=3600000 -b {address}"),
-    );
     let mut shop = Producer::new(address, "shop", "orders", Dialect::V1);
     for (records, commit) in [("1=first", true), ("2=aborted", false), ("3=second", true)] {
         shop.send(records);
@@ -141,12 +150,19 @@ fn clients_agree(opened: &str, kafka: &str, topic: &str, level: &str) {
         );
         assert_eq!(output(java.args(arguments.split(' '))).unwrap(), expected);
     }
+    if level == "read_uncommitted" {
+        let mut go = Command::new(cache_dir().join("clients/bin/flights-franz-go"));
+        let count = expected.lines().count().to_string();
+        let printed = output(go.args(["consume", opened, topic, "1", &count])).unwrap();
+        let values = printed.lines().filter_map(|it| it.rsplit('\t').next());
+        assert!(values.eq(expected.lines()), "{topic}: {printed}");
+    }
 }
 
 fn equals_kafka(version: &str, brokers: usize) {
     let mut kafka = start(version, brokers);
     let address = &kafka[0].address();
-    fill(address);
+    fill(&kafka);
     let running = format!("open {} --port 0", kafka[0].data_dir().display());
     expect_text(1, &running, &["a running broker"]);
     // Kafka saves log starts once a minute.
@@ -191,6 +207,67 @@ fn the_directory_of_a_killed_kafka_4_reads_as_kafka_does() {
 #[ignore = "stage kafka: needs Apache Kafka"]
 fn the_directories_of_three_killed_kafka_3_brokers_read_as_they_do() {
     equals_kafka("3.3.2", 3);
+}
+
+/// Copies `in` to `out` until it has at least `count` records.
+fn run_pipeline(address: &str, count: usize) -> Process {
+    let mut pipe = Client::FranzGo.program().unwrap();
+    pipe.args([address, "in", "pipe", "out", "pipe-1"]);
+    pipe.env("FENCEPOST_PIPES_BATCH", "3");
+    let pipe = Process::new(
+        pipe.stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap(),
+    );
+    eventually("the pipeline advances", || {
+        read(address, "out", "read_committed").lines().count() >= count
+    });
+    pipe
+}
+
+#[test]
+#[ignore = "stage kafka: needs Apache Kafka"]
+fn a_pipeline_of_a_killed_kafka_resumes_exactly_once_on_its_import() {
+    let mut kafka = start(KAFKA_VERSION, 1).remove(0);
+    let address = &kafka.address();
+    expect(0, &format!("topic create in out -p 1 -b {address}"));
+    let input: Vec<_> = (0..3000).map(|it| format!("{it}\n")).collect();
+    produce(address, "in", &input.concat());
+    for round in 1..=3 {
+        let pipe = run_pipeline(address, round * 100);
+        kafka.process().kill().unwrap();
+        drop(pipe);
+        let it = open(&[&kafka.data_dir()]);
+        let dir = tempfile::tempdir().unwrap();
+        let target = Gateway::start(dir.path(), &GatewayOptions::default()).unwrap();
+        let to = &target.address();
+        expect(0, &format!("mirror --from {} --to {to} --detach", it.kafka));
+        let done = read(to, "out", "read_committed").lines().count();
+        assert!(done < input.len(), "the pipeline had finished");
+        let _resumed = run_pipeline(to, input.len());
+        assert!(read(to, "out", "read_committed") == input.concat());
+        kafka.restart().unwrap();
+    }
+}
+
+#[test]
+#[ignore = "stage kafka: needs keytool"]
+fn a_listener_with_tls_serves_the_records() {
+    let dir = tempfile::tempdir().unwrap();
+    fixture::unpack("kafka-logs/kafka-4.4.tar.gz", dir.path()).unwrap();
+    certificates(dir.path());
+    let path = dir.path().display();
+    let port = free_port().unwrap();
+    let address = format!("localhost:{}", port.number());
+    let _open = spawn(&format!(
+        "open {path} --admin-listen 127.0.0.1:0 --override listeners=SSL://{address} --override \
+         ssl.keystore.location={path}/broker.p12 --override ssl.keystore.password=secret"
+    ));
+    eventually("it listens", || TcpStream::connect(&address).is_ok());
+    let tls = format!("-X security.protocol=SSL -X ssl.ca.location={path}/ca.pem");
+    let consume = format!("{tls} -C -t orders -p 0 -e");
+    assert_eq!(kcat(&address, &consume, ""), "first\nsecond\n");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use bytes::{BufMut as _, Bytes};
 use super::{Disks, assert_logged, read};
 
 const ONGOING: u8 = 1;
-const PREPARE_COMMIT: u8 = 2;
+pub(super) const PREPARE_COMMIT: u8 = 2;
 const SLOTS: &str = "--partitions __transaction_state=1 --partitions __consumer_offsets=1";
 
 fn string(text: &str) -> Vec<u8> {
@@ -19,7 +19,7 @@ fn string(text: &str) -> Vec<u8> {
     .concat()
 }
 
-fn batch(producer: Option<i64>, key: Vec<u8>, value: Vec<u8>) -> Bytes {
+pub(super) fn batch(producer: Option<i64>, key: Vec<u8>, value: Vec<u8>) -> Bytes {
     let spec = BatchSpec {
         producer_id: producer.unwrap_or(-1),
         producer_epoch: producer.map_or(-1, |_| 0),
@@ -34,7 +34,7 @@ fn batch(producer: Option<i64>, key: Vec<u8>, value: Vec<u8>) -> Bytes {
 }
 
 /// The entry of a transaction in partition 0 of `out` and of the offsets topic.
-fn entry(id: &str, producer: i64, state: u8) -> Bytes {
+pub(super) fn entry(id: &str, producer: i64, state: u8) -> Bytes {
     let mut value = vec![0, 0];
     value.put_i64(producer);
     value.put_i16(0);

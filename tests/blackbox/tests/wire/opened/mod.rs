@@ -2,13 +2,14 @@
 
 mod damage;
 mod import;
+mod metadata;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use blackbox::console::Console;
-use blackbox::gatewayproc::binary;
-use blackbox::migration::{Log, expect, expect_text};
+use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
+use blackbox::migration::{Log, command, expect, expect_text};
 use blackbox::secured::{PASSWORD, Secured};
 use blackbox::wallclock::eventually;
 use tempfile::TempDir;
@@ -139,7 +140,13 @@ fn a_copy_is_served_as_kafka_would_load_it_and_stays_unchanged() {
     );
     let records = it.api("topics/t/partitions/0/records?offset=1");
     assert!(records.to_string().contains("aborted"), "{records}");
-    expect(1, &format!("topic delete t -b {address}"));
+    expect_text(1, &format!("topic delete t -b {address}"), &["read-only"]);
+    let explained = format!("txn explain --topic t --partition 0 -b {address}");
+    let explained = command(&explained).output().unwrap();
+    assert!(
+        format!("{explained:?}").contains("never change"),
+        "{explained:?}"
+    );
     let stopped = disks.open("--stop-at-high-watermark");
     assert_eq!(read(&stopped.kafka, all), "1=a,2=b,3=aborted,");
     assert_eq!(contents(disks.0.path()), before);
@@ -220,17 +227,14 @@ fn small_files_reveal_losses_and_hanging_transactions() {
         }
     }
     disks.checkpoint("a/ended-0/leader-epoch-checkpoint", &["0 0"]);
-    let it = disks.open("");
+    assert_logged(&disks.open(""), &["ended-0: offsets 0 to 0 are lost"]);
+    let it = disks.open("--allow-late-start");
     let topics = ["zeros", "emptied", "hanging", "ended"];
     assert_eq!(
         topics.map(|topic| read(&it.kafka, topic)),
         ["0=a,1=b,", "", "", "1=b,"]
     );
-    let losses = [
-        "orphan-0: offsets 1 to 1",
-        "cut-0: offsets 1 to 1",
-        "ended-0 starts at offset 1",
-    ];
+    let losses = ["orphan-0: offsets 1 to 1", "cut-0: offsets 1 to 1"];
     assert_logged(&it, &losses);
 }
 
@@ -294,6 +298,14 @@ fn an_old_format_and_a_missing_segment_are_errors() {
         expect_text(1, &consume, &["CORRUPT_MESSAGE"]);
     }
     assert_eq!(read(&it.kafka, "t -o 2"), "2=c,");
+    assert_eq!(it.log().matches("a read: offsets 1 to 1").count(), 1);
+    let target = Gateway::start(&disks.path("target"), &GatewayOptions::default()).unwrap();
+    let mirror = format!("mirror --from {} --to {}", it.kafka, target.address());
+    expect_text(
+        1,
+        &format!("{mirror} --timeout 600000"),
+        &["--exclude-topics"],
+    );
     assert_logged(
         &it,
         &["message format v0 or v1", "t-0: offsets 1 to 1 are lost"],
@@ -307,11 +319,11 @@ fn a_listener_with_sasl_admits_only_its_users() {
     disks.segment("a/t-0", 0, &Log::default().records("k=v"));
     let secured = Secured::new(&["SASL_PLAINTEXT"], &["ann"]);
     let settings = secured.settings.iter().filter(|it| it.0.contains("sasl"));
-    let mut command = blackbox::migration::command("open --admin-listen 127.0.0.1:0");
-    command.args(settings.map(|(key, value)| format!("--override={key}={value}")));
+    let mut open = command("open --admin-listen 127.0.0.1:0");
+    open.args(settings.map(|(key, value)| format!("--override={key}={value}")));
     let address = secured.address("SASL_PLAINTEXT");
-    command.arg(format!("--override=listeners=SASL_PLAINTEXT://{address}"));
-    let _open = blackbox::process::Process::new(command.arg(disks.path("a")).spawn().unwrap());
+    open.arg(format!("--override=listeners=SASL_PLAINTEXT://{address}"));
+    let _open = blackbox::process::Process::new(open.arg(disks.path("a")).spawn().unwrap());
     let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=ann";
     disks.write("ann", format!("{login}\nsasl.password={PASSWORD}"));
     disks.write("guess", format!("{login}\nsasl.password=guess"));
@@ -321,7 +333,7 @@ fn a_listener_with_sasl_admits_only_its_users() {
     });
     assert_eq!(read(&address, &with("ann")), "0=v,");
     for arguments in [with("guess"), "t".to_owned()] {
-        let mut consume = blackbox::migration::command(&format!("consume {arguments} -e"));
+        let mut consume = command(&format!("consume {arguments} -e"));
         let output = consume
             .args(["--timeout", "1000", "-b", &address])
             .output()
