@@ -123,7 +123,8 @@ step_eslint() {
 step_browser() {
     command -v "${CHROMIUM:-chromium}" >/dev/null \
         || install_packages chromium fonts-inter fonts-dejavu-core
-    local dir=$cache/clients/browser want=(playwright-core@1.64.1 axe-core@4.14.1)
+    local dir=$cache/clients/browser
+    local want=(playwright-core@1.64.1 axe-core@4.14.1 oidc-provider@9.16.1)
     stamped "$dir/installed" "${want[*]}" && return
     mkdir -p "$dir"
     npm install --prefix "$dir" --ignore-scripts --no-audit --no-fund --loglevel error \

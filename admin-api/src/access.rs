@@ -1,10 +1,10 @@
 //! Authentication, the concurrency limit and the request timeout.
 //!
-//! With a token, everything but the probes, the sign-in form and its assets needs that token or the
-//! cookie of a session. An action by cookie or by form must come from a page of the console. A
-//! read-only token, and a session begun with one, can only read.
+//! With a token or an identity provider, everything but the probes, the way to sign in and its
+//! assets needs a bearer token or the cookie of a session. Their role limits what they can do. An
+//! action by cookie or by form must come from a page of the console.
 //!
-//! Without a token the port is on loopback, which its caller ensures. A request must then name a
+//! Without those the port is on loopback, which its caller ensures. A request must then name a
 //! loopback host, so that no web page of another name can read it (DNS rebinding). If the broker
 //! has ACLs, such a port can be restricted: it then rejects actions and hides record contents.
 //!
@@ -17,19 +17,21 @@ use std::time::Duration;
 
 use axum::body::{HttpBody as _, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::HeaderValue;
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, HOST};
 use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use crate::app::App;
-use crate::audit::Caller;
+use crate::audit::{Actor, Caller};
 use crate::body::BODY_MAX;
 use crate::console;
+use crate::cookies::is_same_origin;
 use crate::listener::ConnectionState;
 use crate::problem::Problem;
-use crate::session::is_same_origin;
+use crate::provider::Denial;
+use crate::queries::forwarded::HidesContents;
 use crate::tokens::{Grant, Role, Token};
 
 /// How long a request may take.
@@ -37,66 +39,107 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum concurrent requests, excluding probes. It is below the connection limit, so that an idle
 /// connection can always be evicted for a new one.
 pub(crate) const IN_FLIGHT_MAX: usize = 32;
+/// The same for sign-ins that return from the provider.
+pub(crate) const SIGN_INS_MAX: usize = 8;
 
 /// Whether the caller may see the reasons in health responses.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ShowReasons(pub(crate) bool);
 
+/// Who may see those reasons during startup.
+#[derive(Clone)]
+pub(crate) struct StartupAccess {
+    pub(crate) token: Option<Token>,
+    pub(crate) has_provider: bool,
+}
+
 /// Middleware for startup: sets [`ShowReasons`] on each request, and rejects none.
 pub(crate) async fn set_show_reasons(
-    State(token): State<Option<Token>>,
+    State(access): State<StartupAccess>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let show_reasons = match &token {
-        Some(token) => bearer(&request).is_some_and(|presented| token.matches(presented)),
-        None => reject_foreign_host(&request).is_none(),
+    let show_reasons = match &access.token {
+        Some(token) => bearer(request.headers()).is_some_and(|it| token.matches(it)),
+        None => !access.has_provider && reject_foreign_host(&request).is_none(),
     };
     request.extensions_mut().insert(ShowReasons(show_reasons));
     next.run(request).await
 }
 
-/// The access that the bearer token or the session of a request gives. Logs an invalid token.
-fn authenticate(
-    app: &App,
-    request: &Request,
-    caller: Option<&Caller>,
-) -> Option<(Grant, Credential)> {
-    let (tokens, now_ms) = (app.tokens.as_ref()?, app.gateway.now_ms());
-    if let Some(presented) = bearer(request) {
-        if let Some(grant) = tokens.grant(presented) {
-            return Some((grant, Credential::Bearer));
-        }
-        let address = caller.map(|it| it.address.to_string());
-        (app.invalid_bearer_log).log(now_ms, "an admin request", address.as_deref());
-    }
-    let grant = app.sessions.grant(request.headers(), now_ms)?;
-    Some((grant, Credential::Cookie))
+struct Access {
+    grant: Grant,
+    is_by_cookie: bool,
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Credential {
-    Bearer,
-    Cookie,
+/// Logs a token that gives no access.
+fn check_bearer(app: &App, presented: &str, address: Option<&str>) -> Result<Grant, Problem> {
+    const KIND: &str = "an admin request";
+    if let Some(grant) = app.tokens.as_ref().and_then(|it| it.grant(presented)) {
+        return Ok(grant);
+    }
+    let now_ms = app.gateway.now_ms();
+    let Some(provider) = &app.provider else {
+        app.invalid_bearer_log.log(now_ms, KIND, address);
+        return Err(Problem::unauthorized());
+    };
+    let grant = match provider.verify(presented) {
+        Ok(person) => person.grant().map_err(Problem::forbidden),
+        Err(Denial::Invalid(reason)) => Err(Problem::unauthorized_because(reason)),
+        Err(denial) => Err(Problem::retry_later(denial.to_string())),
+    };
+    grant.inspect_err(|it| {
+        app.invalid_bearer_log
+            .refuse(now_ms, KIND, address, it.detail())
+    })
+}
+
+/// The access that the bearer token or the session of a request gives.
+async fn authenticate(
+    app: &App,
+    headers: &HeaderMap,
+    address: Option<&str>,
+) -> Result<Access, Problem> {
+    let presented = bearer(headers).filter(|_| app.needs_sign_in());
+    let problem = match presented.map(|it| check_bearer(app, it, address)) {
+        Some(Ok(grant)) => {
+            return Ok(Access {
+                grant,
+                is_by_cookie: false,
+            });
+        }
+        Some(Err(problem)) => problem,
+        None if app.provider.is_none() => Problem::unauthorized(),
+        None => Problem::unauthorized_because("send a token as Authorization: Bearer TOKEN"),
+    };
+    let session = (app.sessions).grant(headers, app.provider.as_ref(), app.gateway.now_ms());
+    let grant = session.await.ok_or(problem)?;
+    Ok(Access {
+        grant,
+        is_by_cookie: true,
+    })
 }
 
 /// Why a request is rejected; `None` if it is allowed.
-fn rejection(app: &App, request: &Request, auth: Option<(Role, Credential)>) -> Option<Problem> {
+fn rejection(app: &App, request: &Request, access: &Result<Access, Problem>) -> Option<Problem> {
     let (path, headers) = (request.uri().path(), request.headers());
     let is_public = console::is_public(path);
     let is_action =
         !request.method().is_safe() && !is_public && path != console::sign_in::SIGN_OUT_PATH;
-    let is_from_browser = match auth {
-        Some((Role::Admin, Credential::Bearer)) => return None,
-        Some((Role::Reader, _)) if is_action => {
-            return Some(Problem::forbidden(
-                "a read-only token cannot change anything",
-            ));
+    // The API takes only JSON, which another site cannot send without a preflight.
+    let is_form = path.starts_with("/ui/");
+    let is_from_browser = match access {
+        Ok(Access { grant, .. }) if is_action && grant.role < Role::Admin => {
+            return Some(Problem::forbidden(match grant.person {
+                Some(_) => "only an operator can change anything",
+                None => "a read-only token cannot change anything",
+            }));
         }
-        Some(_) => true,
-        None if app.tokens.is_some() && is_public => true,
-        None if app.tokens.is_some() => return Some(Problem::unauthorized()),
-        None => match reject_foreign_host(request) {
+        // A proxy that signs people in adds their token to whatever their browser sends.
+        Ok(it) => it.is_by_cookie || (is_form && it.grant.person.is_some()),
+        Err(_) if app.needs_sign_in() && is_public => true,
+        Err(problem) if app.needs_sign_in() => return Some(problem.clone()),
+        Err(_) => match reject_foreign_host(request) {
             Some(problem) => return Some(problem),
             None if app.is_restricted && is_action => {
                 return Some(Problem::forbidden(
@@ -104,8 +147,7 @@ fn rejection(app: &App, request: &Request, auth: Option<(Role, Credential)>) -> 
                      --admin-token-file, or set admin.anonymous.access.enable=true",
                 ));
             }
-            // The API takes only JSON, which another site cannot send without a preflight.
-            None => path.starts_with("/ui/"),
+            None => is_form,
         },
     };
     let is_forged = is_from_browser && !request.method().is_safe() && !is_same_origin(headers);
@@ -119,25 +161,35 @@ pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Ne
     let connect_info = request.extensions().get::<ConnectInfo<Caller>>();
     let caller = connect_info.map(|ConnectInfo(caller)| caller);
     let connection = caller.map(|caller| Arc::clone(&caller.connection));
-    let access = authenticate(&app, &request, caller);
-    let auth = access
-        .as_ref()
-        .map(|(grant, credential)| (grant.role, *credential));
-    let denial = rejection(&app, &request, auth);
+    let address = caller.map(|it| it.address.to_string());
+    let access = authenticate(&app, request.headers(), address.as_deref()).await;
+    let denial = rejection(&app, &request, &access);
     let show_reasons = ShowReasons(denial.is_none());
     if let Some(problem) = denial.filter(|_| !is_probe) {
         // The body is not read, so stop the timer for the request's arrival.
         drop(connection.as_ref().map(ConnectionState::begin_request));
         if problem.status() == 401 && console::is_navigation(&request) {
-            return console::sign_in::prompt(&request);
+            return console::sign_in::prompt(&app, &request);
         }
         return problem.into_response();
     }
-    request.extensions_mut().insert(show_reasons);
-    if let Some((grant, _)) = access {
-        request.extensions_mut().insert(grant);
+    let extensions = request.extensions_mut();
+    extensions.insert(show_reasons);
+    let mut principal = None;
+    if let Ok(Access { grant, .. }) = access {
+        if grant.role < Role::Reader {
+            extensions.insert(HidesContents);
+        }
+        principal = grant.person.as_deref().map(str::to_owned);
+        extensions.insert(grant);
     }
-    let permits = Arc::clone(&app.request_permits);
+    extensions.insert(Actor { address, principal });
+    // Anyone can start such a request, which waits for the provider.
+    let permits = Arc::clone(if console::is_callback(request.uri().path()) {
+        &app.sign_in_permits
+    } else {
+        &app.request_permits
+    });
     let result = async {
         let request = buffer_body(request).await?;
         let _in_flight = connection.as_ref().map(ConnectionState::begin_request);
@@ -179,8 +231,8 @@ async fn buffer_body(request: Request) -> Result<Request, Problem> {
     Ok(Request::from_parts(parts, body.into()))
 }
 
-fn bearer(request: &Request) -> Option<&str> {
-    let header = request.headers().get(AUTHORIZATION)?.to_str().ok()?;
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, presented) = header.split_once(' ')?;
     scheme
         .eq_ignore_ascii_case("bearer")

@@ -7,6 +7,7 @@ use tokio::sync::Semaphore;
 
 use crate::audit::AuditLog;
 use crate::model::Lag;
+use crate::provider::Provider;
 use crate::session::Sessions;
 use crate::tokens::{InvalidTokenLog, Tokens};
 use crate::views::{TxnViews, Views};
@@ -19,6 +20,7 @@ pub(crate) struct App {
     /// The broker's transactions and actions. Also gives access to its data, configs and cluster.
     pub(crate) gateway: Arc<dyn TxnViews>,
     pub(crate) tokens: Option<Tokens>,
+    pub(crate) provider: Option<Arc<dyn Provider>>,
     /// A token is required but none is configured, so requests for record contents and actions are
     /// rejected.
     pub(crate) is_restricted: bool,
@@ -28,6 +30,7 @@ pub(crate) struct App {
     pub(crate) audit: Arc<AuditLog>,
     /// Permits for concurrent requests.
     pub(crate) request_permits: Arc<Semaphore>,
+    pub(crate) sign_in_permits: Arc<Semaphore>,
     /// Permits for open event streams.
     pub(crate) stream_permits: Arc<Semaphore>,
     pub(crate) sessions: Arc<Sessions>,
@@ -43,6 +46,10 @@ impl FromRef<App> for Arc<dyn Views> {
 }
 
 impl App {
+    pub(crate) fn needs_sign_in(&self) -> bool {
+        self.tokens.is_some() || self.provider.is_some()
+    }
+
     pub(crate) fn hides_contents(&self) -> bool {
         self.is_restricted || !self.is_enabled("admin.record.contents.enable")
     }

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::extract::ConnectInfo;
 use axum::extract::connect_info::Connected;
 use axum::http::request::Parts;
 use axum::serve::IncomingStream;
@@ -35,24 +34,22 @@ impl Connected<IncomingStream<'_, BoundedListener>> for Caller {
     }
 }
 
-/// The address of the client of a forwarded request.
-#[derive(Debug, Clone)]
-pub(crate) struct OnBehalfOf(pub(crate) Option<String>);
+/// Who has made a request. A forwarded one keeps that of the original.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Actor {
+    pub(crate) address: Option<String>,
+    /// The person, or the principal of a Kafka request.
+    pub(crate) principal: Option<String>,
+}
 
-/// The client's address, if known. For a forwarded request, that of the original client.
-pub(crate) fn caller(parts: &Parts) -> Option<String> {
-    if let Some(OnBehalfOf(client)) = parts.extensions.get() {
-        return client.clone();
-    }
-    let connect_info = parts.extensions.get::<ConnectInfo<Caller>>();
-    connect_info.map(|ConnectInfo(caller)| caller.address.to_string())
+pub(crate) fn caller(parts: &Parts) -> Actor {
+    parts.extensions.get().cloned().unwrap_or_default()
 }
 
 /// The details of an audited request.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AuditedRequest {
-    pub(crate) caller: Option<String>,
-    pub(crate) principal: Option<String>,
+    pub(crate) caller: Actor,
     pub(crate) action: &'static str,
     pub(crate) target: Option<String>,
     pub(crate) reason: Option<String>,
@@ -97,8 +94,10 @@ impl AuditLog {
         result: Result<&str, &str>,
     ) {
         let request = AuditedRequest {
-            caller,
-            principal: Some(principal.to_owned()),
+            caller: Actor {
+                address: caller,
+                principal: Some(principal.to_owned()),
+            },
             action,
             target: Some(target),
             ..AuditedRequest::default()
@@ -137,8 +136,8 @@ impl AuditLog {
     ) {
         tracing::info!(
             action = request.action,
-            who = request.caller.as_deref().unwrap_or("unknown"),
-            principal = request.principal.as_deref(),
+            who = request.caller.address.as_deref().unwrap_or("unknown"),
+            principal = request.caller.principal.as_deref(),
             target_of_it = request.target.as_deref().unwrap_or("-"),
             reason = request.reason.as_deref().unwrap_or("-"),
             status,
@@ -154,8 +153,8 @@ impl AuditLog {
             broker: None,
             at: rfc3339(now_ms),
             at_ms: now_ms,
-            who: request.caller,
-            principal: request.principal,
+            who: request.caller.address,
+            principal: request.caller.principal,
             action: request.action.into(),
             target: request.target,
             reason: request.reason,

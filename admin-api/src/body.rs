@@ -13,13 +13,13 @@ pub(crate) const BODY_MAX: usize = 64 << 10;
 /// Maximum length of an audit reason in bytes.
 pub(crate) const REASON_MAX: usize = 1024;
 
-/// A JSON body and the address of its sender. An empty body is read as `{}`.
+/// A JSON body and its sender. An empty body is read as `{}`.
 ///
 /// Content-Type must be JSON, which forces a CORS preflight for a cross-site request.
 #[derive(Debug)]
 pub(crate) struct Body<T> {
     pub(crate) content: T,
-    pub(crate) caller: Option<String>,
+    pub(crate) caller: audit::Actor,
 }
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {

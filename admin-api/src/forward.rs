@@ -55,6 +55,7 @@ pub(crate) async fn to_owner(
 async fn send(app: &App, owner: i32, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
     let body = to_bytes(body, BODY_MAX).await;
+    let caller = audit::caller(&parts);
     let query = Query::Http(ForwardedRequest {
         method: parts.method.to_string(),
         uri: parts.uri.to_string(),
@@ -62,9 +63,9 @@ async fn send(app: &App, owner: i32, request: Request) -> Result<Response, Probl
             [CONTENT_TYPE, IF_MATCH].contains(name)
         }),
         body: body.map_err(|_| Problem::too_large())?.into(),
-        client: audit::caller(&parts),
-        // If this broker withholds record contents, the owner must withhold them too.
-        hides_contents: app.hides_contents(),
+        client: caller.address,
+        principal: caller.principal,
+        hides_contents: app.hides_contents_from(&parts),
     });
     let peer_response: ForwardedResponse =
         app.query_peer(owner, &query).await.map_err(|error| {

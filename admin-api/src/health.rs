@@ -17,6 +17,7 @@ use axum::response::{IntoResponse, Response};
 use crate::access::ShowReasons;
 use crate::params::Params;
 use crate::problem::Problem;
+use crate::provider::Provider;
 use crate::views::{Check, Views};
 
 /// Replaces a reason for an unauthorized caller.
@@ -24,6 +25,37 @@ const WITHHELD: &str = "reason withheld from unauthorized callers";
 
 /// The message for an unknown name in `?exclude=`.
 const UNKNOWN_CHECK: &str = "unknown check, ignored";
+
+/// A process whose identity provider may be its only reason for the check `security`.
+struct WithProvider(Arc<dyn Views>, Arc<dyn Provider>);
+
+impl Views for WithProvider {
+    fn live(&self) -> Result<(), String> {
+        self.0.live()
+    }
+
+    fn checks(&self) -> Vec<Check> {
+        let mut checks = self.0.checks();
+        if checks.iter().all(|it| it.name != "security") {
+            checks.extend((self.1.problem()).map(|it| Check::degraded("security", Some(it))));
+        }
+        checks
+    }
+
+    fn metrics(&self) -> Result<String, String> {
+        self.0.metrics()
+    }
+}
+
+pub(crate) fn with_provider(
+    views: Arc<dyn Views>,
+    provider: Option<Arc<dyn Provider>>,
+) -> Arc<dyn Views> {
+    match provider {
+        Some(provider) => Arc::new(WithProvider(views, provider)),
+        None => views,
+    }
+}
 
 pub(crate) async fn livez(
     State(views): State<Arc<dyn Views>>,

@@ -26,6 +26,8 @@
 //! | `jobs` | work that runs outside a request's future |
 //! | `app` | the state that all handlers share |
 //! | `session` | browser sessions |
+//! | `provider` | the trait of an identity provider |
+//! | `cookies` | the console's cookies |
 //! | `tokens` | bearer tokens and their roles |
 //! | `body` | JSON request bodies |
 //! | `params` | path and query parameters, and pagination |
@@ -48,6 +50,7 @@ pub mod checks;
 #[doc(hidden)]
 pub mod client;
 mod console;
+mod cookies;
 mod external;
 mod fault;
 mod forward;
@@ -59,6 +62,8 @@ mod model;
 mod params;
 mod peers;
 mod problem;
+#[doc(hidden)]
+pub mod provider;
 mod queries;
 mod released;
 mod routes;
@@ -97,7 +102,7 @@ pub use routes::document;
 #[doc(hidden)]
 pub use tls::CurrentTls;
 #[doc(hidden)]
-pub use tokens::{TOKEN_LEN_MAX, TOKEN_LEN_MIN, Token, Tokens};
+pub use tokens::{Role, TOKEN_LEN_MAX, TOKEN_LEN_MIN, Token, Tokens};
 use tokio::sync::Semaphore;
 #[doc(hidden)]
 pub use views::{Check, TxnViews, Views};
@@ -139,10 +144,12 @@ fn routes_with(deps: Dependencies, options: &Options) -> Router {
     let static_tokens = || Some(Tokens::new(deps.token?, &options.read_tokens));
     let tokens = options.tokens.clone().or_else(static_tokens);
     let app = App {
-        monitoring: deps.views,
+        monitoring: health::with_provider(deps.views, options.provider.clone()),
         gateway: deps.txns,
-        is_restricted: options.needs_token && tokens.is_none(),
+        is_restricted: options.needs_token && tokens.is_none() && options.provider.is_none(),
         tokens,
+        provider: options.provider.clone(),
+        sign_in_permits: Arc::new(Semaphore::new(access::SIGN_INS_MAX)),
         invalid_bearer_log: Arc::default(),
         invalid_sign_in_log: Arc::default(),
         faults_enabled: deps.faults,
@@ -186,12 +193,12 @@ pub async fn serve(
 }
 
 /// The router during startup: it serves the probes, and a retriable 503 for everything else.
-fn startup_router(views: Arc<dyn Views>, token: Option<Token>) -> Router {
+fn startup_router(views: Arc<dyn Views>, access: access::StartupAccess) -> Router {
     Router::new()
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
         .fallback(|| async { Problem::retry_later("the broker is still starting; see /readyz") })
-        .layer(from_fn_with_state(token, access::set_show_reasons))
+        .layer(from_fn_with_state(access, access::set_show_reasons))
         .with_state(views)
 }
 
@@ -220,6 +227,8 @@ pub struct Options {
     /// Tokens that can change while the port is served, in place of [`Dependencies::token`] and
     /// `read_tokens`.
     pub tokens: Option<Tokens>,
+    /// Lets people sign in, and ends anonymous access.
+    pub provider: Option<Arc<dyn provider::Provider>>,
     /// Makes a port without a token hide record contents and reject actions.
     pub needs_token: bool,
     /// Makes the port HTTPS.
@@ -249,7 +258,14 @@ impl Options {
     ) -> io::Result<()> {
         let txns = Arc::clone(&deps.txns);
         let listener = self.bounded_listener(listener, Arc::new(move |time| txns.sleep(time)))?;
-        serve_router(listener, routes_with(deps, &self), Box::pin(stop)).await
+        let serving = serve_router(listener, routes_with(deps, &self), Box::pin(stop));
+        let Some(provider) = self.provider else {
+            return serving.await;
+        };
+        tokio::select! {
+            result = serving => result,
+            () = provider.follow() => Ok(()),
+        }
     }
 
     /// [`serve_starting`] with these options.
@@ -265,7 +281,12 @@ impl Options {
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
         let listener = self.bounded_listener(listener, sleep)?;
-        serve_router(listener, startup_router(views, token), Box::pin(stop)).await
+        let has_provider = self.provider.is_some();
+        let access = access::StartupAccess {
+            token,
+            has_provider,
+        };
+        serve_router(listener, startup_router(views, access), Box::pin(stop)).await
     }
 
     fn bounded_listener(&self, listener: TcpListener, sleep: Sleep) -> io::Result<BoundedListener> {

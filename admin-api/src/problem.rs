@@ -201,6 +201,10 @@ impl Problem {
     pub fn unauthorized() -> Self {
         let detail = "missing or invalid token; send the token from --admin-token-file as \
                       Authorization: Bearer TOKEN";
+        Self::unauthorized_because(detail)
+    }
+
+    pub(crate) fn unauthorized_because(detail: impl Into<String>) -> Self {
         let mut problem = Self::new(StatusCode::UNAUTHORIZED, "Unauthorized", detail);
         problem.also = ExtraHeader::Authenticate;
         problem

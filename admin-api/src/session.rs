@@ -1,115 +1,202 @@
-//! Browser sessions, and the check that a request does not come from another site.
+//! Browser sessions. That of a person lasts only while the provider confirms the person's role.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use axum::http::header::{COOKIE, HOST, ORIGIN};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq as _;
 
+use crate::cookies::{SESSION, secret};
+use crate::problem::Problem;
+use crate::provider::{Denial, Provider, Renewal, SignedIn};
 use crate::tokens::Grant;
 
 const LIFETIME_S: i64 = 12 * 60 * 60;
-/// Maximum sessions per role. A further sign-in ends the oldest session of its role.
-const SESSIONS_MAX: usize = 256;
+const SESSIONS_MAX: usize = 4096;
+/// For each person, and for each kind of token. A further sign-in ends the oldest of them.
+const PERSON_SESSIONS_MAX: usize = 16;
+const TOKEN_SESSIONS_MAX: usize = 256;
+/// The pause after a renewal that the provider did not respond to.
+const RETRY_MS: i64 = 10_000;
 
-/// The secret, expiry (ms since the Unix epoch) and grant of each session, newest first. A grant
-/// has the role of the token used to sign in, and is revoked with that token.
+type Renewing = Shared<BoxFuture<'static, ()>>;
+
+struct Session {
+    secret: String,
+    expires_ms: i64,
+    state: Mutex<State>,
+}
+
+struct State {
+    grant: Grant,
+    renewal: Option<Renewal>,
+    renew_at_ms: i64,
+    /// A provider may end a session whose refresh token is used twice, so requests share this.
+    renewing: Option<Renewing>,
+}
+
+/// After two thirds of the time for which a role holds.
+fn renew_at_ms(grant: &Grant, now_ms: i64) -> i64 {
+    (grant.until_ms).map_or(i64::MAX, |until_ms| now_ms + (until_ms - now_ms) / 3 * 2)
+}
+
+impl State {
+    /// `now_ms` is when the renewal began.
+    fn apply(&mut self, outcome: Result<SignedIn, Denial>, now_ms: i64) {
+        self.renewing = None;
+        let reason = match outcome {
+            Ok(SignedIn { person, renewal }) => {
+                if let Some(role) = person.role {
+                    (self.grant.role, self.grant.until_ms) = (role, Some(person.until_ms));
+                    self.renew_at_ms = renew_at_ms(&self.grant, now_ms);
+                    self.renewal = renewal;
+                    return;
+                }
+                "the person has no role".to_owned()
+            }
+            Err(Denial::Invalid(reason)) => reason,
+            Err(error) => {
+                tracing::warn!(principal = self.grant.person.as_deref(), "{error}");
+                self.renew_at_ms = now_ms + RETRY_MS;
+                return;
+            }
+        };
+        tracing::info!(
+            principal = self.grant.person.as_deref(),
+            reason,
+            "ended a session"
+        );
+        self.grant.revoked.cancel();
+    }
+}
+
+impl Session {
+    fn is_named(&self, cookies: &[&[u8]]) -> bool {
+        (cookies.iter()).any(|it| it.ct_eq(self.secret.as_bytes()).into())
+    }
+
+    fn grant(&self, now_ms: i64) -> Option<Grant> {
+        let grant = self.state.lock().grant.clone();
+        let is_confirmed = grant.until_ms.is_none_or(|it| now_ms < it);
+        (is_confirmed && !grant.revoked.is_cancelled()).then_some(grant)
+    }
+
+    fn has_ended(&self, now_ms: i64) -> bool {
+        now_ms >= self.expires_ms || self.state.lock().grant.revoked.is_cancelled()
+    }
+
+    /// Begins a renewal if one is due. It outlives the request, or its new token could be lost.
+    fn renew(self: &Arc<Self>, provider: &Arc<dyn Provider>, now_ms: i64) -> Option<Renewing> {
+        let mut state = self.state.lock();
+        if state.renewing.is_none() && now_ms >= state.renew_at_ms {
+            let renewal = state.renewal.clone()?;
+            let (session, provider) = (Arc::clone(self), Arc::clone(provider));
+            let task = tokio::spawn(async move {
+                let outcome = provider.renew(&renewal).await;
+                session.state.lock().apply(outcome, now_ms);
+            });
+            state.renewing = Some(task.map(drop).boxed().shared());
+        }
+        state.renewing.clone()
+    }
+}
+
+/// Newest first.
 #[derive(Default)]
-pub(crate) struct Sessions(Mutex<VecDeque<(String, i64, Grant)>>);
-
-fn header(headers: &HeaderMap, name: impl axum::http::header::AsHeaderName) -> Option<&str> {
-    headers.get(name)?.to_str().ok()
-}
-
-/// Browsers share cookies between the ports of a host, so each port has its own name.
-fn cookie_name(headers: &HeaderMap) -> String {
-    let port = header(headers, HOST).and_then(|host| host.rsplit_once(':')?.1.parse::<u16>().ok());
-    format!("fencepost-{}", port.unwrap_or(0))
-}
-
-fn set_cookie(headers: &HeaderMap, secret: &str, seconds: i64) -> String {
-    let is_https = header(headers, ORIGIN).is_some_and(|it| it.starts_with("https:"));
-    let (name, secure) = (cookie_name(headers), if is_https { "; Secure" } else { "" });
-    format!("{name}={secret}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}")
-}
-
-fn has_cookie(headers: &HeaderMap, secret: &str) -> bool {
-    let cookie = format!("{}={secret}", cookie_name(headers));
-    let lines = headers.get_all(COOKIE).into_iter();
-    let mut cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    cookies.any(|it| it.trim_ascii().ct_eq(cookie.as_bytes()).into())
-}
+pub(crate) struct Sessions(Mutex<VecDeque<Arc<Session>>>);
 
 impl Sessions {
-    /// Begins a session, and returns the value of its `Set-Cookie` header.
+    /// Begins a session with the console at `url`, and returns the value of its `Set-Cookie`.
     pub(crate) fn begin(
         &self,
-        headers: &HeaderMap,
-        grant: Grant,
+        (headers, url): (&HeaderMap, &str),
+        mut grant: Grant,
+        renewal: Option<Renewal>,
         now_ms: i64,
-    ) -> Result<String, String> {
-        let mut random = [0; 32];
-        getrandom::fill(&mut random).map_err(|error| error.to_string())?;
-        let secret = URL_SAFE_NO_PAD.encode(random);
-        let cookie = set_cookie(headers, &secret, LIFETIME_S);
+    ) -> Result<String, Problem> {
+        let secret = secret()?;
+        let cookie = SESSION.set(headers, url, &secret, LIFETIME_S);
+        grant.revoked = grant.revoked.child_token();
+        let is_same_owner = |it: &Session| {
+            let other = &it.state.lock().grant;
+            other.person == grant.person && (grant.person.is_some() || other.role == grant.role)
+        };
+        let max = grant
+            .person
+            .as_ref()
+            .map_or(TOKEN_SESSIONS_MAX, |_| PERSON_SESSIONS_MAX);
         let mut sessions = self.0.lock();
-        sessions.retain(|it| !it.2.revoked.is_cancelled());
-        let mut same_role = (0..sessions.len()).filter(|at| sessions[*at].2.role == grant.role);
-        if let Some(oldest) = same_role.nth(SESSIONS_MAX - 1) {
-            sessions.remove(oldest);
-        }
-        sessions.push_front((secret, now_ms + LIFETIME_S * 1000, grant));
+        sessions.retain(|it| !it.has_ended(now_ms));
+        let mut own = (0..sessions.len()).filter(|at| is_same_owner(&sessions[*at]));
+        let oldest = own.nth(max - 1).unwrap_or(SESSIONS_MAX - 1);
+        sessions.remove(oldest);
+        let state = State {
+            renew_at_ms: renew_at_ms(&grant, now_ms),
+            grant,
+            renewal,
+            renewing: None,
+        };
+        sessions.push_front(Arc::new(Session {
+            secret,
+            expires_ms: now_ms + LIFETIME_S * 1000,
+            state: state.into(),
+        }));
         Ok(cookie)
+    }
+
+    fn find(&self, headers: &HeaderMap) -> Option<Arc<Session>> {
+        let cookies = SESSION.values(headers);
+        cookies.first()?;
+        self.0
+            .lock()
+            .iter()
+            .find(|it| it.is_named(&cookies))
+            .cloned()
     }
 
     /// Ends the request's session, and returns a `Set-Cookie` value that removes its cookie.
     pub(crate) fn end(&self, headers: &HeaderMap) -> String {
-        self.0
-            .lock()
-            .retain(|(secret, ..)| !has_cookie(headers, secret));
-        set_cookie(headers, "", 0)
+        if let Some(session) = self.find(headers) {
+            session.state.lock().grant.revoked.cancel();
+        }
+        SESSION.remove(headers)
     }
 
-    pub(crate) fn grant(&self, headers: &HeaderMap, now_ms: i64) -> Option<Grant> {
-        headers.get(COOKIE)?;
-        let is_valid = |it: &&(String, i64, Grant)| now_ms < it.1 && has_cookie(headers, &it.0);
-        let grant = self.0.lock().iter().find(is_valid)?.2.clone();
-        (!grant.revoked.is_cancelled()).then_some(grant)
+    /// Waits for the provider only if the role is no longer confirmed.
+    pub(crate) async fn grant(
+        &self,
+        headers: &HeaderMap,
+        provider: Option<&Arc<dyn Provider>>,
+        now_ms: i64,
+    ) -> Option<Grant> {
+        let session = self.find(headers).filter(|it| !it.has_ended(now_ms))?;
+        if let Some(renewing) = provider.and_then(|it| session.renew(it, now_ms))
+            && session.grant(now_ms).is_none()
+        {
+            renewing.await;
+        }
+        session.grant(now_ms)
     }
-}
-
-/// Whether a browser vouches that the request comes from a page of this port. `SameSite` is not
-/// enough: it treats other ports and sibling domains as the same site.
-pub(crate) fn is_same_origin(headers: &HeaderMap) -> bool {
-    // Browsers send this only to HTTPS and loopback addresses.
-    if let Some(site) = header(headers, "sec-fetch-site") {
-        return site == "same-origin";
-    }
-    let origin = header(headers, ORIGIN).and_then(|it| it.split_once("://"));
-    origin.is_some_and(|(_, host)| Some(host) == header(headers, HOST))
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio_util::sync::CancellationToken;
+    use axum::http::header::COOKIE;
 
     use super::*;
     use crate::tokens::Role;
 
-    #[test]
-    fn a_session_expires_after_twelve_hours() {
-        let (sessions, mut headers) = (Sessions::default(), HeaderMap::new());
-        let (role, revoked) = (Role::Admin, CancellationToken::new());
-        let cookie = sessions
-            .begin(&headers, Grant { role, revoked }, 0)
-            .unwrap();
-        let cookie = format!("other=1; {}", cookie.split(';').next().unwrap());
+    #[tokio::test]
+    async fn a_session_expires_after_twelve_hours() {
+        let sessions = Sessions::default();
+        let mut headers = HeaderMap::new();
+        let cookie = sessions.begin((&headers, ""), Grant::new(Role::Admin), None, 0);
+        let cookie = format!("other=1; {}", cookie.unwrap().split(';').next().unwrap());
         headers.insert(COOKIE, cookie.parse().unwrap());
-        let role_at = |now_ms| sessions.grant(&headers, now_ms).map(|it| it.role);
-        assert_eq!(role_at(43_199_999), Some(Role::Admin));
-        assert_eq!(role_at(43_200_000), None);
+        assert!(sessions.grant(&headers, None, 43_199_999).await.is_some());
+        assert!(sessions.grant(&headers, None, 43_200_000).await.is_none());
     }
 }

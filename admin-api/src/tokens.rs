@@ -58,18 +58,44 @@ impl Token {
     }
 }
 
-/// The kind of token that a caller presented.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
-    Admin,
+/// What a caller may do. Each role includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Role {
+    /// Sees transactions and offsets.
+    Viewer,
+    /// Also sees the contents of records, as with a read-only token.
     Reader,
+    /// Also acts, as with the admin token.
+    Admin,
 }
 
-/// The access that a token gives. Sessions and event streams keep it, and end when it is revoked.
+impl Role {
+    pub(crate) fn name(self) -> &'static str {
+        ["viewer", "reader", "operator"][self as usize]
+    }
+}
+
+/// The access that a credential gives. Sessions and event streams keep it, and end with it.
 #[derive(Debug, Clone)]
 pub(crate) struct Grant {
     pub(crate) role: Role,
     pub(crate) revoked: CancellationToken,
+    /// Whom the identity provider has named.
+    pub(crate) person: Option<Arc<str>>,
+    /// When it ends unless the provider confirms it, in ms since the Unix epoch.
+    pub(crate) until_ms: Option<i64>,
+}
+
+impl Grant {
+    pub(crate) fn new(role: Role) -> Self {
+        Self {
+            role,
+            revoked: CancellationToken::new(),
+            person: None,
+            until_ms: None,
+        }
+    }
 }
 
 /// The tokens of a port, which can be replaced while it is served. Clones share them. Removing a
@@ -106,8 +132,7 @@ impl Tokens {
         let retained_count = entries.len();
         for token in tokens {
             if !entries.iter().any(|it| it.1.role == role && it.0 == *token) {
-                let revoked = CancellationToken::new();
-                entries.push((token.clone(), Grant { role, revoked }));
+                entries.push((token.clone(), Grant::new(role)));
             }
         }
         let added = entries.len() - retained_count;
@@ -124,7 +149,7 @@ impl Tokens {
             .iter()
             .filter(|it| it.0.matches(presented))
             .map(|it| &it.1);
-        grants.max_by_key(|it| it.role == Role::Admin).cloned()
+        grants.max_by_key(|it| it.role).cloned()
     }
 }
 
@@ -142,12 +167,36 @@ struct Window {
 impl InvalidTokenLog {
     /// `attempt_kind` is a noun phrase, such as "an admin request".
     pub(crate) fn log(&self, now_ms: i64, attempt_kind: &str, caller: Option<&str>) {
+        let message = format_args!("rejected {attempt_kind} with an invalid token");
+        self.warn(now_ms, caller, message, None);
+    }
+
+    /// The same for a credential of the identity provider. `reason` must have no secret.
+    pub(crate) fn refuse(
+        &self,
+        now_ms: i64,
+        attempt_kind: &str,
+        caller: Option<&str>,
+        reason: &str,
+    ) {
+        self.warn(
+            now_ms,
+            caller,
+            format_args!("rejected {attempt_kind}"),
+            Some(reason),
+        );
+    }
+
+    fn warn(
+        &self,
+        now_ms: i64,
+        caller: Option<&str>,
+        message: fmt::Arguments<'_>,
+        reason: Option<&str>,
+    ) {
         let count = self.count(now_ms);
         if count <= LOG_LINES {
-            tracing::warn!(
-                who = caller.unwrap_or("unknown"),
-                "rejected {attempt_kind} with an invalid token"
-            );
+            tracing::warn!(who = caller.unwrap_or("unknown"), reason, "{message}");
         } else if count == LOG_LINES + 1 {
             tracing::warn!(
                 "many tokens were invalid; further messages are suppressed for a few seconds"

@@ -102,7 +102,8 @@ pub(super) fn badge(state: &str) -> Markup {
         "CompleteAbort" | "aborted" | "hanging" | "dead" | "overdue" | "not ready" | "blocked"
         | "fails" => "bad",
         "mirror" | "mirrored" | "staged" => "special",
-        "Empty" | "Dead" | "ignored" | "controller" | "responding" => "plain",
+        "Empty" | "Dead" | "ignored" | "controller" | "responding" | "viewer" | "reader"
+        | "operator" => "plain",
         _ if state.ends_with("marker") => "plain",
         _ => "warn",
     };

@@ -9,12 +9,12 @@ use axum::http::header::{
 use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 
-use super::components::{missing_brokers, notice};
+use super::components::{badge, missing_brokers, notice};
 use super::page_request::{PageError, PageRequest, url};
 use super::text::{capitalize, pluralize};
 use crate::model::ClusterHealth;
 
-const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
+pub(super) const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
                       connect-src 'self'; form-action 'self'; base-uri 'none'; \
                       frame-ancestors 'none'";
 
@@ -136,7 +136,10 @@ fn sidebar(request: &PageRequest, current: Section, is_live: bool) -> Markup {
             .tools {
                 @if is_live { button #pause type="button" hidden { "Pause updates" } }
                 button #theme type="button" hidden { "Switch theme" }
-                @if request.has_token() {
+                @if let Some(grant) = &request.grant {
+                    @if let Some(person) = &grant.person {
+                        p.person { span.id title=(person) { (person) } (badge(grant.role.name())) }
+                    }
                     form method="post" action="/ui/sign-out" { button { "Sign out" } }
                 }
             }

@@ -7,6 +7,7 @@ mod json;
 mod layout;
 mod page_request;
 mod pages;
+mod provider;
 pub(crate) mod sign_in;
 mod text;
 
@@ -55,6 +56,8 @@ pub(crate) fn router(app: &App, api: Router) -> Router<App> {
         .route("/ui", home())
         .route("/ui/", home())
         .route(sign_in::PATH, home().post(sign_in::sign_in))
+        .route(provider::PATH, home().post(provider::begin))
+        .route(provider::CALLBACK_PATH, get(provider::callback))
         .route(sign_in::SIGN_OUT_PATH, post(sign_in::sign_out))
         .route("/ui/stuck", get(stuck::page))
         .route("/ui/reconcile", post(stuck::reconcile))
@@ -83,7 +86,12 @@ pub(crate) fn router(app: &App, api: Router) -> Router<App> {
 
 /// Whether a path is needed to sign in.
 pub(crate) fn is_public(path: &str) -> bool {
-    path == sign_in::PATH || ASSETS.iter().any(|asset| asset.0 == path)
+    [sign_in::PATH, provider::PATH, provider::CALLBACK_PATH].contains(&path)
+        || ASSETS.iter().any(|asset| asset.0 == path)
+}
+
+pub(crate) fn is_callback(path: &str) -> bool {
+    path == provider::CALLBACK_PATH
 }
 
 /// Whether the request accepts HTML, as a browser's page load does.

@@ -16,9 +16,11 @@ use serde_json::Value;
 use tower::ServiceExt as _;
 
 use crate::app::App;
-use crate::audit::{self, OnBehalfOf};
+use crate::audit::{self, Actor};
 use crate::checks::Check;
 use crate::params::encode_segment;
+use crate::queries::forwarded::HidesContents;
+use crate::tokens::{Grant, Role};
 use crate::views::ExternalViews;
 
 /// The state of the console's handlers.
@@ -69,7 +71,10 @@ pub(super) fn optional<T>(response: Result<T, PageError>) -> Result<Option<T>, P
 
 pub(super) struct PageRequest {
     console: Console,
-    pub(super) caller: Option<String>,
+    pub(super) actor: Actor,
+    /// `None` if the port needs no sign-in.
+    pub(super) grant: Option<Grant>,
+    hides_contents: bool,
     is_get: bool,
     path: String,
     path_params: BTreeMap<String, String>,
@@ -90,7 +95,9 @@ impl FromRequestParts<Console> for PageRequest {
         let segments = parts.extract::<Path<_>>().await;
         Ok(Self {
             console: console.clone(),
-            caller: audit::caller(parts),
+            actor: audit::caller(parts),
+            grant: parts.extensions.get().cloned(),
+            hides_contents: parts.extensions.get::<HidesContents>().is_some(),
             is_get: parts.method == Method::GET,
             path: parts.uri.path().to_owned(),
             path_params: segments.map(|Path(it)| it).unwrap_or_default(),
@@ -108,8 +115,17 @@ pub(super) fn url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a 
 }
 
 impl PageRequest {
-    pub(super) fn has_token(&self) -> bool {
-        self.console.app.tokens.is_some()
+    fn may_act(&self) -> bool {
+        self.grant.as_ref().is_none_or(|it| it.role == Role::Admin)
+    }
+
+    /// Why records have no contents.
+    pub(super) fn hidden_note(&self) -> &'static str {
+        if self.hides_contents {
+            "Record contents are hidden from viewers."
+        } else {
+            "Record contents are hidden."
+        }
     }
 
     /// Whether the console shows a cluster that it polls through the Kafka protocol.
@@ -122,14 +138,16 @@ impl PageRequest {
     }
 
     pub(super) fn allows_actions(&self) -> bool {
-        (self.console.app.gateway.external()).is_none_or(ExternalViews::allows_actions)
+        let cluster = self.console.app.gateway.external();
+        self.may_act() && cluster.is_none_or(ExternalViews::allows_actions)
     }
 
     /// Why there are no actions.
     pub(super) fn read_only_note(&self) -> Markup {
         html! {
             "Read-only."
-            @if !crate::external::is_opened(&*self.console.app.gateway) {
+            @if !self.may_act() { " Only an operator can act." }
+            @else if !crate::external::is_opened(&*self.console.app.gateway) {
                 " Actions need " code.nowrap { "--allow-actions" } "."
             }
         }
@@ -194,10 +212,11 @@ impl PageRequest {
         let request = Request::builder()
             .method(method)
             .uri(format!("/api/v1/{path}"));
-        let request = request.header(CONTENT_TYPE, "application/json");
-        let request = request
-            .extension(OnBehalfOf(self.caller.clone()))
-            .body(body);
+        let mut request = request.header(CONTENT_TYPE, "application/json");
+        if self.hides_contents {
+            request = request.extension(HidesContents);
+        }
+        let request = request.extension(self.actor.clone()).body(body);
         let request = request.map_err(|error| PageError::new(400, "Bad request", &error))?;
         let Ok(response) = self.console.api.clone().oneshot(request).await;
         let status = response.status();

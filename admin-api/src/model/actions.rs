@@ -130,7 +130,7 @@ pub(crate) struct AuditEntry {
     /// Remote address of the caller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) who: Option<String>,
-    /// The principal of a Kafka request.
+    /// The person who has signed in, or the principal of a Kafka request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) principal: Option<String>,
     /// `abort`, `abort-dry-run`, `abort-hanging`, `abort-hanging-dry-run`, `abort-hanging-forced`,

@@ -18,8 +18,8 @@ pub(crate) struct RecordList {
     pub(crate) last_stable_offset: i64,
     /// High watermark.
     pub(crate) high_watermark: i64,
-    /// True if `admin.record.contents.enable` is false, or the broker has an authorizer and no
-    /// admin token.
+    /// True for a viewer, if `admin.record.contents.enable` is false, or if the broker has an
+    /// authorizer and no sign-in.
     pub(crate) contents_hidden: bool,
     /// The records, ordered by offset.
     pub(crate) records: Vec<Record>,

@@ -4,11 +4,13 @@
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName};
 use serde::{Deserialize, Serialize};
 use tower::ServiceExt as _;
 
-use crate::audit::OnBehalfOf;
+use crate::app::App;
+use crate::audit::Actor;
 
 type Headers = Vec<(String, Vec<u8>)>;
 
@@ -20,14 +22,22 @@ pub(crate) struct ForwardedRequest {
     pub(crate) body: Vec<u8>,
     /// The original client's address, for the audit log.
     pub(crate) client: Option<String>,
-    /// Whether the forwarding broker hides record contents, so that the receiver must too.
+    #[serde(default)]
+    pub(crate) principal: Option<String>,
+    /// Whether the client may not see record contents, so that the receiver must hide them.
     #[serde(default)]
     pub(crate) hides_contents: bool,
 }
 
-/// Marks a request from a broker that hides the contents of records.
+/// Marks a request whose client may not see the contents of records.
 #[derive(Debug, Clone)]
 pub(crate) struct HidesContents;
+
+impl App {
+    pub(crate) fn hides_contents_from(&self, request: &Parts) -> bool {
+        self.hides_contents() || request.extensions.get::<HidesContents>().is_some()
+    }
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ForwardedResponse {
@@ -55,7 +65,10 @@ impl ForwardedRequest {
         if self.hides_contents {
             request = request.extension(HidesContents);
         }
-        let request = request.extension(OnBehalfOf(self.client));
+        let request = request.extension(Actor {
+            address: self.client,
+            principal: self.principal,
+        });
         let Ok(response) = routes
             .oneshot(request.body(Body::from(self.body)).ok()?)
             .await;

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::app::App;
-use crate::audit::{AuditedRequest, Effect};
+use crate::audit::{Actor, AuditedRequest, Effect};
 use crate::model::{PassOutcome, Source, Unfinished};
 use crate::problem::Problem;
 use crate::views::PassResult;
@@ -24,13 +24,16 @@ pub(crate) struct PassRequest {
     pub(crate) which: PassKind,
     /// The caller's address, for the audit log.
     pub(crate) who: Option<String>,
+    #[serde(default)]
+    pub(crate) principal: Option<String>,
     pub(crate) reason: Option<String>,
 }
 
 pub(crate) async fn run_local(app: &App, request: PassRequest) -> Result<PassOutcome, Problem> {
     let PassRequest {
         which: kind,
-        who: caller,
+        who: address,
+        principal,
         reason,
     } = request;
     let action = match kind {
@@ -38,7 +41,7 @@ pub(crate) async fn run_local(app: &App, request: PassRequest) -> Result<PassOut
         PassKind::Reconcile => "reconcile-run",
     };
     let audit = AuditedRequest {
-        caller,
+        caller: Actor { address, principal },
         action,
         reason,
         ..AuditedRequest::default()

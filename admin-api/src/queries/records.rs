@@ -16,6 +16,7 @@ const LIMIT_MAX: usize = 500;
 /// How long one read continues to look up schemas.
 const LOOK_UPS_MS: i64 = 2_000;
 const BYTES: usize = 16 << 20;
+const WHOLE_BYTES: usize = 1 << 20;
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 
 /// The parameters that the routes of a partition and of a topic share.
@@ -33,6 +34,7 @@ pub(crate) const FILTERS: [&str; 9] = [
 
 /// The parameters of a partition's records route, which documents them.
 #[derive(Debug, Clone, Serialize)]
+#[allow(clippy::struct_excessive_bools, reason = "parameters")]
 pub(crate) struct RecordQuery {
     pub(crate) offset: Option<i64>,
     pub(crate) end_offset: Option<i64>,
@@ -43,6 +45,8 @@ pub(crate) struct RecordQuery {
     pub(crate) count: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     markers: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    whole: bool,
     pub(crate) producer_id: Option<i64>,
     isolation: Option<&'static str>,
     pub(crate) key_format: Option<KeyFormat>,
@@ -65,6 +69,7 @@ impl Default for RecordQuery {
             max_bytes: BYTES,
             count: false,
             markers: false,
+            whole: false,
             producer_id: None,
             isolation: None,
             key_format: None,
@@ -93,6 +98,7 @@ impl RecordQuery {
             max_bytes: params.number("max_bytes")?.unwrap_or(BYTES),
             count: params.flag("count")?,
             markers: params.flag("markers")?,
+            whole: false,
             producer_id: params.number("producer_id")?,
             isolation: match params.single("isolation")? {
                 None | Some("read_uncommitted") => None,
@@ -119,6 +125,15 @@ impl RecordQuery {
             ));
         }
         Ok(query)
+    }
+
+    /// The same, without cutting keys, values and headers.
+    pub(crate) fn whole(self) -> Self {
+        Self {
+            whole: true,
+            max_bytes: self.max_bytes.clamp(1, WHOLE_BYTES),
+            ..self
+        }
     }
 
     /// The records of one producer, from `offset` up to `end_offset` or the end of the log.
@@ -188,6 +203,7 @@ impl RecordQuery {
         let scan = Scan {
             remaining: start.max(view.log_start)..end,
             max_bytes: self.max_bytes,
+            is_whole: self.whole,
             only_markers: self.markers,
             only_committed: self.isolation.is_some(),
             producer_id: self.producer_id,
@@ -214,6 +230,9 @@ impl RecordQuery {
         }
         if let Some(next) = scan.records.remove(self.limit) {
             (scan.remaining.start, scan.matched) = (next.offset, self.limit);
+        }
+        for record in &mut scan.records {
+            record.held_back = record.status == "committed" && record.offset >= view.last_stable;
         }
         Ok(RecordList {
             source: Source::owner(&*app.gateway),

@@ -113,6 +113,7 @@ impl App {
             headers: Vec::new(),
             body: Vec::new(),
             client: None,
+            principal: None,
             hides_contents: self.hides_contents(),
         });
         let failed = |reason: &str| Problem::retry_later(format!("broker {broker}: {reason}"));

@@ -402,7 +402,8 @@ async fn run(
     Params::read(uri, &[])?;
     let request = PassRequest {
         which: kind,
-        who: body.caller,
+        who: body.caller.address,
+        principal: body.caller.principal,
         reason: validate_reason(body.content.reason)?,
     };
     let peer_query = app.query_peers::<PassOutcome>(Query::Run(request.clone()));

@@ -180,6 +180,12 @@ pub(crate) async fn events(
     };
     let invalid = || Problem::invalid("Last-Event-ID", "must be the id of an earlier event");
     let permit = Arc::clone(&app.stream_permits).try_acquire_owned();
+    let grant = grant.map(|it| it.0);
+    let left_ms = (grant.as_ref()).and_then(|it| Some(it.until_ms? - app.gateway.now_ms()));
+    let expired = left_ms.map(|it| {
+        app.gateway
+            .sleep(Duration::from_millis(it.max(0).unsigned_abs()))
+    });
     let mut stream = Stream {
         cursor: cursor.ok_or_else(invalid)?,
         _permit: permit
@@ -198,9 +204,10 @@ pub(crate) async fn events(
     let chunks = stream::unfold(stream, async |mut stream| {
         Some((Ok::<_, Infallible>(stream.next().await?), stream))
     });
-    // The stream ends when the caller's admin token is revoked.
-    let revoked = grant.map(|it| it.0.revoked).unwrap_or_default();
-    let chunks = chunks.take_until(revoked.cancelled_owned());
+    // The stream ends with the caller's access.
+    let revoked = grant.map(|it| it.revoked).unwrap_or_default();
+    let expired = expired.unwrap_or_else(|| Box::pin(std::future::pending()));
+    let chunks = (chunks.take_until(revoked.cancelled_owned())).take_until(expired);
     Ok((
         [(CONTENT_TYPE, "text/event-stream")],
         Body::from_stream(chunks),

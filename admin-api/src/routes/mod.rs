@@ -5,6 +5,7 @@ mod audit;
 mod clients;
 mod cluster;
 mod detail;
+mod download;
 pub(crate) mod events;
 mod faults;
 mod groups;
@@ -65,6 +66,7 @@ fn router_and_document() -> (Router<App>, OpenApi) {
         .routes(routes!(partitions::aborted))
         .routes(routes!(records::records))
         .routes(routes!(records::topic_records))
+        .routes(routes!(download::download))
         .routes(routes!(records::transaction_records))
         .routes(routes!(topics::sizes))
         .routes(routes!(reset::reset))
@@ -105,7 +107,7 @@ fn add_common(document: &mut OpenApi) {
             ("401", "The token is missing or invalid."),
             (
                 "403",
-                "The request comes from another site, or names a foreign host.",
+                "The caller's role does not allow it, or it comes from another site or host.",
             ),
             ("503", "The broker cannot respond now."),
         ] {

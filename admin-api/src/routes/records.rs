@@ -3,10 +3,12 @@
 #![allow(unused_qualifications, reason = "utoipa generates one for `Filters`")]
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
-use axum::extract::State;
+use axum::Json;
+use axum::extract::{FromRequestParts, State};
 use axum::http::Uri;
-use axum::{Extension, Json};
+use axum::http::request::Parts;
 use coordinator::machine::txn::view_of;
 use utoipa::IntoParams;
 
@@ -16,7 +18,6 @@ use crate::model::{MissingPartition, RecordList, RecordSearch, is_active};
 use crate::params::{Params, PathParams};
 use crate::problem::{ApiResult, NoPartition, Problem};
 use crate::queries::detail::{find, partitions_of};
-use crate::queries::forwarded::HidesContents;
 use crate::queries::offsets::TopicOffsets;
 use crate::queries::record_search::{Responses, covers, limit_per_partition, open_records};
 use crate::queries::records::{FILTERS, RecordQuery, name_producers};
@@ -30,7 +31,7 @@ const NEWEST_SEARCHED: usize = 1_000;
 #[derive(IntoParams)]
 #[into_params(parameter_in = Query)]
 #[allow(dead_code, reason = "it documents `FILTERS`")]
-struct Filters {
+pub(super) struct Filters {
     /// Maximum records, 1 to 500. Default 50.
     #[param(minimum = 1, maximum = 500)]
     limit: Option<usize>,
@@ -56,6 +57,17 @@ struct Filters {
     max_bytes: Option<usize>,
 }
 
+/// Whether the contents of records must be withheld from a request.
+pub(crate) struct Hidden(pub(crate) bool);
+
+impl FromRequestParts<App> for Hidden {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Infallible> {
+        Ok(Self(app.hides_contents_from(parts)))
+    }
+}
+
 /// Read records, each labelled as committed, aborted, open or marker.
 ///
 /// Keys and values are cut after 1 KiB. A page can have fewer than `limit` records, or none, before
@@ -73,6 +85,8 @@ struct Filters {
             description = "Read this many offsets at the end, and list the last matches."),
         ("count" = Option<bool>, Query, description = "Count the matches, and list none."),
         ("markers" = Option<bool>, Query, description = "Only transaction markers."),
+        ("whole" = Option<bool>, Query,
+            description = "Do not cut keys, values and headers. It reads at most about 1 MiB."),
         ("omit_ids" = Option<bool>, Query, description = "Do not look up transactional ids."),
         Filters
     ),
@@ -84,7 +98,7 @@ struct Filters {
 pub(crate) async fn records(
     State(app): State<App>,
     PathParams((topic, partition)): PathParams<(String, i32)>,
-    forwarder_hides: Option<Extension<HidesContents>>,
+    Hidden(hides_contents): Hidden,
     uri: Uri,
 ) -> ApiResult<RecordList> {
     let own = [
@@ -94,11 +108,13 @@ pub(crate) async fn records(
         "count",
         "markers",
         "omit_ids",
+        "whole",
     ];
     let params = Params::read(&uri, &[&own[..], &FILTERS].concat())?;
-    // Contents are omitted if this broker, or one that forwarded the request, is set to hide them.
-    let hides_contents = forwarder_hides.is_some() || app.hides_contents();
-    let query = RecordQuery::parse(&params, hides_contents)?;
+    let mut query = RecordQuery::parse(&params, hides_contents)?;
+    if params.flag("whole")? {
+        query = query.whole();
+    }
     let mut list = query.run_local(&app, (&topic, partition)).await?;
     list.contents_hidden = hides_contents;
     for record in &mut list.records {
@@ -148,13 +164,14 @@ fn parse_cursor(text: &str) -> Result<BTreeMap<i32, i64>, Problem> {
 pub(crate) async fn topic_records(
     State(app): State<App>,
     PathParams(name): PathParams<String>,
+    Hidden(hides_contents): Hidden,
     uri: Uri,
 ) -> ApiResult<RecordSearch> {
     let params = Params::read(
         &uri,
         &[&["partition", "newest", "cursor"][..], &FILTERS].concat(),
     )?;
-    let mut query = RecordQuery::parse(&params, app.hides_contents())?;
+    let mut query = RecordQuery::parse(&params, hides_contents)?;
     let mut cursor = parse_cursor(params.single("cursor")?.unwrap_or_default())?;
     let is_newest = params.flag("newest")? && query.from_ms.is_none();
     let topic = app.gateway.data().topic(&name)?;
@@ -192,9 +209,7 @@ pub(crate) async fn topic_records(
         targets.push((name.clone(), n, query));
     }
     let responses = Responses::read(&app, targets, query.max_bytes.max(1)).await;
-    let (mut page, positions) = responses
-        .into_page(&app, &query, app.hides_contents())
-        .await?;
+    let (mut page, positions) = responses.into_page(&app, &query, hides_contents).await?;
     // The producer IDs of a mirror topic are those of another cluster.
     for found in &mut page.records {
         found.record.transactional_id.take_if(|_| topic.mirror);
@@ -229,11 +244,10 @@ pub(crate) async fn topic_records(
 pub(crate) async fn transaction_records(
     State(app): State<App>,
     PathParams(id): PathParams<String>,
-    forwarder_hides: Option<Extension<HidesContents>>,
+    Hidden(hides_contents): Hidden,
     uri: Uri,
 ) -> ApiResult<RecordSearch> {
     let params = Params::read(&uri, &["txn_seq", "limit", "key_format"])?;
-    let hides_contents = forwarder_hides.is_some() || app.hides_contents();
     let query = RecordQuery::parse(&params, hides_contents)?;
     let (txn_seq, entry) = (params.number("txn_seq")?, find(&app, &id)?);
     let txn = view_of(&entry);

@@ -327,7 +327,13 @@ async fn starting_broker_shows_reasons_only_to_authorized_callers() {
         (token(), "authorization", bearer.as_str(), true),
         (token(), "host", "localhost:1", false),
     ] {
-        let client = TestClient::from_router(startup_router(Arc::new(Starting), token));
+        let client = TestClient::from_router(startup_router(
+            Arc::new(Starting),
+            access::StartupAccess {
+                token,
+                has_provider: false,
+            },
+        ));
         for (path, status) in [("/livez", 200), ("/readyz", 503), ("/metrics", 503)] {
             let request = Request::get(path).header(name, value);
             let response = client.send(request.body(Body::empty()).unwrap()).await;

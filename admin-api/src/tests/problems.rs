@@ -10,6 +10,13 @@ use super::fake_broker::{FakeBroker, TestClient};
 const BAD_REQUESTS: &[(&str, &str, &str, u16, &str)] = &[
     (
         "GET",
+        "/api/v1/topics/t/records/download?ranges=0-1",
+        "",
+        400,
+        "ranges",
+    ),
+    (
+        "GET",
         "/api/v1/transactions?state=ongoing",
         "",
         400,

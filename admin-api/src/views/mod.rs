@@ -27,8 +27,8 @@ pub use futures_util::future::BoxFuture;
 pub use self::data::{ArchiveUsage, ConfigEntry, DataViews, LedPartition, Topic};
 pub(crate) use self::decoding::Decoding;
 pub use self::external::{ExternalGroup, ExternalMember, ExternalViews, OFFSETS_TOPIC, PollStatus};
-pub(crate) use self::record::Payload;
 pub use self::record::Record;
+pub(crate) use self::record::{Contents, Payload};
 pub use self::scan::Scan;
 // Former names, kept for compatibility.
 #[doc(hidden)]

@@ -94,6 +94,10 @@ pub struct Record {
     /// `committed`, `aborted`, `open` or `marker`. A record outside any transaction is `committed`.
     /// On a polled cluster, a record past the last stable offset can be `unknown`.
     pub status: String,
+    /// True for a committed record that an earlier open transaction keeps from `read_committed`
+    /// consumers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) held_back: bool,
     /// For a transaction marker, `commit` or `abort`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub marker: Option<String>,
@@ -119,6 +123,12 @@ pub struct Record {
 }
 
 impl Payload {
+    /// Those that it has kept.
+    pub(crate) fn bytes(&self) -> Vec<u8> {
+        let decoded = || STANDARD.decode(self.base64.as_ref()?).ok();
+        (self.text.clone().map(Vec::from).or_else(decoded)).unwrap_or_default()
+    }
+
     fn of(bytes: &[u8], max: usize) -> Self {
         let (start, truncated) = (&bytes[..bytes.len().min(max)], bytes.len() > max);
         let text = match std::str::from_utf8(start) {
@@ -163,17 +173,29 @@ impl Record {
         &mut self,
         key: Option<&[u8]>,
         value: Option<&[u8]>,
+        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    ) {
+        self.keep_contents(false, key, value, headers);
+    }
+
+    /// The same, or all of them if `is_whole`.
+    pub fn keep_contents<'a>(
+        &mut self,
+        is_whole: bool,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
         mut headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
     ) {
-        let first = headers.by_ref().take(HEADERS_MAX);
+        let limit = |max| if is_whole { usize::MAX } else { max };
+        let first = headers.by_ref().take(limit(HEADERS_MAX));
         let first = first.map(|(name, value)| Header {
-            name: Payload::of(name, HEADER_MAX),
-            value: value.map(|value| Payload::of(value, HEADER_MAX)),
+            name: Payload::of(name, limit(HEADER_MAX)),
+            value: value.map(|value| Payload::of(value, limit(HEADER_MAX))),
         });
         let first: Vec<_> = first.collect();
         self.contents = Some(Contents {
-            key: key.map(|key| Payload::of(key, PAYLOAD_MAX)),
-            value: value.map(|value| Payload::of(value, PAYLOAD_MAX)),
+            key: key.map(|key| Payload::of(key, limit(PAYLOAD_MAX))),
+            value: value.map(|value| Payload::of(value, limit(PAYLOAD_MAX))),
             header_count: first.len() + headers.count(),
             headers: first,
         });

@@ -16,11 +16,14 @@ type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 /// The filter, limits and results of a pass.
 #[derive(Debug, Default)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "filters")]
 pub struct Scan {
     /// The offsets that have not been examined yet.
     pub remaining: Range<i64>,
     /// The pass ends with the batch that brings the decompressed bytes to this number.
     pub max_bytes: usize,
+    /// Whether keys, values and headers are kept uncut.
+    pub is_whole: bool,
     pub(crate) only_committed: bool,
     pub(crate) only_markers: bool,
     pub(crate) producer_id: Option<i64>,

@@ -40,7 +40,7 @@ impl BrokerRules for Settings {
 /// and must not allow actions.
 pub fn lacks_token(connect: &ConnectOptions, config: &Config) -> bool {
     connect.security.as_ref().is_some_and(Security::is_secured)
-        && config.admin_token.is_none()
+        && !config.has_sign_in()
         && !config.broker.settings.is_true(ANONYMOUS_ACCESS)
 }
 
@@ -72,8 +72,7 @@ pub(super) fn start_console(
     let settings = Settings::clone(&config.broker.settings);
     let security = SecurityConfig::new(&settings, &config.listeners)?;
     let tokens = TokenFiles::new(config, &security.read_tokens);
-    let mut options = admin::options(&security);
-    options.tokens = tokens.as_ref().map(|it| it.tokens.clone());
+    let mut options = admin::standalone_options(&security, tokens.as_ref());
     options.registry = schema_registry(&settings, connect.security.as_ref())?;
     options.needs_token = needs_token;
     let (listener, address) = admin::bind(config.admin)?;
@@ -85,7 +84,7 @@ pub(super) fn start_console(
     };
     let serving = gateway_inspector::serve(connect, setup, listener, options);
     reload_periodically(&Env::real(), stop, move || {
-        security.all_tls().for_each(|tls| tls.reload());
+        security.reload();
         tokens.iter().for_each(TokenFiles::reload);
     });
     Ok((address, serving))

@@ -91,7 +91,7 @@ pub async fn start(
             .into());
     }
     let needs_token = secured.listeners.iter().any(ListenerSecurity::is_secured)
-        && given.admin_token.is_none()
+        && !given.has_sign_in()
         && !settings.is_true(ANONYMOUS_ACCESS);
 
     let password = uuid::Uuid::new_v4().simple().to_string();

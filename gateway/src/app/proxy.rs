@@ -37,8 +37,7 @@ pub fn start_proxy(
 ) -> Result<(String, SocketAddr), StartError> {
     let security = SecurityConfig::new(&config.broker.settings, &config.listeners)?;
     let tokens = TokenFiles::new(config, &security.read_tokens);
-    let mut options = admin::options(&security);
-    options.tokens = tokens.as_ref().map(|it| it.tokens.clone());
+    let options = admin::standalone_options(&security, tokens.as_ref());
     let (admin_socket, admin_address) = admin::bind(config.admin)?;
     // A valid configuration has a listener.
     let (listener, tls) = (&config.listeners[0], security.listeners[0].tls.clone());
@@ -65,9 +64,9 @@ pub fn start_proxy(
             tracing::error!(%error, "failed to serve the admin port");
         }
     });
-    if tokens.is_some() || security.all_tls().next().is_some() {
+    if tokens.is_some() || security.oidc.is_some() || security.all_tls().next().is_some() {
         reload_periodically(&proxy.env, stop, move || {
-            security.all_tls().for_each(|tls| tls.reload());
+            security.reload();
             tokens.iter().for_each(TokenFiles::reload);
         });
     }

@@ -121,12 +121,13 @@ pub(super) fn start_reloading(env: &Env, security: &Arc<Security>, stop: Cancell
     if security.config.all_tls().next().is_none()
         && security.config.all_passwords().next().is_none()
         && security.tokens.is_none()
+        && security.oidc.is_none()
     {
         return;
     }
     let security = Arc::clone(security);
     reload_periodically(env, stop, move || {
-        security.config.all_tls().for_each(|tls| tls.reload());
+        security.config.reload();
         security
             .config
             .all_passwords()

@@ -9,6 +9,7 @@ use gateway_client::security::{Security, registry};
 use gateway_schemas::Registry;
 use parking_lot::Mutex;
 
+use super::security::oidc::ISSUER;
 use super::{Config, ConfigError, Settings, read_text};
 
 const TOKEN_FILE: &str = "admin.token.file";
@@ -45,7 +46,7 @@ pub(super) fn address(settings: &Settings, has_token: bool) -> Result<SocketAddr
         .ok()
         .and_then(|mut addresses| addresses.next())
         .ok_or_else(|| invalid("HOST:PORT with a resolvable host"))?;
-    if !has_token && !address.ip().to_canonical().is_loopback() {
+    if !has_token && !has_provider(settings) && !address.ip().to_canonical().is_loopback() {
         return Err(invalid(
             "a loopback address, such as 127.0.0.1:9644, because the admin port has no \
              authentication; set --admin-token-file to use another address",
@@ -78,6 +79,17 @@ pub(crate) fn schema_registry(
     })
 }
 
+fn has_provider(settings: &Settings) -> bool {
+    !settings.get(ISSUER).value.is_empty()
+}
+
+impl Config {
+    /// Whether the admin port admits nobody anonymously.
+    pub(crate) fn has_sign_in(&self) -> bool {
+        self.admin_token.is_some() || has_provider(&self.broker.settings)
+    }
+}
+
 fn has_authorizer(settings: &Settings) -> bool {
     !settings.get("authorizer.class.name").value.is_empty()
 }
@@ -94,7 +106,8 @@ pub(super) fn warning(settings: &Settings) -> Option<String> {
     } else {
         "so every local user can read all records and abort transactions"
     };
-    (has_authorizer(settings) && settings.get(TOKEN_FILE).value.is_empty()).then(|| {
+    let is_open = settings.get(TOKEN_FILE).value.is_empty() && !has_provider(settings);
+    (has_authorizer(settings) && is_open).then(|| {
         format!("ACLs do not cover the admin port and it has no token, {effect}; set {TOKEN_FILE}")
     })
 }

@@ -79,7 +79,7 @@ fn verify(token: &str, keys: &[Key]) -> Result<Value> {
 }
 
 /// Checks the issuer, the audience, and the types of the other registered text claims.
-fn check_parties(claims: &Value, config: &OauthConfig) -> Result<()> {
+fn check_parties(claims: &Value, config: &OauthConfig, audiences: &[String]) -> Result<()> {
     for name in ["iss", "sub", "jti"] {
         let is_valid = claims[name].is_null() || claims[name].is_string();
         ensure!(is_valid, "the token's {name} claim is not a string");
@@ -93,9 +93,9 @@ fn check_parties(claims: &Value, config: &OauthConfig) -> Result<()> {
         .as_array()
         .map_or(std::slice::from_ref(audience), Vec::as_slice);
     let is_listed = |expected: &String| listed.iter().any(|it| it == expected);
-    let is_expected = listed.iter().all(Value::is_string) && config.audiences.iter().any(is_listed);
+    let is_expected = listed.iter().all(Value::is_string) && audiences.iter().any(is_listed);
     ensure!(
-        config.audiences.is_empty() || is_expected,
+        audiences.is_empty() || is_expected,
         "the token has the unexpected audience {audience}"
     );
     Ok(())
@@ -122,6 +122,19 @@ fn lifetime(claims: &Value, now: Duration, skew: Duration) -> Result<Duration> {
     remaining.context("the token has expired")
 }
 
+/// Returns the claims of a token for one of `audiences`, and how long it remains valid.
+pub(super) fn claims(
+    token: &str,
+    keys: &[Key],
+    (config, audiences): (&OauthConfig, &[String]),
+    now: Duration,
+) -> Result<(Value, Duration)> {
+    let claims = verify(token, keys)?;
+    check_parties(&claims, config, audiences)?;
+    let lifetime = lifetime(&claims, now, Duration::from_secs(config.skew_seconds))?;
+    Ok((claims, lifetime))
+}
+
 /// Returns the user, and how long the token remains valid. `now` counts from the Unix epoch.
 pub(super) fn validate(
     message: &[u8],
@@ -130,8 +143,7 @@ pub(super) fn validate(
     now: Duration,
 ) -> Result<(String, Duration)> {
     let (authzid, token) = parse_message(message).context("the message is malformed")?;
-    let claims = verify(token, keys)?;
-    check_parties(&claims, config)?;
+    let (claims, lifetime) = claims(token, keys, (config, &config.audiences), now)?;
     let (claim, user) = (
         &config.subject_claim,
         claims[&config.subject_claim].as_str(),
@@ -143,6 +155,5 @@ pub(super) fn validate(
         ["", user].contains(&&*authzid),
         "the authorization id is not the token's user"
     );
-    let skew = Duration::from_secs(config.skew_seconds);
-    Ok((user.to_owned(), lifetime(&claims, now, skew)?))
+    Ok((user.to_owned(), lifetime))
 }

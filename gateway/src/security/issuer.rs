@@ -7,11 +7,12 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use serde_json::Value;
 use store_adapter::runtime::Clock;
 use tokio::sync::Notify;
 
 use super::bearer::{self, UnknownKey};
-use super::jwks::KeySet;
+use super::jwks::{Key, KeySet};
 use crate::client::http::download;
 use crate::config::read_text;
 use crate::config::security::oauth::OauthConfig;
@@ -50,8 +51,17 @@ impl Issuer {
 
     /// The user of a client's message, and how long its token remains valid.
     pub(crate) fn validate(&self, message: &[u8]) -> Result<(String, Duration)> {
+        self.check(|keys, now| bearer::validate(message, keys, &self.config, now))
+    }
+
+    /// The claims of a token for one of `audiences`, and how long it remains valid.
+    pub(super) fn claims(&self, token: &str, audiences: &[String]) -> Result<(Value, Duration)> {
+        self.check(|keys, now| bearer::claims(token, keys, (&self.config, audiences), now))
+    }
+
+    fn check<T>(&self, check: impl FnOnce(&[Key], Duration) -> Result<T>) -> Result<T> {
         let now = Duration::from_millis(self.clock.wall_ms().try_into()?);
-        bearer::validate(message, &self.keys.load().keys, &self.config, now).inspect_err(|error| {
+        check(&self.keys.load().keys, now).inspect_err(|error| {
             if error.is::<UnknownKey>() {
                 self.unknown_key.notify_one();
             }
@@ -63,7 +73,7 @@ impl Issuer {
     }
 
     /// Blocks while it reads files.
-    async fn load(&self) -> Result<()> {
+    pub(super) async fn load(&self) -> Result<()> {
         let text = if let Some(path) = self.file() {
             read_text(Path::new(path), FILE_MIB_MAX)?
         } else {

@@ -5,6 +5,7 @@ mod access;
 mod bearer;
 mod issuer;
 mod jwks;
+pub(crate) mod oidc;
 mod session;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use admin_api::AuditLog;
+use admin_api::provider::Provider as _;
 use coordinator::service::cluster::{ClusterNode, SecurityView};
 use parking_lot::{Mutex, RwLock};
 use store_adapter::runtime::Clock;
@@ -41,6 +43,8 @@ pub(crate) struct Security {
     pub(crate) audit: Arc<AuditLog>,
     /// The issuers of OAUTHBEARER tokens, by the index of their listener.
     pub(crate) issuers: BTreeMap<usize, Arc<Issuer>>,
+    /// The admin port's identity provider.
+    pub(crate) oidc: Option<Arc<oidc::Oidc>>,
     pub(crate) clients: Inventory,
     /// The source of ACLs, SCRAM users and quotas. `fencepost open` has none.
     node: Option<ClusterNode>,
@@ -85,6 +89,7 @@ impl Security {
             });
         Self {
             issuers: issuers.collect(),
+            oidc: oidc::Oidc::of(&config, &clock),
             metrics: SecurityMetrics::new(sasl.chain(tls.map(|_| "SSL"))),
             config,
             tokens,
@@ -152,6 +157,7 @@ impl Security {
                 .values()
                 .find_map(|it| it.problem.lock().clone())
         });
+        let files = files.or_else(|| self.oidc.as_ref()?.problem());
         let files = files.or_else(|| self.config.all_passwords().find_map(Reloading::error));
         files.or_else(|| self.config.all_tls().find_map(|tls| tls.problem()))
     }

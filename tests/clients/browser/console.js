@@ -3,6 +3,8 @@
 //   console.js abort URL TOKEN       signs in, and aborts the transaction that blocks "readers"
 //   console.js commit URL TOKEN TOPIC
 //                                    writes the commit marker that the topic has lost
+//   console.js people URL ISSUER [DIRECTORY]
+//                                    signs in with each role, and aborts the transaction "shop"
 //   console.js tour URL [DIRECTORY]  checks every page of `fencepost demo`, and saves screenshots
 //   console.js inspect URL TOKEN [DIRECTORY]
 //                                    the same on Apache Kafka, then aborts both stuck transactions
@@ -18,13 +20,14 @@ const { chromium } = require("playwright-core");
 const PATIENCE_MS = 60000;
 
 // A page on which a script error, a policy violation or a request to another host fails the run.
-async function open(browser, url, options = {}) {
+async function open(browser, url, { issuer = url, ...options } = {}) {
   const page = await (await browser.newContext({ baseURL: url, ...options })).newPage();
   page.setDefaultTimeout(PATIENCE_MS);
   page.on("pageerror", (error) => assert.fail(error));
   page.on("dialog", (dialog) => assert.fail(`a dialog opened: ${dialog.message()}`));
   page.on("console", (message) => assert.doesNotMatch(message.text(), /Content Security Policy/));
-  page.on("request", (request) => assert.ok(request.url().startsWith(url), request.url()));
+  const isKnown = (request) => [url, issuer].some((it) => request.url().startsWith(it));
+  page.on("request", (request) => assert.ok(isKnown(request), request.url()));
   return page;
 }
 
@@ -166,6 +169,7 @@ async function inspect(browser, url, token, directory) {
   };
   await checkPages(page, pages, directory);
   await page.goto(PAGES.search);
+  await page.locator("summary", { hasText: "<b>open</b>" }).first().click();
   await page.getByText('"note": "<b>open</b>"').first().waitFor();
   await reset(page, "archive", directory);
 
@@ -192,6 +196,50 @@ async function inspect(browser, url, token, directory) {
   for (const name of ["unblock shipping", "unblock ledger", "replay in the browser"]) {
     await page.getByRole("cell", { name }).waitFor();
   }
+}
+
+// The broker is that of tests/blackbox/tests/clients/sign_in/roles.rs.
+async function people(browser, url, issuer, directory) {
+  const signInAs = async (user) => {
+    const page = await open(browser, url, { issuer });
+    await page.goto("/ui/topics/t/records");
+    await page.getByRole("button", { name: "company account" }).click();
+    await page.getByLabel("User").fill(user);
+    await page.keyboard.press("Enter");
+    await page.getByText(`<b>${user}</b> (${user})`).waitFor();
+    return page;
+  };
+  const refused = await signInAs("nora");
+  await refused.getByText("has no role").waitFor();
+  await checkViews(refused, "refused", directory);
+
+  for (const [user, role] of [["vera", "viewer"], ["rita", "reader"]]) {
+    const page = await signInAs(user);
+    await page.getByText("held back", { exact: true }).waitFor();
+    assert.equal((await page.content()).includes("confidential"), role === "reader");
+    await checkViews(page, `records-${role}`, directory);
+    if (role === "reader") {
+      await page.locator("summary").first().click();
+      await page.getByText('"note": "confidential"').waitFor();
+      await checkViews(page, "records-expanded", directory);
+      const download = page.waitForEvent("download");
+      await page.getByRole("link", { name: "Download this page" }).click();
+      assert.equal((await download).suggestedFilename(), "t.jsonl");
+    }
+    await page.goto("/ui/transactions/shop");
+    await page.getByText(role, { exact: true }).waitFor();
+    assert.equal(await page.getByRole("button", { name: "Abort" }).count(), 0);
+  }
+
+  const page = await signInAs("otto");
+  await page.goto("/ui/transactions/shop");
+  await dryRun(page, "Abort transaction");
+  await submit(page, "Abort transaction", "left open");
+  await page.goto("/ui/audit");
+  await page.getByRole("row", { name: /abort .*left open.*<b>otto<\/b> \(otto\)/ }).waitFor();
+  await checkViews(page, "audit-person", directory);
+  await page.getByRole("button", { name: "Sign out" }).click();
+  await page.getByRole("button", { name: "company account" }).waitFor();
 }
 
 async function tour(browser, url, directory) {
@@ -228,7 +276,7 @@ async function main([mode, url, ...rest]) {
   const found = () => execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" });
   const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? found().trim() });
   try {
-    await { abort, commit, inspect, tour }[mode](browser, url, ...rest);
+    await { abort, commit, inspect, people, tour }[mode](browser, url, ...rest);
   } finally {
     await browser.close();
   }

@@ -66,6 +66,8 @@ async function keepFresh(main, pause) {
   });
   for (let wait = PERIOD_MS; ; ) {
     await new Promise((resolve) => setTimeout(resolve, wait));
+    // New records would move into the row that is open.
+    if (main.querySelector("details.record[open]")) continue;
     if (isPaused || document.hidden || !getSelection().isCollapsed) continue;
     const began = performance.now();
     stale.hidden = await refresh(main).then(() => true, () => false);

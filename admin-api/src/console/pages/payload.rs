@@ -1,12 +1,13 @@
 //! Shows a key, value or header: decoded, as text, or in hexadecimal.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use maud::{Markup, html};
 
 use crate::console::json;
-use crate::console::text::pluralize;
+use crate::console::text::{pluralize, truncate};
 use crate::views::Payload;
+
+/// More than fit on a line.
+const PREVIEW_CHARS: usize = 240;
 
 /// Binary data is often valid UTF-8. Text may have line breaks and a terminal's colors.
 fn is_binary(text: &str) -> bool {
@@ -24,16 +25,29 @@ fn text(text: &str, is_cut: bool) -> Markup {
     }
 }
 
-fn bytes(it: &Payload) -> Markup {
-    let bytes = match (&it.text, &it.base64) {
-        (Some(plain), _) if !is_binary(plain) => return text(plain, it.truncated),
-        (Some(binary), _) => binary.clone().into_bytes(),
-        (_, base64) => STANDARD
-            .decode(base64.as_deref().unwrap_or_default())
-            .unwrap_or_default(),
-    };
-    let digits: Vec<_> = bytes.iter().map(|it| format!("{it:02x}")).collect();
+fn hex(it: &Payload, max: usize) -> Markup {
+    let digits: Vec<_> = (it.bytes().iter().take(max))
+        .map(|it| format!("{it:02x}"))
+        .collect();
     html! { span.tag { "hex" } " " span.id { (digits.join(" ")) } }
+}
+
+fn bytes(it: &Payload) -> Markup {
+    match &it.text {
+        Some(plain) if !is_binary(plain) => text(plain, it.truncated),
+        _ => hex(it, usize::MAX),
+    }
+}
+
+/// Its start, for one line.
+pub(super) fn preview(payload: Option<&Payload>) -> Markup {
+    let Some(it) = payload.filter(|it| it.size > 0) else {
+        return self::payload(payload);
+    };
+    match it.decoded.as_ref().map(|it| &it.json).or(it.text.as_ref()) {
+        Some(text) if !is_binary(text) => html! { span.id { (truncate(text, PREVIEW_CHARS)) } },
+        _ => hex(it, PREVIEW_CHARS / 3),
+    }
 }
 
 pub(super) fn payload(payload: Option<&Payload>) -> Markup {

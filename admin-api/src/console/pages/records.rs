@@ -1,15 +1,18 @@
 //! The console's tables of records, and the record browser on its partition page.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 
-use super::payload::payload;
+use super::payload::{payload, preview};
 use crate::console::components::{
     badge, field, partition_link, select_field, table, time, truncated_list, txn_link,
 };
 use crate::console::page_request::{PageError, PageRequest, url};
 use crate::console::text::{capitalize, number, pluralize};
 use crate::model::{LsoView, RecordList, RecordSearch};
-use crate::views::Record;
+use crate::params::encode_segment;
+use crate::views::{Contents, Record};
 
 pub(super) const LEVELS: [(&str, &str); 2] = [
     ("", "read_uncommitted"),
@@ -114,11 +117,13 @@ impl RecordPage {
                     Err(error) => { p.notice.bad { (capitalize(&error.detail)) "." } }
                     Ok(list) => {
                         @let rows = list.records.iter().map(record);
-                        (table("Records", &HEADINGS[1..], rows, "No records."))
+                        .records { (table("Records", &HEADINGS[1..], rows, "No records.")) }
                         .pager {
                             span.muted {
-                                @if list.contents_hidden { "This broker hides record contents." }
+                                @if list.contents_hidden { (request.hidden_note()) }
                             }
+                            @let partition = request.path_param("partition").parse().unwrap_or(0);
+                            (download(request, &[], list.records.iter().map(|it| (partition, it))))
                             @if self.offset > list.log_start_offset {
                                 (link("Oldest", from(&list.log_start_offset.to_string())))
                                 (link("Older", older))
@@ -138,9 +143,9 @@ impl RecordPage {
 }
 
 /// The records of several partitions, after the partitions that could not be read.
-pub(super) fn found_records(found: &RecordSearch, empty: &str) -> Markup {
+pub(super) fn found_records(request: &PageRequest, found: &RecordSearch, empty: &str) -> Markup {
     let rows = found.records.iter().map(|it| {
-        html! { td.narrow { (partition_link(&it.topic, it.partition)) } (record(&it.record)) }
+        html! { td.short { (partition_link(&it.topic, it.partition)) } (record(&it.record)) }
     });
     html! {
         @if !found.missing.is_empty() {
@@ -156,35 +161,78 @@ pub(super) fn found_records(found: &RecordSearch, empty: &str) -> Markup {
                 "Clear the filter to see why."
             }
         }
-        @if found.contents_hidden { p.notice.info { "Record contents are hidden." } }
-        (table("Records", &HEADINGS, rows, empty))
+        @if found.contents_hidden { p.notice.info { (request.hidden_note()) } }
+        .records { (table("Records", &HEADINGS, rows, empty)) }
+    }
+}
+
+/// A link to the whole form of these records, which have passed the page's `filters`.
+pub(super) fn download<'a>(
+    request: &PageRequest,
+    filters: &[&str],
+    records: impl Iterator<Item = (i32, &'a Record)>,
+) -> Markup {
+    let mut ranges = BTreeMap::new();
+    let mut has_contents = false;
+    for (partition, it) in records {
+        has_contents |= it.contents.is_some();
+        let (first, last) = ranges.entry(partition).or_insert((it.offset, it.offset));
+        (*first, *last) = (it.offset.min(*first), it.offset.max(*last));
+    }
+    let ranges = ranges
+        .iter()
+        .map(|(n, (first, last))| format!("{n}-{first}-{last}"));
+    let ranges = ranges.collect::<Vec<_>>().join(".");
+    let is_kept = |name| filters.contains(&name) || ["isolation", "key_format"].contains(&name);
+    let query = request.query().filter(|it| is_kept(it.0));
+    let topic = encode_segment(request.path_param("topic"));
+    let path = format!("/api/v1/topics/{topic}/records/download");
+    html! {
+        @if has_contents {
+            a.button href=(url(&path, query.chain([("ranges", &*ranges)]))) { "Download this page" }
+        }
+    }
+}
+
+fn expanded(contents: &Contents) -> Markup {
+    html! {
+        dl {
+            dt { "Key" }
+            dd { (payload(contents.key.as_ref())) }
+            dt { "Value" }
+            dd { (payload(contents.value.as_ref())) }
+            @if contents.header_count > 0 { dt { "Headers" } }
+            @for header in &contents.headers {
+                dd { (payload(Some(&header.name))) ": " (payload(header.value.as_ref())) }
+            }
+            @let hidden = contents.header_count - contents.headers.len();
+            @if hidden > 0 { dd.muted { "and " (pluralize(hidden, "more header")) } }
+        }
     }
 }
 
 fn record(record: &Record) -> Markup {
-    let status = record
-        .marker
-        .as_ref()
-        .map(|outcome| format!("{outcome} marker"));
+    const HELD_BACK: &str = "Committed, but an earlier open transaction keeps it from \
+                             read_committed consumers";
+    let marker = record.marker.as_ref().map(|it| format!("{it} marker"));
     html! {
         td.num { (number(record.offset)) }
-        td { (badge(status.as_ref().unwrap_or(&record.status))) }
-        td.narrow { (time(record.timestamp_ms)) }
-        @if let Some(id) = &record.transactional_id { td.narrow { (txn_link(id)) } } @else {
+        @if record.held_back { td title=(HELD_BACK) { (badge("held back")) } }
+        @else { td { (badge(marker.as_ref().unwrap_or(&record.status))) } }
+        td { (time(record.timestamp_ms)) }
+        @if let Some(id) = &record.transactional_id { td.short { (txn_link(id)) } } @else {
             td.mono { (record.producer_id.map_or_else(|| "–".to_owned(), |id| id.to_string())) }
         }
         @if let Some(contents) = &record.contents {
-            td.narrow { (payload(contents.key.as_ref())) }
-            td.wide {
-                (payload(contents.value.as_ref()))
-                @for header in &contents.headers {
-                    .muted { (payload(Some(&header.name))) ": " (payload(header.value.as_ref())) }
+            td.short { (preview(contents.key.as_ref())) }
+            td.value {
+                details.record {
+                    summary { (preview(contents.value.as_ref())) }
+                    (expanded(contents))
                 }
-                @let hidden = contents.header_count - contents.headers.len();
-                @if hidden > 0 { .muted { "and " (pluralize(hidden, "more header")) } }
             }
         } @else {
-            td.muted colspan="2" { @if record.status != "marker" { "hidden" } }
+            td.muted.value colspan="2" { @if record.status != "marker" { "hidden" } }
         }
     }
 }

@@ -4,7 +4,7 @@
 use axum::response::Response;
 use maud::{Markup, html};
 
-use super::records::{KEY_FORMATS, LEVELS, found_records};
+use super::records::{KEY_FORMATS, LEVELS, download, found_records};
 use crate::console::components::{detail_heading, field, records_path, select_field, topic_link};
 use crate::console::layout::{Page, TOPICS, render};
 use crate::console::page_request::{PageError, PageRequest, parse_time, url};
@@ -76,6 +76,7 @@ pub(crate) async fn page(request: PageRequest) -> Response {
                 (select_field(&request, "Start", "start", &starts))
                 (select_field(&request, "Isolation", "isolation", &LEVELS))
                 (select_field(&request, "Key format", "key_format", &KEY_FORMATS))
+                (select_field(&request, "Records", "limit", &[("", "50"), ("500", "500")]))
                 button.primary { "Search" }
             }
             (results)
@@ -103,7 +104,7 @@ fn results(request: &PageRequest, mut found: RecordSearch) -> Markup {
     let next = request.with_param("cursor", found.cursor.as_deref().unwrap_or_default());
     html! {
         .card {
-            (found_records(&found, empty))
+            (found_records(request, &found, empty))
             .pager {
                 span.muted {
                     @if follows { "Following the end, newest first. " }
@@ -116,6 +117,7 @@ fn results(request: &PageRequest, mut found: RecordSearch) -> Markup {
                         (size(found.max_bytes as u64)) "."
                     }
                 }
+                (download(request, &FILTERS, found.records.iter().map(|it| (it.partition, &it.record))))
                 @if !found.complete { a.button.primary rel="next" href=(next) { "Continue" } }
                 @else if !follows { a.button href=(next) { "Check for newer records" } }
             }

@@ -71,7 +71,7 @@ async fn transaction(request: &PageRequest) -> Result<Page, PageError> {
             }
             div { @if let Some(txn_timeline) = &txn_timeline { (timeline_card(txn_timeline)) } }
             div { @if is_latest { (open_partitions(detail)) (staged_offsets(detail)) } }
-            div { @if let Some(it) = &txn_timeline { (records(&found, it, txn.producer_id)) } }
+            div { @if let Some(it) = &txn_timeline { (records(request, &found, it, txn.producer_id)) } }
         } @else {
             (detail_heading(&parent, id, &badge("expired")))
             p.notice.info { "This transactional id has expired. Only its history remains." }
@@ -117,7 +117,12 @@ fn timeline_card(txn_timeline: &Timeline) -> Markup {
 }
 
 /// The transaction's first records. If there may be more, it links to a search of each topic.
-fn records(found: &Result<RecordSearch, PageError>, timeline: &Timeline, pid: i64) -> Markup {
+fn records(
+    request: &PageRequest,
+    found: &Result<RecordSearch, PageError>,
+    timeline: &Timeline,
+    pid: i64,
+) -> Markup {
     let lanes = timeline.lanes.iter().filter(|it| it.partition.is_some());
     let topics: BTreeSet<_> = lanes
         .map(|it| &it.name)
@@ -136,9 +141,9 @@ fn records(found: &Result<RecordSearch, PageError>, timeline: &Timeline, pid: i6
     let body = html! {
         @match found {
             Err(error) => { p.notice.warn { "Unavailable: " (error.detail) "." } }
-            Ok(found) if found.complete => { (found_records(found, "It has no records.")) }
+            Ok(found) if found.complete => { (found_records(request, found, "It has no records.")) }
             Ok(found) => {
-                (found_records(found, "No records could be listed."))
+                (found_records(request, found, "No records could be listed."))
                 .pager {
                     span.muted { "There may be more. Search this producer's transactions:" }
                     @for topic in topics { a.id href=(search(topic)) { (topic) } }

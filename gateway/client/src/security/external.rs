@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use gateway_formats::text::read_text;
 use hyper::Request;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use hyper::http::request::Builder;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -16,6 +16,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 
 use crate::Client;
+use crate::http::{HttpResponse, parse_url, send_to_url};
 
 /// The size limit of a file, and of a command's output.
 pub(super) const MAX_MIB: u64 = 1;
@@ -26,7 +27,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-pub(super) fn url_encode(text: &str) -> String {
+pub fn url_encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }
 
@@ -34,8 +35,32 @@ pub(super) fn form_post() -> Builder {
     Request::post("/").header(CONTENT_TYPE, "application/x-www-form-urlencoded")
 }
 
+/// The fields as a form or a query.
+pub fn encode_form(fields: &[(&str, &str)]) -> String {
+    let pairs = fields
+        .iter()
+        .map(|(name, value)| format!("{name}={}", url_encode(value)));
+    pairs.collect::<Vec<_>>().join("&")
+}
+
+/// Asks an identity provider for JSON, with a POST if there is a form. It has no timeout.
+pub async fn call_provider(
+    url: &str,
+    authorization: Option<String>,
+    form: Option<String>,
+) -> Result<HttpResponse> {
+    let head = form
+        .as_ref()
+        .map_or_else(|| Request::get("/"), |_| form_post());
+    let mut head = head.header(ACCEPT, "application/json");
+    if let Some(authorization) = authorization {
+        head = head.header(AUTHORIZATION, authorization);
+    }
+    send_to_url(&parse_url(url)?, None, (head, form.unwrap_or_default())).await
+}
+
 /// Makes a server's error text safe to show: one short line, without the `secrets` that it echoes.
-pub(super) fn sanitize(text: &str, secrets: &[&str]) -> String {
+pub fn sanitize(text: &str, secrets: &[&str]) -> String {
     let mut text = text.to_owned();
     for secret in secrets.iter().filter(|it| !it.is_empty()) {
         text = text

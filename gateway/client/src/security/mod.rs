@@ -8,6 +8,8 @@ pub mod registry;
 mod sasl;
 mod tls;
 
+pub use self::external::{call_provider, encode_form, sanitize, url_encode};
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;

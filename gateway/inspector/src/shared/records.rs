@@ -55,6 +55,7 @@ fn decode(
             } else {
                 (record.key, record.value)
             };
+            let is_whole = scan.is_whole;
             scan.offer(offset, contents, record.headers(), || {
                 let mut view = template.clone();
                 view.offset = offset;
@@ -66,7 +67,7 @@ fn decode(
                 if !header.is_control() {
                     let first = Some(header.base_sequence).filter(|first| first.0 >= 0);
                     view.sequence = first.map(|first| first.plus(record.offset_delta).0);
-                    view.set_contents(record.key, record.value, record.headers());
+                    view.keep_contents(is_whole, record.key, record.value, record.headers());
                 }
                 view
             });

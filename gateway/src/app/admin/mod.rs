@@ -29,11 +29,12 @@ use super::gateway::StartError;
 use crate::broker::link::PeerLink;
 use crate::broker::{Broker, StorageHealth};
 use crate::config::Config;
-use crate::config::admin::needs_token;
+use crate::config::admin::{TokenFiles, needs_token};
 use crate::config::security::SecurityConfig;
 use crate::metrics::Metrics;
 use crate::protocol::request_budget::ByteBudget;
 use crate::security::Security;
+use crate::security::oidc::Oidc;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The workers count as stuck after this long without a heartbeat.
@@ -314,6 +315,7 @@ pub(crate) fn serve(
 ) -> BoxFuture<'static, ()> {
     let mut options = options(&security.config);
     options.tokens = security.tokens.as_ref().map(|it| it.tokens.clone());
+    options.provider = security.oidc.clone().map(|it| it as _);
     options.registry.clone_from(&security.config.registry);
     options.audit = Arc::clone(&security.audit);
     options.needs_token = needs_token(&config.broker.settings);
@@ -332,13 +334,25 @@ pub(crate) fn serve_starting(
     let sleep: admin_api::Sleep = Arc::new(move |time| clock.sleep(time));
     let views = Arc::new(NotStarted(reason));
     let stop = stop.cancelled_owned();
+    let options = standalone_options(security, None);
     on_thread(
         env,
-        options(security).serve_starting(listener, views, token, sleep, stop),
+        options.serve_starting(listener, views, token, sleep, stop),
     )
 }
 
-pub(super) fn options(security: &SecurityConfig) -> admin_api::Options {
+/// For a port without a running broker.
+pub(super) fn standalone_options(
+    security: &SecurityConfig,
+    tokens: Option<&TokenFiles>,
+) -> admin_api::Options {
+    let mut options = options(security);
+    options.tokens = tokens.map(|it| it.tokens.clone());
+    options.provider = Oidc::of(security, &Env::real().clock).map(|it| it as _);
+    options
+}
+
+fn options(security: &SecurityConfig) -> admin_api::Options {
     let mut options = admin_api::Options::default();
     if let Some(tls) = security.admin_tls.clone() {
         options.tls = Some(Arc::new(move || tls.acceptor()));

@@ -15,7 +15,7 @@ const HEADER: &str = "# Command line
 
 - `topic`, `produce`, `consume`, `group`, `txn`, `acl`, `user`, `table`, `console`, `proxy` and
   `doctor` are Kafka clients. They work with any Kafka cluster, also
-  [with TLS and SASL](security.md#client-commands).
+  [with TLS and SASL](client-security.md).
 - `assess`, `mirror`, `verify` and `drill` [test and perform a migration](migration.md).
 - `health` and `fault` use the admin API of a Fencepost broker; `fault` also that of a proxy.
 - `check-config` and `config` read the same file, environment and options as `serve`, without

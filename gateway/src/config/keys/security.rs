@@ -254,4 +254,69 @@ pub(super) const KEYS: &[Key] = &[
         "Whether an admin port without a token shows record contents and accepts actions even \
          though `authorizer.class.name` is set.",
     ),
+    used(
+        "admin.oidc.issuer",
+        Kind::Text,
+        "",
+        "The URL of the OpenID Connect provider through which people sign in to the admin port.",
+    ),
+    used(
+        "admin.oidc.client.id",
+        Kind::Text,
+        "",
+        "The console's client ID at that provider. Without it, only bearer tokens are accepted.",
+    ),
+    used(
+        "admin.oidc.client.secret.file",
+        Kind::Text,
+        "",
+        "A file with that client's secret, if it has one. It is reloaded when it changes.",
+    ),
+    used(
+        "admin.oidc.audience",
+        Kind::Text,
+        "",
+        "The audiences, one of which a bearer token must have. Required with an issuer.",
+    ),
+    used(
+        "admin.oidc.scopes",
+        Kind::Text,
+        "",
+        "The scopes to request. By default, those of `profile`, `email`, `groups` and \
+         `offline_access` that the provider lists.",
+    ),
+    used(
+        "admin.oidc.roles.claim",
+        Kind::Text,
+        "groups",
+        "The claim whose values give the roles. It can be a path, such as `realm_access.roles`.",
+    ),
+    used(
+        "admin.oidc.role.viewer",
+        Kind::Text,
+        "",
+        "The values that let someone see transactions and offsets.",
+    ),
+    used(
+        "admin.oidc.role.reader",
+        Kind::Text,
+        "",
+        "The values that let someone see records too.",
+    ),
+    used(
+        "admin.oidc.role.operator",
+        Kind::Text,
+        "",
+        "The values that let someone act too.",
+    ),
+    used(
+        "admin.oidc.max.age.ms",
+        Kind::Int {
+            min: 1000,
+            max: 86_400_000,
+        },
+        "900000",
+        "How long a role holds after the provider has stated it. Sessions are renewed within that \
+         time, and older bearer tokens are refused.",
+    ),
 ];

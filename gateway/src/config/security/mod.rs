@@ -3,6 +3,7 @@
 
 mod classes;
 pub(crate) mod oauth;
+pub(crate) mod oidc;
 pub mod principal;
 mod raw_settings;
 mod tls;
@@ -95,6 +96,7 @@ pub(crate) struct SecurityConfig {
     pub(crate) admin_tls: Option<Arc<Tls>>,
     /// Admin API tokens that permit only reads.
     pub(crate) read_tokens: Vec<Token>,
+    pub(crate) oidc: Option<Arc<oidc::OidcConfig>>,
     pub(crate) registry: Option<gateway_schemas::Registry>,
     /// Keys without effect, each with a reason that completes "ignored because".
     pub(crate) ignored_keys: Vec<(String, &'static str)>,
@@ -145,6 +147,7 @@ impl SecurityConfig {
         if Path::new(&settings.get(SCRAM_FILE).value).exists() {
             initial_users(settings)?;
         }
+        let oidc = scopes.last().map(|it| oidc::OidcConfig::new(settings, it));
         Ok(Self {
             ignored_keys,
             listeners: ports,
@@ -157,6 +160,7 @@ impl SecurityConfig {
             selects_peer_protocol: !peer_listener.is_empty() || !peer_protocol.is_empty(),
             admin_tls: admin_scope.map(tls).transpose()?,
             read_tokens: read_tokens(settings)?,
+            oidc: oidc.transpose()?.flatten().map(Arc::new),
             registry: super::admin::schema_registry(settings, None)?,
         })
     }
@@ -167,6 +171,13 @@ impl SecurityConfig {
         self.listeners
             .iter()
             .filter_map(|it| it.sasl.as_ref()?.passwords.as_ref())
+    }
+
+    /// Reloads the key stores, the trust stores and the OIDC client's secret. It blocks.
+    pub(crate) fn reload(&self) {
+        self.all_tls().for_each(|tls| tls.reload());
+        let secret = self.oidc.iter().flat_map(|it| &it.client_secret);
+        secret.for_each(|it| drop(it.reload()));
     }
 
     pub(crate) fn all_tls(&self) -> impl Iterator<Item = &Arc<Tls>> {

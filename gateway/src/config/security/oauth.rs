@@ -119,6 +119,26 @@ impl OauthConfig {
         })
     }
 
+    /// Without a URL.
+    pub(super) fn for_admin_port(
+        scope: &ListenerScope,
+        issuer: &str,
+        audiences: Vec<String>,
+    ) -> Self {
+        Self {
+            url: String::new(),
+            ssl: BTreeMap::new(),
+            refresh: Duration::from_mins(1),
+            backoff: Duration::from_secs(1),
+            backoff_max: Duration::from_secs(10),
+            issuer: Some(issuer.to_owned()),
+            audiences,
+            subject_claim: "sub".to_owned(),
+            skew_seconds: 30,
+            scope: scope.clone(),
+        }
+    }
+
     pub(crate) fn load_error(&self, error: &anyhow::Error) -> ConfigError {
         let allowed = format!("the URL of a JSON Web Key Set; {error:#}");
         self.scope.invalid_value(&key(&self.scope, URL), allowed)

@@ -16,6 +16,7 @@ mod quickstart;
 mod rehearsal;
 mod security;
 mod share;
+mod sign_in;
 mod suites;
 mod timestamps;
 mod txn_clients;

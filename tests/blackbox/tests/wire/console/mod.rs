@@ -1,6 +1,7 @@
 //! The console and its admin API. These tests run on Fencepost only.
 
 mod api;
+mod download;
 pub(crate) mod events;
 mod inspect;
 mod on_call;
