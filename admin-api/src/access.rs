@@ -99,6 +99,7 @@ async fn authenticate(
     app: &App,
     headers: &HeaderMap,
     address: Option<&str>,
+    renews: bool,
 ) -> Result<Access, Problem> {
     let presented = bearer(headers).filter(|_| app.needs_sign_in());
     let problem = match presented.map(|it| check_bearer(app, it, address)) {
@@ -112,7 +113,9 @@ async fn authenticate(
         None if app.provider.is_none() => Problem::unauthorized(),
         None => Problem::unauthorized_because("send a token as Authorization: Bearer TOKEN"),
     };
-    let session = (app.sessions).grant(headers, app.provider.as_ref(), app.gateway.now_ms());
+    let provider = app.provider.as_ref().filter(|_| renews);
+    let spawn = |task| app.gateway.spawn(task);
+    let session = (app.sessions).grant(headers, provider, spawn, app.gateway.now_ms());
     let grant = session.await.ok_or(problem)?;
     Ok(Access {
         grant,
@@ -162,7 +165,9 @@ pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Ne
     let caller = connect_info.map(|ConnectInfo(caller)| caller);
     let connection = caller.map(|caller| Arc::clone(&caller.connection));
     let address = caller.map(|it| it.address.to_string());
-    let access = authenticate(&app, request.headers(), address.as_deref()).await;
+    // These must work while the provider hangs.
+    let renews = !is_probe && !console::is_public(request.uri().path());
+    let access = authenticate(&app, request.headers(), address.as_deref(), renews).await;
     let denial = rejection(&app, &request, &access);
     let show_reasons = ShowReasons(denial.is_none());
     if let Some(problem) = denial.filter(|_| !is_probe) {

@@ -7,12 +7,12 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::problem::Problem;
 
-/// A cookie, by the start of its name.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Cookie(&'static str);
-
-pub(crate) const SESSION: Cookie = Cookie("fencepost");
-pub(crate) const ATTEMPT: Cookie = Cookie("fencepost-sign-in");
+pub(crate) enum Cookie<'a> {
+    Session,
+    /// With its state, so that each tab has its own.
+    Attempt(&'a str),
+}
 
 fn header(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
@@ -30,11 +30,15 @@ pub(crate) fn secret() -> Result<String, Problem> {
     Ok(URL_SAFE_NO_PAD.encode(random))
 }
 
-impl Cookie {
+impl Cookie<'_> {
     /// Browsers share cookies between the ports of a host, so each port has its own name.
     fn prefix(self, headers: &HeaderMap) -> String {
         let port = header(headers, HOST).and_then(|it| it.rsplit_once(':')?.1.parse::<u16>().ok());
-        format!("{}-{}=", self.0, port.unwrap_or(0))
+        let port = port.unwrap_or(0);
+        match self {
+            Self::Session => format!("fencepost-{port}="),
+            Self::Attempt(state) => format!("fencepost-{port}-{state}="),
+        }
     }
 
     /// The value of a `Set-Cookie` header, for the console at `url`.

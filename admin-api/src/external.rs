@@ -7,7 +7,6 @@ use axum::response::Response;
 
 use crate::app::App;
 use crate::problem::Problem;
-use crate::views::TxnViews;
 
 /// The routes that work while the cluster cannot be read.
 const INDEPENDENT: [&str; 3] = ["/api/v1/health", "/api/v1/audit", "/openapi.json"];
@@ -28,11 +27,6 @@ fn needs_broker(path: &str) -> bool {
         [first, ..] => RESOURCES.contains(&first),
         [] => false,
     }
-}
-
-/// Whether these are the views of `fencepost open`.
-pub(crate) fn is_opened(views: &dyn TxnViews) -> bool {
-    views.external().is_some_and(|it| it.status().is_opened)
 }
 
 pub(crate) async fn guard(

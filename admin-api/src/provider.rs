@@ -12,8 +12,8 @@ use crate::tokens::{Grant, Role};
 pub struct Person {
     /// For the log and the pages. It is the provider's text.
     pub name: Arc<str>,
-    /// The highest one, if any.
-    pub role: Option<Role>,
+    /// The highest one, or why there is none.
+    pub role: Result<Role, String>,
     /// When the role must have been confirmed again, in ms since the Unix epoch.
     pub until_ms: i64,
 }
@@ -21,9 +21,8 @@ pub struct Person {
 impl Person {
     /// Fails for someone without a role.
     pub(crate) fn grant(&self) -> Result<Grant, String> {
-        let role = self
-            .role
-            .ok_or_else(|| format!("{} has no role here", self.name))?;
+        let role = self.role.as_ref();
+        let role = *role.map_err(|why| format!("{} has no role here: {why}", self.name))?;
         Ok(Grant {
             person: Some(Arc::clone(&self.name)),
             until_ms: Some(self.until_ms),
@@ -47,7 +46,7 @@ impl std::fmt::Debug for Renewal {
     }
 }
 
-/// The result of a sign-in, or of its renewal.
+/// The result of a sign-in.
 #[derive(Debug, Clone)]
 pub struct SignedIn {
     /// Who it is.
@@ -61,10 +60,8 @@ pub struct SignedIn {
 pub struct Attempt {
     /// Binds the provider's response to this browser.
     pub state: String,
-    /// Binds the ID token to it.
-    pub nonce: String,
-    /// Binds the code to it (PKCE).
-    pub verifier: String,
+    /// The nonce and the PKCE verifier are derived from it, so that no cookie can choose them.
+    pub seed: String,
     /// Where the provider sends the browser.
     pub redirect_uri: String,
     /// The page to go to afterwards.
@@ -106,6 +103,6 @@ pub trait Provider: Send + Sync {
         attempt: &'a Attempt,
         code: &'a str,
     ) -> BoxFuture<'a, Result<SignedIn, Denial>>;
-    /// Asks for the person's current role.
-    fn renew<'a>(&'a self, renewal: &'a Renewal) -> BoxFuture<'a, Result<SignedIn, Denial>>;
+    /// Asks for the person's current role. It may replace the refresh token, even if it fails.
+    fn renew<'a>(&'a self, renewal: &'a mut Renewal) -> BoxFuture<'a, Result<Person, Denial>>;
 }

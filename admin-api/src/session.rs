@@ -9,9 +9,9 @@ use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq as _;
 
-use crate::cookies::{SESSION, secret};
+use crate::cookies::{Cookie, secret};
 use crate::problem::Problem;
-use crate::provider::{Denial, Provider, Renewal, SignedIn};
+use crate::provider::{Denial, Person, Provider, Renewal};
 use crate::tokens::Grant;
 
 const LIFETIME_S: i64 = 12 * 60 * 60;
@@ -19,8 +19,8 @@ const SESSIONS_MAX: usize = 4096;
 /// For each person, and for each kind of token. A further sign-in ends the oldest of them.
 const PERSON_SESSIONS_MAX: usize = 16;
 const TOKEN_SESSIONS_MAX: usize = 256;
-/// The pause after a renewal that the provider did not respond to.
-const RETRY_MS: i64 = 10_000;
+/// From the start of a renewal that the provider did not respond to, until the next.
+const RETRY_MS: i64 = 30_000;
 
 type Renewing = Shared<BoxFuture<'static, ()>>;
 
@@ -45,19 +45,23 @@ fn renew_at_ms(grant: &Grant, now_ms: i64) -> i64 {
 
 impl State {
     /// `now_ms` is when the renewal began.
-    fn apply(&mut self, outcome: Result<SignedIn, Denial>, now_ms: i64) {
+    fn apply(&mut self, outcome: Result<Person, Denial>, now_ms: i64) {
         self.renewing = None;
         let reason = match outcome {
-            Ok(SignedIn { person, renewal }) => {
-                if let Some(role) = person.role {
-                    (self.grant.role, self.grant.until_ms) = (role, Some(person.until_ms));
-                    self.renew_at_ms = renew_at_ms(&self.grant, now_ms);
-                    self.renewal = renewal;
-                    return;
-                }
-                "the person has no role".to_owned()
+            Ok(Person {
+                role: Ok(role),
+                until_ms,
+                ..
+            }) => {
+                self.grant.role = role;
+                self.grant.until_ms = Some(until_ms);
+                self.renew_at_ms = renew_at_ms(&self.grant, now_ms);
+                return;
             }
-            Err(Denial::Invalid(reason)) => reason,
+            Ok(Person {
+                role: Err(reason), ..
+            })
+            | Err(Denial::Invalid(reason)) => reason,
             Err(error) => {
                 tracing::warn!(principal = self.grant.person.as_deref(), "{error}");
                 self.renew_at_ms = now_ms + RETRY_MS;
@@ -88,17 +92,20 @@ impl Session {
         now_ms >= self.expires_ms || self.state.lock().grant.revoked.is_cancelled()
     }
 
-    /// Begins a renewal if one is due. It outlives the request, or its new token could be lost.
+    /// The renewal that is under way, or one that is due.
     fn renew(self: &Arc<Self>, provider: &Arc<dyn Provider>, now_ms: i64) -> Option<Renewing> {
         let mut state = self.state.lock();
         if state.renewing.is_none() && now_ms >= state.renew_at_ms {
-            let renewal = state.renewal.clone()?;
-            let (session, provider) = (Arc::clone(self), Arc::clone(provider));
-            let task = tokio::spawn(async move {
-                let outcome = provider.renew(&renewal).await;
-                session.state.lock().apply(outcome, now_ms);
-            });
-            state.renewing = Some(task.map(drop).boxed().shared());
+            let mut renewal = state.renewal.take()?;
+            let session = Arc::clone(self);
+            let provider = Arc::clone(provider);
+            let task = async move {
+                let outcome = provider.renew(&mut renewal).await;
+                let mut state = session.state.lock();
+                state.renewal = Some(renewal);
+                state.apply(outcome, now_ms);
+            };
+            state.renewing = Some(task.boxed().shared());
         }
         state.renewing.clone()
     }
@@ -118,7 +125,7 @@ impl Sessions {
         now_ms: i64,
     ) -> Result<String, Problem> {
         let secret = secret()?;
-        let cookie = SESSION.set(headers, url, &secret, LIFETIME_S);
+        let cookie = Cookie::Session.set(headers, url, &secret, LIFETIME_S);
         grant.revoked = grant.revoked.child_token();
         let is_same_owner = |it: &Session| {
             let other = &it.state.lock().grant;
@@ -148,7 +155,7 @@ impl Sessions {
     }
 
     fn find(&self, headers: &HeaderMap) -> Option<Arc<Session>> {
-        let cookies = SESSION.values(headers);
+        let cookies = Cookie::Session.values(headers);
         cookies.first()?;
         self.0
             .lock()
@@ -162,21 +169,24 @@ impl Sessions {
         if let Some(session) = self.find(headers) {
             session.state.lock().grant.revoked.cancel();
         }
-        SESSION.remove(headers)
+        Cookie::Session.remove(headers)
     }
 
-    /// Waits for the provider only if the role is no longer confirmed.
+    /// Waits for the provider only if the role is no longer confirmed. A renewal is spawned, since
+    /// its new token would be lost with a canceled request.
     pub(crate) async fn grant(
         &self,
         headers: &HeaderMap,
         provider: Option<&Arc<dyn Provider>>,
+        spawn: impl FnOnce(BoxFuture<'static, ()>),
         now_ms: i64,
     ) -> Option<Grant> {
         let session = self.find(headers).filter(|it| !it.has_ended(now_ms))?;
-        if let Some(renewing) = provider.and_then(|it| session.renew(it, now_ms))
-            && session.grant(now_ms).is_none()
-        {
-            renewing.await;
+        if let Some(renewing) = provider.and_then(|it| session.renew(it, now_ms)) {
+            spawn(Box::pin(renewing.clone()));
+            if session.grant(now_ms).is_none() {
+                renewing.await;
+            }
         }
         session.grant(now_ms)
     }
@@ -196,7 +206,17 @@ mod tests {
         let cookie = sessions.begin((&headers, ""), Grant::new(Role::Admin), None, 0);
         let cookie = format!("other=1; {}", cookie.unwrap().split(';').next().unwrap());
         headers.insert(COOKIE, cookie.parse().unwrap());
-        assert!(sessions.grant(&headers, None, 43_199_999).await.is_some());
-        assert!(sessions.grant(&headers, None, 43_200_000).await.is_none());
+        assert!(
+            sessions
+                .grant(&headers, None, drop, 43_199_999)
+                .await
+                .is_some()
+        );
+        assert!(
+            sessions
+                .grant(&headers, None, drop, 43_200_000)
+                .await
+                .is_none()
+        );
     }
 }

@@ -14,9 +14,9 @@ use super::page_request::{PageError, PageRequest, url};
 use super::text::{capitalize, pluralize};
 use crate::model::ClusterHealth;
 
-pub(super) const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
-                      connect-src 'self'; form-action 'self'; base-uri 'none'; \
-                      frame-ancestors 'none'";
+pub(super) const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; \
+    img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; \
+    frame-ancestors 'none'";
 
 /// An entry of the navigation: its name and path.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -147,7 +147,7 @@ impl PageRequest {
         html! {
             "Read-only."
             @if !self.may_act() { " Only an operator can act." }
-            @else if !crate::external::is_opened(&*self.console.app.gateway) {
+            @else if !self.console.app.gateway.is_opened() {
                 " Actions need " code.nowrap { "--allow-actions" } "."
             }
         }

@@ -7,21 +7,20 @@ use axum::http::header::SET_COOKIE;
 use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use subtle::ConstantTimeEq as _;
 
 use super::page_request::{Console, PageRequest};
 use super::sign_in::{Form, form, local_path};
 use super::text::{capitalize, truncate};
 use crate::app::App;
-use crate::cookies::{ATTEMPT, origin, secret};
+use crate::cookies::{Cookie, origin, secret};
 use crate::problem::Problem;
 use crate::provider::{Attempt, Denial, Provider};
 
 pub(super) const PATH: &str = "/ui/sign-in/provider";
 pub(super) const CALLBACK_PATH: &str = "/ui/sign-in/callback";
 const ATTEMPT_S: i64 = 600;
-/// A cookie can have about 4 KiB.
-const NEXT_MAX: usize = 2_000;
+/// Proxies limit the size of all cookies.
+const NEXT_MAX: usize = 1_000;
 
 fn provider(app: &App) -> Result<&dyn Provider, Problem> {
     let provider = app.provider.as_deref().filter(|it| it.has_client());
@@ -57,8 +56,7 @@ pub(super) async fn begin(
     }
     let attempt = Attempt {
         state: secret()?,
-        nonce: secret()?,
-        verifier: secret()?,
+        seed: secret()?,
         // Only the browser knows the address, if there is a proxy. The provider checks it.
         redirect_uri: [origin(&headers), CALLBACK_PATH].concat(),
         next: Some(next)
@@ -70,15 +68,16 @@ pub(super) async fn begin(
         Err(denial) => return Ok(refuse(&app, &request, &attempt.next, &denial)),
     };
     let value = URL_SAFE_NO_PAD.encode(serde_json::to_vec(&attempt).unwrap_or_default());
-    let cookie = ATTEMPT.set(&headers, &attempt.redirect_uri, &value, ATTEMPT_S);
+    let cookie =
+        Cookie::Attempt(&attempt.state).set(&headers, &attempt.redirect_uri, &value, ATTEMPT_S);
     Ok(([(SET_COOKIE, cookie)], Redirect::to(&url)).into_response())
 }
 
 /// The attempt of this browser that has this state.
 fn find_attempt(headers: &HeaderMap, state: &str) -> Option<Attempt> {
-    let parse = |it| serde_json::from_slice(&URL_SAFE_NO_PAD.decode(it).ok()?).ok();
-    let mut attempts = ATTEMPT.values(headers).into_iter().filter_map(parse);
-    attempts.find(|it: &Attempt| it.state.as_bytes().ct_eq(state.as_bytes()).into())
+    let value = *Cookie::Attempt(state).values(headers).first()?;
+    let attempt = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(value).ok()?).ok();
+    attempt.filter(|it: &Attempt| it.state == state)
 }
 
 pub(super) async fn callback(
@@ -91,7 +90,7 @@ pub(super) async fn callback(
         .param("state")
         .and_then(|it| find_attempt(&headers, it))
     else {
-        let reason = "the state is not that of this browser's last sign-in; try again";
+        let reason = "the state is not that of a recent sign-in in this browser; try again";
         return Ok(refuse(&app, &request, "/", &invalid(reason)));
     };
     let signed_in = if let Some(code) = request.param("code") {
@@ -99,19 +98,25 @@ pub(super) async fn callback(
     } else {
         let texts = ["error", "error_description"].map(|it| request.param(it).unwrap_or_default());
         let text = truncate(texts.join(" ").trim(), 400);
+        let hint = if texts[0] == "invalid_scope" {
+            "; set admin.oidc.scopes"
+        } else {
+            ""
+        };
         Err(Denial::Invalid(format!(
-            "the identity provider responded: {text}"
+            "the identity provider responded: {text}{hint}"
         )))
     };
     let next = local_path(&attempt.next);
     let granted =
         signed_in.and_then(|it| Ok((it.person.grant().map_err(Denial::Invalid)?, it.renewal)));
-    let used = (SET_COOKIE, ATTEMPT.remove(&headers));
+    let used = (SET_COOKIE, Cookie::Attempt(&attempt.state).remove(&headers));
     let (grant, renewal) = match granted {
         Ok(granted) => granted,
         Err(denial) => return Ok(([used], refuse(&app, &request, next, &denial)).into_response()),
     };
-    let (who, role) = (request.actor.address.as_deref(), grant.role.name());
+    let who = request.actor.address.as_deref();
+    let role = grant.role.name();
     tracing::info!(
         who,
         principal = grant.person.as_deref(),

@@ -135,7 +135,8 @@ pub(crate) struct AuditEntry {
     pub(crate) principal: Option<String>,
     /// `abort`, `abort-dry-run`, `abort-hanging`, `abort-hanging-dry-run`, `abort-hanging-forced`,
     /// `commit-hanging`, `commit-hanging-dry-run`, `reaper-run`,
-    /// `reconcile-run`, `reset-offsets`, `reset-offsets-dry-run`, `fault-add` or `fault-release`.
+    /// `reconcile-run`, `reset-offsets`, `reset-offsets-dry-run`, `fault-add`, `fault-release`
+    /// or `download`.
     /// From Kafka clients, `kafka-marker` (WriteTxnMarkers) or `kafka-fence` (InitProducerId).
     pub(crate) action: String,
     /// The transactional id, partition or fault id that the request named.

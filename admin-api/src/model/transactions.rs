@@ -217,7 +217,7 @@ fn deadline_ms(entry: &TxnEntry) -> Option<i64> {
 
 /// What happens next to a transactional id if no one intervenes.
 pub(crate) fn next_step(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms: i64) -> Next {
-    if crate::external::is_opened(views) {
+    if views.is_opened() {
         return Next::nothing("Nothing ends or expires in opened files.");
     }
     let (action, at_ms, text) = if entry.state.prepared().is_some() {

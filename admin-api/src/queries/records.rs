@@ -1,5 +1,7 @@
 //! Reads and filters the records of one partition, on its leader.
 
+use std::ops::Range;
+
 use gateway_schemas::{Decoder, KeyFormat};
 use memchr::memmem::Finder;
 use serde::Serialize;
@@ -179,29 +181,17 @@ impl RecordQuery {
         end.min(self.end_offset.unwrap_or(end))
     }
 
-    /// Runs the query on a partition that this broker leads.
-    pub(crate) async fn run_local(
+    async fn scan(
         &self,
         app: &App,
         partition: (&str, i32),
-    ) -> Result<RecordList, Problem> {
-        let view = app
-            .gateway
-            .partition(partition.0, partition.1, &mut |_| ())?;
-        let (data, end) = (
-            app.gateway.data(),
-            self.end(view.last_stable, view.high_watermark),
-        );
-        let start = match (self.offset, self.from_ms, self.last) {
-            (Some(offset), ..) => offset,
-            (_, Some(at_ms), _) => data.offset_at(partition, at_ms).await?.unwrap_or(end),
-            (.., last) => last.map_or(0, |last| end - last),
-        };
+        offsets: Range<i64>,
+    ) -> Result<Scan, Problem> {
         let finder = |text: &Option<String>| Some(Finder::new(text.as_ref()?).into_owned());
         // With one more committed record, the next offset skips markers and aborted records.
         let extra = usize::from(self.isolation.is_some() && self.last.is_none());
         let scan = Scan {
-            remaining: start.max(view.log_start)..end,
+            remaining: offsets,
             max_bytes: self.max_bytes,
             is_whole: self.whole,
             only_markers: self.markers,
@@ -219,14 +209,41 @@ impl RecordQuery {
             )),
             ..Scan::default()
         };
-        let mut scan = data.scan(partition, scan).await?;
+        let mut scan = app.gateway.data().scan(partition, scan).await?;
         let deadline_ms = app.gateway.now_ms() + LOOK_UPS_MS;
         while scan
             .decoding
             .look_up(app.gateway.now_ms() > deadline_ms)
             .await
         {
-            scan = data.scan(partition, scan).await?;
+            scan = app.gateway.data().scan(partition, scan).await?;
+        }
+        Ok(scan)
+    }
+
+    /// Runs the query on a partition that this broker leads.
+    pub(crate) async fn run_local(
+        &self,
+        app: &App,
+        partition: (&str, i32),
+    ) -> Result<RecordList, Problem> {
+        let view = app
+            .gateway
+            .partition(partition.0, partition.1, &mut |_| ())?;
+        let data = app.gateway.data();
+        let end = self.end(view.last_stable, view.high_watermark);
+        let start = match (self.offset, self.from_ms, self.last) {
+            (Some(offset), ..) => offset,
+            (_, Some(at_ms), _) => data.offset_at(partition, at_ms).await?.unwrap_or(end),
+            (.., last) => last.map_or(0, |last| end - last),
+        };
+        let mut start = start.max(view.log_start);
+        let mut scan = self.scan(app, partition, start..end).await?;
+        // The newest records must be listed, so the byte limit shortens the range at its start.
+        let is_newest = self.last.is_some() && self.offset.or(self.from_ms).is_none();
+        while is_newest && !self.count && (start + 1..end).contains(&scan.remaining.start) {
+            start = end - ((scan.remaining.start - start) * 3 / 4).max(1);
+            scan = self.scan(app, partition, start..end).await?;
         }
         if let Some(next) = scan.records.remove(self.limit) {
             (scan.remaining.start, scan.matched) = (next.offset, self.limit);

@@ -164,7 +164,7 @@ pub(crate) fn remedies(
 ) -> Vec<Remedy> {
     let is_external = views.external().is_some();
     match status {
-        _ if crate::external::is_opened(views) => vec![Remedy::text_only(
+        _ if views.is_opened() => vec![Remedy::text_only(
             "These files never change. If their cluster still runs, explain the transaction there. \
              An import with fencepost mirror --detach ends it in the copy.",
         )],

@@ -6,18 +6,20 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::extract::State;
-use axum::http::Uri;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 
 use super::records::{Filters, Hidden};
 use crate::app::App;
+use crate::audit::{self, AuditedRequest, Effect};
 use crate::params::{Params, PathParams, encode_segment};
 use crate::problem::Problem;
 use crate::queries::record_search::CONCURRENCY;
 use crate::queries::records::{FILTERS, RecordQuery};
+use crate::queries::remedy::pluralize;
 use crate::views::{Payload, Record};
 
 /// The most that `fencepost drill --records` reads.
@@ -29,7 +31,8 @@ fn parse_ranges(text: &str) -> Result<Vec<(i32, Range<i64>)>, Problem> {
         let (partition, offsets) = range.split_once('-')?;
         let (first, last) = offsets.split_once('-')?;
         let end = last.parse::<i64>().ok()?.checked_add(1)?;
-        Some((partition.parse().ok()?, first.parse().ok()?..end))
+        let first = first.parse().ok().filter(|it| *it < end)?;
+        Some((partition.parse().ok()?, first..end))
     });
     let ranges = ranges.collect::<Option<Vec<_>>>();
     let reason = "must be up to 500 of PARTITION-FIRST-LAST, separated by dots";
@@ -91,6 +94,8 @@ struct Download {
     app: App,
     topic: String,
     query: RecordQuery,
+    /// The number of records that the caller has seen there.
+    expected: Option<usize>,
     bytes: AtomicUsize,
 }
 
@@ -98,7 +103,8 @@ impl Download {
     async fn read(&self, partition: i32, offsets: Range<i64>) -> Result<String, Problem> {
         let Self { app, topic, .. } = self;
         let mut query = self.query.clone();
-        (query.offset, query.end_offset) = (Some(offsets.start), Some(offsets.end));
+        query.offset = Some(offsets.start);
+        query.end_offset = Some(offsets.end);
         let mut text = String::new();
         while query.offset.is_some() {
             let list = query.run(app, (topic, partition)).await?;
@@ -110,10 +116,15 @@ impl Download {
                 let detail = format!("{topic}-{partition} now starts at offset {start}");
                 return Err(Problem::conflict(detail));
             }
+            if list.undecoded.is_some() && self.expected.is_none() {
+                let detail = format!("records of {topic}-{partition} could not be decoded");
+                return Err(Problem::conflict(detail + ", so matches may be missing"));
+            }
             for record in &list.records {
                 let line = format!("{}\n", line(topic, partition, record));
                 if self.bytes.fetch_add(line.len(), Ordering::Relaxed) + line.len() > BYTES_MAX {
-                    let advice = "have over 16 MiB; choose fewer, or use fencepost consume --json";
+                    let advice = "the file would exceed 16 MiB; choose fewer records, or use \
+                                  fencepost consume --json";
                     return Err(Problem::invalid("ranges", advice));
                 }
                 text.push_str(&line);
@@ -131,7 +142,7 @@ fn hidden() -> Problem {
 /// Download whole records, one line of JSON each, as `fencepost drill --records` reads them.
 ///
 /// The response has every match in the ranges, or is an error. `limit` and `max_bytes` only size
-/// the single reads.
+/// the single reads, and `from_ms` is rejected.
 #[utoipa::path(
     get,
     path = "/api/v1/topics/{topic}/records/download",
@@ -140,35 +151,63 @@ fn hidden() -> Problem {
         ("topic" = String, Path, description = "Topic name."),
         ("ranges" = String, Query, pattern = r"^\d+-\d+-\d+(\.\d+-\d+-\d+)*$",
             description = "`PARTITION-FIRST-LAST`, separated by dots."),
+        ("expect" = Option<usize>, Query, description = "Fail unless this many records match."),
         Filters
     ),
     responses(
         (status = 200, body = String, content_type = "application/jsonl"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 409, body = Problem, content_type = "application/problem+json",
-            description = "Some of the records have been deleted.")
+            description = "Records have been deleted, or could not be searched.")
     )
 )]
 pub(crate) async fn download(
     State(app): State<App>,
     PathParams(topic): PathParams<String>,
     Hidden(is_hidden): Hidden,
-    uri: Uri,
+    request: Parts,
 ) -> Result<Response, Problem> {
     if is_hidden {
         return Err(hidden());
     }
-    let params = Params::read(&uri, &[&["ranges"][..], &FILTERS].concat())?;
+    let params = Params::read(
+        &request.uri,
+        &[&["ranges", "expect"][..], &FILTERS].concat(),
+    )?;
+    if params.single("from_ms")?.is_some() {
+        return Err(Problem::invalid("from_ms", "cannot be used with ranges"));
+    }
     let ranges = parse_ranges(params.single("ranges")?.unwrap_or_default())?;
     let file = format!("attachment; filename=\"{}.jsonl\"", encode_segment(&topic));
     let download = Download {
         query: RecordQuery::parse(&params, false)?.whole(),
         app,
         topic,
+        expected: params.number("expect")?,
         bytes: AtomicUsize::new(0),
     };
     let reads = stream::iter(ranges).map(|(partition, offsets)| download.read(partition, offsets));
     let text: String = reads.buffered(CONCURRENCY).try_collect().await?;
+    let count = text.lines().count();
+    if let Some(expected) = download.expected.filter(|it| *it != count) {
+        let detail = format!("{count} records match now, not {expected}; search again");
+        return Err(Problem::conflict(detail));
+    }
+    let Download { app, topic, .. } = download;
+    let audited = AuditedRequest {
+        caller: audit::caller(&request),
+        action: "download",
+        target: Some(topic),
+        ..AuditedRequest::default()
+    };
+    let outcome = pluralize(count.try_into().unwrap_or(0), "record", "records");
+    (app.audit).record(
+        app.gateway.now_ms(),
+        audited,
+        Effect::Unchanged,
+        200,
+        &outcome,
+    );
     let headers = [
         (CONTENT_TYPE, "application/jsonl"),
         (CONTENT_DISPOSITION, &file),

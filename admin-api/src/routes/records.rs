@@ -82,7 +82,7 @@ impl FromRequestParts<App> for Hidden {
         ("offset" = Option<u64>, Query, description = "First offset. Default: the log start."),
         ("end_offset" = Option<u64>, Query, description = "Stop before this offset."),
         ("last" = Option<u64>, Query,
-            description = "Read this many offsets at the end, and list the last matches."),
+            description = "Read up to this many offsets at the end, and list the last matches."),
         ("count" = Option<bool>, Query, description = "Count the matches, and list none."),
         ("markers" = Option<bool>, Query, description = "Only transaction markers."),
         ("whole" = Option<bool>, Query,
@@ -151,7 +151,7 @@ fn parse_cursor(text: &str) -> Result<BTreeMap<i32, i64>, Problem> {
         ("topic" = String, Path, description = "Topic name."),
         ("partition" = Option<u32>, Query, description = "Only this partition."),
         ("newest" = Option<bool>, Query,
-            description = "List the last records. A filter then searches only the last 1,000 \
+            description = "List the last records. A filter then searches at most the last 1,000 \
                            offsets of each partition."),
         ("cursor" = Option<String>, Query, description = "The previous `cursor`."),
         Filters

@@ -69,6 +69,13 @@ pub trait ExternalViews: Send + Sync {
     ) -> BoxFuture<'a, Result<&'static str, Problem>>;
 }
 
+impl dyn super::TxnViews + '_ {
+    /// Whether these are the views of `fencepost open`.
+    pub(crate) fn is_opened(&self) -> bool {
+        self.external().is_some_and(|it| it.status().is_opened)
+    }
+}
+
 /// The time and completeness of a poll.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]

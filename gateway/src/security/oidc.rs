@@ -40,6 +40,18 @@ struct Endpoints {
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
 
+impl Endpoints {
+    fn default_scopes(&self) -> Vec<&str> {
+        // Keycloak refreshes without that scope, and ends a person's own session if it is asked.
+        let mut url = self.token_endpoint.iter();
+        let is_keycloak = url.any(|it| it.ends_with("/protocol/openid-connect/token"));
+        let mut scopes = SCOPES.to_vec();
+        scopes.retain(|scope| self.scopes_supported.iter().any(|it| it == scope));
+        scopes.retain(|it| !(is_keycloak && *it == "offline_access"));
+        scopes
+    }
+}
+
 struct Discovered {
     endpoints: Endpoints,
     keys: Arc<Issuer>,
@@ -49,7 +61,7 @@ pub(crate) struct Oidc {
     config: Arc<OidcConfig>,
     clock: Arc<dyn Clock>,
     discovered: OnceLock<Discovered>,
-    /// Why discovery has failed.
+    /// Why discovery has failed, or the provider has rejected this client.
     problem: Mutex<Option<String>>,
 }
 
@@ -81,6 +93,18 @@ fn name(claims: &Value) -> Result<Arc<str>> {
         Some(name) => format!("{name:.NAME_CHARS_MAX$} ({subject:.255})").into(),
         None => format!("{subject:.255}").into(),
     })
+}
+
+fn sha256(text: &str) -> String {
+    URL_SAFE_NO_PAD.encode(digest(&SHA256, text.as_bytes()))
+}
+
+fn nonce(attempt: &Attempt) -> String {
+    sha256(&format!("nonce {}", attempt.seed))
+}
+
+fn verifier(attempt: &Attempt) -> String {
+    sha256(&format!("verifier {}", attempt.seed))
 }
 
 fn millis(time: Duration) -> i64 {
@@ -166,10 +190,19 @@ impl Oidc {
             response.status,
             texts.join(" ")
         );
+        let reason = sanitize(&reason, secrets);
         match response.status {
-            200 if json.is_object() => Ok(json),
-            400..=403 => Err(Denial::Invalid(sanitize(&reason, secrets))),
-            _ => Err(Denial::Unavailable(sanitize(&reason, secrets))),
+            200 if json.is_object() => {
+                *self.problem.lock() = None;
+                Ok(json)
+            }
+            // As while its secret is replaced. That says nothing about the person.
+            _ if ["invalid_client", "unauthorized_client"].contains(&texts[0]) => {
+                *self.problem.lock() = Some(reason.clone());
+                Err(Denial::Unavailable(reason))
+            }
+            400..=403 => Err(Denial::Invalid(reason)),
+            _ => Err(Denial::Unavailable(reason)),
         }
     }
 
@@ -190,8 +223,9 @@ impl Oidc {
         }
         let secrets = [Some(grant), secret, basic.as_deref()].map(Option::unwrap_or_default);
         let authorization = basic.as_ref().map(|it| format!("Basic {it}"));
-        let (url, form) = (endpoints.token_endpoint.as_ref(), encode_form(&fields));
-        self.call(url, authorization, Some(form), &secrets).await
+        let url = endpoints.token_endpoint.as_ref();
+        self.call(url, authorization, Some(encode_form(&fields)), &secrets)
+            .await
     }
 
     async fn id_claims(&self, token: &str) -> Result<Value, Denial> {
@@ -216,12 +250,7 @@ impl Oidc {
     }
 
     /// `claims` have the subject. Many providers give the roles only at their userinfo endpoint.
-    async fn signed_in(
-        &self,
-        mut claims: Value,
-        tokens: &Value,
-        old_refresh_token: Option<&str>,
-    ) -> Result<SignedIn, Denial> {
+    async fn confirm(&self, mut claims: Value, tokens: &Value) -> Result<Person, Denial> {
         let until_ms = self
             .clock
             .wall_ms()
@@ -244,14 +273,7 @@ impl Oidc {
                 claims[name] = value.clone();
             }
         }
-        let refresh_token = tokens["refresh_token"].as_str().or(old_refresh_token);
-        Ok(SignedIn {
-            person: self.person(&claims, until_ms).map_err(invalid)?,
-            renewal: refresh_token.map(|it| Renewal {
-                subject,
-                refresh_token: it.to_owned(),
-            }),
-        })
+        self.person(&claims, until_ms).map_err(invalid)
     }
 
     fn person(&self, claims: &Value, until_ms: i64) -> Result<Person> {
@@ -267,6 +289,11 @@ impl Oidc {
         let (claims, lifetime) = keys.claims(token, &self.config.tokens.audiences)?;
         let now_ms = self.clock.wall_ms();
         let issued = Duration::try_from_secs_f64(claims["iat"].as_f64().unwrap_or_default())?;
+        let latest = Duration::from_secs(self.config.tokens.skew_seconds);
+        ensure!(
+            millis(issued) <= now_ms + millis(latest),
+            "the token's iat claim is in the future"
+        );
         let max_age = self.config.max_age;
         let stale_ms = millis(issued).min(now_ms).saturating_add(millis(max_age));
         ensure!(
@@ -295,18 +322,19 @@ impl Provider for Oidc {
                 }
                 self.clock.sleep(DISCOVERY_PAUSE).await;
             };
+            *self.problem.lock() = None;
             tracing::info!(issuer = self.config.issuer, "reached the identity provider");
             discovered.keys.follow().await;
         })
     }
 
     fn problem(&self) -> Option<String> {
-        let Some(discovered) = self.discovered.get() else {
-            let waiting = || "the identity provider has not responded yet".to_owned();
-            return Some(self.problem.lock().clone().unwrap_or_else(waiting));
+        let own = self.problem.lock().clone();
+        let keys = || match self.discovered.get() {
+            Some(discovered) => discovered.keys.problem.lock().clone(),
+            None => Some("the identity provider has not responded yet".to_owned()),
         };
-        let keys = discovered.keys.problem.lock().clone();
-        keys.or_else(|| self.config.client_secret.as_ref()?.error())
+        (own.or_else(keys)).or_else(|| self.config.client_secret.as_ref()?.error())
     }
 
     fn has_client(&self) -> bool {
@@ -320,24 +348,20 @@ impl Provider for Oidc {
 
     fn sign_in_url(&self, attempt: &Attempt) -> Result<String, Denial> {
         let endpoints = &self.discovered()?.endpoints;
-        let supported = (endpoints.scopes_supported.iter()).filter(|it| SCOPES.contains(&&***it));
-        let chosen = &self.config.scopes;
-        let scopes = chosen.iter().chain(supported.filter(|_| chosen.is_empty()));
-        let scopes = scopes.map(String::as_str).filter(|it| *it != "openid");
+        let mut scopes: Vec<_> = self.config.scopes.iter().map(String::as_str).collect();
+        if scopes.is_empty() {
+            scopes = endpoints.default_scopes();
+        }
+        scopes.retain(|it| *it != "openid");
+        scopes.insert(0, "openid");
         let query = encode_form(&[
             ("response_type", "code"),
             ("client_id", self.client_id()),
             ("redirect_uri", &attempt.redirect_uri),
-            (
-                "scope",
-                &Vec::from_iter(["openid"].into_iter().chain(scopes)).join(" "),
-            ),
+            ("scope", &scopes.join(" ")),
             ("state", &attempt.state),
-            ("nonce", &attempt.nonce),
-            (
-                "code_challenge",
-                &URL_SAFE_NO_PAD.encode(digest(&SHA256, attempt.verifier.as_bytes())),
-            ),
+            ("nonce", &nonce(attempt)),
+            ("code_challenge", &sha256(&verifier(attempt))),
             ("code_challenge_method", "S256"),
         ]);
         let url = endpoints
@@ -360,24 +384,34 @@ impl Provider for Oidc {
                 ("grant_type", "authorization_code"),
                 ("code", code),
                 ("redirect_uri", &attempt.redirect_uri),
-                ("code_verifier", &attempt.verifier),
+                ("code_verifier", &verifier(attempt)),
             ];
             let tokens = self.tokens(&fields, code).await?;
             let claims = self
                 .id_claims(tokens["id_token"].as_str().unwrap_or_default())
                 .await?;
-            if claims["nonce"] != attempt.nonce {
+            if claims["nonce"] != nonce(attempt) {
                 return Err(invalid(anyhow!("the ID token is for another sign-in")));
             }
-            self.signed_in(claims, &tokens, None).await
+            let subject = subject(&claims).map_err(invalid)?.to_owned();
+            Ok(SignedIn {
+                person: self.confirm(claims, &tokens).await?,
+                renewal: tokens["refresh_token"].as_str().map(|it| Renewal {
+                    subject,
+                    refresh_token: it.to_owned(),
+                }),
+            })
         })
     }
 
-    fn renew<'a>(&'a self, renewal: &'a Renewal) -> BoxFuture<'a, Result<SignedIn, Denial>> {
+    fn renew<'a>(&'a self, renewal: &'a mut Renewal) -> BoxFuture<'a, Result<Person, Denial>> {
         Box::pin(async move {
             let token = &*renewal.refresh_token;
             let fields = [("grant_type", "refresh_token"), ("refresh_token", token)];
             let tokens = self.tokens(&fields, token).await?;
+            if let Some(token) = tokens["refresh_token"].as_str() {
+                token.clone_into(&mut renewal.refresh_token);
+            }
             let claims = match tokens["id_token"].as_str() {
                 Some(token) => self.id_claims(token).await?,
                 None => serde_json::json!({ "sub": renewal.subject }),
@@ -387,7 +421,7 @@ impl Provider for Oidc {
                     "the renewed ID token names another subject"
                 )));
             }
-            self.signed_in(claims, &tokens, Some(token)).await
+            self.confirm(claims, &tokens).await
         })
     }
 }

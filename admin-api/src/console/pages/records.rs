@@ -174,22 +174,27 @@ pub(super) fn download<'a>(
 ) -> Markup {
     let mut ranges = BTreeMap::new();
     let mut has_contents = false;
+    let mut count = 0;
     for (partition, it) in records {
+        count += 1;
         has_contents |= it.contents.is_some();
         let (first, last) = ranges.entry(partition).or_insert((it.offset, it.offset));
-        (*first, *last) = (it.offset.min(*first), it.offset.max(*last));
+        *first = it.offset.min(*first);
+        *last = it.offset.max(*last);
     }
     let ranges = ranges
         .iter()
         .map(|(n, (first, last))| format!("{n}-{first}-{last}"));
     let ranges = ranges.collect::<Vec<_>>().join(".");
     let is_kept = |name| filters.contains(&name) || ["isolation", "key_format"].contains(&name);
+    let count = count.to_string();
     let query = request.query().filter(|it| is_kept(it.0));
+    let query = query.chain([("ranges", &*ranges), ("expect", &count)]);
     let topic = encode_segment(request.path_param("topic"));
     let path = format!("/api/v1/topics/{topic}/records/download");
     html! {
         @if has_contents {
-            a.button href=(url(&path, query.chain([("ranges", &*ranges)]))) { "Download this page" }
+            a.button href=(url(&path, query)) { "Download this page" }
         }
     }
 }

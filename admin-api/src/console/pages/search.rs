@@ -13,6 +13,7 @@ use crate::model::RecordSearch;
 use crate::params::encode_segment;
 
 const FILTERS: [&str; 4] = ["key", "value", "header", "producer_id"];
+const PAGE_SIZES: [(&str, &str); 3] = [("", "50"), ("5", "5"), ("500", "500")];
 const OPTIONS: [&str; 6] = [
     "partition",
     "key_format",
@@ -76,7 +77,7 @@ pub(crate) async fn page(request: PageRequest) -> Response {
                 (select_field(&request, "Start", "start", &starts))
                 (select_field(&request, "Isolation", "isolation", &LEVELS))
                 (select_field(&request, "Key format", "key_format", &KEY_FORMATS))
-                (select_field(&request, "Records", "limit", &[("", "50"), ("500", "500")]))
+                (select_field(&request, "Records", "limit", &PAGE_SIZES))
                 button.primary { "Search" }
             }
             (results)
@@ -104,12 +105,17 @@ fn results(request: &PageRequest, mut found: RecordSearch) -> Markup {
     let next = request.with_param("cursor", found.cursor.as_deref().unwrap_or_default());
     html! {
         .card {
+            @if follows && !found.complete {
+                p.notice.warn {
+                    "Not every partition was read, so newer records may be missing. Choose one."
+                }
+            }
             (found_records(request, &found, empty))
             .pager {
                 span.muted {
                     @if follows { "Following the end, newest first. " }
                     @if follows && has_filter(request) {
-                        "Only the last 1,000 offsets of each partition are searched. "
+                        "At most the last 1,000 offsets of each partition are searched. "
                     }
                     "Read " (size(found.scanned_bytes as u64))
                     @if found.complete { ", up to the end." } @else {
@@ -117,9 +123,13 @@ fn results(request: &PageRequest, mut found: RecordSearch) -> Markup {
                         (size(found.max_bytes as u64)) "."
                     }
                 }
-                (download(request, &FILTERS, found.records.iter().map(|it| (it.partition, &it.record))))
-                @if !found.complete { a.button.primary rel="next" href=(next) { "Continue" } }
-                @else if !follows { a.button href=(next) { "Check for newer records" } }
+                @let records = found.records.iter().map(|it| (it.partition, &it.record));
+                (download(request, &FILTERS, records))
+                @match (follows, found.complete) {
+                    (true, _) => {}
+                    (_, true) => { a.button href=(next) { "Check for newer records" } }
+                    _ => { a.button.primary rel="next" href=(next) { "Continue" } }
+                }
             }
         }
     }

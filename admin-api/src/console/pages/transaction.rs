@@ -71,7 +71,9 @@ async fn transaction(request: &PageRequest) -> Result<Page, PageError> {
             }
             div { @if let Some(txn_timeline) = &txn_timeline { (timeline_card(txn_timeline)) } }
             div { @if is_latest { (open_partitions(detail)) (staged_offsets(detail)) } }
-            div { @if let Some(it) = &txn_timeline { (records(request, &found, it, txn.producer_id)) } }
+            div {
+                @if let Some(it) = &txn_timeline { (records(request, &found, it, txn.producer_id)) }
+            }
         } @else {
             (detail_heading(&parent, id, &badge("expired")))
             p.notice.info { "This transactional id has expired. Only its history remains." }

@@ -32,7 +32,7 @@ pub(crate) struct OidcConfig {
     pub(crate) client_secret: Option<Reloading<String>>,
     /// Empty leaves the choice to discovery.
     pub(crate) scopes: Vec<String>,
-    pub(crate) roles_claim: String,
+    roles_claim: String,
     /// The values of that claim, with the role that each gives.
     roles: Vec<(String, Role)>,
     /// How long the provider's word holds.
@@ -131,10 +131,12 @@ impl OidcConfig {
         claims.get(&self.roles_claim).or_else(nested)
     }
 
-    pub(crate) fn role(&self, claims: &Value) -> Option<Role> {
-        let claim = self.roles_of(claims)?;
+    pub(crate) fn role(&self, claims: &Value) -> Result<Role, String> {
+        let name = &self.roles_claim;
+        let claim =
+            (self.roles_of(claims)).ok_or_else(|| format!("the claim {name} is missing"))?;
         let values = (claim.as_array()).map_or(std::slice::from_ref(claim), Vec::as_slice);
-        let held = (self.roles.iter()).filter(|(name, _)| values.iter().any(|it| it == name));
-        held.map(|it| it.1).max()
+        let held = (self.roles.iter()).filter(|(value, _)| values.iter().any(|it| it == value));
+        (held.map(|it| it.1).max()).ok_or_else(|| format!("no value of the claim {name} gives one"))
     }
 }

@@ -37,6 +37,9 @@ fn wrong_credentials_are_refused_and_logged_without_their_secrets() {
     let expired = json!({"aud": "fencepost", "sub": "a", "groups": "root", "iat": 1, "exp": 2});
     secrets.push(provider.sign(&expired));
     reasons.push("has expired");
+    let early = json!({"aud": "fencepost", "sub": "a", "groups": "root", "iat": 8e9, "exp": 9e9});
+    secrets.push(provider.sign(&early));
+    reasons.push("in the future");
     for (token, reason) in secrets[1..].iter().zip(&reasons) {
         let response = call(admin, "GET", "/api/v1/audit", &format!("Bearer {token}"));
         assert!(
@@ -64,6 +67,8 @@ fn wrong_credentials_are_refused_and_logged_without_their_secrets() {
             .status,
         401
     );
+    // Another tab.
+    browser.begin(admin, "/");
     let mut copy = browser.clone();
     assert_eq!(browser.get(admin, &callback).status, 303);
     assert_eq!(copy.get(admin, &callback).status, 401);
@@ -150,6 +155,13 @@ fn a_session_follows_its_role_and_tokens_outlast_the_provider() {
     });
 
     assert_eq!(otto.get(admin, RECORDS).status, 200);
+    let secret = provider.dir.path().join("secret");
+    std::fs::write(&secret, "not yet known").unwrap();
+    eventually("the client is rejected", || {
+        otto.get(admin, RECORDS);
+        health().contains("invalid_client")
+    });
+    assert_eq!(broker.log().unwrap().matches("ended a session").count(), 1);
     provider.process = None;
     eventually("he is signed out", || {
         otto.get(admin, RECORDS).status == 401

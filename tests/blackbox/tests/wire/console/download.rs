@@ -87,9 +87,12 @@ async fn a_download_equals_what_a_consumer_prints() {
         }
         let found = download(&site, "/ui/topics/t/records?value=wanted");
         assert_eq!(found, expected[0][6..]);
+        let fewer = site.get("/api/v1/topics/t/records/download?ranges=0-0-1&expect=3");
+        assert_eq!(fewer.status, 409);
         let both = site.get("/api/v1/topics/t/records/download?ranges=0-0-9.1-0-9.1-0-9");
         assert!(both.status == 400 && both.body.contains("16 MiB"));
     }
+    assert_eq!(site.json("audit")["entries"][0]["outcome"], "1 record");
     expect(
         0,
         &format!("topic delete-records t --partition 1 --before 1 -b {address}"),
@@ -97,6 +100,18 @@ async fn a_download_equals_what_a_consumer_prints() {
     site.await_response("/api/v1/topics/t/records/download?ranges=1-0-3", |it| {
         it.status == 409
     });
+}
+
+#[tokio::test]
+async fn the_newest_records_are_listed_although_the_last_offsets_exceed_the_byte_limit() {
+    let site = Console::start(&[]).await;
+    for _ in 0..30 {
+        append(&site, 0, vec![Record::value(vec![b'a'; 10_000])]).await;
+    }
+    let found = site.json("topics/t/records?newest=true&max_bytes=100000");
+    let records = found["records"].as_array().unwrap();
+    assert_eq!(records.last().unwrap()["offset"], 29);
+    assert!((5..=11).contains(&records.len()) && found["complete"] == true);
 }
 
 #[tokio::test]
