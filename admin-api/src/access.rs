@@ -90,7 +90,7 @@ fn check_bearer(app: &App, presented: &str, address: Option<&str>) -> Result<Gra
     };
     grant.inspect_err(|it| {
         app.invalid_bearer_log
-            .refuse(now_ms, KIND, address, it.detail())
+            .refuse(now_ms, KIND, address, it.detail());
     })
 }
 

@@ -72,7 +72,7 @@ fn line(topic: &str, partition: i32, record: &Record) -> Value {
     for (name, payload) in [("key", &contents.key), ("payload", &contents.value)] {
         match payload {
             Some(binary) if binary.text.is_none() => {
-                line[format!("{name}Hex")] = hex(binary).into()
+                line[format!("{name}Hex")] = hex(binary).into();
             }
             _ => line[name] = json!(payload.as_ref().map(|it| &it.text)),
         }

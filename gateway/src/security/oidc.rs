@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde_json::Value;
+use store_adapter::runtime::reload::Reloading;
 use store_adapter::runtime::{BoxFuture, Clock};
 
 use super::bearer::UnknownKey;
@@ -209,7 +210,7 @@ impl Oidc {
     /// Asks the token endpoint.
     async fn tokens(&self, fields: &[(&str, &str)], grant: &str) -> Result<Value, Denial> {
         let endpoints = &self.discovered()?.endpoints;
-        let secret = self.config.client_secret.as_ref().map(|it| it.get());
+        let secret = self.config.client_secret.as_ref().map(Reloading::get);
         let secret = secret.as_deref().map(String::as_str);
         let methods = endpoints.token_endpoint_auth_methods_supported.as_ref();
         let is_basic = methods.is_none_or(|it| it.iter().any(|it| it == "client_secret_basic"));

@@ -179,7 +179,7 @@ async fn an_extent_that_overlaps_the_first_read_is_not_behind_it() {
     let store = store_on(MemoryVolume::new(), 128 << 20);
     let backlog = (0..300).map(|n| (n % 3, 12_000));
     let shared = (0..2400).map(|n| (3 + n % 2, 1000));
-    fill(&store, 5, &Vec::from_iter(backlog.chain(shared))).await;
+    fill(&store, 5, &backlog.chain(shared).collect::<Vec<_>>()).await;
     let found = sizes(&store, &[(4, 0), (3, 1), (0, 0), (1, 0), (2, 0)]).await;
     assert!(found[..2].iter().all(|it| *it > 900_000), "{found:?}");
 }

@@ -57,7 +57,7 @@ impl Provider {
     fn options(&self, further: &[&str]) -> GatewayOptions {
         let dir = self.dir.path().display();
         let mut overrides = self.settings();
-        overrides[1] = "admin.oidc.client.id=console".to_owned();
+        overrides[1] = overrides[1].replace("public", "console");
         overrides.push(format!("admin.oidc.client.secret.file={dir}/secret"));
         overrides.push(format!("admin.token.file={dir}/token"));
         overrides.extend(further.iter().map(|it| (*it).to_owned()));
@@ -166,7 +166,8 @@ impl Browser {
                 return path.to_owned();
             }
             let path = url.trim_start_matches(&format!("http://{address}"));
-            url = location(&self.get(&address, path)).to_owned();
+            let response = self.get(&address, path);
+            location(&response).clone_into(&mut url);
         }
     }
 
