@@ -26,7 +26,7 @@ const WITHHELD: &str = "reason withheld from unauthorized callers";
 /// The message for an unknown name in `?exclude=`.
 const UNKNOWN_CHECK: &str = "unknown check, ignored";
 
-/// A process whose identity provider may be its only reason for the check `security`.
+/// Adds the check `sign-in`.
 struct WithProvider(Arc<dyn Views>, Arc<dyn Provider>);
 
 impl Views for WithProvider {
@@ -36,9 +36,7 @@ impl Views for WithProvider {
 
     fn checks(&self) -> Vec<Check> {
         let mut checks = self.0.checks();
-        if checks.iter().all(|it| it.name != "security") {
-            checks.extend((self.1.problem()).map(|it| Check::degraded("security", Some(it))));
-        }
+        checks.extend((self.1.problem()).map(|it| Check::degraded("sign-in", Some(it))));
         checks
     }
 

@@ -2,6 +2,7 @@
 //! Each forwards to the current method. Do not call them in new code.
 
 use crate::problem::Problem;
+use crate::views::Record;
 
 #[doc(hidden)]
 impl Problem {
@@ -15,5 +16,17 @@ impl Problem {
 
     pub fn later(detail: impl Into<String>) -> Self {
         Self::retry_later(detail)
+    }
+}
+
+#[doc(hidden)]
+impl Record {
+    pub fn set_contents<'a>(
+        &mut self,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    ) {
+        self.keep_contents(false, key, value, headers);
     }
 }

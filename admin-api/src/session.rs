@@ -92,8 +92,14 @@ impl Session {
         now_ms >= self.expires_ms || self.state.lock().grant.revoked.is_cancelled()
     }
 
-    /// The renewal that is under way, or one that is due.
-    fn renew(self: &Arc<Self>, provider: &Arc<dyn Provider>, now_ms: i64) -> Option<Renewing> {
+    /// The renewal that is under way, or one that is due. It is spawned, since its new token would
+    /// be lost with a canceled request.
+    fn renew(
+        self: &Arc<Self>,
+        provider: &Arc<dyn Provider>,
+        spawn: impl FnOnce(BoxFuture<'static, ()>),
+        now_ms: i64,
+    ) -> Option<Renewing> {
         let mut state = self.state.lock();
         if state.renewing.is_none() && now_ms >= state.renew_at_ms {
             let mut renewal = state.renewal.take()?;
@@ -105,7 +111,9 @@ impl Session {
                 state.renewal = Some(renewal);
                 state.apply(outcome, now_ms);
             };
-            state.renewing = Some(task.boxed().shared());
+            spawn(Box::pin(
+                state.renewing.insert(task.boxed().shared()).clone(),
+            ));
         }
         state.renewing.clone()
     }
@@ -172,8 +180,7 @@ impl Sessions {
         Cookie::Session.remove(headers)
     }
 
-    /// Waits for the provider only if the role is no longer confirmed. A renewal is spawned, since
-    /// its new token would be lost with a canceled request.
+    /// Waits for the provider only if the role is no longer confirmed.
     pub(crate) async fn grant(
         &self,
         headers: &HeaderMap,
@@ -182,11 +189,10 @@ impl Sessions {
         now_ms: i64,
     ) -> Option<Grant> {
         let session = self.find(headers).filter(|it| !it.has_ended(now_ms))?;
-        if let Some(renewing) = provider.and_then(|it| session.renew(it, now_ms)) {
-            spawn(Box::pin(renewing.clone()));
-            if session.grant(now_ms).is_none() {
-                renewing.await;
-            }
+        if let Some(renewing) = provider.and_then(|it| session.renew(it, spawn, now_ms))
+            && session.grant(now_ms).is_none()
+        {
+            renewing.await;
         }
         session.grant(now_ms)
     }

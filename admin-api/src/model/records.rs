@@ -26,6 +26,9 @@ pub(crate) struct RecordList {
     /// Pass as `offset` to continue. Absent at the end of the readable records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_offset: Option<i64>,
+    /// True if `max_bytes` left out the oldest of the `last` records.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) shortened: bool,
     /// Number of records that matched, including those that are not listed.
     #[serde(default)]
     pub(crate) matched: usize,

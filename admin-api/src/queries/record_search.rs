@@ -129,7 +129,12 @@ impl Responses {
         query: &RecordQuery,
         hides_contents: bool,
     ) -> Result<(RecordSearch, BTreeMap<i32, i64>), Problem> {
+        // Before this time, a partition has records that were not read.
+        let shortened = self.lists.iter().filter(|it| it.1.shortened);
+        let oldest = |list: &RecordList| list.records.iter().map(|it| it.timestamp_ms).min();
+        let gap_ms = shortened.filter_map(|it| oldest(&it.1)).max();
         let mut records = self.merge(query.last.map_or(query.limit, |_| usize::MAX));
+        records.retain(|it| Some(it.record.timestamp_ms) >= gap_ms);
         records.drain(..records.len().saturating_sub(query.limit));
         for found in &mut records {
             found.record.contents.take_if(|_| hides_contents);

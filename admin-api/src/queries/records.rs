@@ -133,6 +133,7 @@ impl RecordQuery {
     pub(crate) fn whole(self) -> Self {
         Self {
             whole: true,
+            decodes: self.decodes && self.has_filter(),
             max_bytes: self.max_bytes.clamp(1, WHOLE_BYTES),
             ..self
         }
@@ -237,7 +238,8 @@ impl RecordQuery {
             (_, Some(at_ms), _) => data.offset_at(partition, at_ms).await?.unwrap_or(end),
             (.., last) => last.map_or(0, |last| end - last),
         };
-        let mut start = start.max(view.log_start);
+        let wanted = start.max(view.log_start);
+        let mut start = wanted;
         let mut scan = self.scan(app, partition, start..end).await?;
         // The newest records must be listed, so the byte limit shortens the range at its start.
         let is_newest = self.last.is_some() && self.offset.or(self.from_ms).is_none();
@@ -259,6 +261,7 @@ impl RecordQuery {
             contents_hidden: false,
             records: scan.records.into(),
             next_offset: Some(scan.remaining.start).filter(|next| *next < end),
+            shortened: start > wanted,
             matched: scan.matched,
             undecoded: Some(scan.undecoded).filter(|it| *it > 0),
             scanned_bytes: scan.bytes.max(scan.decoding.bytes),

@@ -10,6 +10,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, X_CONTENT_TYPE_OPTIO
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use gateway_schemas::hex;
 use serde_json::{Value, json};
 
 use super::records::{Filters, Hidden};
@@ -39,16 +40,6 @@ fn parse_ranges(text: &str) -> Result<Vec<(i32, Range<i64>)>, Problem> {
     (ranges.filter(|it| it.len() <= RANGES_MAX)).ok_or_else(|| Problem::invalid("ranges", reason))
 }
 
-fn hex(payload: &Payload) -> String {
-    let digits = payload
-        .bytes()
-        .into_iter()
-        .flat_map(|it| [it >> 4, it & 15]);
-    digits
-        .filter_map(|it| char::from_digit(it.into(), 16))
-        .collect()
-}
-
 fn line(topic: &str, partition: i32, record: &Record) -> Value {
     let mut line = json!({
         "topic": topic,
@@ -72,7 +63,7 @@ fn line(topic: &str, partition: i32, record: &Record) -> Value {
     for (name, payload) in [("key", &contents.key), ("payload", &contents.value)] {
         match payload {
             Some(binary) if binary.text.is_none() => {
-                line[format!("{name}Hex")] = hex(binary).into();
+                line[format!("{name}Hex")] = hex(&binary.bytes()).to_string().into();
             }
             _ => line[name] = json!(payload.as_ref().map(|it| &it.text)),
         }
@@ -80,7 +71,7 @@ fn line(topic: &str, partition: i32, record: &Record) -> Value {
     let text_or_hex = |it: &Payload| {
         it.text
             .as_deref()
-            .map_or_else(|| json!({"hex": hex(it)}), Value::from)
+            .map_or_else(|| json!({"hex": hex(&it.bytes()).to_string()}), Value::from)
     };
     let pairs = contents
         .headers

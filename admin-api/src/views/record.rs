@@ -168,17 +168,7 @@ impl Record {
         }
     }
 
-    /// Keeps the start of the key, the value and the headers.
-    pub fn set_contents<'a>(
-        &mut self,
-        key: Option<&[u8]>,
-        value: Option<&[u8]>,
-        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
-    ) {
-        self.keep_contents(false, key, value, headers);
-    }
-
-    /// The same, or all of them if `is_whole`.
+    /// Keeps the start of the key, the value and the headers, or all of them if `is_whole`.
     pub fn keep_contents<'a>(
         &mut self,
         is_whole: bool,

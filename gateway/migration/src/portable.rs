@@ -12,6 +12,9 @@ pub(super) type Configs = BTreeMap<String, String>;
 
 /// `i64::MAX`.
 const UNLIMITED: &str = "9223372036854775807";
+const ADVICE: &str = "The target's default could delete records, so set it on the source";
+const POLICY_HINT: &str = "; `fencepost open` takes the default of server.properties, such as \
+                           --override log.cleanup.policy=delete";
 /// Every source must report these.
 const REQUIRED: [&str; 2] = ["cleanup.policy", "retention.ms"];
 /// If one of these fell back to its default, the target could delete records that the source keeps.
@@ -71,25 +74,20 @@ pub(super) fn portable(fencepost: &dyn Broker, source: &ConfigMap) -> PortableCo
         };
         match fencepost.check_topic_config(key, value) {
             Ok(()) => drop(result.configs.insert(key.to_owned(), value.to_owned())),
-            Err(reason) if RETENTION.contains(&key) => result.blockers.push(reason),
+            Err(reason) if RETENTION.contains(&key) => {
+                result.blockers.push(format!("{reason}. {ADVICE}"))
+            }
             Err(reason) => result.skipped.push(reason),
         }
     }
-    let missing = REQUIRED.iter().filter(|key| value(source, key).is_none());
-    let missing = missing.map(|key| format!("the source does not report {key}"));
-    result.blockers.extend(missing);
-    for reason in &mut result.blockers {
-        *reason =
-            format!("{reason}. The target's default could delete records, so set it on the source");
-    }
-    if value(source, REQUIRED[0]).is_none() {
-        let hint = "; `fencepost open` takes the default of server.properties, such as --override \
-                    log.cleanup.policy=delete";
+    for key in REQUIRED
+        .into_iter()
+        .filter(|key| value(source, key).is_none())
+    {
+        let hint = if key == REQUIRED[0] { POLICY_HINT } else { "" };
         result
             .blockers
-            .last_mut()
-            .into_iter()
-            .for_each(|it| it.push_str(hint));
+            .push(format!("the source does not report {key}. {ADVICE}{hint}"));
     }
     result
 }

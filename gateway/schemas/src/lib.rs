@@ -19,7 +19,7 @@ mod typed;
 pub use decoder::{Decoded, Decoder, KeyFormat, Wanted};
 pub use encoder::Encoder;
 pub use error::Error;
-pub use formats::ConnectSchemas;
+pub use formats::{ConnectSchemas, hex};
 pub use frame::{Field, Role, SchemaId, id_headers};
 pub use registry::{Registry, Response, Transport};
 pub use schema::Schema;

@@ -72,7 +72,7 @@ pub(super) fn start_console(
     let settings = Settings::clone(&config.broker.settings);
     let security = SecurityConfig::new(&settings, &config.listeners)?;
     let tokens = TokenFiles::new(config, &security.read_tokens);
-    let mut options = admin::standalone_options(&security, tokens.as_ref());
+    let mut options = admin::options(&security, tokens.as_ref());
     options.registry = schema_registry(&settings, connect.security.as_ref())?;
     options.needs_token = needs_token;
     let (listener, address) = admin::bind(config.admin)?;

@@ -37,7 +37,7 @@ pub fn start_proxy(
 ) -> Result<(String, SocketAddr), StartError> {
     let security = SecurityConfig::new(&config.broker.settings, &config.listeners)?;
     let tokens = TokenFiles::new(config, &security.read_tokens);
-    let options = admin::standalone_options(&security, tokens.as_ref());
+    let options = admin::options(&security, tokens.as_ref());
     let (admin_socket, admin_address) = admin::bind(config.admin)?;
     // A valid configuration has a listener.
     let (listener, tls) = (&config.listeners[0], security.listeners[0].tls.clone());

@@ -121,7 +121,7 @@ pub(super) fn start_reloading(env: &Env, security: &Arc<Security>, stop: Cancell
     if security.config.all_tls().next().is_none()
         && security.config.all_passwords().next().is_none()
         && security.tokens.is_none()
-        && security.oidc.is_none()
+        && security.config.oidc.is_none()
     {
         return;
     }

@@ -86,11 +86,7 @@ pub(super) fn assemble(
         }
         let id = described.map(|it| it.id).or(ids.first().copied());
         let id = id.unwrap_or_else(|| invented_id(&name));
-        let mut topic = Topic::new(&name, id, described, found, options);
-        for (key, value) in defaults.iter().filter(|_| !is_internal(&name)) {
-            (topic.configs.entry(key.clone())).or_insert_with(|| value.clone());
-        }
-        topic.allow_compaction();
+        let topic = Topic::new(&name, id, described, found, options, &defaults);
         topics.insert(name, topic);
     }
     topics
@@ -129,7 +125,13 @@ impl Topic {
         described: Option<&Described>,
         mut found: Found,
         options: &Options,
+        defaults: &BTreeMap<String, String>,
     ) -> Self {
+        let mut configs = described.map(|it| it.configs.clone()).unwrap_or_default();
+        configs.retain(|key, _| !(options.ignores_retention && RETENTION.contains(&&**key)));
+        for (key, value) in defaults.iter().filter(|_| !is_internal(name)) {
+            configs.entry(key.clone()).or_insert_with(|| value.clone());
+        }
         let in_sync = described.map(|it| &it.partitions);
         let count = in_sync.map(|it| it.last_key_value().map_or(0, |it| it.0 + 1));
         let known = options.partition_count(name).or(count);
@@ -139,6 +141,7 @@ impl Topic {
         let rules = Rules {
             allows_gaps: options.allows_gaps
                 || was_cleaned
+                || configs.get(POLICY).is_some_and(|it| it.contains("compact"))
                 || described.is_some_and(|it| it.was_compacted),
             allows_late_start: options.allows_late_start,
             stop_at: None,
@@ -155,20 +158,11 @@ impl Topic {
             }
             partition
         });
-        let mut configs = described.map(|it| it.configs.clone()).unwrap_or_default();
-        configs.retain(|key, _| !(options.ignores_retention && RETENTION.contains(&&**key)));
         Self {
             id,
             configs,
             was_cleaned,
             partitions: partitions.collect(),
-        }
-    }
-
-    /// Takes gaps for compaction, if its policy has that.
-    fn allow_compaction(&mut self) {
-        if (self.configs.get(POLICY)).is_some_and(|it| it.contains("compact")) {
-            (self.partitions.iter_mut()).for_each(|it| it.rules.allows_gaps = true);
         }
     }
 

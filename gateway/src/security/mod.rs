@@ -13,7 +13,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use admin_api::AuditLog;
-use admin_api::provider::Provider as _;
 use coordinator::service::cluster::{ClusterNode, SecurityView};
 use parking_lot::{Mutex, RwLock};
 use store_adapter::runtime::Clock;
@@ -43,8 +42,6 @@ pub(crate) struct Security {
     pub(crate) audit: Arc<AuditLog>,
     /// The issuers of OAUTHBEARER tokens, by the index of their listener.
     pub(crate) issuers: BTreeMap<usize, Arc<Issuer>>,
-    /// The admin port's identity provider.
-    pub(crate) oidc: Option<Arc<oidc::Oidc>>,
     pub(crate) clients: Inventory,
     /// The source of ACLs, SCRAM users and quotas. `fencepost open` has none.
     node: Option<ClusterNode>,
@@ -89,7 +86,6 @@ impl Security {
             });
         Self {
             issuers: issuers.collect(),
-            oidc: oidc::Oidc::of(&config, &clock),
             metrics: SecurityMetrics::new(sasl.chain(tls.map(|_| "SSL"))),
             config,
             tokens,
@@ -157,7 +153,6 @@ impl Security {
                 .values()
                 .find_map(|it| it.problem.lock().clone())
         });
-        let files = files.or_else(|| self.oidc.as_ref()?.problem());
         let files = files.or_else(|| self.config.all_passwords().find_map(Reloading::error));
         files.or_else(|| self.config.all_tls().find_map(|tls| tls.problem()))
     }

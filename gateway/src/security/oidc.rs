@@ -13,7 +13,7 @@ use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde_json::Value;
 use store_adapter::runtime::reload::Reloading;
-use store_adapter::runtime::{BoxFuture, Clock};
+use store_adapter::runtime::{BoxFuture, Env};
 
 use super::bearer::UnknownKey;
 use super::issuer::Issuer;
@@ -60,7 +60,7 @@ struct Discovered {
 
 pub(crate) struct Oidc {
     config: Arc<OidcConfig>,
-    clock: Arc<dyn Clock>,
+    env: Env,
     discovered: OnceLock<Discovered>,
     /// Why discovery has failed, or the provider has rejected this client.
     problem: Mutex<Option<String>>,
@@ -113,20 +113,18 @@ fn millis(time: Duration) -> i64 {
 }
 
 impl Oidc {
-    pub(crate) fn of(security: &SecurityConfig, clock: &Arc<dyn Clock>) -> Option<Arc<Self>> {
+    pub(crate) fn of(security: &SecurityConfig, env: &Env) -> Option<Arc<Self>> {
         Some(Arc::new(Self {
             config: security.oidc.clone()?,
-            clock: Arc::clone(clock),
+            env: env.clone(),
             discovered: OnceLock::new(),
             problem: Mutex::default(),
         }))
     }
 
     async fn in_time<T>(&self, call: impl Future<Output = Result<T>>) -> Result<T> {
-        tokio::select! {
-            result = Box::pin(call) => result,
-            () = self.clock.sleep(TIMEOUT) => Err(anyhow!("no response within {TIMEOUT:?}")),
-        }
+        let result = self.env.within(TIMEOUT, Box::pin(call)).await;
+        result.with_context(|| format!("no response within {TIMEOUT:?}"))?
     }
 
     async fn discover(&self) -> Result<Discovered> {
@@ -159,7 +157,7 @@ impl Oidc {
         }
         let mut tokens = tokens.clone();
         tokens.url.clone_from(&endpoints.jwks_uri);
-        let keys = Issuer::new(&tokens, &self.clock);
+        let keys = Issuer::new(&tokens, &self.env.clock);
         keys.load().await.context("failed to load the JWKS")?;
         Ok(Discovered { endpoints, keys })
     }
@@ -176,12 +174,11 @@ impl Oidc {
     /// The JSON object that an endpoint returns. `secrets` are kept out of errors.
     async fn call(
         &self,
-        url: Option<&String>,
+        url: &str,
         authorization: Option<String>,
         form: Option<String>,
         secrets: &[&str],
     ) -> Result<Value, Denial> {
-        let url = url.ok_or_else(|| invalid(anyhow!("the provider sent no ID token")))?;
         let response = self.in_time(call_provider(url, authorization, form)).await;
         let response = response.map_err(unavailable)?;
         let json: Value = serde_json::from_str(&response.body).unwrap_or_default();
@@ -224,7 +221,7 @@ impl Oidc {
         }
         let secrets = [Some(grant), secret, basic.as_deref()].map(Option::unwrap_or_default);
         let authorization = basic.as_ref().map(|it| format!("Basic {it}"));
-        let url = endpoints.token_endpoint.as_ref();
+        let url = endpoints.token_endpoint.as_deref().unwrap_or_default();
         self.call(url, authorization, Some(encode_form(&fields)), &secrets)
             .await
     }
@@ -253,6 +250,7 @@ impl Oidc {
     /// `claims` have the subject. Many providers give the roles only at their userinfo endpoint.
     async fn confirm(&self, mut claims: Value, tokens: &Value) -> Result<Person, Denial> {
         let until_ms = self
+            .env
             .clock
             .wall_ms()
             .saturating_add(millis(self.config.max_age));
@@ -261,6 +259,7 @@ impl Oidc {
         if self.config.roles_of(&claims).is_none()
             && (url.is_some() || tokens["id_token"].is_null())
         {
+            let url = url.ok_or_else(|| invalid(anyhow!("the provider sent no ID token")))?;
             let token = tokens["access_token"].as_str().unwrap_or_default();
             let info = self
                 .call(url, Some(format!("Bearer {token}")), None, &[token])
@@ -288,7 +287,7 @@ impl Oidc {
     /// The provider is not asked about a bearer token, so only its age limits a withdrawn role.
     fn bearer(&self, keys: &Issuer, token: &str) -> Result<Person> {
         let (claims, lifetime) = keys.claims(token, &self.config.tokens.audiences)?;
-        let now_ms = self.clock.wall_ms();
+        let now_ms = self.env.clock.wall_ms();
         let issued = Duration::try_from_secs_f64(claims["iat"].as_f64().unwrap_or_default())?;
         let latest = Duration::from_secs(self.config.tokens.skew_seconds);
         ensure!(
@@ -321,7 +320,7 @@ impl Provider for Oidc {
                         }
                     }
                 }
-                self.clock.sleep(DISCOVERY_PAUSE).await;
+                self.env.clock.sleep(DISCOVERY_PAUSE).await;
             };
             *self.problem.lock() = None;
             tracing::info!(issuer = self.config.issuer, "reached the identity provider");

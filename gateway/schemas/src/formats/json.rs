@@ -25,7 +25,9 @@ pub(super) fn mismatch(json: &str, expected: &str) -> Invalid {
     format_args!("expected {expected}, found {json:.60}").into()
 }
 
-pub(super) fn hex(bytes: &[u8]) -> impl Display {
+/// Internal: bytes in hexadecimal.
+#[doc(hidden)]
+pub fn hex(bytes: &[u8]) -> impl Display {
     fmt::from_fn(move |f| bytes.iter().try_for_each(|it| write!(f, "{it:02x}")))
 }
 

@@ -313,9 +313,7 @@ pub(crate) fn serve(
     (parts, config, security): (Dependencies, &Config, &Security),
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    let mut options = options(&security.config);
-    options.tokens = security.tokens.as_ref().map(|it| it.tokens.clone());
-    options.provider = security.oidc.clone().map(|it| it as _);
+    let mut options = options(&security.config, security.tokens.as_ref());
     options.registry.clone_from(&security.config.registry);
     options.audit = Arc::clone(&security.audit);
     options.needs_token = needs_token(&config.broker.settings);
@@ -334,29 +332,23 @@ pub(crate) fn serve_starting(
     let sleep: admin_api::Sleep = Arc::new(move |time| clock.sleep(time));
     let views = Arc::new(NotStarted(reason));
     let stop = stop.cancelled_owned();
-    let options = standalone_options(security, None);
+    let options = options(security, None);
     on_thread(
         env,
         options.serve_starting(listener, views, token, sleep, stop),
     )
 }
 
-/// For a port without a running broker.
-pub(super) fn standalone_options(
+pub(super) fn options(
     security: &SecurityConfig,
     tokens: Option<&TokenFiles>,
 ) -> admin_api::Options {
-    let mut options = options(security);
-    options.tokens = tokens.map(|it| it.tokens.clone());
-    options.provider = Oidc::of(security, &Env::real().clock).map(|it| it as _);
-    options
-}
-
-fn options(security: &SecurityConfig) -> admin_api::Options {
     let mut options = admin_api::Options::default();
     if let Some(tls) = security.admin_tls.clone() {
         options.tls = Some(Arc::new(move || tls.acceptor()));
     }
+    options.tokens = tokens.map(|it| it.tokens.clone());
+    options.provider = Oidc::of(security, &Env::real()).map(|it| it as _);
     options
 }
 

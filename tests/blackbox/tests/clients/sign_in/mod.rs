@@ -95,7 +95,7 @@ impl Provider {
                 !http::get(admin, "/readyz")
                     .unwrap()
                     .body
-                    .contains("security")
+                    .contains("sign-in")
             });
         }
     }

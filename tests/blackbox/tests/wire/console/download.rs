@@ -105,13 +105,30 @@ async fn a_download_equals_what_a_consumer_prints() {
 #[tokio::test]
 async fn the_newest_records_are_listed_although_the_last_offsets_exceed_the_byte_limit() {
     let site = Console::start(&[]).await;
+    let older = BatchSpec {
+        records: vec![Record::value("old")],
+        timestamp_ms: 1_600_000_000_000,
+        ..BatchSpec::default()
+    };
+    let leader = &mut site.connect(Role::Partition("t", 1)).await;
+    assert_eq!(
+        ops::produce(leader, "t", 1, older.build())
+            .await
+            .unwrap()
+            .error_code,
+        0
+    );
     for _ in 0..30 {
         append(&site, 0, vec![Record::value(vec![b'a'; 10_000])]).await;
     }
     let found = site.json("topics/t/records?newest=true&max_bytes=100000");
     let records = found["records"].as_array().unwrap();
+    assert!(
+        records.iter().all(|it| it["partition"] == 0),
+        "there is a gap"
+    );
     assert_eq!(records.last().unwrap()["offset"], 29);
-    assert!((5..=11).contains(&records.len()) && found["complete"] == true);
+    assert!((3..=6).contains(&records.len()) && found["complete"] == true);
 }
 
 #[tokio::test]
