@@ -10,11 +10,17 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use coordinator::service::cluster::Topic;
-use coordinator::service::cluster::moves::{Load, Loads, MoveError, plan};
+use coordinator::service::cluster::moves::{Load, Loads, MoveError, plan_in_racks};
 use store_adapter::ids::{BrokerId, LogId, ShardId};
 use uuid::Uuid;
 
 fn main() -> Result<(), MoveError> {
+    measure(&[])?;
+    measure(&["a", "b", "c"])
+}
+
+fn measure(racks: &[&str]) -> Result<(), MoveError> {
+    println!("{} racks", racks.len());
     for (shards, partitions) in [(1, 100), (200, 100), (200, 10_000), (400, 2)] {
         let (mut topics, mut loads) = (Vec::new(), Loads::new());
         for first in (0..200_000_u32).step_by(partitions as usize) {
@@ -43,9 +49,15 @@ fn main() -> Result<(), MoveError> {
             (0..400).map(|it| BrokerId(it / 4)).collect::<Vec<_>>(),
             Instant::now(),
         );
-        let moves = plan(topics, &owners, (0..100).map(BrokerId).collect(), loads)?
-            .steps
-            .len();
+        let moves = plan_in_racks(
+            topics,
+            &owners,
+            (0..100).map(BrokerId).collect(),
+            racks,
+            loads,
+        )?
+        .steps
+        .len();
         println!(
             "{shards} shards, {partitions} partitions a topic: {moves} moves in {:.2?}",
             began.elapsed()

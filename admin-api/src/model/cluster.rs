@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use super::Source;
 use crate::fault::Fault;
-use crate::views::{ArchiveUsage, ClusterViews, ConfigEntry, PollStatus};
+use crate::views::{ArchiveUsage, ClusterViews, ConfigEntry, FetchedBytes, PollStatus};
 
 /// A broker that has registered on the volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -34,6 +34,9 @@ pub(crate) struct ClusterMember {
     /// `HOST:PORT` on which it listens for other brokers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) peer: Option<String>,
+    /// Its `broker.rack`, if every live broker has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rack: Option<String>,
     /// Why the responding broker cannot reach this one, if it cannot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unreachable: Option<String>,
@@ -166,7 +169,9 @@ impl Cluster {
                 .into_iter()
                 .flat_map(ClusterMember::slot_and_shard_names)
                 .collect(),
-            notes: notes.collect(),
+            notes: notes
+                .chain(assignment.racks.warning().map(str::to_owned))
+                .collect(),
             members,
             shards,
         }
@@ -204,6 +209,7 @@ impl ClusterMember {
             version: Some(member.version.clone()),
             listeners: listeners.collect(),
             peer: member.peer.clone(),
+            rack: assignment.racks.of(member.id).map(ToString::to_string),
             unreachable: None,
             txn_slots: owned_numbers(&assignment.txn_slots),
             group_slots: owned_numbers(&assignment.group_slots),
@@ -258,6 +264,9 @@ pub(crate) struct BrokerHealth {
     /// Present if the broker has an archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) archive: Option<ArchiveUsage>,
+    /// Absent for a broker of an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) fetched_bytes: Option<FetchedBytes>,
     /// How durable an acknowledged write is. Present if the store is in PostgreSQL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) durability: Option<String>,

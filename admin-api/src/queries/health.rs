@@ -4,6 +4,7 @@
 use super::faults;
 use crate::app::App;
 use crate::model::{BrokerHealth, CheckResult};
+use crate::views::ClusterViews;
 
 pub(crate) fn local(app: &App) -> BrokerHealth {
     let problems = app.monitoring.checks().into_iter().filter_map(|check| {
@@ -18,6 +19,7 @@ pub(crate) fn local(app: &App) -> BrokerHealth {
         problems: problems.collect(),
         faults: faults::active(app),
         archive: app.gateway.data().archive_usage(),
+        fetched_bytes: app.gateway.cluster().map(ClusterViews::fetched_bytes),
         durability: app.gateway.data().durability(),
     }
 }

@@ -247,6 +247,19 @@ pub struct ConfigEntry {
     pub description: String,
 }
 
+/// The bytes of records that clients have fetched from a broker since it started.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FetchedBytes {
+    /// By clients in its rack.
+    pub same_rack: u64,
+    /// By clients in other racks.
+    pub other_rack: u64,
+    /// By clients without `client.rack`, or while racks were not in effect.
+    pub unknown_rack: u64,
+}
+
 /// Where the records of a broker's partitions are. The sizes are estimates.
 #[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

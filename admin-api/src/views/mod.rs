@@ -24,7 +24,7 @@ use coordinator::service::txns::SlotGap;
 use coordinator::volume::format::{FencesFile, HistoryLine, IdBlockFile};
 pub use futures_util::future::BoxFuture;
 
-pub use self::data::{ArchiveUsage, ConfigEntry, DataViews, LedPartition, Topic};
+pub use self::data::{ArchiveUsage, ConfigEntry, DataViews, FetchedBytes, LedPartition, Topic};
 pub(crate) use self::decoding::Decoding;
 pub use self::external::{ExternalGroup, ExternalMember, ExternalViews, OFFSETS_TOPIC, PollStatus};
 pub use self::record::Record;
@@ -189,6 +189,11 @@ pub trait ClusterViews: Send + Sync {
     #[doc(hidden)]
     fn overview(&self) -> Overview {
         Overview::default()
+    }
+    /// Internal: what consumers have fetched from this broker.
+    #[doc(hidden)]
+    fn fetched_bytes(&self) -> FetchedBytes {
+        FetchedBytes::default()
     }
     /// Internal: the copies of the partitions that are moving.
     #[doc(hidden)]

@@ -88,6 +88,7 @@ impl ClusterParams {
         membership.heartbeat_interval = cluster.heartbeat_interval;
         membership.session_timeout = cluster.session_timeout;
         membership.rebalance = cluster.rebalance;
+        membership.rack = cluster.rack.clone();
         membership.polls_sparingly = !config.broker.settings.get("state").value.is_empty();
         if let StoreKind::Remote(server) = &config.store {
             membership.archive = server.archive();

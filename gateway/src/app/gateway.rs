@@ -349,6 +349,7 @@ pub(super) fn connection_state(
 fn metrics(sources: &Sources, running: &RunningBroker, security: &Security) -> Arc<Metrics> {
     let metrics = Metrics::new(sources).with_store(running.broker.store());
     let metrics = metrics.with_transactions(&running.history.activity.metrics);
+    let metrics = metrics.with_racks(running.broker.rack_metrics());
     Arc::new(metrics.with_security(&security.metrics))
 }
 

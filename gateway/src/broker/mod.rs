@@ -69,7 +69,7 @@ pub use self::{
 };
 use crate::broker::fetch_session::FetchSessions;
 pub use crate::config::BrokerConfig;
-use crate::metrics::{CompactionMetrics, ProduceCheckCounters, StoreFailures};
+use crate::metrics::{CompactionMetrics, ProduceCheckCounters, RackMetrics, StoreFailures};
 use crate::partition::{
     CompletionQueue, DECOMPRESSION_PERMITS_MIN, PartitionDeps, SnapshotFiles, SnapshotScheduler,
 };
@@ -162,6 +162,7 @@ pub struct Broker {
     produce_checks: Arc<ProduceCheckCounters>,
     store_failures: Arc<StoreFailures>,
     compactions: Arc<CompactionMetrics>,
+    rack_metrics: RackMetrics,
     /// Wakes the repair task when a shard or partition goes offline.
     repair: Arc<Notify>,
     /// Limits concurrent decompression.
@@ -208,6 +209,7 @@ impl Broker {
             sessions: Mutex::new(FetchSessions::new(deps.config.fetch_session_slots)),
             response_budget: ResponseBudget::new(deps.config.queued_response_bytes),
             wide_fetch_budget: Arc::new(Semaphore::new(WIDE_FETCH_BUDGET_KIB)),
+            rack_metrics: RackMetrics::default(),
             env: deps.env,
             id: deps.id,
             cluster_id: StrBytes::from_string(deps.cluster_id),
@@ -380,6 +382,10 @@ impl Broker {
     /// Counters of failed store operations, by cause.
     pub fn store_failures(&self) -> &Arc<StoreFailures> {
         &self.store_failures
+    }
+
+    pub(crate) fn rack_metrics(&self) -> &RackMetrics {
+        &self.rack_metrics
     }
 
     /// Compaction metrics.

@@ -1,8 +1,9 @@
 //! The brokers, leaders and replicas that are reported to clients.
 //!
 //! A partition has one copy, in storage that all brokers share. Its reported replicas are the
-//! leader and up to two other live brokers. For clients that require more, the list is padded with
-//! *virtual* brokers: IDs that no broker uses (`virtual.replicas`).
+//! leader and up to two other live brokers. With rack locality these are in the leader's rack,
+//! because clients' assignors take any replica's rack for the partition's. For clients that require
+//! more, the list is padded with *virtual* brokers: IDs that no broker uses (`virtual.replicas`).
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use coordinator::service::cluster::{ClusterNode, ClusterView};
 use coordinator::volume::format::{BrokerEntry, Health, Listener};
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
-use store_adapter::ids::LogId;
+use store_adapter::ids::{self, LogId};
 
 use super::Broker;
 use crate::partition::Partition;
@@ -38,6 +39,12 @@ pub(crate) struct Routing<'a> {
 }
 
 impl Broker {
+    /// Whether a client is in this broker's rack; `None` if either has none.
+    pub(crate) fn is_in_rack(&self, client_rack: &str) -> Option<bool> {
+        let view = self.node().filter(|_| !client_rack.is_empty())?.view();
+        Some(**view.assignment.racks.of(self.id())? == *client_rack)
+    }
+
     pub(crate) fn routing(&self) -> Routing<'_> {
         let view = self.node().map(ClusterNode::view);
         let entries = view.iter().flat_map(|view| &view.assignment.brokers);
@@ -79,6 +86,18 @@ impl Routing<'_> {
             StrBytes::from_string(remote.host.clone()),
             remote.port.into(),
         ))
+    }
+
+    pub(crate) fn rack(&self, id: BrokerId) -> Option<StrBytes> {
+        let racks = &self.view.as_ref()?.assignment.racks;
+        let rack = racks.of(ids::BrokerId(id.0))?;
+        Some(StrBytes::from_string(rack.to_string()))
+    }
+
+    /// The same for all brokers without rack locality.
+    fn locality(&self, id: BrokerId) -> Option<&Arc<str>> {
+        let racks = &self.view.as_ref()?.assignment.racks;
+        racks.locality_of(ids::BrokerId(id.0))
     }
 
     fn remote_listener(&self, id: BrokerId, listener: usize) -> Option<&Listener> {
@@ -165,9 +184,18 @@ impl Routing<'_> {
             .filter(|id| self.live_ids.contains(id))
     }
 
+    /// The fewest replicas that a partition reports by default.
     pub(crate) fn replication_factor(&self) -> usize {
         let configured = usize::from(self.broker.config().virtual_replicas);
-        configured.max(self.live_ids.len().min(LIVE_REPLICAS_MAX))
+        configured.max(self.live_replicas_min())
+    }
+
+    fn live_replicas_min(&self) -> usize {
+        let counts = self
+            .live_ids
+            .iter()
+            .map(|it| self.live_replicas(*it).count());
+        counts.min().unwrap_or(1)
     }
 
     /// The replicas that a reassignment has named, while they are valid, or else the defaults.
@@ -184,9 +212,20 @@ impl Routing<'_> {
         }
     }
 
-    /// `leader`, the next live brokers by ID, and then virtual ones,
-    /// which Metadata does not list as brokers.
+    /// Live brokers, and then virtual ones, which Metadata does not list as brokers.
     fn default_replicas(&self, leader: BrokerId) -> Vec<BrokerId> {
+        let mut replicas: Vec<_> = self.live_replicas(leader).collect();
+        let configured = usize::from(self.broker.config().virtual_replicas);
+        replicas.extend(
+            self.unused_ids()
+                .take(configured.saturating_sub(replicas.len())),
+        );
+        replicas
+    }
+
+    /// `leader`, and the next live brokers by ID.
+    fn live_replicas(&self, leader: BrokerId) -> impl Iterator<Item = BrokerId> {
+        let rack = self.locality(leader);
         let (lower, higher) = self
             .live_ids
             .split_at(self.live_ids.partition_point(|id| *id < leader));
@@ -194,10 +233,8 @@ impl Routing<'_> {
             .iter()
             .chain(lower)
             .copied()
-            .filter(|id| *id != leader);
-        let real = [leader].into_iter().chain(others).take(LIVE_REPLICAS_MAX);
-        let all = real.chain(self.unused_ids());
-        all.take(self.replication_factor()).collect()
+            .filter(move |id| *id != leader && self.locality(*id) == rack);
+        [leader].into_iter().chain(others).take(LIVE_REPLICAS_MAX)
     }
 
     fn unused_ids(&self) -> impl Iterator<Item = BrokerId> {
@@ -223,8 +260,9 @@ impl Routing<'_> {
     }
 
     fn virtual_ids(&self) -> impl Iterator<Item = BrokerId> {
-        let real = self.live_ids.len().min(LIVE_REPLICAS_MAX);
-        self.unused_ids().take(self.replication_factor() - real)
+        let configured = usize::from(self.broker.config().virtual_replicas);
+        let missing = (configured > 1).then(|| configured.saturating_sub(self.live_replicas_min()));
+        self.unused_ids().take(missing.unwrap_or(0))
     }
 
     /// The error message for an assignment that [`can_place`](Self::can_place) rejects.

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use coordinator::volume::format::RackSettings;
+
 use super::listeners::host_port;
 use super::{ConfigError, Endpoint, Settings, interval};
+
+const RACK_BYTES_MAX: usize = 255;
 
 /// The checked values of the cluster's keys.
 #[derive(Debug, Clone)]
@@ -16,6 +20,7 @@ pub(crate) struct ClusterConfig {
     pub(crate) heartbeat_interval: Duration,
     pub(crate) session_timeout: Duration,
     pub(crate) rebalance: bool,
+    pub(crate) rack: RackSettings,
     /// Whether to accept NFS mount options with which a failover can lose records.
     pub(crate) allows_unsafe_mount: bool,
 }
@@ -35,7 +40,15 @@ impl ClusterConfig {
         }
         let heartbeat_interval = interval(settings, "broker.heartbeat.interval.ms")?;
         let session_timeout = interval(settings, "broker.session.timeout.ms")?;
+        let name = settings.get("broker.rack").value;
+        if name.len() > RACK_BYTES_MAX {
+            return Err(settings.invalid_value("broker.rack", "a name of at most 255 bytes"));
+        }
+        let mut rack = RackSettings::default();
+        rack.name = Some(name).filter(|it| !it.is_empty());
+        rack.locality = settings.is_true("rack.locality.enable");
         Ok(Self {
+            rack,
             shards: settings.number("store.shards")?,
             peer_listen: endpoint("peer.listen")?,
             peer_advertised,

@@ -60,7 +60,10 @@ fn describe(
     let listener = context.connection.listener;
     let to_entry = |(id, host, port)| {
         let listed = DescribeClusterBroker::default().with_broker_id(id);
-        listed.with_host(host).with_port(port).with_rack(None)
+        listed
+            .with_host(host)
+            .with_port(port)
+            .with_rack(routing.rack(id))
     };
     let brokers = &mut response.brokers;
     brokers.extend(routing.brokers(listener).into_iter().map(to_entry));

@@ -97,6 +97,7 @@ pub(crate) fn handle(
     let access = broker.access(context);
     let is_replica = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
     let replica_allowed = is_replica.then(|| access.authorize_cluster(Operation::ClusterAction));
+    let is_in_rack = broker.is_in_rack(&request.rack_id);
     let (broker, connection) = (broker.clone(), context.connection.clone());
     let response_context = ResponseContext {
         version: context.version,
@@ -120,6 +121,7 @@ pub(crate) fn handle(
         let ahead = &connection.turns.read_ahead;
         let mut result = poll(&broker, &mut targets, limits, preemptible, ahead).await;
         confirm_resets(&broker, &targets, &mut result.replies).await;
+        broker.rack_metrics().count(is_in_rack, result.bytes);
         let has_many_partitions = targets.len() > UNBUDGETED_PARTITIONS_MAX;
         let mut reply = assemble(&broker, &response_context, targets, result.replies);
         let mut reservation = result.reservation;
@@ -141,6 +143,8 @@ pub(crate) fn handle(
         reply.room = reservation
             .map(ResponseReservation::from)
             .unwrap_or_default();
+        let rack = |(id, ..): &(i32, _, _)| broker.routing().rack((*id).into());
+        reply.room.endpoint_racks = reply.node_endpoints.iter().map(rack).collect();
         drop((request_memory, poll_permit));
         AnyResponse::Fetch(Box::new(reply))
     });

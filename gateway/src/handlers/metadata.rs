@@ -150,7 +150,10 @@ fn build_response(broker: &Broker, query: &Query) -> AnyResponse {
     let brokers = routing.brokers(query.listener).into_iter();
     response.brokers.extend(brokers.map(|(id, host, port)| {
         let listed = MetadataResponseBroker::default().with_node_id(id);
-        listed.with_host(host).with_port(port)
+        listed
+            .with_host(host)
+            .with_port(port)
+            .with_rack(routing.rack(id))
     }));
     response.cluster_id = Some(broker.cluster_id());
     // The controller if it is live, or else another broker: any one accepts admin requests.

@@ -452,6 +452,9 @@ impl PendingResponse {
         leader::set_endpoints(&mut self.response, |id| {
             broker.routing().address(id, self.listener)
         });
+        for node in &mut self.response.node_endpoints {
+            node.rack = broker.routing().rack(node.node_id);
+        }
         AnyResponse::Produce(Box::new(self.response))
     }
 }

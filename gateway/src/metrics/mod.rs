@@ -8,6 +8,7 @@ mod compaction;
 mod copies;
 mod history;
 mod log_limit;
+mod racks;
 mod security;
 mod store;
 mod txns;
@@ -29,6 +30,7 @@ use store_adapter::volume::SyncCounters;
 
 use self::copies::{HistoryMetrics, JournalMetrics, OffsetMetrics, VolumeMetrics};
 pub use self::log_limit::LogLimit;
+pub(crate) use self::racks::RackMetrics;
 pub(crate) use self::security::SecurityMetrics;
 use crate::protocol::api::{AnyResponse, api_table};
 pub use crate::protocol::error_name::name as error_name;
@@ -331,6 +333,11 @@ impl Metrics {
 
     pub(crate) fn with_transactions(mut self, txns: &TxnMetrics) -> Self {
         txns.register(&mut self.registry);
+        self
+    }
+
+    pub(crate) fn with_racks(mut self, racks: &RackMetrics) -> Self {
+        racks.register(&mut self.registry);
         self
     }
 

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -215,13 +216,15 @@ pub struct ResponseReservation {
     /// The throttle time of a Fetch response. A new field in `FetchReply` would break code that
     /// constructs that released type.
     pub(crate) throttle_time_ms: i32,
+    /// The racks of its `node_endpoints`, for the same reason.
+    pub(crate) endpoint_racks: Vec<Option<StrBytes>>,
 }
 
 impl From<Reservation> for ResponseReservation {
     fn from(reservation: Reservation) -> Self {
         Self {
             _reservation: Some(Arc::new(reservation)),
-            throttle_time_ms: 0,
+            ..Self::default()
         }
     }
 }

@@ -15,7 +15,8 @@ disk:
   size: 10Gi
   storageClass: ""
 
-# Broker configs, such as `num.partitions: 6`. A value may contain $(POD_NAME) and $(POD_INDEX).
+# Broker configs, such as `num.partitions: 6`. A value may contain $(POD_NAME), $(POD_INDEX) and
+# $(POD_ZONE), as in `broker.rack: $(POD_ZONE)`.
 config: {}
 # A Secret whose keys become environment variables, such as PGPASSWORD or AWS_SECRET_ACCESS_KEY.
 envSecret: ""

@@ -16,6 +16,18 @@ use crate::wallclock::poll_until;
 /// Outlasts the 90 s lease of an NFS client.
 const TIMEOUT: Duration = Duration::from_mins(3);
 
+/// The brokers take turns in these.
+pub const RACKS: [&str; 3] = ["a", "b", "c"];
+
+/// Gives a broker its rack, with rack locality.
+pub fn place_in_rack(id: usize, mut options: GatewayOptions) -> GatewayOptions {
+    let rack = format!("broker.rack={}", RACKS[id % RACKS.len()]);
+    options
+        .overrides
+        .extend([rack, "rack.locality.enable=true".to_owned()]);
+    options
+}
+
 /// The brokers, by id.
 #[derive(Debug, Default)]
 pub struct Cluster {
@@ -173,6 +185,12 @@ impl Cluster {
             "broker {id} ended by itself"
         );
         self.brokers[id].process().kill()
+    }
+
+    /// Kills every broker in the rack of this one. See [`place_in_rack`].
+    pub fn kill_rack(&mut self, id: usize) -> Result<()> {
+        let ids = id % RACKS.len()..self.brokers.len();
+        ids.step_by(RACKS.len()).try_for_each(|id| self.kill(id))
     }
 
     /// Ends a broker with SIGTERM.

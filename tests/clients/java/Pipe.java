@@ -91,6 +91,7 @@ public final class Pipe {
         properties.put("group.id", args[2]);
         String protocol = System.getenv().getOrDefault("FENCEPOST_PIPES_PROTOCOL", "classic");
         properties.put("group.protocol", protocol);
+        properties.put("client.rack", System.getenv().getOrDefault("FENCEPOST_PIPES_RACK", ""));
         if (protocol.equals("classic")) {
             properties.put("session.timeout.ms", "6000");
             properties.put("heartbeat.interval.ms", "200");

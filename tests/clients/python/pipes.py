@@ -19,6 +19,7 @@ ABORT_PERCENT = 10
 TIMEOUT_MS = 60_000
 SESSION_MS = 6_000
 PROTOCOL = os.environ.get("FENCEPOST_PIPES_PROTOCOL", "classic")
+RACK = os.environ.get("FENCEPOST_PIPES_RACK", "")
 HUNG_SECONDS = 30
 DICE = random.Random(1)
 
@@ -71,6 +72,7 @@ def confluent(bootstrap, source, group, target, transactional_id):
             **(timing if PROTOCOL == "classic" else {}),
             "group.id": group,
             "group.protocol": PROTOCOL,
+            "client.rack": RACK,
             "enable.auto.commit": False,
             "auto.offset.reset": "earliest",
             "isolation.level": "read_committed",

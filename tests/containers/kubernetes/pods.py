@@ -37,7 +37,7 @@ def environment(pod, container, ip):
         env |= secret(source["secretRef"]["name"])
     for entry in container["env"]:
         if "valueFrom" in entry:
-            env[entry["name"]] = fields[entry["valueFrom"]["fieldRef"]["fieldPath"]]
+            env[entry["name"]] = fields.get(entry["valueFrom"]["fieldRef"]["fieldPath"], "")
         else:
             env[entry["name"]] = re.sub(r"\$\((\w+)\)", lambda it: env[it[1]], entry["value"])
     return env

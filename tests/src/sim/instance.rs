@@ -225,6 +225,10 @@ impl Cluster {
         membership.heartbeat_interval = Duration::from_millis(heartbeat_ms);
         membership.session_timeout = Duration::from_millis(timeout_ms);
         membership.polls_sparingly = self.plan.stale || self.plan.database;
+        if self.plan.trio.as_ref().is_some_and(|it| it.has_racks) {
+            membership.rack.name = Some(if role.broker().0 < 2 { "a" } else { "b" }.to_owned());
+            membership.rack.locality = true;
+        }
         let transport = Transport {
             net: self.net.clone(),
             script: self.plan.trio.clone().unwrap_or_default(),

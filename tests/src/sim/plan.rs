@@ -235,7 +235,10 @@ impl Plan {
             txns: 40,
             txn_partitions: 3,
             poll_ms: [100, 500][rng.usize(0..2)],
-            trio: Some(Script::random(&mut rng)),
+            trio: Some(Script {
+                has_racks: seed % 2 == 1,
+                ..Script::random(&mut rng)
+            }),
             ..plan
         }
     }

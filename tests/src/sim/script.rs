@@ -53,6 +53,8 @@ pub(crate) struct Script {
     pub(crate) start_together: bool,
     /// Whether partitions are reassigned throughout.
     pub(crate) reassigns: bool,
+    /// Whether two brokers are in one rack and the third in another, with rack locality.
+    pub(crate) has_racks: bool,
     pub(crate) lose_hints: bool,
     /// Maximum delay of a coordinator's response to a verify or add request, in milliseconds.
     pub(crate) verify_delay_ms: u64,
@@ -66,6 +68,7 @@ impl Script {
                 .collect(),
             is_exact: false,
             reassigns: false,
+            has_racks: false,
             start_together: rng.bool(),
             lose_hints: rng.u8(0..4) == 0,
             verify_delay_ms: [0, 0, 600][rng.usize(0..3)],

@@ -2,6 +2,8 @@
 //! (sets of topic partitions) that each owns, injected faults, and the files that brokers write for
 //! each other.
 
+use std::collections::BTreeMap;
+
 use axum::response::Response;
 use maud::{Markup, html};
 
@@ -15,6 +17,7 @@ use crate::console::text::{duration, number, or_dash, pluralize, ranges, size};
 use crate::model::{
     Balance, Cluster, ClusterHealth, ClusterMember, Fences, MarkerQueue, ProducerIds,
 };
+use crate::views::FetchedBytes;
 
 pub(crate) async fn page(request: PageRequest) -> Response {
     let page = async {
@@ -40,7 +43,7 @@ pub(crate) async fn page(request: PageRequest) -> Response {
             .map(|it| format!("Cluster id {}", it.cluster_id));
         let body = html! {
             (heading("Cluster", &id.unwrap_or_default()))
-            @if let Some(cluster) = &cluster { (brokers(cluster, &health)) (ownership(cluster)) }
+            @if let Some(cluster) = &cluster { (brokers(cluster, &health)) (racks(cluster, &health)) (ownership(cluster)) }
             @if let Some(it) = health.brokers.iter().find_map(|it| it.durability.as_ref()) {
                 p.notice.info { "Durability: " (it) "." }
             }
@@ -94,6 +97,44 @@ pub(super) fn brokers(cluster: &Cluster, health: &ClusterHealth) -> Markup {
         "#Partitions led",
     ];
     table_card("Brokers", &headings, rows, "No broker has registered.")
+}
+
+fn racks(cluster: &Cluster, health: &ClusterHealth) -> Markup {
+    let mut racks = BTreeMap::<&str, Vec<&ClusterMember>>::new();
+    for member in &cluster.members {
+        member
+            .rack
+            .as_ref()
+            .inspect(|it| racks.entry(it).or_default().push(member));
+    }
+    let rows = racks.iter().map(|(rack, members)| {
+        let ids: Vec<_> = members.iter().map(|it| it.broker.cast_unsigned()).collect();
+        let own = health.brokers.iter();
+        let own = own.filter(|it| ids.contains(&it.broker.cast_unsigned()));
+        let fetched = own.filter_map(|it| it.fetched_bytes);
+        let total = |part: fn(FetchedBytes) -> u64| size(fetched.clone().map(part).sum::<u64>());
+        html! {
+            td.id { (rack) }
+            td { (ranges(&ids)) }
+            td.num { (number(members.iter().map(|it| it.partitions).sum::<usize>())) }
+            td.num { (total(|it| it.same_rack)) }
+            td.num { (total(|it| it.other_rack)) }
+            td.num { (total(|it| it.unknown_rack)) }
+        }
+    });
+    let headings = [
+        "Rack",
+        "Brokers",
+        "#Partitions led",
+        "#Fetched within it",
+        "#From other racks",
+        "#Without client.rack",
+    ];
+    let body = html! {
+        (table("Racks", &headings, rows, ""))
+        p.notice.info { "The bytes count from the start of each running broker." }
+    };
+    html! { @if !racks.is_empty() { (card("Racks", &body)) } }
 }
 
 fn ownership(cluster: &Cluster) -> Markup {

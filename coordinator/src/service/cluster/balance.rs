@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use store_adapter::ids::{BrokerId, ShardId};
 use uuid::Uuid;
 
+use super::racks::{Layout, Origin, Part, RackScales};
+
 /// Gives each of the `free` areas that lacks an eligible owner to the broker with the fewest areas,
 /// then moves at most `moves` of them. Changes nothing if no broker is eligible.
 pub(super) fn assign_owners(
@@ -49,13 +51,14 @@ pub(super) fn rotate_partitions(topic: Uuid, count: usize, shards: &mut Vec<Shar
     shards.extend(rest.map(|n| ShardId((id_prefix % count + n % count) % count)));
 }
 
-/// Extends a topic's `shards` to `total` partitions. New partitions rotate over the brokers, and
-/// each goes to its broker's emptiest shard. `weights` holds each shard's partition count.
+/// Extends a topic's `shards` to `total` partitions. New partitions rotate over the racks and their
+/// brokers, and each goes to its broker's emptiest shard. `weights` are the shards' partition counts.
 /// With a `quota`, a broker uses only so many of its shards.
 pub(super) fn spread_partitions(
     owners: &[BrokerId],
     weights: &[usize],
     quota: Option<usize>,
+    layout: &Layout,
     shards: &mut Vec<ShardId>,
     total: u32,
 ) {
@@ -68,15 +71,31 @@ pub(super) fn spread_partitions(
         *total_partitions += weight;
         owned_shards.push((*weight, shard));
     }
-    for (.., owned_shards) in brokers.values_mut() {
+    let added = usize::try_from(total)
+        .unwrap_or(0)
+        .saturating_sub(shards.len());
+    let ids: Vec<_> = brokers.keys().copied().collect();
+    // All other topics count as a second one.
+    let mut racks = RackScales::new(layout, &ids, 2, weights.iter().sum::<usize>() + added);
+    let part = |topic, partitions: usize| Part {
+        topic,
+        partitions,
+        weight: u32::try_from(partitions).map_or(f64::MAX, f64::from),
+    };
+    for (id, (own, all, owned_shards)) in &mut brokers {
+        racks.add(part(0, *own), *id);
+        racks.add(part(1, all.saturating_sub(*own)), *id);
         owned_shards.sort_by_key(|it| Reverse(it.0));
         owned_shards.truncate(quota.unwrap_or(usize::MAX));
     }
-    for _ in shards.len()..usize::try_from(total).unwrap_or(0) {
-        let next = brokers.values_mut().min_by_key(|next| (next.0, next.1));
-        let Some((topic_partitions, total_partitions, owned_shards)) = next else {
+    for _ in 0..added {
+        let rack = racks.choose(&std::iter::once(part(0, 1)), Origin::default());
+        let in_rack = brokers.iter_mut().filter(|it| racks.of(*it.0) == rack);
+        let next = in_rack.min_by_key(|(_, next)| (next.0, next.1));
+        let Some((id, (topic_partitions, total_partitions, owned_shards))) = next else {
             return;
         };
+        racks.add(part(0, 1), *id);
         (*topic_partitions, *total_partitions) = (*topic_partitions + 1, *total_partitions + 1);
         if let Some((weight, shard)) = owned_shards.iter_mut().min() {
             *weight += 1;
@@ -115,7 +134,14 @@ mod tests {
     #[test]
     fn new_partitions_rotate_over_brokers_and_then_their_shards() {
         let (owners, mut shards) = ([0, 0, 1, 1].map(BrokerId), vec![ShardId(2)]);
-        spread_partitions(&owners, &[100, 0, 1, 0], None, &mut shards, 5);
+        spread_partitions(
+            &owners,
+            &[100, 0, 1, 0],
+            None,
+            &Layout::default(),
+            &mut shards,
+            5,
+        );
         assert_eq!(shards, [2, 1, 3, 1, 2].map(ShardId));
     }
 }

@@ -4,7 +4,9 @@ use store_adapter::ids::BrokerId;
 
 use super::balance;
 use super::membership::Member;
-use crate::volume::format::{BrokerEntry, Health};
+use super::racks::Layout;
+use crate::service::metadata::racks::Racks;
+use crate::volume::format::{BrokerEntry, Health, SlotEntry};
 
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
@@ -13,10 +15,11 @@ pub(super) struct Candidates {
     /// The brokers whose areas stay where they are: they have trouble with the store, but no other
     /// broker has proved that it would do better.
     pub(super) keepers: Vec<BrokerId>,
+    pub(super) layout: Layout,
 }
 
 impl Candidates {
-    pub(super) fn new(brokers: &[BrokerEntry], members: &[Member]) -> Self {
+    pub(super) fn new(brokers: &[BrokerEntry], shards: &[SlotEntry], members: &[Member]) -> Self {
         let alive = brokers.iter().filter(|entry| entry.health == Health::Alive);
         let mut alive: Vec<_> = alive.map(|entry| entry.id).collect();
         let report = |id: &BrokerId| Some(&members.iter().find(|it| it.id == *id)?.store);
@@ -30,9 +33,18 @@ impl Candidates {
         let rank = |id: &BrokerId| (is_failing(id), is_impaired(id));
         let best = alive.iter().map(rank).min();
         alive.retain(|id| Some(rank(id)) == best);
+        let racks = Racks::new(brokers);
+        let racks =
+            (brokers.iter()).filter_map(|it| Some((it.id, racks.locality_of(it.id)?.clone())));
+        let homes = shards.iter().enumerate();
+        let homes = homes.filter_map(|(n, it)| Some((n, it.home_rack()?.into())));
         Self {
             receivers: alive,
             keepers,
+            layout: Layout {
+                racks: racks.collect(),
+                homes: homes.collect(),
+            },
         }
     }
 

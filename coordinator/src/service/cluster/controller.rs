@@ -23,6 +23,7 @@ use super::files::topics::{KnownState, LoadedTopic, TopicFiles};
 use super::membership::{Member, Membership};
 use super::placement::{self, Inputs};
 use super::shard_owners::Demand;
+use crate::service::metadata::racks::Racks;
 use crate::service::metadata::settings::FinalizedFeatures;
 use crate::service::metadata::view::{Assignment, ClusterView, TopicIndex};
 use crate::volume::format::{AssignmentFile, ClusterFile, Health};
@@ -286,6 +287,13 @@ impl Controller {
         self.is_balanced = false;
         let mut next = self.next_owners(balance);
         let old = self.last_assignment.as_ref();
+        let warning =
+            |file: &AssignmentFile| Racks::new(&file.brokers).warning().map(str::to_owned);
+        if let Some(warning) =
+            warning(&next).filter(|it| old.and_then(warning).as_ref() != Some(it))
+        {
+            tracing::warn!("{warning}");
+        }
         next.partitions = placement::partitions(old, &next.shards, &self.topics);
         // Followers read the topic metadata from the assignment. The cached copy does not need it.
         next.set_catalog(self.is_shared().then(|| self.catalog()).as_ref());

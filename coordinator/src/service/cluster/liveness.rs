@@ -190,6 +190,7 @@ pub(super) mod tests {
             archive: None,
             lacks_tls: false,
             store: crate::volume::format::StoreReport::default(),
+            rack: crate::volume::format::RackSettings::default(),
             peer_version: 1,
             shards: 2,
             incompatibility: None,

@@ -8,7 +8,9 @@ use std::time::Duration;
 use store_adapter::ids::BrokerId;
 
 use super::config::{HEARTBEAT_INTERVAL, NodeConfig};
-use crate::volume::format::{Health, Listener, MemberInfo, Registration, StoreReport};
+use crate::volume::format::{
+    Health, Listener, MemberInfo, RackSettings, Registration, StoreReport,
+};
 
 /// The version of the protocol between brokers.
 pub const PEER_VERSION: u16 = 1;
@@ -76,6 +78,9 @@ pub struct Membership {
     /// Internal: this broker has no certificate for its peer port.
     #[doc(hidden)]
     pub lacks_tls: bool,
+    /// Internal: its rack.
+    #[doc(hidden)]
+    pub rack: RackSettings,
 }
 
 impl Membership {
@@ -92,6 +97,7 @@ impl Membership {
             new_secret,
             archive: None,
             lacks_tls: false,
+            rack: RackSettings::default(),
         }
     }
 
@@ -111,6 +117,7 @@ impl Membership {
             archive: self.archive.clone(),
             lacks_tls: self.lacks_tls,
             store_report: StoreReport::default(),
+            rack: self.rack.clone(),
         }
     }
 }
@@ -140,6 +147,7 @@ pub struct Member {
     /// Internal: its access to the store.
     #[doc(hidden)]
     pub store: StoreReport,
+    pub(super) rack: RackSettings,
     /// The highest peer protocol version that it supports.
     pub(super) peer_version: u16,
     /// Its [`NodeConfig::shards`].

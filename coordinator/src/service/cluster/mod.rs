@@ -43,6 +43,7 @@
 //! | `weights` | the cost of a placement |
 //! | `candidates` | the brokers that may own areas |
 //! | `balance` | placement by count |
+//! | `racks` | the choice of a rack |
 //! | `liveness` | failure detection and controller election |
 //! | `context` | the dependencies that the tasks share |
 //! | `membership` | members and their compatibility checks |
@@ -78,6 +79,7 @@ mod node;
 mod node_state;
 mod owners;
 mod placement;
+mod racks;
 mod recover;
 mod registration;
 mod security;
@@ -114,6 +116,8 @@ pub use topic_limits::{CONFIGS_LEN_MAX, NewTopic, PARTITIONS_MAX, TOPIC_PARTITIO
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{BrokerFile as Found, CorruptFile as Damage, CorruptionLog as DamageLog};
+#[doc(hidden)]
+pub use super::metadata::racks::Racks;
 pub use super::metadata::settings::{BrokerConfigs, Configs, FinalizedFeatures, Levels};
 pub use super::metadata::topic_name::{NameError, validate as validate_topic_name};
 pub use super::metadata::view::{Assignment, ClusterView, Ownership, Topic, TopicIndex};

@@ -5,12 +5,15 @@
 //! shard's owner leads its partitions. Every change of owner increments the epoch, and so does a
 //! partition's move to another shard.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use store_adapter::ids::{BrokerId, LogId, ShardId};
 
 use super::candidates::Candidates;
 use super::membership::Member;
+use super::racks::Layout;
 use super::shard_owners::{self, Demand};
 use crate::service::metadata::view::{Topic, TopicIndex};
 use crate::volume::format::{
@@ -54,27 +57,17 @@ pub(super) struct Inputs<'a> {
 pub(super) fn next_owners(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> AssignmentFile {
     let timestamp = rfc3339(inputs.now_ms);
     let brokers = brokers(old.map_or(&[], |old| &old.brokers), inputs, &timestamp);
-    let candidates = Candidates::new(&brokers, inputs.members);
-    let assign = |old: Option<&Vec<SlotEntry>>, count: u32, are_shards: bool| {
+    let old_shards = old.map_or(&[][..], |old| &old.shards);
+    let candidates = Candidates::new(&brokers, old_shards, inputs.members);
+    let steps = usize::from(inputs.balance);
+    let slots = |old: Option<&Vec<SlotEntry>>, count: u32| {
         let old = old.map_or(&[][..], Vec::as_slice);
-        let count = old.len().max(usize::try_from(count).unwrap_or(0));
-        let mut owners: Vec<_> = (0..count).map(|n| Some(old.get(n)?.broker)).collect();
-        let steps = usize::from(inputs.balance);
-        if are_shards {
-            shard_owners::assign(
-                &mut owners,
-                &candidates,
-                inputs.topics,
-                inputs.demand,
-                steps,
-            );
-        } else {
-            candidates.assign(&mut owners, 0..count, steps * count);
-        }
+        let mut owners = present_owners(old, count);
+        let count = owners.len();
+        candidates.assign(&mut owners, 0..count, steps * count);
         next_slots(old, &owners, inputs.controller)
     };
-    let slots = |old, count| assign(old, count, false);
-    let shards = assign(old.map(|old| &old.shards), shard_count(inputs), true);
+    let shards = next_shards(old_shards, &candidates, inputs);
     AssignmentFile {
         controller_epoch: inputs.controller_epoch,
         assignment_version: old.map_or(0, |old| old.assignment_version) + 1,
@@ -88,6 +81,36 @@ pub(super) fn next_owners(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> 
         // Preserve the JSON fields that this version does not recognize.
         extra: old.map(|old| old.extra.clone()).unwrap_or_default(),
     }
+}
+
+/// The owners of at least `count` slots or shards.
+fn present_owners(old: &[SlotEntry], count: u32) -> Vec<Option<BrokerId>> {
+    let count = old.len().max(usize::try_from(count).unwrap_or(0));
+    (0..count).map(|n| Some(old.get(n)?.broker)).collect()
+}
+
+fn next_shards(old: &[SlotEntry], candidates: &Candidates, inputs: &Inputs<'_>) -> Vec<SlotEntry> {
+    let Inputs { topics, demand, .. } = inputs;
+    let mut owners = present_owners(old, shard_count(inputs));
+    let displaced = shard_owners::assign(
+        &mut owners,
+        candidates,
+        topics,
+        demand,
+        inputs.balance.into(),
+    );
+    let mut shards = next_slots(old, &owners, inputs.controller);
+    let Layout { racks, homes } = &candidates.layout;
+    let sizes = LazyCell::new(|| topics.partitions_by_shard(owners.len()));
+    for (n, (old, next)) in old.iter().zip(&mut shards).enumerate() {
+        let left = racks.get(&old.broker).filter(|_| displaced.contains(&n));
+        let is_away = |home: &&Arc<str>| racks.get(&next.broker).is_some_and(|it| it != *home);
+        let home = homes.get(&n).or(left).filter(is_away);
+        // An empty shard has no home, and neither has one that an operator has placed.
+        let home = home.filter(|_| sizes[n] > 0 && !demand.handovers.contains_key(&n));
+        next.set_home_rack(home.map(|it| &**it));
+    }
+    shards
 }
 
 /// The shards that each broker would have in a new cluster of these members.
@@ -142,6 +165,7 @@ fn brokers(old: &[BrokerEntry], inputs: &Inputs<'_>, timestamp: &str) -> Vec<Bro
         };
         // Record which process is admitted. The instance number increases with each restart.
         entry.set_instance(inputs.is_shared.then_some(member.instance));
+        entry.set_rack(&member.rack);
         brokers.insert(member.id, entry);
     }
     brokers.into_values().collect()
@@ -214,8 +238,6 @@ pub(super) fn partitions(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use uuid::Uuid;
 
     use super::super::liveness::tests::member;

@@ -1,11 +1,13 @@
 //! Chooses the owner of each shard, as a pure function. In order of precedence: the shards of a
-//! move share an owner, an operator's choice holds while its broker lives, and the load is even.
+//! move share an owner, an operator's choice holds while its broker lives, topics span the racks,
+//! and the load is even.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use store_adapter::ids::BrokerId;
 
 use super::candidates::Candidates;
+use super::racks::Origin;
 use super::weights::{Loads, PASSES_MAX, Scales, Share, weigh, weight};
 use crate::service::metadata::view::TopicIndex;
 
@@ -41,22 +43,25 @@ struct Shard {
     shares: Vec<Share>,
     pin: Option<BrokerId>,
     is_linked: bool,
+    home: Option<usize>,
 }
 
-/// Gives every shard an owner, and moves at most `steps` others to even out the load.
+/// Gives every shard an owner, and moves at most `steps` others to even out the load. Returns
+/// the shards that were moved off a broker whose rack had no room.
 pub(super) fn assign(
     owners: &mut [Option<BrokerId>],
     candidates: &Candidates,
     topics: &TopicIndex,
     demand: &Demand,
     mut steps: usize,
-) {
+) -> BTreeSet<usize> {
+    let mut displaced = BTreeSet::new();
     let links = links(topics);
     let has_owners = owners
         .iter()
         .all(|it| it.is_some_and(|id| candidates.receivers.contains(&id)));
     if has_owners && steps == 0 && links.is_empty() && demand.handovers.is_empty() {
-        return;
+        return displaced;
     }
     for (shard, broker) in &demand.handovers {
         if let Some(owner) = owners.get_mut(*shard)
@@ -65,7 +70,7 @@ pub(super) fn assign(
             *owner = Some(*broker);
         }
     }
-    let mut scales = Scales::new(&candidates.receivers, topics.len());
+    let mut scales = Scales::new(candidates, topics);
     let mut shards = weigh_shards(&mut scales, owners, topics, &demand.loads);
     for shard in links.iter().flatten() {
         shards[*shard].is_linked = true;
@@ -73,23 +78,46 @@ pub(super) fn assign(
     let (empty, mut used): (Vec<_>, Vec<_>) =
         (0..owners.len()).partition(|it| shards[*it].shares.is_empty() && !shards[*it].is_linked);
     used.retain(|it| candidates.is_free(owners[*it]));
-    // The heaviest come first, so that the light ones can even out the rest.
-    used.sort_by_cached_key(|it| !weight(&shards[*it].shares).abs().to_bits());
+    for (shard, home) in &candidates.layout.homes {
+        shards[*shard].home = scales.racks.named(home);
+    }
+    // While some are away, a move of others between racks would leave topics uneven later.
+    let awaits_return = (shards.iter()).any(|it| it.home.is_some() && it.pin.is_none());
+    // Shards return to their rack before others take their place. Otherwise the heaviest come
+    // first, so that the light ones can even out the rest.
+    used.sort_by_cached_key(|it| {
+        (
+            shards[*it].home.is_none(),
+            !weight(&shards[*it].shares).abs().to_bits(),
+        )
+    });
     // The first pass places only the shards that have lost their owner.
     for pass in 0..=PASSES_MAX {
         let before = steps;
         for &number in &used {
-            let (shard, owner) = (&shards[number], owners[number]);
+            let (shard, owner) = (&mut shards[number], owners[number]);
             let is_orphan = scales.position(owner).is_none();
             if !is_orphan && (pass == 0 || steps == 0 || shard.is_linked) {
                 continue;
             }
+            let is_settled = is_orphan || (awaits_return && shard.home.is_none());
+            let origin = Origin {
+                owner,
+                is_settled,
+                home: shard.home,
+            };
             let to = shard
                 .pin
-                .or_else(|| scales.better_owner(&shard.shares, owner));
+                .or_else(|| scales.better_owner(&shard.shares, origin));
             if to.is_some() && to != owner {
+                if owner.is_some_and(|it| scales.racks.is_overfull(it)) {
+                    displaced.insert(number);
+                }
                 scales.shift(&shard.shares, owner, to);
                 owners[number] = to;
+                shard
+                    .home
+                    .take_if(|it| to.and_then(|to| scales.racks.of(to)) == Some(*it));
                 steps -= usize::from(!is_orphan);
             }
         }
@@ -99,6 +127,7 @@ pub(super) fn assign(
     }
     join(owners, &links);
     candidates.assign(owners, empty.into_iter(), steps);
+    displaced
 }
 
 /// A partition that is moving already counts for its destination.
@@ -120,7 +149,7 @@ fn weigh_shards(
             .pin()
             .filter(|id| scales.position(Some(*id)).is_some()));
         match shard.shares.last_mut() {
-            Some(last) if last.topic == it.share.topic => last.weight += it.share.weight,
+            Some(last) if last.part.topic == it.share.part.topic => last.add(it.share),
             _ => shard.shares.push(it.share),
         }
     }

@@ -9,6 +9,7 @@ use store_adapter::volume::owned::OwnedError;
 use uuid::Uuid;
 
 use super::balance;
+use super::candidates::Candidates;
 use super::controller::Controller;
 use super::error::{TopicError, topic_error};
 use super::placement;
@@ -159,12 +160,13 @@ impl Controller {
         let owners = self.last_assignment.iter().flat_map(|file| &file.shards);
         let owners: Vec<BrokerId> = owners.map(|shard| shard.broker).collect();
         let mut shards = topic.shards.clone();
-        if self.is_shared() {
+        if let Some(file) = self.last_assignment.as_ref().filter(|_| self.is_shared()) {
+            let layout = Candidates::new(&file.brokers, &[], &self.members).layout;
             let weights = self.topics.partitions_by_shard(owners.len());
             // Shards that a rebalance has emptied stay empty.
             let quota = (self.cluster.version >= MOVES_VERSION)
                 .then(|| placement::shards_per_broker(&self.members));
-            balance::spread_partitions(&owners, &weights, quota, &mut shards, total);
+            balance::spread_partitions(&owners, &weights, quota, &layout, &mut shards, total);
         }
         balance::rotate_partitions(topic.id, owners.len(), &mut shards, total);
         shards

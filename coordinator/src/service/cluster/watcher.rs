@@ -378,6 +378,7 @@ impl Watcher {
                 archive: theirs.as_ref().and_then(|it| it.archive.clone()),
                 lacks_tls: theirs.as_ref().is_some_and(|it| it.lacks_tls),
                 store: (theirs.as_ref().map(|it| it.store_report.clone())).unwrap_or_default(),
+                rack: (theirs.as_ref().map(|it| it.rack.clone())).unwrap_or_default(),
                 peer: theirs.and_then(|theirs| theirs.peer),
                 incompatibility: conflict,
             }

@@ -1,13 +1,15 @@
 //! Weighs partitions by their load, and finds the broker on which some of them fit best.
 //!
 //! The cost of a placement is the sum of the squares of each broker's weight, and of each topic's
-//! weight on each broker. Every move lowers it, so balancing ends.
+//! weight on each broker. Every move within a rack lowers it, so balancing ends.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use store_adapter::ids::{BrokerId, LogId};
 
+use super::candidates::Candidates;
+use super::racks::{Origin, Part, RackScales};
 use crate::service::metadata::view::TopicIndex;
 use crate::volume::format::Location;
 
@@ -38,9 +40,17 @@ pub type Loads = BTreeMap<LogId, Load>;
 /// A topic's part in the weight of something that moves as a whole.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Share {
-    /// Its position among the topics.
-    pub(super) topic: usize,
+    pub(super) part: Part,
     pub(super) weight: f64,
+}
+
+impl Share {
+    /// Adds more of the same topic.
+    pub(super) fn add(&mut self, other: Self) {
+        self.weight += other.weight;
+        self.part.weight += other.part.weight;
+        self.part.partitions += other.part.partitions;
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -57,6 +67,7 @@ pub(super) fn weigh<'a>(topics: &'a TopicIndex, loads: &Loads) -> Vec<Weighed<'a
     let idle = IDLE_PARTITION_MIN.max(IDLE_CLUSTER / f64::from(count));
     let mut all = Vec::with_capacity(count as usize);
     for (index, topic) in topics.iter().enumerate() {
+        let first = all.len();
         all.extend((0..).zip(&topic.shards).map(|(partition, shard)| {
             let log = LogId {
                 topic: topic.id,
@@ -69,12 +80,20 @@ pub(super) fn weigh<'a>(topics: &'a TopicIndex, loads: &Loads) -> Vec<Weighed<'a
                 log,
                 shard: shard.0 as usize,
                 share: Share {
-                    topic: index,
+                    part: Part {
+                        topic: index,
+                        partitions: 1,
+                        weight: 0.0,
+                    },
                     weight: idle + load,
                 },
                 location: topics.location(log),
             }
         }));
+        let total: f64 = all[first..].iter().map(|it| it.share.weight).sum();
+        for it in &mut all[first..] {
+            it.share.part.weight = total / f64::from(topic.partitions());
+        }
     }
     all
 }
@@ -92,14 +111,26 @@ pub(super) struct Scales<'a> {
     /// For each topic, the positions of its brokers and its weight there.
     topics: Vec<Vec<(usize, f64)>>,
     costs: Vec<f64>,
+    pub(super) racks: RackScales<'a>,
+    /// The rack of each broker.
+    broker_racks: Vec<Option<usize>>,
 }
 
 impl<'a> Scales<'a> {
-    pub(super) fn new(brokers: &'a [BrokerId], topics: usize) -> Self {
+    pub(super) fn new(candidates: &'a Candidates, topics: &TopicIndex) -> Self {
+        let brokers = &candidates.receivers;
+        let racks = RackScales::new(
+            &candidates.layout,
+            brokers,
+            topics.len(),
+            topics.partitions(),
+        );
         Self {
+            broker_racks: brokers.iter().map(|it| racks.of(*it)).collect(),
+            racks,
             brokers,
             totals: vec![0.0; brokers.len()],
-            topics: vec![Vec::new(); topics],
+            topics: vec![Vec::new(); topics.len()],
             costs: Vec::new(),
         }
     }
@@ -109,12 +140,16 @@ impl<'a> Scales<'a> {
     }
 
     pub(super) fn shift(&mut self, shares: &[Share], from: Option<BrokerId>, to: Option<BrokerId>) {
+        for share in shares {
+            from.inspect(|it| self.racks.remove(share.part, *it));
+            to.inspect(|it| self.racks.add(share.part, *it));
+        }
         for (broker, sign) in [(from, -1.0), (to, 1.0)] {
             let Some(at) = self.position(broker) else {
                 continue;
             };
             for share in shares {
-                let (topic, weight) = (&mut self.topics[share.topic], sign * share.weight);
+                let (topic, weight) = (&mut self.topics[share.part.topic], sign * share.weight);
                 self.totals[at] += weight;
                 match topic.binary_search_by_key(&at, |it| it.0) {
                     Ok(found) => topic[found].1 += weight,
@@ -124,12 +159,10 @@ impl<'a> Scales<'a> {
         }
     }
 
-    /// The best broker for `shares`, unless they should stay with `owner`.
-    pub(super) fn better_owner(
-        &mut self,
-        shares: &[Share],
-        owner: Option<BrokerId>,
-    ) -> Option<BrokerId> {
+    /// The best broker for `shares`, unless they should stay with their owner. The rack is chosen first.
+    pub(super) fn better_owner(&mut self, shares: &[Share], origin: Origin) -> Option<BrokerId> {
+        let position = self.position(origin.owner);
+        let rack = self.racks.choose(&shares.iter().map(|it| it.part), origin);
         let total = weight(shares);
         let mut own_cost = total * total;
         self.costs.clear();
@@ -137,17 +170,17 @@ impl<'a> Scales<'a> {
         for share in shares {
             let factor = TOPIC_FACTOR * share.weight;
             own_cost += factor * share.weight;
-            for (at, weight) in &self.topics[share.topic] {
+            for (at, weight) in &self.topics[share.part.topic] {
                 self.costs[*at] += factor * weight;
             }
         }
-        let mut limit = self
-            .position(owner)
+        let mut limit = position
+            .filter(|at| self.broker_racks[*at] == rack)
             .map_or(f64::INFINITY, |at| MARGIN * self.costs[at] - own_cost);
         let mut best = None;
-        for (broker, cost) in self.brokers.iter().zip(&self.costs) {
-            if *cost < limit {
-                (best, limit) = (Some(*broker), *cost);
+        for (at, cost) in self.costs.iter().enumerate() {
+            if *cost < limit && self.broker_racks[at] == rack {
+                (best, limit) = (Some(self.brokers[at]), *cost);
             }
         }
         best

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use store_adapter::ids::LogId;
 use uuid::Uuid;
 
 use super::{CellState, Groups, PendingWrite};
@@ -39,6 +40,13 @@ impl Topics for Option<Arc<ClusterView>> {
 
     fn name(&self, id: Uuid) -> Option<Arc<str>> {
         Some(self.as_ref()?.topics.by_id(id)?.name.clone())
+    }
+
+    fn leader_rack(&self, (topic, number): Partition) -> Option<&str> {
+        let view = self.as_ref()?;
+        let partition = number.try_into().ok()?;
+        let leader = view.leader(LogId { topic, partition })?;
+        Some(view.assignment.racks.locality_of(leader.broker)?)
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use store_adapter::ids::{BrokerId, LeaderEpoch, LogId, ShardId};
 use uuid::Uuid;
 
+use super::racks::Racks;
 use super::settings::{BrokerConfigs, FinalizedFeatures};
 use super::topic_dirs::SuffixedDirs;
 use super::topic_name::normalize;
@@ -255,6 +256,9 @@ pub struct Assignment {
     pub group_slots: Vec<Ownership>,
     /// Shards.
     pub shards: Vec<Ownership>,
+    /// Internal: the racks of `brokers`.
+    #[doc(hidden)]
+    pub racks: Racks,
     leaders: BTreeMap<Arc<str>, BTreeMap<u32, Ownership>>,
     /// Whether the cluster has ever had several brokers at once.
     pub(in crate::service) is_shared: bool,
@@ -288,6 +292,7 @@ impl Assignment {
             txn_slots: ownerships(&file.txn_slots),
             group_slots: ownerships(&file.group_slots),
             shards: ownerships(&file.shards),
+            racks: Racks::new(&file.brokers),
             leaders,
             is_shared,
         }
@@ -366,6 +371,7 @@ impl ClusterView {
             txn_slots: Vec::new(),
             group_slots: Vec::new(),
             shards: Vec::new(),
+            racks: Racks::default(),
             leaders: BTreeMap::new(),
             is_shared: false,
         };

@@ -48,9 +48,9 @@ pub use marker_queue::MarkerQueueFile;
 pub use security::Credential;
 pub(crate) use security::SecurityFile;
 pub(crate) use shard_snapshot::ShardSnapshot;
-#[doc(hidden)]
-pub use sharing::StoreReport;
 pub(crate) use sharing::{Catalog, CatalogTopic, MemberInfo, SHARED_VERSION, SecretFile};
+#[doc(hidden)]
+pub use sharing::{RackSettings, StoreReport};
 pub use slot_text::{SlotEdit, SlotText};
 pub use snapshot::{
     AbortedEntry, LastBatch, MarkerEntry, OpenEntry, ProducerEntry, ProducerSnapshot, RecentBatch,

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{AssignmentFile, BrokerEntry, Extra, Format, Locations, Registration};
+use super::{AssignmentFile, BrokerEntry, Extra, Format, Locations, Registration, SlotEntry};
 
 /// The version in `cluster.json` once a second broker has been admitted.
 pub(crate) const SHARED_VERSION: u32 = 2;
@@ -16,6 +16,8 @@ pub(crate) const SHARED_VERSION: u32 = 2;
 const MEMBER: &str = "member";
 const CATALOG: &str = "catalog";
 const INSTANCE: &str = "instance";
+const RACK: &str = "rack";
+const HOME_RACK: &str = "homeRack";
 
 /// How a broker takes part in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +50,25 @@ pub(crate) struct MemberInfo {
     pub(crate) lacks_tls: bool,
     #[serde(default, skip_serializing_if = "StoreReport::is_empty")]
     pub(crate) store_report: StoreReport,
+    #[serde(default, skip_serializing_if = "RackSettings::is_empty")]
+    pub(crate) rack: RackSettings,
+}
+
+/// A broker's rack. Internal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RackSettings {
+    /// `broker.rack`.
+    pub name: Option<String>,
+    /// `rack.locality.enable`.
+    pub locality: bool,
+}
+
+impl RackSettings {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// Whether a broker can use the store's server. Internal.
@@ -157,6 +178,29 @@ impl BrokerEntry {
     pub(crate) fn set_instance(&mut self, instance: Option<u64>) {
         set(&mut self.extra, INSTANCE, instance);
     }
+
+    pub(crate) fn rack(&self) -> RackSettings {
+        get(&self.extra, RACK).unwrap_or_default()
+    }
+
+    pub(crate) fn set_rack(&mut self, rack: &RackSettings) {
+        set(
+            &mut self.extra,
+            RACK,
+            Some(rack).filter(|it| !it.is_empty()),
+        );
+    }
+}
+
+impl SlotEntry {
+    /// The rack that a shard has left for lack of room.
+    pub(crate) fn home_rack(&self) -> Option<String> {
+        get(&self.extra, HOME_RACK)
+    }
+
+    pub(crate) fn set_home_rack(&mut self, rack: Option<&str>) {
+        set(&mut self.extra, HOME_RACK, rack);
+    }
 }
 
 #[cfg(test)]
@@ -164,11 +208,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_of_peer_version_3_keeps_its_fields() {
+    fn a_member_keeps_its_optional_fields() {
         let stored = serde_json::json!({
             "store": "s3://records/a", "retention": "", "shards": 8, "heartbeatMs": 1000,
             "sessionMs": 9000, "peerVersions": [1, 2, 3], "lacksTls": true,
-            "storeReport": {"error": "timed out", "recovering": true, "covers": [1, 2]}
+            "storeReport": {"error": "timed out", "recovering": true, "covers": [1, 2]},
+            "rack": {"name": "a", "locality": true}
         });
         let member = MemberInfo::deserialize(&stored).unwrap();
         assert!(member.lacks_tls && !member.store_report.takes_work());

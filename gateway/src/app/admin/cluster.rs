@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use admin_api::views::{BoxFuture, ClusterViews, Responder};
+use admin_api::views::{BoxFuture, ClusterViews, FetchedBytes, Responder};
 use coordinator::service::cluster::ClusterNode;
 use coordinator::service::cluster::moves::{MoveError, Order, Overview, Plan, Progress};
 use store_adapter::ids::{BrokerId, LogId};
@@ -65,6 +65,10 @@ impl ClusterViews for Cluster {
 
     fn overview(&self) -> Overview {
         self.broker.overview()
+    }
+
+    fn fetched_bytes(&self) -> FetchedBytes {
+        self.broker.rack_metrics().totals()
     }
 
     fn progress(&self) -> BoxFuture<'_, BTreeMap<LogId, Progress>> {

@@ -62,6 +62,20 @@ pub(super) const KEYS: &[Key] = &[
          been stable for 5 seconds.",
     ),
     used(
+        "broker.rack",
+        Kind::Text,
+        "",
+        "The broker's rack or zone, of at most 255 bytes. Clients are told once every live broker \
+         has one.",
+    ),
+    used(
+        "rack.locality.enable",
+        Kind::Bool,
+        "false",
+        "Whether topics are spread over the racks, and consumers can be assigned the partitions \
+         in their own. It takes effect once every live broker has it and a rack.",
+    ),
+    used(
         "volume.allow.unsafe.mount",
         Kind::Bool,
         "false",

@@ -34,10 +34,6 @@ pub(super) const KEYS: &[Key] = &[
     ),
     ignored("cordoned.log.dirs", "only one data directory is used"),
     ignored(
-        "broker.rack",
-        "brokers report no rack, and clients always fetch from the leader",
-    ),
-    ignored(
         "reserved.broker.max.id",
         "broker IDs are never generated automatically",
     ),

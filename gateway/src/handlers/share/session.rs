@@ -73,6 +73,7 @@ macro_rules! fill {
             if let Some(address) = $broker.routing().address(id, $listener) {
                 let node = $response.node_endpoints.push_mut(Default::default());
                 (node.node_id, (node.host, node.port)) = (id, address);
+                node.rack = $broker.routing().rack(id);
             }
         }
     };

@@ -120,6 +120,13 @@ pub(super) fn encode(
 fn copied_len_max(reply: &FetchReply) -> usize {
     let endpoint = |(_, host, _): &(i32, StrBytes, i32)| FIXED_MAX + host.len();
     let mut len = FIXED_MAX + reply.node_endpoints.iter().map(endpoint).sum::<usize>();
+    len += reply
+        .room
+        .endpoint_racks
+        .iter()
+        .flatten()
+        .map(|it| it.len())
+        .sum::<usize>();
     for topic in &reply.topics {
         len += FIXED_MAX + topic.name.len();
         for partition in &topic.partitions {
@@ -175,7 +182,7 @@ impl Encoder {
         if self.version >= NODE_ENDPOINTS_FROM && !reply.node_endpoints.is_empty() {
             // The number of tagged fields.
             self.buffer.put_u8(1);
-            self.node_endpoints(&reply.node_endpoints)?;
+            self.node_endpoints(reply)?;
         } else {
             self.no_tags();
         }
@@ -269,20 +276,26 @@ impl Encoder {
     }
 
     /// Writes tag 0 of the response. Its size precedes its content, so it is computed first.
-    fn node_endpoints(&mut self, endpoints: &[(i32, StrBytes, i32)]) -> anyhow::Result<()> {
+    fn node_endpoints(&mut self, reply: &FetchReply) -> anyhow::Result<()> {
+        let endpoints = &reply.node_endpoints;
+        let rack = |n: usize| reply.room.endpoint_racks.get(n)?.as_ref();
+        let string_len = |it: &StrBytes| anyhow::Ok(varint_len(compact(it.len())?) + it.len());
         let mut size = varint_len(compact(endpoints.len())?);
-        for (_, host, _) in endpoints {
-            // Node ID, host, port, null rack, and no tagged fields.
-            size += 4 + varint_len(compact(host.len())?) + host.len() + 4 + 1 + 1;
+        for (n, (_, host, _)) in endpoints.iter().enumerate() {
+            // Node ID, host, port, rack, and no tagged fields.
+            size += 4 + string_len(host)? + 4 + rack(n).map_or(Ok(1), string_len)? + 1;
         }
         self.buffer.put_u8(0);
         self.varint(u32::try_from(size)?);
         self.array_len(endpoints.len())?;
-        for (node_id, host, port) in endpoints {
+        for (n, (node_id, host, port)) in endpoints.iter().enumerate() {
             self.buffer.put_i32(*node_id);
             self.string(host)?;
             self.buffer.put_i32(*port);
-            self.buffer.put_u8(0); // rack: null
+            match rack(n) {
+                Some(rack) => self.string(rack)?,
+                None => self.buffer.put_u8(0),
+            }
             self.no_tags();
         }
         Ok(())

@@ -14,7 +14,7 @@ use super::driver::{Driver, Outcome, RunConfig, Workload};
 use super::table::Table;
 use super::warm_up::warm_up;
 use super::{Args, hint_filter, transactions};
-use blackbox::cluster::Cluster;
+use blackbox::cluster::{Cluster, place_in_rack};
 use blackbox::flights::deadline::pause;
 use blackbox::gatewayproc::{self, Gateway, GatewayOptions};
 use blackbox::process::free_port;
@@ -177,6 +177,7 @@ pub(super) fn measure(args: &Args, sizes: &[u32]) -> Result<String> {
     }
     drop((three, cluster));
     without_hints(dir, &options, &mut table)?;
+    rack_loss(dir, &options, runs, &mut table)?;
     table.finish(dir)
 }
 
@@ -218,4 +219,28 @@ fn without_hints(dir: &Path, options: &GatewayOptions, table: &mut Table) -> Res
     table.measure("commit to visible without hints, p99, ms", 1, || {
         load.visible_p99_ms(3)
     })
+}
+
+/// Six brokers in three racks lose the controller's rack.
+fn rack_loss(dir: &Path, options: &GatewayOptions, runs: usize, table: &mut Table) -> Result<()> {
+    let mut cluster = Cluster::default();
+    cluster.resize(6, &dir.join("racks"), |id| {
+        place_in_rack(id, options.clone())
+    })?;
+    let mut load = Load::start(cluster.bootstrap(), dir)?;
+    load.create("wide", PARTITIONS)?;
+    load.fill()?;
+    for partitions in [16, PARTITIONS.into()] {
+        let shape = Workload {
+            partitions,
+            ..Workload::new(16, 10)
+        };
+        let what = format!("loss of a rack, {partitions} partitions, longest transaction, ms");
+        table.measure(&what, runs, || {
+            let outcome = load.run(shape, 8, || cluster.kill_rack(cluster.controller()?))?;
+            cluster.heal()?;
+            cluster.await_balance().map(|()| outcome.max_ms)
+        })?;
+    }
+    Ok(())
 }

@@ -10,7 +10,7 @@ use anyhow::{bail, ensure};
 use super::deadline::{Deadline, POLL_INTERVAL, pause};
 use super::input::PARTITIONS;
 use super::watermarks::WatermarkClient;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, place_in_rack};
 use crate::gatewayproc::{Gateway, GatewayOptions};
 use crate::hosts::{Hosts, network};
 use crate::oracle::{KafkaNode, OracleOptions};
@@ -61,6 +61,8 @@ pub struct Deployment {
     pub hosts: Option<Hosts>,
     /// The numbers of brokers that a cluster has in turn, if it is not always three.
     pub sizes: &'static [usize],
+    /// Whether the brokers are in racks. Each outage then kills the controller's rack.
+    pub has_racks: bool,
 }
 
 /// A running or killed broker, with its directory and port.
@@ -71,6 +73,7 @@ pub struct Broker {
     /// The store's server, and the number of outages so far. It is killed and restarted before
     /// every other one, and its archive before the rest.
     server: Option<(Arc<Server>, usize)>,
+    has_racks: bool,
 }
 
 #[derive(Debug)]
@@ -109,6 +112,7 @@ impl Broker {
             binary,
             hosts,
             sizes,
+            has_racks,
         }: Deployment,
         dir: &Path,
         settings: &[(&str, &str)],
@@ -155,7 +159,11 @@ impl Broker {
                     if let Some(hosts) = hosts {
                         hosts.place(id, &mut options);
                     }
-                    options
+                    if has_racks {
+                        place_in_rack(id, options)
+                    } else {
+                        options
+                    }
                 })?;
                 let address = cluster.bootstrap().parse()?;
                 (Node::Cluster(cluster, 0), address)
@@ -180,6 +188,7 @@ impl Broker {
             node,
             address,
             server,
+            has_racks,
         };
         if kind != Kind::Cluster {
             broker.await_response()?;
@@ -236,6 +245,9 @@ impl Broker {
         let process = match &mut self.node {
             Node::Fencepost(gateway) => gateway.process(),
             Node::Kafka(node) => node.process(),
+            Node::Cluster(cluster, _) if self.has_racks => {
+                return cluster.kill_rack(cluster.controller()?);
+            }
             Node::Cluster(cluster, outages) => {
                 // Alternates between the controller and another broker.
                 let id = (cluster.controller()? + *outages % 2) % cluster.brokers.len();

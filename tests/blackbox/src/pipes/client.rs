@@ -104,6 +104,8 @@ pub(super) struct PipeConfig {
     pub(super) output: String,
     /// `group.protocol`.
     pub(super) protocol: &'static str,
+    /// `client.rack`.
+    pub(super) rack: &'static str,
     pub(super) dir: PathBuf,
 }
 
@@ -207,6 +209,7 @@ fn spawn(
         ],
     );
     command.env("FENCEPOST_PIPES_PROTOCOL", config.protocol);
+    command.env("FENCEPOST_PIPES_RACK", config.rack);
     let file = config.dir.join(format!("{name}-{number}.out"));
     let mut running = ChildProcess::start(
         name,

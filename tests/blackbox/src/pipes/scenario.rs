@@ -14,6 +14,7 @@ use super::cleanup::{self, Cleanup};
 use super::client::{Pipe, PipeConfig};
 use super::feed::Feed;
 use super::reader::{Reader, lines, read_to_end};
+use crate::cluster::RACKS;
 use crate::flights::broker::{Broker, Deployment, Kind};
 use crate::flights::clients::Target;
 use crate::flights::deadline::{Deadline, POLL_INTERVAL, pause};
@@ -70,6 +71,8 @@ pub struct Scenario {
     pub has_cleanup: bool,
     /// The numbers of brokers in turn. The changes are the first of the `broker_kills`.
     pub sizes: &'static [usize],
+    /// The brokers and clients are in racks, and the brokers are killed a rack at a time.
+    pub has_racks: bool,
 }
 
 impl Scenario {
@@ -137,6 +140,7 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
         binary: scenario.release.map(released),
         hosts: scenario.hosts,
         sizes: scenario.sizes,
+        has_racks: scenario.has_racks,
     };
     let broker = Broker::start_on(kind, deployment, dir, &settings)?;
     // Faults of hosts last as long as leases and TCP timeouts do.
@@ -244,6 +248,11 @@ impl Run<'_> {
                 "consumer"
             } else {
                 "classic"
+            },
+            rack: if self.scenario.has_racks {
+                RACKS[client as usize % RACKS.len()]
+            } else {
+                ""
             },
             dir: self.dir.to_owned(),
         }

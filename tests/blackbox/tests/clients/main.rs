@@ -13,6 +13,7 @@ mod migration;
 mod nfs;
 mod pipes;
 mod quickstart;
+mod racks;
 mod rehearsal;
 mod security;
 mod share;

@@ -43,6 +43,7 @@ fn run_all_clients(version: u8) -> anyhow::Result<()> {
         release: None,
         hosts: None,
         sizes: &[],
+        has_racks: false,
         has_cleanup: false,
     };
     run_scenario(kind, scenario)
@@ -98,6 +99,7 @@ fn through_a_kill(clients: &'static [Client]) -> anyhow::Result<()> {
         release: None,
         hosts: None,
         sizes: &[],
+        has_racks: false,
         has_cleanup: false,
     };
     run_scenario(Kind::from_env()?, scenario)
@@ -125,6 +127,7 @@ fn outages(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Res
         release: None,
         hosts: None,
         sizes: &[],
+        has_racks: false,
         has_cleanup: false,
     })
 }
@@ -166,6 +169,21 @@ fn three_brokers_with_the_consumer_protocol() -> anyhow::Result<()> {
 #[ignore = "stage cluster: needs real clients"]
 fn three_brokers_under_outages_with_the_consumer_protocol() -> anyhow::Result<()> {
     in_one_consumer_group(THREE, scaled(60, 600))
+}
+
+#[test]
+#[ignore = "stage cluster: needs real clients"]
+fn six_brokers_through_the_loss_of_racks() -> anyhow::Result<()> {
+    for is_shared in [false, true] {
+        let scenario = Scenario {
+            sizes: &[6],
+            has_racks: true,
+            is_shared,
+            ..outages(THREE, 2, scaled(30, 300))?
+        };
+        run_scenario(Kind::Cluster, scenario)?;
+    }
+    Ok(())
 }
 
 /// The server is killed once, and then the broker.

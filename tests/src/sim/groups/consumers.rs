@@ -223,6 +223,9 @@ impl Consumer {
             .with_topic_partitions(Some(owned.into_iter().collect()));
         if self.needs_full_request || epoch == 0 {
             request.rebalance_timeout_ms = REBALANCE_MS;
+            // No broker is in the last rack.
+            let rack = [Some("a"), Some("b"), None, Some("c")][self.context.number as usize % 4];
+            request.rack_id = rack.map(text);
             request.subscribed_topic_names = Some(vec![topic_name(&target.name)]);
         }
         let request = ApiRequest::ConsumerGroupHeartbeat(Box::new(request));

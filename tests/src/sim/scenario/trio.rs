@@ -320,6 +320,18 @@ impl Director {
         self.world().kill(self.clients);
         self.sleep(3_000).await;
         self.await_moves(&trio.up).await?;
+        let has_racks = self
+            .cluster
+            .plan
+            .trio
+            .as_ref()
+            .is_some_and(|it| it.has_racks);
+        for (n, up) in trio.running() {
+            let racks = &up.running.node.view().assignment.racks;
+            if (0..3).any(|id| racks.locality_of(BrokerId(id)).is_some() != has_racks) {
+                return Err(format!("broker {n} has the racks {racks:?}"));
+            }
+        }
         match trio.matching(Selector::Controller).len() {
             1 => Ok(()),
             count => Err(format!("{count} controllers remain")),

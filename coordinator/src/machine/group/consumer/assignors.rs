@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use uuid::Uuid;
 
+use super::locality::Locality;
 use super::{Partition, Partitions};
 
 /// `uniform` stops after this many passes over the topics. Equal subscriptions need one.
@@ -16,7 +17,7 @@ const PASSES_MAX: usize = 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Assignor {
-    /// Balances first, then moves as few partitions as it can.
+    /// Balances first, then prefers a member's rack, then moves as few partitions as it can.
     Uniform,
     /// Splits each topic into ranges, so that topics of equal size are co-partitioned.
     Range,
@@ -82,7 +83,11 @@ impl<'a> Input<'a> {
     }
 
     /// The new target of each member.
-    pub(super) fn assign(&self, assignor: Assignor) -> Vec<Partitions> {
+    pub(super) fn assign(
+        &self,
+        assignor: Assignor,
+        locality: Option<&Locality<'_>>,
+    ) -> Vec<Partitions> {
         let mut topics: BTreeMap<&[usize], Vec<Topic>> = BTreeMap::new();
         for (topic, subscriptions) in &self.topics {
             topics.entry(subscriptions).or_default().push(*topic);
@@ -94,7 +99,7 @@ impl<'a> Input<'a> {
         });
         let mut pools: Vec<_> = pools.collect();
         match assignor {
-            Assignor::Uniform => uniform(&mut pools, &self.old_targets),
+            Assignor::Uniform => uniform(&mut pools, &self.old_targets, locality),
             Assignor::Range => pools.iter_mut().for_each(Pool::assign_ranges),
         }
         let mut targets = vec![Vec::new(); self.old_targets.len()];
@@ -106,7 +111,7 @@ impl<'a> Input<'a> {
 }
 
 /// Keeps the existing assignments, assigns the remaining partitions, then evens out the loads.
-fn uniform(pools: &mut [Pool<'_>], old_targets: &[&Partitions]) {
+fn uniform(pools: &mut [Pool<'_>], old_targets: &[&Partitions], locality: Option<&Locality<'_>>) {
     let owners = old_targets.iter().enumerate();
     let owners = owners.flat_map(|(member, target)| target.iter().map(move |it| (*it, member)));
     let owners: BTreeMap<Partition, usize> = owners.collect();
@@ -131,6 +136,15 @@ fn uniform(pools: &mut [Pool<'_>], old_targets: &[&Partitions]) {
         let moves: usize = pools.iter_mut().map(|it| it.balance(&mut loads)).sum();
         if moves == 0 {
             break;
+        }
+    }
+    let is_whole = pools.len() == 1;
+    for pool in pools {
+        let subscribers = pool.subscribers();
+        if let Some(dealt) =
+            locality.and_then(|it| it.redeal(&pool.assignments, subscribers, &owners, is_whole))
+        {
+            pool.assignments = dealt;
         }
     }
 }

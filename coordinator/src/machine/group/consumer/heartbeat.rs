@@ -238,6 +238,9 @@ impl ConsumerGroup {
         }
         self.restart_session(&member, ctx);
         let assignor_changed = old.is_some_and(|old| old.assignor != member.assignor);
+        if old.is_some_and(|old| old.rack_id != member.rack_id) {
+            self.revision = None;
+        }
         if old != Some(&member) {
             member.previous_epoch = epoch;
             self.put(&old.map_or(&member.id, |it| &it.id).clone(), member);

@@ -15,6 +15,7 @@ mod commits;
 mod config;
 mod convert;
 mod heartbeat;
+mod locality;
 mod protocol;
 mod reconcile;
 mod roster;
@@ -69,6 +70,10 @@ pub struct ConsumerGroup {
     assigned_at: Option<u64>,
     /// The revision of the cluster's topics that the roster was last compared with.
     revision: Option<Revision>,
+    /// A hash of the racks of the members and of their partitions' leaders.
+    racks_hash: Option<u64>,
+    /// When to check whether a change of racks calls for other targets, in monotonic milliseconds.
+    racks_settle_at: Option<u64>,
     /// For each regex, the topics revision and monotonic time in ms of its last resolution.
     regex_resolved_at: BTreeMap<Arc<str>, (Revision, u64)>,
     // The rest is derived from the roster.
@@ -91,6 +96,8 @@ impl ConsumerGroup {
             timers: Timers::new(),
             assigned_at: None,
             revision: None,
+            racks_hash: None,
+            racks_settle_at: None,
             regex_resolved_at: BTreeMap::new(),
             owned_partitions: Partitions::new(),
             by_instance: BTreeMap::new(),

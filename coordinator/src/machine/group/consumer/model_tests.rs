@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut as _, Bytes};
 use proptest::prelude::*;
 
-use super::tests::{Cluster, at, seeded};
+use super::tests::{Cluster, LAYOUTS, at, seeded};
 use super::*;
 use crate::machine::group::classic::{Join, Protocol, Sync};
 use crate::machine::group::subscription;
@@ -22,6 +22,7 @@ enum Step {
     Subscribe(usize, u8),
     Leave(usize),
     Topic(usize, u32),
+    Racks(usize),
     Wait(u64),
     Restart,
 }
@@ -34,6 +35,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0..CLIENTS - 1).prop_map(Step::Leave),
         1 => (0..3_usize, 0..7_u32).prop_map(|(n, count)| Step::Topic(n, count)),
         3 => prop_oneof![5 => 0..2000_u64, 1 => 0..50_000_u64].prop_map(Step::Wait),
+        1 => (0..LAYOUTS.len()).prop_map(Step::Racks),
         1 => Just(Step::Restart),
     ]
 }
@@ -63,6 +65,7 @@ impl Client {
         Heartbeat {
             member_id: self.id(n),
             instance_id: (n < 2).then(|| n.to_string().into()),
+            rack_id: [Some("a"), Some("b"), Some("a"), None][n].map(Arc::from),
             epoch: self.epoch,
             rebalance_timeout_ms: is_full.then_some(20_000),
             names: Some(self.names()),
@@ -172,6 +175,7 @@ impl Model {
         let config = ConsumerConfig::default();
         match step {
             Step::Topic(n, count) => self.cluster.set(TOPICS[n], count),
+            Step::Racks(n) => self.cluster.set_racks(LAYOUTS[n]),
             Step::Wait(ms) => self.ms += ms,
             _ => {}
         }
@@ -204,7 +208,7 @@ impl Model {
                     (client.incarnation + 1, 0, Partitions::new());
             }
             Step::Restart => *group = ConsumerGroup::restore(group.roster.clone(), None, ctx),
-            Step::Topic(..) | Step::Wait(_) => {}
+            Step::Topic(..) | Step::Racks(_) | Step::Wait(_) => {}
         }
         let again = ConsumerGroup::restore(group.roster.clone(), None, ctx);
         let derived = |it: &ConsumerGroup| {
@@ -255,7 +259,7 @@ proptest! {
         for step in [Step::Topic(0, 6), Step::Topic(1, 3)].into_iter().chain(steps) {
             model.apply(step);
         }
-        for _ in 0..8 {
+        for _ in 0..18 {
             model.apply(Step::Wait(1000));
             (0..CLIENTS).for_each(|n| model.apply(Step::Heartbeat(n, true)));
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::{Assignor, ConsumerConfig, Partitions, Timing, TopicNames};
+use super::{Assignor, ConsumerConfig, Partition, Partitions, Timing, TopicNames};
 use crate::machine::group::classic::GroupEvent;
 use crate::machine::group::{GroupError, Now};
 
@@ -19,6 +19,10 @@ pub trait Topics {
     fn find(&self, name: &str) -> Option<(Uuid, u32)>;
     /// The name of a topic.
     fn name(&self, id: Uuid) -> Option<Arc<str>>;
+    /// The rack of a partition's leader, if members should be assigned by it.
+    fn leader_rack(&self, _partition: Partition) -> Option<&str> {
+        None
+    }
 }
 
 /// The context of one call to the state machine, and the events that it logs.

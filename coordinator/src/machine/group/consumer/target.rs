@@ -3,11 +3,61 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use super::assignors::Input;
-use super::{Assignor, CallContext, ConsumerGroup, Member};
+use super::locality::Locality;
+use super::{Assignor, CallContext, ConsumerGroup, Member, Partitions, Roster, Topics};
 use crate::machine::group::classic::GroupEvent;
+
+/// How long racks must be unchanged before targets follow them. Shards move one at a time.
+const RACKS_SETTLE_MS: u64 = 10_000;
+
+impl Roster {
+    /// A hash of the racks that `uniform` considers; `None` if there are none.
+    fn racks_hash(&self, topics: &dyn Topics) -> Option<u64> {
+        let members = self.members.values().map(|it| &it.rack_id);
+        members.clone().flatten().next()?;
+        let mut hasher = DefaultHasher::new();
+        members.for_each(|it| it.hash(&mut hasher));
+        for (id, count) in self.topics.values() {
+            for number in 0..count.cast_signed() {
+                topics.leader_rack((*id, number))?.hash(&mut hasher);
+            }
+        }
+        Some(hasher.finish())
+    }
+
+    /// The members whose targets `assignor` would change, with their new targets.
+    fn new_targets(&self, assignor: Assignor, topics: &dyn Topics) -> Vec<(Arc<str>, Partitions)> {
+        let mut members: Vec<&Member> = self.members.values().map(Arc::as_ref).collect();
+        // Static members come first, by instance ID, so that a replacement keeps its index.
+        members.sort_by_key(|it| (it.instance_id.is_none(), &it.instance_id));
+        let (mut input, mut indexes) = (Input::default(), BTreeMap::new());
+        for member in &members {
+            // Equal subscriptions share one `Arc`, so the pointer identifies them.
+            let index = indexes.entry(Arc::as_ptr(&member.subscription));
+            let index = index.or_insert_with(|| {
+                let names = self.topic_names(&member.subscription);
+                input.add_subscription(names.filter_map(|it| self.topics.get(it).copied()))
+            });
+            input.add_member(*index, &member.target);
+        }
+        let racks: Vec<_> = members.iter().map(|it| it.rack_id.as_deref()).collect();
+        let locality = racks.iter().any(Option::is_some).then_some(Locality {
+            members: racks,
+            topics,
+        });
+        let targets = members
+            .iter()
+            .zip(input.assign(assignor, locality.as_ref()));
+        let changed = targets.filter(|(member, target)| member.target != *target);
+        changed
+            .map(|(member, target)| (member.id.clone(), target))
+            .collect()
+    }
+}
 
 impl ConsumerGroup {
     /// Notices changes of the subscribed topics, and computes the targets if they are out of date
@@ -18,6 +68,18 @@ impl ConsumerGroup {
         let revision = Some(ctx.topics.revision());
         if is_current(self) && self.revision != revision && self.refresh_topics(ctx) {
             self.bump_epoch("the subscribed topics changed", ctx);
+        }
+        if self
+            .racks_settle_at
+            .take_if(|at| *at <= ctx.now.mono_ms)
+            .is_some()
+            && is_current(self)
+            && !self
+                .roster
+                .new_targets(self.roster.assignor, ctx.topics)
+                .is_empty()
+        {
+            self.bump_epoch("the racks of leaders or members changed", ctx);
         }
         let interval_ms = u64::from(ctx.timing.assignment_interval_ms);
         let is_early = (self.assigned_at).is_some_and(|at| ctx.now.mono_ms < at + interval_ms);
@@ -43,6 +105,10 @@ impl ConsumerGroup {
         if has_changed {
             Arc::make_mut(&mut self.roster).topics = Arc::new(topics);
         }
+        let racks = self.roster.racks_hash(ctx.topics);
+        if std::mem::replace(&mut self.racks_hash, racks) != racks {
+            self.racks_settle_at = racks.map(|_| ctx.now.mono_ms + RACKS_SETTLE_MS);
+        }
         has_changed
     }
 
@@ -55,26 +121,10 @@ impl ConsumerGroup {
     }
 
     fn assign(&mut self, ctx: &mut CallContext<'_>) {
-        let (assignor, old_roster) = (self.preferred_assignor(ctx), self.roster.clone());
-        let mut members: Vec<&Member> = old_roster.members.values().map(Arc::as_ref).collect();
-        // Static members come first, by instance ID, so that a replacement keeps its index.
-        members.sort_by_key(|it| (it.instance_id.is_none(), &it.instance_id));
-        let (mut input, mut indexes) = (Input::default(), BTreeMap::new());
-        for member in &members {
-            // Equal subscriptions share one `Arc`, so the pointer identifies them.
-            let index = indexes.entry(Arc::as_ptr(&member.subscription));
-            let index = index.or_insert_with(|| {
-                let names = old_roster.topic_names(&member.subscription);
-                input.add_subscription(names.filter_map(|it| old_roster.topics.get(it).copied()))
-            });
-            input.add_member(*index, &member.target);
-        }
-        let targets = input.assign(assignor);
+        let assignor = self.preferred_assignor(ctx);
         let roster = Arc::make_mut(&mut self.roster);
-        for (member, target) in members.iter().zip(targets) {
-            if member.target != target
-                && let Some(member) = roster.members.get_mut(&member.id)
-            {
+        for (id, target) in roster.new_targets(assignor, ctx.topics) {
+            if let Some(member) = roster.members.get_mut(&id) {
                 Arc::make_mut(member).target = target;
             }
         }
@@ -82,7 +132,7 @@ impl ConsumerGroup {
         self.assigned_at = Some(ctx.now.mono_ms);
         ctx.events.push(GroupEvent::Generation {
             generation: roster.epoch,
-            members: members.len(),
+            members: roster.members.len(),
         });
     }
 }

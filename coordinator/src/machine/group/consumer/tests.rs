@@ -8,6 +8,7 @@ use proptest::test_runner::RngSeed;
 use uuid::Uuid;
 
 use super::assignors::Input;
+use super::locality::Locality;
 use super::*;
 
 /// The id and partition count of each topic.
@@ -15,9 +16,16 @@ use super::*;
 pub(super) struct Cluster {
     pub(super) topics: BTreeMap<Arc<str>, (Uuid, u32)>,
     revision: u64,
+    /// The racks in which the leaders of each topic take turns.
+    racks: &'static [&'static str],
 }
 
 impl Cluster {
+    pub(super) fn set_racks(&mut self, racks: &'static [&'static str]) {
+        self.revision += 1;
+        self.racks = racks;
+    }
+
     /// With 0 partitions it deletes the topic.
     pub(super) fn set(&mut self, name: &str, count: u32) {
         self.revision += 1;
@@ -40,7 +48,23 @@ impl Topics for Cluster {
     fn name(&self, id: Uuid) -> Option<Arc<str>> {
         Some(self.topics.iter().find(|it| it.1.0 == id)?.0.clone())
     }
+
+    fn leader_rack(&self, (_, number): Partition) -> Option<&str> {
+        Some(
+            self.racks[usize::try_from(number)
+                .ok()?
+                .checked_rem(self.racks.len())?],
+        )
+    }
 }
+
+/// No racks, even ones, and uneven ones.
+pub(super) const LAYOUTS: [&[&str]; 4] = [
+    &[],
+    &["a", "b", "c"],
+    &["b", "a", "a"],
+    &["c", "a", "b", "a", "e"],
+];
 
 pub(super) fn at(mono_ms: u64) -> Now {
     Now {
@@ -60,6 +84,15 @@ pub(super) fn seeded(cases: u32) -> ProptestConfig {
 
 /// Each member is a bitmask of its subscribed topics, and its current target.
 fn assign(by: Assignor, counts: &[u32], members: &[(u8, Partitions)]) -> Vec<Partitions> {
+    assign_in(None, by, counts, members)
+}
+
+fn assign_in(
+    locality: Option<&Locality<'_>>,
+    by: Assignor,
+    counts: &[u32],
+    members: &[(u8, Partitions)],
+) -> Vec<Partitions> {
     let (mut input, mut places) = (Input::default(), BTreeMap::new());
     for (wants, target) in members {
         let topics = (0..).zip(counts).filter(|(n, _)| wants >> n & 1 == 1);
@@ -69,11 +102,17 @@ fn assign(by: Assignor, counts: &[u32], members: &[(u8, Partitions)]) -> Vec<Par
             .or_insert_with(|| input.add_subscription(topics));
         input.add_member(place, target);
     }
-    input.assign(by)
+    input.assign(by, locality)
 }
 
 fn counts() -> impl Strategy<Value = Vec<u32>> {
     prop::collection::vec(1..20_u32, 4)
+}
+
+/// No broker is in rack `d`.
+fn member_racks() -> impl Strategy<Value = Vec<Option<&'static str>>> {
+    let racks = prop::sample::select(&["a", "b", "c", "d"][..]);
+    prop::collection::vec(prop::option::weighted(0.8, racks), 8)
 }
 
 proptest! {
@@ -99,10 +138,44 @@ proptest! {
     }
 
     #[test]
+    fn uniform_balances_and_then_keeps_the_most_in_their_racks(
+        counts in counts(),
+        (racks, layouts) in (member_racks(), [0..4_usize, 1..4_usize]),
+        (old, new) in (1..9_usize, 1..9_usize),
+    ) {
+        let (mut cluster, mut targets) = (Cluster::default(), Vec::new());
+        for (size, layout) in [old, new].into_iter().zip(layouts) {
+            cluster.set_racks(LAYOUTS[layout]);
+            let locality = Locality { members: racks.clone(), topics: &cluster };
+            let mut members: Vec<_> = targets.into_iter().map(|it| (15, it)).collect();
+            members.resize(size, (15, Partitions::new()));
+            targets = assign_in(Some(&locality), Assignor::Uniform, &counts, &members);
+        }
+        let total = counts.iter().sum::<u32>() as usize;
+        let (share, rest) = (total / new, total % new);
+        prop_assert!(targets.iter().all(|it| (share..=share + 1).contains(&it.len())));
+        let (mut certain, mut more, mut local) = (0, 0, 0);
+        for rack in ["a", "b", "c", "d"].map(Some) {
+            let is_led = |it: &&Partition| cluster.leader_rack(**it) == rack;
+            let led = targets.iter().flatten().filter(is_led).count();
+            let own = targets.iter().zip(&racks).filter(|it| *it.1 == rack).map(|it| it.0);
+            let members = own.clone().count();
+            certain += led.min(members * share);
+            more += led.saturating_sub(members * share).min(members);
+            local += own.flatten().filter(is_led).count();
+        }
+        prop_assert_eq!(local, certain + more.min(rest));
+    }
+
+    #[test]
     fn each_partition_goes_to_one_subscriber(
         counts in counts(),
         wants in prop::collection::vec((0..16_u8, 0..16_u8), 1..8),
+        (racks, layout) in (member_racks(), 0..4_usize),
     ) {
+        let cluster = Cluster { racks: LAYOUTS[layout], ..Cluster::default() };
+        let locality = Locality { members: racks, topics: &cluster };
+        let assign = |by, counts: &[_], members: &[_]| assign_in(Some(&locality), by, counts, members);
         let all = || 0..wants.len();
         for by in Assignor::ALL {
             let first: Vec<_> = wants.iter().map(|it| (it.0, Partitions::new())).collect();
@@ -222,4 +295,33 @@ fn a_regex_is_resolved_again_after_a_change_or_the_refresh_interval() {
         [600_999, 601_000, 603_000].map(|ms| is_due(&cluster, ms)),
         [false, true, false]
     );
+}
+
+#[test]
+fn targets_follow_the_racks_once_they_have_settled() {
+    let (config, mut cluster) = (ConsumerConfig::default(), Cluster::default());
+    cluster.set("t", 2);
+    let mut group = ConsumerGroup::new(at(0));
+    let mut first_partitions_at = |ms, racks| {
+        cluster.set_racks(racks);
+        for id in ["a", "b"] {
+            let request = Heartbeat {
+                member_id: id.into(),
+                rack_id: Some(id.into()),
+                epoch: group.roster.members.get(id).map_or(0, |it| it.epoch),
+                names: Some(["t".into()].into()),
+                ..Heartbeat::default()
+            };
+            group
+                .heartbeat(&request, &mut CallContext::new(&config, &cluster, at(ms)))
+                .unwrap();
+        }
+        group.roster.members["a"].target.first().unwrap().1
+    };
+    first_partitions_at(0, &["a", "b"]);
+    assert_eq!(first_partitions_at(2_000, &["a", "b"]), 0);
+    assert_eq!(first_partitions_at(5_000, &["b", "b"]), 0);
+    assert_eq!(first_partitions_at(10_000, &["b", "a"]), 0);
+    assert_eq!(first_partitions_at(19_000, &["b", "a"]), 0);
+    assert_eq!(first_partitions_at(20_000, &["b", "a"]), 1);
 }

@@ -61,7 +61,7 @@ impl Controller {
             .as_ref()
             .or(self.last_assignment.as_ref())
             .ok_or(MoveError::NotController)?;
-        let candidates = Candidates::new(&assignment.brokers, &self.members);
+        let candidates = Candidates::new(&assignment.brokers, &assignment.shards, &self.members);
         let owners: Vec<_> = assignment.shards.iter().map(|it| it.broker).collect();
         let (mut draft, mut plan) = (
             Draft::new(&self.topics, &candidates, &owners),

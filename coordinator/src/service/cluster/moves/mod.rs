@@ -17,7 +17,7 @@ use std::num::NonZeroU64;
 use serde::{Deserialize, Serialize};
 pub use store_adapter::ids::{BrokerId, LogId};
 
-pub use self::rebalance::plan;
+pub use self::rebalance::{plan, plan_in_racks};
 pub use super::membership::MOVES_PEER_VERSION;
 pub use super::weights::{Load, Loads};
 

@@ -8,6 +8,7 @@ use store_adapter::ids::BrokerId;
 use super::draft::Draft;
 use super::{Facts, Loads, MoveError, Plan, Rebalance, Step};
 use crate::service::cluster::candidates::Candidates;
+use crate::service::cluster::racks::Origin;
 use crate::service::cluster::shard_owners::{self, Demand};
 use crate::service::cluster::weights::{PASSES_MAX, Scales, Weighed, weigh};
 use crate::service::metadata::view::{Topic, TopicIndex};
@@ -74,7 +75,7 @@ impl Draft<'_> {
 
     /// The broker of each partition.
     fn spread(&self, partitions: &[Weighed<'_>]) -> Vec<BrokerId> {
-        let mut scales = Scales::new(&self.candidates.receivers, self.topics.len());
+        let mut scales = Scales::new(self.candidates, self.topics);
         let mut brokers: Vec<_> = partitions
             .iter()
             .map(|it| self.shards[it.shard].broker)
@@ -97,7 +98,11 @@ impl Draft<'_> {
             let mut has_moved = false;
             for &n in &free {
                 let (shares, from) = (&[partitions[n].share], Some(brokers[n]));
-                if let Some(to) = scales.better_owner(shares, from) {
+                let origin = Origin {
+                    owner: from,
+                    ..Origin::default()
+                };
+                if let Some(to) = scales.better_owner(shares, origin) {
                     scales.shift(shares, from, Some(to));
                     (brokers[n], has_moved) = (to, true);
                 }
@@ -131,27 +136,38 @@ impl Draft<'_> {
     }
 }
 
-/// Plans a rebalance without a controller, for `examples/plan.rs`. `owners` is by shard.
+/// Plans a rebalance without a controller, for a benchmark. `owners` is by shard.
 pub fn plan(
     topics: Vec<Topic>,
     owners: &[BrokerId],
     receivers: Vec<BrokerId>,
     loads: Loads,
 ) -> Result<Plan, MoveError> {
+    plan_in_racks(topics, owners, receivers, &[], loads)
+}
+
+/// The same, with brokers that take turns in `racks`.
+pub fn plan_in_racks(
+    topics: Vec<Topic>,
+    owners: &[BrokerId],
+    receivers: Vec<BrokerId>,
+    racks: &[&str],
+    loads: Loads,
+) -> Result<Plan, MoveError> {
     let mut index = TopicIndex::default();
     for topic in topics {
         index.insert(topic.into());
     }
-    let (candidates, demand) = (
-        Candidates {
-            receivers,
-            keepers: Vec::new(),
-        },
-        Demand {
-            loads,
-            ..Demand::default()
-        },
-    );
+    let mut candidates = Candidates {
+        receivers,
+        ..Candidates::default()
+    };
+    let racks = racks.iter().cycle().map(|it| (*it).into());
+    candidates.layout.racks = candidates.receivers.iter().copied().zip(racks).collect();
+    let demand = Demand {
+        loads,
+        ..Demand::default()
+    };
     Draft::new(&index, &candidates, owners).rebalance(
         Rebalance::default(),
         &demand,

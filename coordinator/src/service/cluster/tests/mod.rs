@@ -13,6 +13,7 @@ mod group_loading;
 mod group_members;
 mod groups;
 mod queues;
+mod racks;
 mod real_volume;
 mod recovery;
 mod rerouting;

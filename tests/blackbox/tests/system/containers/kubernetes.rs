@@ -164,6 +164,9 @@ fn brokers_spread_over_nodes_and_zones_unless_values_say_otherwise() {
     );
     assert_eq!(&pod["affinity"]["podAntiAffinity"], apart);
     assert!(pod["affinity"]["nodeAffinity"].is_object());
+    let env = pod["containers"][0]["env"].as_array().unwrap();
+    let position = |field, text| env.iter().position(|it| it[field] == text).unwrap();
+    assert!(position("name", "POD_ZONE") < position("value", "$(POD_ZONE)"));
 
     let together = render("affinity: {podAntiAffinity: {}}");
     assert_eq!(

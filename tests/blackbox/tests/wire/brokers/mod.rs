@@ -6,6 +6,7 @@ mod failover;
 mod fenced;
 mod joining;
 mod races;
+mod racks;
 
 use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::GatewayOptions;
