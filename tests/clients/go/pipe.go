@@ -32,6 +32,7 @@ func pipe(bootstrap, source, group, target, transactionalID string) error {
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.RequireStableFetchOffsets(),
 		kgo.Rack(os.Getenv("FENCEPOST_PIPES_RACK")),
+		kgo.BalanceRacks(),
 		kgo.SessionTimeout(6*time.Second),
 		kgo.HeartbeatInterval(200*time.Millisecond),
 	}

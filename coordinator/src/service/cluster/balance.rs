@@ -65,8 +65,11 @@ pub(super) fn spread_partitions(
     /// A broker's partitions of this topic, all its partitions, and its shards by weight.
     type BrokerLoad = (usize, usize, Vec<(usize, ShardId)>);
     let mut brokers: BTreeMap<BrokerId, BrokerLoad> = BTreeMap::new();
+    // The topic is to be even once every shard is back in its rack.
+    let owners = owners.iter().enumerate();
+    let owners = owners.map(|(shard, owner)| layout.home_broker(shard).unwrap_or(*owner));
     for ((shard, owner), weight) in (0..).map(ShardId).zip(owners).zip(weights) {
-        let (topic_partitions, total_partitions, owned_shards) = brokers.entry(*owner).or_default();
+        let (topic_partitions, total_partitions, owned_shards) = brokers.entry(owner).or_default();
         *topic_partitions += shards.iter().filter(|used| **used == shard).count();
         *total_partitions += weight;
         owned_shards.push((*weight, shard));

@@ -1,5 +1,7 @@
 //! Which brokers may receive or keep areas (slots and shards), given their access to the store.
 
+use std::collections::BTreeMap;
+
 use store_adapter::ids::BrokerId;
 
 use super::balance;
@@ -36,15 +38,17 @@ impl Candidates {
         let racks = Racks::new(brokers);
         let racks =
             (brokers.iter()).filter_map(|it| Some((it.id, racks.locality_of(it.id)?.clone())));
+        let racks: BTreeMap<_, _> = racks.collect();
         let homes = shards.iter().enumerate();
-        let homes = homes.filter_map(|(n, it)| Some((n, it.home_rack()?.into())));
+        // A rack whose brokers have all been forgotten is no home.
+        let known = |name: String| racks.values().find(|it| ***it == name).cloned();
+        let homes = homes
+            .filter_map(|(n, it)| Some((n, known(it.home_rack()?)?)))
+            .collect();
         Self {
             receivers: alive,
             keepers,
-            layout: Layout {
-                racks: racks.collect(),
-                homes: homes.collect(),
-            },
+            layout: Layout { racks, homes },
         }
     }
 

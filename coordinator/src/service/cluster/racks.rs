@@ -25,6 +25,14 @@ pub(super) struct Layout {
     pub(super) homes: BTreeMap<usize, Arc<str>>,
 }
 
+impl Layout {
+    /// A broker of the rack that a shard will return to.
+    pub(super) fn home_broker(&self, shard: usize) -> Option<BrokerId> {
+        let home = self.homes.get(&shard)?;
+        Some(*self.racks.iter().find(|it| it.1 == home)?.0)
+    }
+}
+
 /// A topic's partitions among those that move together.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Part {

@@ -161,7 +161,7 @@ impl Controller {
         let owners: Vec<BrokerId> = owners.map(|shard| shard.broker).collect();
         let mut shards = topic.shards.clone();
         if let Some(file) = self.last_assignment.as_ref().filter(|_| self.is_shared()) {
-            let layout = Candidates::new(&file.brokers, &[], &self.members).layout;
+            let layout = Candidates::new(&file.brokers, &file.shards, &self.members).layout;
             let weights = self.topics.partitions_by_shard(owners.len());
             // Shards that a rebalance has emptied stay empty.
             let quota = (self.cluster.version >= MOVES_VERSION)

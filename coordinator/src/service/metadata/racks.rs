@@ -29,7 +29,8 @@ impl Racks {
         if !without_rack.is_empty() {
             let is_wanted = wants_locality || without_rack.len() < live.len();
             let warning = format!(
-                "Racks are ignored, because `broker.rack` is not set on brokers {without_rack:?}."
+                "Racks are ignored, because brokers {without_rack:?} lack `broker.rack`, or are of \
+                 an earlier release."
             );
             return Self {
                 warning: is_wanted.then_some(warning),

@@ -258,6 +258,8 @@ impl Views for Health {
         let problem = self.deps.broker.damage_problem();
         checks.extend(problem.map(|reason| Check::degraded("damage", Some(reason))));
         checks.extend(replication.map(|reason| Check::degraded("replication", Some(reason))));
+        let problem = (self.deps.node.view().assignment.racks.warning()).map(str::to_owned);
+        checks.extend(problem.map(|reason| Check::degraded("racks", Some(reason))));
         let problem = self.deps.broker.move_problem();
         checks.extend(problem.map(|reason| Check::degraded("moves", Some(reason))));
         checks

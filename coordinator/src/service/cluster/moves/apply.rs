@@ -111,6 +111,17 @@ impl Controller {
         self.store(locations, &arrivals).await?;
         self.dirty |= !handovers.is_empty();
         self.demand.handovers.extend(handovers);
+        if let (Order::Rebalance(_), Some(assignment)) = (&order, &mut self.last_assignment) {
+            // The plan has spread the topics over the racks that there are now.
+            for shard in assignment
+                .shards
+                .iter_mut()
+                .filter(|it| it.home_rack().is_some())
+            {
+                shard.set_home_rack(None);
+                self.dirty = true;
+            }
+        }
         if let (Order::Forget(broker), Some(assignment)) = (order, &mut self.last_assignment) {
             assignment.brokers.retain(|it| it.id != broker);
             self.dirty = true;

@@ -53,8 +53,8 @@ impl Cluster {
     }
 
     fn create(&mut self, partitions: u32) {
-        let brokers = &self.file.as_ref().unwrap().brokers;
-        let layout = Candidates::new(brokers, &[], &self.members).layout;
+        let file = self.file.as_ref().unwrap();
+        let layout = Candidates::new(&file.brokers, &file.shards, &self.members).layout;
         let owners = self.owners();
         let weights = self.topics.partitions_by_shard(owners.len());
         let mut topic = topic(self.topics.len(), Vec::new());
@@ -164,6 +164,9 @@ fn topics_stay_spread_through_changes_of_load_and_rolling_restarts() {
             cluster.set(id, Health::Dead);
             if rng.bool() {
                 cluster.balance();
+            }
+            if sizes == [1, 1, 1] {
+                cluster.create([3, 6, 12][rng.usize(..3)]);
             }
             cluster.set(id, Health::Alive);
             cluster.shake(rng);
@@ -285,7 +288,7 @@ fn racks_take_effect_only_on_all_live_brokers() {
         let found = [racks.of(BrokerId(0)), racks.locality_of(BrokerId(0))];
         (
             found.map(|it| it.is_some()),
-            racks.warning().map(|it| it.ends_with("brokers [2].")),
+            racks.warning().map(|it| it.contains("brokers [2]")),
         )
     };
     assert_eq!(state(&mut cluster), ([true, true], None));

@@ -92,5 +92,7 @@ async fn racks_are_reported_and_counted_while_every_broker_has_one() {
     await_eq(async || three.racks().await, ("---".to_owned(), 3)).await;
     assert!(page(&three).contains("Racks are ignored"));
     let log = three.cluster.brokers[0].log().unwrap();
-    assert!(log.contains("is not set on brokers [2]"));
+    assert!(log.contains("brokers [2] lack"));
+    let ready = get(&three.cluster.brokers[0].admin_address(), "/readyz?verbose");
+    assert!(ready.body.contains("[~]racks degraded"));
 }
