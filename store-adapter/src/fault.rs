@@ -114,6 +114,8 @@ pub enum Flaw {
     CompactedFileDropped,
     /// A partition moves to another shard although its old log is not sealed.
     SourceNotSealed,
+    /// A record is finished before its dead letter is durable.
+    DeadLetterForgotten,
 }
 
 impl Flaw {
@@ -125,6 +127,7 @@ impl Flaw {
         Flaw::CoversBeforeRecovery,
         Flaw::CompactedFileDropped,
         Flaw::SourceNotSealed,
+        Flaw::DeadLetterForgotten,
     ];
 }
 

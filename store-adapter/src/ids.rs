@@ -5,6 +5,10 @@ use std::str::FromStr;
 
 use uuid::Uuid;
 
+/// Internal: the ID of `__consumer_offsets` where it is only a view of the groups' offsets.
+#[doc(hidden)]
+pub const OFFSETS_TOPIC_ID: Uuid = Uuid::from_bytes(*b"consumer_offsets");
+
 /// A broker's number (`node.id`): 0 to 8190, so that producer ids stay below 2^53.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,

@@ -194,11 +194,23 @@ pub(crate) struct GroupDetail {
     /// have a `lagToLastStable`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) read_committed: Option<bool>,
+    /// For a share group with a dead-letter topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) dead_letters: Option<DeadLetters>,
     /// The members. At most 1,000 are listed.
     pub(crate) members: Vec<GroupMember>,
     /// Assigned partitions for which the group has committed no offset.
     #[serde(default)]
     pub(crate) uncommitted: Vec<TopicPartitions>,
+}
+
+/// The dead letters of a share group.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct DeadLetters {
+    /// Where they go.
+    pub(crate) topic: String,
+    /// How many have yet to be written. The health check `dead-letters` names any obstacle.
+    pub(crate) pending: i64,
 }
 
 /// The offsets from a group's position to the high watermark.

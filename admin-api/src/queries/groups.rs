@@ -293,6 +293,7 @@ impl Group {
             group_epoch: epochs.map(|it| it.0),
             assignment_epoch: epochs.map(|it| it.1),
             read_committed: self.read_committed(),
+            dead_letters: self.share.as_ref().and_then(|it| it.dead_letters.clone()),
             uncommitted: by_topic(uncommitted),
             members: self.members().take(MEMBERS_MAX).collect(),
         }

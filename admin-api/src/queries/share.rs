@@ -9,11 +9,13 @@ use coordinator::machine::group::share::{Progress, ShareGroup};
 use coordinator::service::groups::Groups;
 
 use super::offsets::lag;
+use crate::model::DeadLetters;
 use crate::views::{ExternalGroup, LedPartition};
 
 pub(super) struct Positions {
     /// `None` if a polled cluster does not show the group's configs.
     pub(super) read_committed: Option<bool>,
+    pub(super) dead_letters: Option<DeadLetters>,
     partitions: BTreeMap<(String, i32), (i64, Unfinished)>,
 }
 
@@ -32,6 +34,10 @@ impl Positions {
         });
         Self {
             read_committed: Some(groups.share_rules(id).read_committed),
+            dead_letters: groups.dead_letter_rules(id).map(|it| DeadLetters {
+                topic: it.topic,
+                pending: group.started().map(|it| it.1.dead_letters()).sum(),
+            }),
             partitions: named.collect(),
         }
     }
@@ -41,6 +47,7 @@ impl Positions {
         let all = all.map(|(key, (start, lag))| (key.clone(), (*start, Unfinished::Count(*lag))));
         Self {
             read_committed: group.read_committed,
+            dead_letters: None,
             partitions: all.collect(),
         }
     }

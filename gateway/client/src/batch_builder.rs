@@ -36,6 +36,15 @@ pub struct Producer {
     pub is_transactional: bool,
 }
 
+impl Producer {
+    /// For a batch without a producer ID, whose sequence is -1.
+    pub const NONE: Self = Self {
+        id: ProducerId(-1),
+        epoch: ProducerEpoch(-1),
+        is_transactional: false,
+    };
+}
+
 impl BatchBuilder {
     /// Bytes of the records.
     pub fn len(&self) -> usize {

@@ -89,7 +89,7 @@ impl ClusterClient {
             )));
         }
         self.client.add_bootstrap(cluster.brokers.values());
-        self.cluster = Rc::new(cluster);
+        self.cluster = Rc::new(cluster.without_offsets_view());
         Ok(())
     }
 

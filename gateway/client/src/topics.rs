@@ -159,6 +159,19 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Drops Fencepost's `__consumer_offsets`, which unlike Kafka's shows no transactions.
+    #[must_use]
+    pub fn without_offsets_view(mut self) -> Self {
+        self.topics.retain(|name, topic| {
+            let is_view = topic.id == store_adapter::ids::OFFSETS_TOPIC_ID;
+            if is_view {
+                self.partitions.retain(|id, _| id.topic != *name);
+            }
+            !is_view
+        });
+        self
+    }
+
     /// Whether newer metadata comes from another cluster.
     pub(super) fn is_replaced_by(&self, newer: &Self) -> bool {
         !self.id.is_empty() && self.id != newer.id

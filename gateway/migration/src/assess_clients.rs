@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use admin_api::client::{ClientIdentity, ClientList, KafkaClient, UsedApi};
+use admin_api::views::OFFSETS_TOPIC;
 use coordinator::volume::format::rfc3339;
 use gateway_client::admin::Admin;
 use gateway_client::topics::INTERNAL_TOPICS;
@@ -139,11 +140,15 @@ fn setting_findings(fencepost: &dyn Broker, client: &KafkaClient) -> Vec<(Level,
     let read = INTERNAL_TOPICS
         .iter()
         .filter(|it| client.consumed_topics.contains(**it));
-    findings.extend(read.map(|it| {
-        (
+    findings.extend(read.map(|it| match *it {
+        OFFSETS_TOPIC => (
+            Level::Note,
+            format!("it reads {it}; set offsets.topic.enable=true on Fencepost"),
+        ),
+        _ => (
             Level::Fail,
             format!("it reads {it}, which Fencepost does not have"),
-        )
+        ),
     }));
     let known = fencepost.default_config("group.consumer.assignors");
     let custom = client

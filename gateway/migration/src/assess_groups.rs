@@ -68,12 +68,14 @@ pub(super) async fn assess(
     let names = Vec::from_iter(configurable);
     for (name, configs) in configs::by_group(&mut source.client, &names).await? {
         let findings = configs
-            .map(|it| config_findings(&it))
+            .map(|it| config_findings(fencepost, &it))
             .map_err(Failure::from);
         add(report, &format!("group {name}"), "configs", findings);
     }
     Ok(())
 }
+
+const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
 fn supported(kind: &str) -> (Level, String) {
     (Level::Pass, format!("the {kind} protocol is supported"))
@@ -90,21 +92,21 @@ async fn assignor(source: &mut ClusterClient, group: &str, kind: &str, known: &[
     Ok(vec![(Level::Fail, reason)])
 }
 
-fn config_findings(group: &ConfigMap) -> Vec<(Level, String)> {
+fn config_findings(fencepost: &dyn Broker, group: &ConfigMap) -> Vec<(Level, String)> {
+    let prefix = fencepost.default_config(DEAD_LETTER_PREFIX);
     let findings = group.keys().filter_map(|key| {
         let value = own_value(group, key)?;
-        let (level, effect) = if key == DEAD_LETTER_TOPIC {
-            (
-                Level::Fail,
-                "needs dead-letter topics, which are not supported",
-            )
-        } else {
-            (
-                Level::Note,
-                "is copied by mirror, which warns if Fencepost rejects it",
-            )
+        let effect = match key.as_str() {
+            DEAD_LETTER_TOPIC if !value.trim().starts_with(&prefix) => {
+                &format!("; set {DEAD_LETTER_PREFIX} on Fencepost, where it is {prefix}")
+            }
+            DEAD_LETTER_TOPIC => "; move that topic with the group",
+            _ => ", which warns if Fencepost rejects it",
         };
-        Some((level, format!("{key}={value} {effect}")))
+        Some((
+            Level::Note,
+            format!("{key}={value} is copied by mirror{effect}"),
+        ))
     });
     findings.collect()
 }

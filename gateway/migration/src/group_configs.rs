@@ -11,11 +11,12 @@ use super::portable::Configs;
 
 pub(super) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// These decide which records a share group receives, and what becomes of failed ones.
-pub(super) const DELIVERY_KEYS: [&str; 4] = [
+pub(super) const DELIVERY_KEYS: [&str; 5] = [
     "share.isolation.level",
     "share.auto.offset.reset",
     "share.delivery.count.limit",
     DEAD_LETTER_TOPIC,
+    "errors.deadletterqueue.copy.record.enable",
 ];
 
 /// Each group's configs on both clusters, or why they cannot be read.

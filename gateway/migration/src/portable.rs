@@ -75,7 +75,7 @@ pub(super) fn portable(fencepost: &dyn Broker, source: &ConfigMap) -> PortableCo
         match fencepost.check_topic_config(key, value) {
             Ok(()) => drop(result.configs.insert(key.to_owned(), value.to_owned())),
             Err(reason) if RETENTION.contains(&key) => {
-                result.blockers.push(format!("{reason}. {ADVICE}"))
+                result.blockers.push(format!("{reason}. {ADVICE}"));
             }
             Err(reason) => result.skipped.push(reason),
         }

@@ -5,7 +5,9 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use coordinator::service::cluster::{BrokerConfigs, CONFIGS_LEN_MAX, Configs, Levels};
+use coordinator::service::cluster::{
+    BrokerConfigs, CONFIGS_LEN_MAX, Configs, DEAD_LETTERS_PEER_VERSION, Levels,
+};
 use store_adapter::compression::Compression;
 use uuid::Uuid;
 
@@ -211,20 +213,40 @@ impl Broker {
         ) > 0
     }
 
-    /// Share groups need the requests of peer version 2 on every broker.
+    /// Each level needs its requests on every broker.
     fn share_version_max(&self) -> i16 {
-        match self.node().and_then(|it| it.broker_older_than(2)) {
-            Some(_) => 0,
-            None => self.groups.consumer_config().share.version_max,
-        }
+        let is_known = |version| {
+            self.node()
+                .is_none_or(|it| it.broker_older_than(version).is_none())
+        };
+        let known = [2, DEAD_LETTERS_PEER_VERSION].map(|it| i16::from(is_known(it)));
+        self.groups
+            .consumer_config()
+            .share
+            .version_max
+            .min(known.iter().sum())
     }
 
-    pub(crate) fn has_share_groups(&self) -> bool {
+    pub(super) fn share_version(&self) -> i16 {
         level(
             &self.catalogue.features(),
             SHARE_VERSION,
             self.share_version_max(),
-        ) > 0
+        )
+    }
+
+    pub(crate) fn has_share_groups(&self) -> bool {
+        self.share_version() > 0
+    }
+
+    /// The value in effect of a broker config that can be changed at run time.
+    pub(super) fn dynamic_config(&self, name: &str) -> String {
+        let dynamic = self
+            .topic_defaults()
+            .local_configs
+            .get(name)
+            .map(|it| it.trim().to_owned());
+        dynamic.unwrap_or_else(|| self.config.settings.get(name).value)
     }
 
     /// Finalizes feature levels that the caller validated. They are durable and in effect on

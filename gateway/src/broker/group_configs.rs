@@ -1,6 +1,7 @@
 //! Per-group configs (Kafka's `GROUP` config resource). They are stored in the cluster metadata
 //! among the dynamic broker configs, under prefixed names, and so reach every broker the same way.
 
+use coordinator::machine::group::share::DeadLetterRules;
 use coordinator::service::cluster::Configs;
 use coordinator::service::groups::GROUP_CONFIGS_PREFIX;
 
@@ -39,6 +40,12 @@ impl Broker {
         let configs = change(&current)?;
         check_group(self.groups().consumer_config(), &configs)
             .map_err(TopicError::InvalidConfig)?;
+        let [before, after] = [&current, &configs].map(DeadLetterRules::of);
+        if before.is_none() && after.is_some() && self.share_version() < DeadLetterRules::LEVEL {
+            let reason =
+                "Dead letters need share.version=2, and a release with them on every broker.";
+            return Err(TopicError::InvalidConfig(reason.to_owned()));
+        }
         let name = format!("{GROUP_CONFIGS_PREFIX}{group}");
         let all = self.catalogue.broker_configs();
         let others = all

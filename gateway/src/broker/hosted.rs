@@ -175,7 +175,7 @@ impl TopicRegistry {
 
 impl TopicNames for Broker {
     fn topic_name(&self, id: Uuid) -> Option<StrBytes> {
-        Some(self.topic_by_id(id)?.name.clone())
+        Some(self.listed_topic_by_id(id)?.name())
     }
 }
 

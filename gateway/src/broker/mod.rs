@@ -16,6 +16,7 @@ mod hosted;
 pub(crate) mod link;
 mod moves;
 mod node;
+pub(crate) mod offsets_topic;
 mod opening;
 mod ownership;
 mod peers;
@@ -45,6 +46,7 @@ pub use hosted::{HostedTopic, NewTopic};
 use kafka_protocol::protocol::StrBytes;
 pub use link::{PeerError, PeerTransport};
 pub use node::{NodeCatalogue, NodeSnapshots};
+pub(crate) use offsets_topic::ListedTopic;
 pub(crate) use ownership::OwnershipChecks;
 use parking_lot::{Mutex, RwLock};
 pub use peers::{Coordinators, NoPeers, Peers};
@@ -251,6 +253,7 @@ impl Broker {
         broker.start_compaction();
         broker.start_repair();
         broker.start_moves();
+        broker.start_dead_letter_reminders();
         broker
     }
 

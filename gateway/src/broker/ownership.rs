@@ -313,8 +313,13 @@ impl Broker {
 
     /// Checks that this broker still coordinates a group, before its offsets are read (`INV-V2`).
     pub(crate) async fn confirm_coordinator(&self, group: &str) -> Result<(), GroupError> {
-        let (slot, epoch) = (self.offsets.owned_slot(group)).ok_or(GroupError::NotCoordinator)?;
-        let confirmed = self.confirm_owner(Area::GroupSlot(slot), Some(epoch)).await;
+        let (slot, _) = (self.offsets.owned_slot(group)).ok_or(GroupError::NotCoordinator)?;
+        self.confirm_group_slot(slot).await
+    }
+
+    pub(crate) async fn confirm_group_slot(&self, slot: u32) -> Result<(), GroupError> {
+        let epoch = self.offsets.slot_epoch(slot);
+        let confirmed = self.confirm_owner(Area::GroupSlot(slot), epoch).await;
         confirmed.map_err(|error| match error {
             NodeError::NotLeader | NodeError::Stopped => GroupError::NotCoordinator,
             _ => GroupError::CoordinatorLoading,

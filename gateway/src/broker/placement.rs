@@ -13,7 +13,7 @@ use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 use store_adapter::ids::{self, LogId};
 
-use super::Broker;
+use super::{Broker, ListedTopic};
 use crate::partition::Partition;
 
 /// Live brokers among a partition's reported replicas.
@@ -26,6 +26,18 @@ pub(crate) enum LeaderError {
     Offline,
     /// The leader lacks the client's listener.
     NoListener,
+}
+
+/// What clients are told about a partition. Brokers share storage, so the replicas after the leader
+/// are only nominal.
+#[derive(Debug)]
+pub(crate) struct Leadership {
+    pub(crate) index: i32,
+    pub(crate) leader: BrokerId,
+    pub(crate) epoch: i32,
+    pub(crate) replicas: Vec<BrokerId>,
+    /// Why the client cannot use the leader.
+    pub(crate) error: Option<LeaderError>,
 }
 
 /// A snapshot of the cluster's metadata.
@@ -110,19 +122,42 @@ impl Routing<'_> {
         id != self.local_id() && self.remote_listener(id, listener).is_none()
     }
 
-    /// Why a client of `listener` cannot use `leader` for this partition.
-    pub(crate) fn leader_error(
+    /// A partition as a client of `listener` sees it; `None` if it does not exist.
+    pub(crate) fn leadership(
         &self,
-        partition: &Partition,
-        leader: BrokerId,
+        topic: &ListedTopic,
+        index: usize,
         listener: usize,
-    ) -> Option<LeaderError> {
-        if self.lacks_listener(leader, listener) {
-            return Some(LeaderError::NoListener);
-        }
-        // A former leader keeps its error until it has closed the shard.
-        let is_offline = leader == self.local_id() && partition.storage_error().is_some();
-        is_offline.then_some(LeaderError::Offline)
+    ) -> Option<Leadership> {
+        let mut is_offline = false;
+        let (leader, epoch, replicas) = match topic {
+            ListedTopic::Stored(topic) => {
+                let partition = topic.partitions.get(index)?;
+                let (leader, epoch) = self.leader(partition);
+                // A former leader keeps its error until it has closed the shard.
+                is_offline = leader == self.local_id() && partition.storage_error().is_some();
+                (leader, epoch, self.replicas(partition.id(), leader))
+            }
+            ListedTopic::Offsets(_) => {
+                let owner = self.view.as_ref()?.assignment.group_slots.get(index)?;
+                let leader = BrokerId(owner.broker.0);
+                (
+                    leader,
+                    owner.epoch.try_into().unwrap_or(i32::MAX),
+                    self.default_replicas(leader),
+                )
+            }
+        };
+        let no_listener = self
+            .lacks_listener(leader, listener)
+            .then_some(LeaderError::NoListener);
+        Some(Leadership {
+            index: index.try_into().ok()?,
+            leader,
+            epoch,
+            replicas,
+            error: no_listener.or(is_offline.then_some(LeaderError::Offline)),
+        })
     }
 
     /// The live brokers with their addresses.

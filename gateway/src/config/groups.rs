@@ -63,6 +63,7 @@ pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigErro
     }
     let mut config = ConsumerConfig::default();
     config.share = share(settings)?;
+    config.has_offsets_topic = settings.is_true("offsets.topic.enable");
     let mut values = config.timing.values();
     // The session timeout, heartbeat interval and assignment interval, which a group may override.
     for (index, name) in Timing::CONFIGS.into_iter().enumerate() {
@@ -110,7 +111,7 @@ fn share(settings: &Settings) -> Result<ShareConfig, ConfigError> {
     }
     config.max_size = settings.number("group.share.max.size")?;
     config.max_sessions = settings.number("group.share.max.share.sessions")?;
-    config.version_max = (settings.get("share.version").value != "0").into();
+    config.version_max = settings.number("share.version")?;
     Ok(config)
 }
 
@@ -156,7 +157,7 @@ pub(crate) fn check_group(
             check_bounds(name, bounds, number).map_err(|it| format!("{name} must be {it}"))?;
             continue;
         }
-        let choice = ShareConfig::CHOICES.iter().find(|it| it.0 == name);
+        let choice = ShareConfig::choices().find(|it| it.0 == name);
         let (.., allowed) =
             choice.ok_or_else(|| format!("Unknown group config name: {name:.300}"))?;
         if !ShareConfig::allows(name, value.trim()) {

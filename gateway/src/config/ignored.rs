@@ -33,10 +33,6 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
         "a batch is limited to 64 MiB after decompression",
     ),
     (
-        "errors.deadletterqueue.",
-        "dead-letter topics are not supported",
-    ),
-    (
         "log.message.downconversion.",
         "only message format v2 is supported",
     ),

@@ -122,14 +122,13 @@ async fn results(
         return topic_results(topics, code);
     }
     // A mirror topic is a read-only copy of another cluster's topic.
-    let is_mirror = |topic: &str| {
-        broker
-            .topic_by_name(&text(topic))
-            .is_some_and(|it| it.is_mirror)
+    let is_read_only = |topic: &str| {
+        let hosted = broker.topic_by_name(&text(topic));
+        hosted.is_some_and(|it| it.is_mirror) || broker.is_offsets_topic(topic)
     };
-    if topics.iter().any(|topic| is_mirror(&topic.name)) {
+    if topics.iter().any(|topic| is_read_only(&topic.name)) {
         return topic_results(topics, |topic, _| {
-            if is_mirror(topic) {
+            if is_read_only(topic) {
                 ResponseError::PolicyViolation.code()
             } else {
                 ResponseError::OperationNotAttempted.code()

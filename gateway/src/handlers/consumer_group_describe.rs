@@ -99,7 +99,7 @@ fn assignment(broker: &Broker, partitions: impl Iterator<Item = Partition>) -> k
             let topic = kp::TopicPartitions::default()
                 .with_topic_id(id)
                 .with_partitions(numbers);
-            Some(topic.with_topic_name(broker.topic_by_id(id)?.name.clone().into()))
+            Some(topic.with_topic_name(broker.listed_topic_by_id(id)?.name().into()))
         });
     kp::Assignment::default().with_topic_partitions(topics.collect())
 }

@@ -17,6 +17,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::broker::Broker;
 use crate::handlers::error_code;
+use crate::handlers::shared::offsets_topic;
 use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 type Rejection = (ResponseError, String);
@@ -60,6 +61,12 @@ async fn grow(
     requested: &CreatePartitionsTopic,
     validate_only: bool,
 ) -> Result<(), Rejection> {
+    if broker.is_offsets_topic(&requested.name) {
+        return Err((
+            ResponseError::InvalidTopicException,
+            offsets_topic::READ_ONLY.to_owned(),
+        ));
+    }
     let topic = broker.topic_by_name(&requested.name).ok_or_else(|| {
         let message = "This server does not host this topic-partition.".to_owned();
         (ResponseError::UnknownTopicOrPartition, message)

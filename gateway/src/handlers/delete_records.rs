@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 
 use crate::broker::Broker;
 use crate::handlers::error_code;
+use crate::handlers::shared::offsets_topic;
 use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// The minimum timeout. Kafka does not fsync here, so its clients may send a timeout of 0.
@@ -132,7 +133,7 @@ async fn trim_partition(
     topic: &TopicName,
     requested: &DeleteRecordsPartition,
 ) -> Outcome {
-    let hosted_topic = broker.find_topic(topic).map_err(error_code::no_topic)?;
+    let hosted_topic = offsets_topic::to_change(broker, topic)?;
     let partition = hosted_topic
         .partition(requested.partition_index)
         .ok_or(ResponseError::UnknownTopicOrPartition)?

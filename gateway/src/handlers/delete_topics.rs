@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use crate::broker::Broker;
 use crate::handlers::error_code;
+use crate::handlers::shared::offsets_topic;
 use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 /// A topic by name or by id.
@@ -148,8 +149,8 @@ async fn delete_topic(
     let mut result = DeletableTopicResult::default();
     result.topic_id = id;
     let found = match (&name, id.is_nil()) {
-        (Some(name), true) => broker.find_topic(name).map_err(error_code::no_topic),
-        (None, false) => broker.topic_by_id(id).ok_or(ResponseError::UnknownTopicId),
+        (Some(name), true) => offsets_topic::to_change(broker, name),
+        (None, false) => offsets_topic::to_change_by_id(broker, id),
         _ => Err(ResponseError::InvalidRequest),
     };
     result.name = name;
@@ -166,7 +167,10 @@ async fn delete_topic(
     };
     if let Err(code) = outcome {
         result.error_code = code.code();
-        result.error_message = Some(StrBytes::from_string(code.to_string()));
+        result.error_message = Some(match code {
+            ResponseError::InvalidTopicException => offsets_topic::READ_ONLY.into(),
+            _ => code.to_string().into(),
+        });
     }
     result
 }

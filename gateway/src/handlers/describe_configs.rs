@@ -151,6 +151,13 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
         return Ok(Vec::new());
     }
     match config_resource::find(broker, requested.kind, &requested.name)? {
+        Resource::Topic(name) if broker.is_offsets_topic(&name) => {
+            let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
+            Ok(TOPIC_KEYS
+                .iter()
+                .map(|key| topic_config(broker, &configs, key))
+                .collect())
+        }
         Resource::Topic(name) => {
             if !broker.valid_topic_name(&name) {
                 let message = format!("Topic name is invalid: {name:?}");
@@ -174,7 +181,7 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
             let overrides = broker.group_configs(&group);
             let to_info = |name| group_config(broker, name, overrides.get(name));
             let numbers = Timing::CONFIGS.into_iter().chain(ShareConfig::NUMBERS);
-            let choices = ShareConfig::CHOICES.map(|it| group_choice(it, overrides.get(it.0)));
+            let choices = ShareConfig::choices().map(|it| group_choice(it, overrides.get(it.0)));
             Ok(numbers.filter_map(to_info).chain(choices).collect())
         }
         Resource::ClusterDefault => {
@@ -280,7 +287,7 @@ fn group_choice(
         config_type: default
             .parse::<bool>()
             .map_or(ConfigType::String, |_| ConfigType::Boolean),
-        documentation: format!("One of {allowed}.").into(),
+        documentation: format!("It must be {allowed}.").into(),
         read_only: false,
         values: own
             .into_iter()

@@ -23,6 +23,7 @@ use crate::broker::Broker;
 use crate::broker::link::PeerLink;
 use crate::broker::link::message::{Producer, Request, Response};
 use crate::handlers::error_code;
+use crate::handlers::shared::offsets_topic;
 use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
@@ -136,6 +137,9 @@ fn producers(
     topic: &TopicName,
     index: i32,
 ) -> Result<Vec<Producer>, ResponseError> {
+    if broker.is_offsets_topic(topic) {
+        return offsets_topic::slot(broker, index).map(|_| Vec::new());
+    }
     if !broker.valid_topic_name(topic) {
         return Err(ResponseError::InvalidTopicException);
     }

@@ -20,7 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::shared::operations;
 use super::stage_within_budget;
-use crate::broker::{Broker, HostedTopic, LeaderError};
+use crate::broker::{Broker, LeaderError, ListedTopic};
 use crate::handlers::error_code;
 use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::security::Access;
@@ -59,11 +59,7 @@ fn plan(
 ) -> Result<PagePlan, ResponseError> {
     let all_topics = request.topics.is_empty();
     let names = if all_topics {
-        broker
-            .topics()
-            .iter()
-            .map(|topic| topic.name.clone())
-            .collect()
+        broker.listed_topics().map(|it| it.name()).collect()
     } else {
         request
             .topics
@@ -135,7 +131,7 @@ fn page(
             response.topics.push(topic_error(name.clone(), denied));
             continue;
         }
-        let Some(topic) = broker.topic_by_name(name) else {
+        let Ok(topic) = broker.listed_topic(name) else {
             if !plan.all_topics {
                 response.topics.push(unknown(broker, name));
             }
@@ -149,7 +145,7 @@ fn page(
         let next = from + described.partitions.len();
         remaining -= described.partitions.len();
         response.topics.push(described);
-        if next < topic.partitions.len() {
+        if next < topic.partitions() {
             response.next_cursor = Some(cursor(name, next));
             break;
         }
@@ -192,41 +188,39 @@ fn topic_error(name: StrBytes, code: ResponseError) -> DescribeTopicPartitionsRe
 
 fn describe(
     broker: &Broker,
-    hosted_topic: &HostedTopic,
+    listed: &ListedTopic,
     from: usize,
     limit: usize,
     listener: usize,
 ) -> DescribeTopicPartitionsResponseTopic {
     let mut topic = DescribeTopicPartitionsResponseTopic::default();
-    topic.name = Some(TopicName(hosted_topic.name.clone()));
-    topic.topic_id = hosted_topic.id;
+    topic.name = Some(TopicName(listed.name()));
+    topic.topic_id = listed.id();
+    topic.is_internal = listed.is_internal();
     let routing = broker.routing();
-    let logs = (0_i32..)
-        .zip(&hosted_topic.partitions)
-        .skip(from)
-        .take(limit);
-    for (index, log) in logs {
+    for it in (from..)
+        .map_while(|n| routing.leadership(listed, n, listener))
+        .take(limit)
+    {
         let mut partition = DescribeTopicPartitionsResponsePartition::default();
-        partition.partition_index = index;
-        let leader = routing.leader(log);
-        let replicas = routing.replicas(log.id(), leader.0);
-        partition.replica_nodes.clone_from(&replicas);
-        partition.isr_nodes.clone_from(&replicas);
+        partition.partition_index = it.index;
+        partition.leader_id = BrokerId(-1);
+        partition.replica_nodes.clone_from(&it.replicas);
+        partition.isr_nodes.clone_from(&it.replicas);
         // No replica can lag, so there are no eligible leader replicas outside the ISR.
         partition.eligible_leader_replicas = Some(Vec::new());
         partition.last_known_elr = Some(Vec::new());
-        match routing.leader_error(log, leader.0, listener) {
-            None => (partition.leader_id, partition.leader_epoch) = leader,
+        match it.error {
+            None => (partition.leader_id, partition.leader_epoch) = (it.leader, it.epoch),
             Some(LeaderError::NoListener) => {
                 // As in Kafka, this API returns no error code for it.
-                (partition.leader_id, partition.leader_epoch) = (BrokerId(-1), leader.1);
-                partition.offline_replicas = vec![leader.0];
+                partition.leader_epoch = it.epoch;
+                partition.offline_replicas = vec![it.leader];
             }
             Some(LeaderError::Offline) => {
                 partition.error_code = error_code::NO_LEADER.code();
-                partition.leader_id = BrokerId(-1);
                 partition.isr_nodes = Vec::new();
-                partition.offline_replicas = replicas;
+                partition.offline_replicas = it.replicas;
             }
         }
         topic.partitions.push(partition);

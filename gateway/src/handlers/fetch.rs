@@ -12,6 +12,7 @@
 //! Difference from Kafka: a negative byte limit is read as 0, where Kafka returns
 //! `UNKNOWN_SERVER_ERROR (-1)`.
 
+mod offsets_topic;
 mod poll;
 mod read;
 
@@ -20,13 +21,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::machine::acl::{Operation, Resource};
+use coordinator::service::groups::OFFSETS_TOPIC;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::protocol::StrBytes;
+use store_adapter::ids::OFFSETS_TOPIC_ID;
 use tokio::sync::OwnedSemaphorePermit;
 use uuid::Uuid;
 
-use self::poll::{overhead_bytes, poll};
+use self::poll::{ReadResult, overhead_bytes, poll};
 use super::text;
 use crate::broker::fetch_session::{
     FetchKey, FetchParams, ResponseSummary, SessionError, SessionRequest,
@@ -34,7 +37,9 @@ use crate::broker::fetch_session::{
 use crate::broker::{Broker, HostedTopic, OwnershipChecks};
 use crate::handlers::error_code;
 use crate::partition::{Isolation, Partition, ReadError};
+use crate::protocol::admitted::RequestMemory;
 use crate::protocol::api::{AnyResponse, RequestContext, Staged};
+use crate::protocol::read_ahead::ReadAhead;
 use crate::protocol::response_budget::ResponseReservation;
 use crate::protocol::wire::fetch::{FetchPartitionReply, FetchReply, FetchTopicReply};
 
@@ -108,8 +113,18 @@ pub(crate) fn handle(
     let response = Box::pin(async move {
         let target = |params| Target::new(&broker, params, by_id);
         let mut targets: Vec<Target> = plan.wishes.into_iter().map(target).collect();
+        let may_read = |name: &str| access.authorize(Operation::Read, Resource::Topic, name);
+        let mut views: Vec<_> = targets
+            .extract_if(.., |it| it.is_offsets_topic(&broker))
+            .collect();
+        if !views.is_empty() && !may_read(OFFSETS_TOPIC) {
+            let partition = Err(ResponseError::TopicAuthorizationFailed);
+            targets.extend(views.drain(..).map(|it| Target {
+                partition: partition.clone(),
+                ..it
+            }));
+        }
         if access.is_restricted() {
-            let may_read = |name: &str| access.authorize(Operation::Read, Resource::Topic, name);
             deny(&mut targets, by_id, |name| {
                 replica_allowed.unwrap_or_else(|| may_read(name))
             });
@@ -119,7 +134,20 @@ pub(crate) fn handle(
         }
         let preemptible = (!is_parked).then_some(&request_memory);
         let ahead = &connection.turns.read_ahead;
-        let mut result = poll(&broker, &mut targets, limits, preemptible, ahead).await;
+        let mut result = if views.is_empty() {
+            poll(&broker, &mut targets, limits, preemptible, ahead).await
+        } else {
+            Box::pin(poll_with_views(
+                &broker,
+                &mut targets,
+                &views,
+                limits,
+                preemptible,
+                ahead,
+            ))
+            .await
+        };
+        targets.append(&mut views);
         confirm_resets(&broker, &targets, &mut result.replies).await;
         broker.rack_metrics().count(is_in_rack, result.bytes);
         let has_many_partitions = targets.len() > UNBUDGETED_PARTITIONS_MAX;
@@ -153,6 +181,36 @@ pub(crate) fn handle(
     } else {
         Staged::Later(response)
     }
+}
+
+/// Like [`poll`], with `views` as further targets, which are in `__consumer_offsets`.
+async fn poll_with_views(
+    broker: &Broker,
+    targets: &mut [Target],
+    views: &[Target],
+    limits: Limits,
+    preemptible: Option<&RequestMemory>,
+    ahead: &ReadAhead,
+) -> ReadResult {
+    let has_others = !targets.is_empty();
+    let polled = tokio::select! {
+        biased;
+        result = poll(broker, targets, limits, preemptible, ahead), if has_others => Some(result),
+        () = offsets_topic::await_records(broker, views) => None,
+        () = broker.env().clock.sleep(limits.max_wait) => None,
+        () = poll::preempted(preemptible) => None,
+        () = broker.stopping() => None,
+    };
+    let at_once = Limits {
+        max_wait: Duration::ZERO,
+        ..limits
+    };
+    let mut result = match polled {
+        Some(result) => result,
+        None => poll(broker, targets, at_once, preemptible, ahead).await,
+    };
+    offsets_topic::read_into(&mut result, broker, views, limits).await;
+    result
 }
 
 /// Fails the targets that may not be read, including those that only the session names.
@@ -296,6 +354,12 @@ impl Target {
             topic: topic.ok(),
             partition,
         }
+    }
+
+    fn is_offsets_topic(&self, broker: &Broker) -> bool {
+        let is_named =
+            || self.key.topic_id == OFFSETS_TOPIC_ID || self.key.name.as_str() == OFFSETS_TOPIC;
+        self.topic.is_none() && is_named() && broker.offsets_topic().is_some()
     }
 
     /// Sets the error that Kafka returns to a follower that is not a replica of the partition.

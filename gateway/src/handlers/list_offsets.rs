@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coordinator::machine::group::offsets::OffsetLog;
 use futures_util::StreamExt as _;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -18,6 +19,7 @@ use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicNam
 use super::shared::leadership;
 use crate::broker::{Broker, OwnershipChecks};
 use crate::handlers::error_code;
+use crate::handlers::shared::offsets_topic;
 use crate::partition::{Isolation, ListedOffset, Partition};
 use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
@@ -48,23 +50,30 @@ pub(crate) fn handle(
         let (mut checks, mut lookups) = (OwnershipChecks::new(), Vec::new());
         for topic in &request.topics {
             for requested in &topic.partitions {
-                let partition =
-                    if duplicates.contains(&(topic.name.clone(), requested.partition_index)) {
-                        Err(ResponseError::InvalidRequest)
-                    } else {
-                        find_partition(&broker, &mut checks, &topic.name, requested, version).await
-                    };
-                lookups.push((requested.partition_index, partition, requested.timestamp));
+                let index = requested.partition_index;
+                let lookup = if duplicates.contains(&(topic.name.clone(), index)) {
+                    Err(ResponseError::InvalidRequest)
+                } else if broker.is_offsets_topic(&topic.name) {
+                    of_offsets_topic(&broker, requested).await.map(Lookup::Done)
+                } else {
+                    let found =
+                        find_partition(&broker, &mut checks, &topic.name, requested, version);
+                    found.await.map(|it| Lookup::In(it, requested.timestamp))
+                };
+                lookups.push((index, lookup));
             }
         }
-        let mut entries = broker.concurrently(lookups.into_iter().map(
-            |(index, partition, timestamp)| async move {
-                let outcome = async {
-                    offset_for_timestamp(&*partition?, timestamp, isolation, version).await
+        let mut entries =
+            broker.concurrently(lookups.into_iter().map(|(index, lookup)| async move {
+                let outcome = match lookup {
+                    Ok(Lookup::In(partition, timestamp)) => {
+                        offset_for_timestamp(&partition, timestamp, isolation, version).await
+                    }
+                    Ok(Lookup::Done(listed)) => Ok(listed),
+                    Err(code) => Err(code),
                 };
-                entry(index, outcome.await, version)
-            },
-        ));
+                entry(index, outcome, version)
+            }));
         let mut response = ListOffsetsResponse::default();
         for topic in request.topics {
             let partitions = entries
@@ -80,6 +89,37 @@ pub(crate) fn handle(
         }
         AnyResponse::ListOffsets(Box::new(response))
     }))
+}
+
+enum Lookup {
+    /// The partition and the timestamp to look up.
+    In(Arc<Partition>, i64),
+    Done(ListedOffset),
+}
+
+/// Its records have no leader epoch, so clients do not look for a truncation.
+async fn of_offsets_topic(
+    broker: &Broker,
+    requested: &ListOffsetsPartition,
+) -> Result<ListedOffset, ResponseError> {
+    offsets_topic::confirm(broker, requested.partition_index).await?;
+    let at = |offset, timestamp| ListedOffset {
+        offset,
+        timestamp,
+        leader_epoch: -1,
+    };
+    let find = |log: &OffsetLog| {
+        let mut records = log.read(0).map(|(offset, it)| at(offset, it.timestamp_ms));
+        match requested.timestamp {
+            LATEST => Some(at(log.end(), -1)),
+            EARLIEST | EARLIEST_LOCAL => Some(at(0, -1)),
+            MAX_TIMESTAMP => records.max_by_key(|it| it.timestamp),
+            from @ 0.. => records.find(|it| it.timestamp >= from),
+            _ => None,
+        }
+    };
+    let found = offsets_topic::read(broker, requested.partition_index, find).await?;
+    Ok(found.unwrap_or(ListedOffset::NONE))
 }
 
 async fn find_partition(

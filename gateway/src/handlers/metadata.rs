@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use super::shared::operations;
 use super::{build_within_budget, forward, stage_within_budget};
-use crate::broker::{Broker, HostedTopic, LeaderError, Routing, TopicLookupError};
+use crate::broker::{Broker, LeaderError, ListedTopic, Routing, TopicLookupError};
 use crate::handlers::error_code;
 use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 use crate::security::Access;
@@ -112,8 +112,8 @@ fn has_unknown_topic(broker: &Broker, query: &Query) -> bool {
         .iter()
         .flatten()
         .any(|topic| match &topic.name {
-            Some(name) if topic.topic_id.is_nil() => broker.topic_by_name(name).is_none(),
-            _ => broker.topic_by_id(topic.topic_id).is_none(),
+            Some(name) if topic.topic_id.is_nil() => broker.listed_topic(name).is_err(),
+            _ => broker.listed_topic_by_id(topic.topic_id).is_none(),
         })
 }
 
@@ -165,10 +165,10 @@ fn build_response(broker: &Broker, query: &Query) -> AnyResponse {
     }
     response.topics = match &query.topics {
         None => {
-            let mut topics = broker.topics();
-            topics.retain(|topic| query.access.allows(Describe, Resource::Topic, &topic.name));
-            let topics = topics.iter().map(|topic| describe(&routing, topic, query));
-            topics.collect()
+            let topics = broker.listed_topics();
+            let topics =
+                topics.filter(|it| query.access.allows(Describe, Resource::Topic, &it.name()));
+            topics.map(|it| describe(&routing, &it, query)).collect()
         }
         Some(topics) => {
             let topics = topics
@@ -225,8 +225,10 @@ fn topic_metadata(
     let (access, version) = (&query.access, query.version);
     let is_denied = |name: &str| !access.authorize(Describe, Resource::Topic, name);
     if !requested.topic_id.is_nil() {
-        return match broker.topic_by_id(requested.topic_id) {
-            Some(topic) if is_denied(&topic.name) => topic_error(None, topic.id, DENIED, version),
+        return match broker.listed_topic_by_id(requested.topic_id) {
+            Some(topic) if is_denied(&topic.name()) => {
+                topic_error(None, topic.id(), DENIED, version)
+            }
             Some(topic) => describe(routing, &topic, query),
             None => topic_error(
                 None,
@@ -239,7 +241,7 @@ fn topic_metadata(
     let Some(name) = &requested.name else {
         return topic_error(None, Uuid::nil(), ResponseError::InvalidRequest, version);
     };
-    let code = match broker.find_topic(name) {
+    let code = match broker.listed_topic(name) {
         _ if is_denied(name) => DENIED,
         Ok(topic) => return describe(routing, &topic, query),
         Err(TopicLookupError::Unknown) if query.auto_create && !access.authorize_create(name) => {
@@ -266,38 +268,32 @@ fn topic_error(
     topic
 }
 
-fn describe(
-    routing: &Routing<'_>,
-    hosted_topic: &HostedTopic,
-    query: &Query,
-) -> MetadataResponseTopic {
+fn describe(routing: &Routing<'_>, listed: &ListedTopic, query: &Query) -> MetadataResponseTopic {
     let mut topic = MetadataResponseTopic::default();
-    topic.name = Some(TopicName(hosted_topic.name.clone()));
-    topic.topic_id = hosted_topic.id;
+    topic.name = Some(TopicName(listed.name()));
+    topic.topic_id = listed.id();
+    topic.is_internal = listed.is_internal();
     topic.topic_authorized_operations = operations::OMITTED;
-    for (index, log) in (0_i32..).zip(&hosted_topic.partitions) {
+    for it in (0..).map_while(|n| routing.leadership(listed, n, query.listener)) {
         let mut partition = MetadataResponsePartition::default();
-        partition.partition_index = index;
-        let leader = routing.leader(log);
-        // Brokers share storage, so the replicas after the leader are only nominal.
-        let replicas = routing.replicas(log.id(), leader.0);
-        partition.replica_nodes.clone_from(&replicas);
-        partition.isr_nodes.clone_from(&replicas);
-        match routing.leader_error(log, leader.0, query.listener) {
-            None => (partition.leader_id, partition.leader_epoch) = leader,
+        partition.partition_index = it.index;
+        partition.leader_id = BrokerId(-1);
+        partition.replica_nodes.clone_from(&it.replicas);
+        partition.isr_nodes.clone_from(&it.replicas);
+        match it.error {
+            None => (partition.leader_id, partition.leader_epoch) = (it.leader, it.epoch),
             Some(LeaderError::NoListener) => {
                 partition.error_code = match query.version {
                     ..LISTENER_ERRORS => error_code::NO_LEADER.code(),
                     _ => ResponseError::ListenerNotFound.code(),
                 };
-                (partition.leader_id, partition.leader_epoch) = (BrokerId(-1), leader.1);
-                partition.offline_replicas = vec![leader.0];
+                partition.leader_epoch = it.epoch;
+                partition.offline_replicas = vec![it.leader];
             }
             Some(LeaderError::Offline) => {
                 partition.error_code = error_code::NO_LEADER.code();
-                partition.leader_id = BrokerId(-1);
                 partition.isr_nodes = Vec::new();
-                partition.offline_replicas = replicas;
+                partition.offline_replicas = it.replicas;
             }
         }
         topic.partitions.push(partition);

@@ -28,11 +28,8 @@ pub(crate) fn handle(
     let mut unknown = Vec::new();
     let mut known = Vec::new();
     for topic in &request.topics {
-        let hosted_topic = broker.topic_by_name(&topic.name);
-        let exists = |index: &i32| {
-            let hosted_topic = hosted_topic.as_ref();
-            hosted_topic.is_some_and(|hosted_topic| hosted_topic.partition(*index).is_some())
-        };
+        let listed = broker.listed_topic(&topic.name);
+        let exists = |index: &i32| listed.as_ref().is_ok_and(|it| it.has_partition(*index));
         let requested = topic
             .partitions
             .iter()

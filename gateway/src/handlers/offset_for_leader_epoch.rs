@@ -14,6 +14,7 @@ use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpoch
 use super::shared::leadership;
 use crate::broker::{Broker, OwnershipChecks};
 use crate::handlers::error_code;
+use crate::handlers::shared::offsets_topic;
 use crate::partition::{EpochEnd, Partition};
 use crate::protocol::api::{AnyResponse, RequestContext, Staged};
 
@@ -25,7 +26,11 @@ pub(crate) fn handle(
     let broker = broker.clone();
     Staged::Later(Box::pin(async move {
         let (mut checks, mut lookups) = (OwnershipChecks::new(), Vec::new());
-        for topic in &request.topics {
+        for topic in request
+            .topics
+            .iter()
+            .filter(|it| !broker.is_offsets_topic(&it.topic))
+        {
             for requested in &topic.partitions {
                 // A replaced leader's end offset is stale. `checks` caches the result by shard.
                 let partition = leadership::confirmed_partition(
@@ -44,11 +49,19 @@ pub(crate) fn handle(
         );
         let mut response = OffsetForLeaderEpochResponse::default();
         for topic in request.topics {
-            let partitions = entries
-                .by_ref()
-                .take(topic.partitions.len())
-                .collect()
-                .await;
+            let partitions = if broker.is_offsets_topic(&topic.topic) {
+                topic
+                    .partitions
+                    .iter()
+                    .map(|it| never_truncated(&broker, it))
+                    .collect()
+            } else {
+                entries
+                    .by_ref()
+                    .take(topic.partitions.len())
+                    .collect()
+                    .await
+            };
             response.topics.push(
                 OffsetForLeaderTopicResult::default()
                     .with_topic(topic.topic)
@@ -57,6 +70,17 @@ pub(crate) fn handle(
         }
         AnyResponse::OffsetForLeaderEpoch(Box::new(response))
     }))
+}
+
+/// The entry for a partition of `__consumer_offsets`.
+fn never_truncated(broker: &Broker, requested: &OffsetForLeaderPartition) -> EpochEndOffset {
+    let result = EpochEndOffset::default().with_partition(requested.partition);
+    match offsets_topic::slot(broker, requested.partition) {
+        Ok(_) => result
+            .with_leader_epoch(requested.leader_epoch)
+            .with_end_offset(broker.groups().offset_log_limit()),
+        Err(code) => result.with_error_code(code.code()),
+    }
 }
 
 async fn entry(

@@ -65,6 +65,20 @@ impl Broker {
             Request::Share(group, updates) => Ok(Response::Share(
                 self.groups().update_share(&group, &updates).await,
             )),
+            Request::DeadLettersPending(group, partitions) => {
+                self.open_for_dead_letters(&group, &partitions).await;
+                Ok(Response::Done)
+            }
+            Request::AppendDeadLetters {
+                topic,
+                partition,
+                batch,
+            } => Ok(Response::DeadLetters(
+                self.receive_letters(&topic, partition, &batch).await,
+            )),
+            Request::CreateDeadLetterTopic(name) => {
+                Ok(Response::DeadLetters(self.create_target(&name).await))
+            }
             Request::LogRanges(partitions) => Ok(Response::LogRanges(
                 super::share::offsets::local_ranges(self, &partitions),
             )),

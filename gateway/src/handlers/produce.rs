@@ -37,6 +37,7 @@ use self::responses::{appended, failed, rejected};
 use crate::broker::txns::{self, Precheck, TxnBatch, Verification, VerifyRequest};
 use crate::broker::{Broker, HostedTopic};
 use crate::handlers::error_code;
+use crate::handlers::shared::offsets_topic;
 use crate::partition::validate::{self, ValidateError};
 use crate::partition::{AppendError, AppendInfo, AppendTicket, Partition, TxnStart};
 use crate::protocol::api::{AnyResponse, CloseReason, RequestContext, Staged};
@@ -317,10 +318,9 @@ fn find_topics(
     let by_id = context.version >= 13;
     let find = |topic: &TopicProduceData| {
         if by_id {
-            let hosted_topic = broker.topic_by_id(topic.topic_id);
-            hosted_topic.ok_or(ResponseError::UnknownTopicId)
+            offsets_topic::to_change_by_id(broker, topic.topic_id)
         } else {
-            broker.find_topic(&topic.name).map_err(error_code::no_topic)
+            offsets_topic::to_change(broker, &topic.name)
         }
     };
     let writable = |hosted_topic: Arc<HostedTopic>| {

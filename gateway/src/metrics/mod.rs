@@ -80,6 +80,7 @@ pub struct Metrics {
     /// Storage health.
     pub condition: StorageGauges,
     pub(crate) store_impaired: Gauge,
+    pub(crate) dead_letters: Gauge,
     pub(crate) failing_checks: Family<[Label; 1], Gauge>,
     pub(crate) moves: MoveGauges,
     journal: Option<JournalMetrics>,
@@ -314,6 +315,12 @@ impl Metrics {
                 r.register("check_failing", help, family.clone());
                 family
             },
+            dead_letters: gauge(
+                r,
+                "share_dead_letters_pending",
+                "Dead letters that are not yet written",
+                None,
+            ),
             store_impaired: gauge(
                 r,
                 "store_access_impaired",

@@ -53,18 +53,25 @@ impl Partition {
             validate::batch_within(batch, &rules, recompress, now_ms, &mut { DECOMPRESSED_MAX })
         };
         let fallback = validate.clone();
+        self.on_thread(validate).await.unwrap_or_else(fallback)
+    }
+
+    /// Runs work that decompresses on a blocking thread; `None` if none could be started.
+    pub(crate) async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
         // `unpacking` limits concurrent decompression across all partitions.
         let permit = Arc::clone(&self.deps.unpacking).acquire_owned().await;
-        let (sender, verdict) = oneshot::channel();
+        let (sender, outcome) = oneshot::channel();
         let task = Box::pin(async move {
-            let verdict = validate();
+            let outcome = work();
             drop(permit);
             // The request may have been dropped.
-            sender.send(verdict).unwrap_or_default();
+            sender.send(outcome).unwrap_or_default();
         });
         self.deps.env.runtime.spawn_job("validate", task);
-        // The sender is dropped if no thread could be started.
-        verdict.await.unwrap_or_else(|_| fallback())
+        outcome.await.ok()
     }
 }
 

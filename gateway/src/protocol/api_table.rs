@@ -164,7 +164,7 @@ macro_rules! api_list {
                 "Reports the controller as the only voter.";
             UpdateFeatures, 57, 0..=2, 0,
                 kp::UpdateFeaturesRequest, kp::UpdateFeaturesResponse,
-                "Supports `transaction.version` 0 to 2, and `group.version` and `share.version` 0 \
+                "Supports `transaction.version` and `share.version` 0 to 2, and `group.version` 0 \
                  to 1. Changes are durable and in effect before the response.";
             DescribeCluster, 60, 0..=2, 0,
                 kp::DescribeClusterRequest, kp::DescribeClusterResponse,

@@ -8,7 +8,7 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const TRANSACTION_VERSION_MAX: i16 = 2;
 /// Level 1 enables the consumer group protocol (KIP-848).
 pub(crate) const GROUP_VERSION: &str = "group.version";
-/// Level 1 enables share groups (KIP-932).
+/// Level 1 enables share groups (KIP-932), and level 2 their dead letters (KIP-1191).
 pub(crate) const SHARE_VERSION: &str = "share.version";
 
 /// One feature (KIP-584).
@@ -36,7 +36,7 @@ pub struct Features {
 impl Features {
     /// The features of this build, at the levels that the cluster has finalized.
     pub fn of(finalized: &FinalizedFeatures) -> Self {
-        Self::limited(finalized, 1, 1)
+        Self::limited(finalized, 1, 2)
     }
 
     /// Like `of`, for a broker that limits `group.version` and `share.version`.
@@ -91,7 +91,7 @@ mod tests {
             let levels: Vec<_> = levels.map(|row| (row.name, row.finalized)).collect();
             let expected = [
                 ("group.version", 1),
-                ("share.version", 1),
+                ("share.version", 2),
                 ("transaction.version", known),
             ];
             assert_eq!((levels, features.epoch), (expected.to_vec(), 5));

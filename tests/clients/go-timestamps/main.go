@@ -2,6 +2,8 @@
 // newest time of the records into the batch header.
 //
 // Usage: go-timestamps kafka-go|sarama BROKER TOPIC CODEC TIME_MS...
+//
+// With the arguments "offsets BROKERS" it follows the committed offsets instead; see offsets.go.
 package main
 
 import (
@@ -57,6 +59,9 @@ func withSarama(broker, topic, codec string, times []time.Time) error {
 }
 
 func main() {
+	if len(os.Args) == 3 && os.Args[1] == "offsets" {
+		followOffsets(os.Args[2])
+	}
 	if len(os.Args) < 6 {
 		log.Fatal("usage: go-timestamps kafka-go|sarama BROKER TOPIC CODEC TIME_MS...")
 	}

@@ -69,6 +69,7 @@ final class FencepostCluster implements ClusterInstance {
         settings.put("log.dirs", data.getAbsolutePath());
         settings.put("cluster.id", clusterId);
         settings.put("listener.security.protocol.map", clientListener().value() + ":" + protocol);
+        settings.put("offsets.topic.enable", "true");
         // A busy machine must not cause a failover.
         settings.put("broker.session.timeout.ms", "30000");
         if (protocol == SecurityProtocol.SSL) {

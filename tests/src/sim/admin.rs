@@ -177,6 +177,9 @@ async fn observe(
 /// Records a topic from a Metadata response, and checks that it has all its partitions.
 pub(crate) fn record_topic(client: &Client, topic: &MetadataResponseTopic) {
     let name = topic.name.as_ref().map_or("", |name| name.as_str());
+    if name == super::shares::dead_letters::TOPIC {
+        return;
+    }
     client
         .history
         .topic(topic.topic_id, name, topic.partitions.len());

@@ -140,6 +140,8 @@ pub(crate) struct Plan {
     pub(crate) consumers: u32,
     /// Members of the share group.
     pub(crate) share_members: u32,
+    /// The share group has a dead-letter topic.
+    pub(crate) dead_letters: bool,
     /// Transactional ids.
     pub(crate) txn_ids: u32,
     /// Concurrent clients per transactional ID.
@@ -313,6 +315,7 @@ impl Plan {
         }
         Self {
             share_members: 6,
+            dead_letters: seed % 4 != 3,
             producers: 1,
             batches: 200,
             // Records must keep arriving until the last failure.
@@ -383,6 +386,7 @@ impl Plan {
             members: [0, 0, 2, 3, 5][rng.usize(0..5)],
             consumers: if seed % 3 == 1 { 3 } else { 0 },
             share_members: 0,
+            dead_letters: false,
             // A power cut without fsync may lose only part of a transaction.
             txn_ids: match theme {
                 Theme::OsFlush => 0,

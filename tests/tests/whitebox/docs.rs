@@ -58,16 +58,14 @@ APIs and versions, and [limits.md](limits.md) lists the resource limits.
 See [Security](security.md#what-is-not-supported). |
 | Quotas other than byte rates | They are [stored, but have no effect](quotas.md). |
 | Custom broker-side assignors | Consumer groups have `uniform` and `range`. |
-| Dead-letter topics of share groups | `share.version` is at most 1. |
 | Streams groups | Their APIs are not advertised. \
 Kafka Streams works with the classic group protocol. |
-| Internal topics | `__consumer_offsets`, `__transaction_state`, `__share_group_state` and \
-`__cluster_metadata` do not exist and cannot be created. A client that reads one gets \
-UNKNOWN_TOPIC_OR_PARTITION (3). |
-| Lag monitors that read `__consumer_offsets` | They find no offsets. Use the \
+| Internal topics | `__transaction_state`, `__share_group_state` and `__cluster_metadata` do not \
+exist and cannot be created. A client that reads one gets UNKNOWN_TOPIC_OR_PARTITION (3). |
+| Lag monitors that read `__consumer_offsets` | They need \
+[`offsets.topic.enable`](consumer-groups.md#the-offsets-topic). The \
 [metrics](metrics.md#topics-and-groups) `kafka_consumergroup_lag`, \
-`kafka_consumergroup_current_offset` and `fencepost_group_lag_to_lso`, or a tool that sends \
-OffsetFetch, such as `kafka-consumer-groups`. |
+`kafka_consumergroup_current_offset` and `fencepost_group_lag_to_lso` work without it. |
 | Replication | Fencepost writes one copy of each record, whatever the replication factor. \
 Redundancy must come from the underlying storage. |
 | Message formats v0 and v1 | Batches in these formats get INVALID_RECORD (87). \

@@ -200,6 +200,13 @@ mod planted {
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
+    fn dead_letter_forgotten() {
+        let seeds = scenario::SHARE_SEEDS.take(SHARE_SEEDS);
+        assert_causes(Flaw::DeadLetterForgotten, "has no dead letter", seeds);
+    }
+
+    #[test]
+    #[ignore = "stage simulation: takes minutes"]
     fn share_leader_unconfirmed() {
         // The old leader delivers a finished record, or repeats a delivery count.
         let takeovers = scenario::SHARE_SEEDS.filter(|seed| seed % 5 == 1);

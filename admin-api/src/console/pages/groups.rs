@@ -133,6 +133,12 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
                 ("Lag to last stable offset", &or_dash(summary.lag_to_last_stable)),
                 ("Staging transactions", &number(summary.pending_count)),
             ]))
+            @if let Some(it) = &detail.dead_letters {
+                p.notice.info[it.pending == 0].warn[it.pending > 0] {
+                    "Dead letters go to " code { (it.topic) } ". Pending: " (number(it.pending)) "."
+                    @if it.pending > 0 { " The " a href="/ui" { "overview" } " names any obstacle." }
+                }
+            }
             (committed_offsets(&request, &offsets, is_share))
             div { (uncommitted(&detail, is_share)) }
             @if !is_share { (staged_offsets(&offsets)) }

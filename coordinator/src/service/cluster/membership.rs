@@ -16,7 +16,10 @@ use crate::volume::format::{
 pub const PEER_VERSION: u16 = 1;
 /// The highest version that this broker supports. Later versions only add requests and files, so
 /// the handshake keeps [`PEER_VERSION`], which older brokers require.
-const PEER_VERSION_MAX: u16 = 7;
+pub(super) const PEER_VERSION_MAX: u16 = 8;
+/// Internal: the first version whose brokers write dead letters.
+#[doc(hidden)]
+pub const DEAD_LETTERS_PEER_VERSION: u16 = 8;
 /// The first version whose brokers move partitions between shards.
 pub const MOVES_PEER_VERSION: u16 = 6;
 /// The first version whose brokers read a [`StoreReport`].

@@ -17,11 +17,15 @@ use super::config::HEARTBEAT_INTERVAL;
 use super::context::NodeContext;
 use super::files::Files;
 use super::liveness::{self, ControllerRole, Election, OtherBrokers};
-use super::membership::{self, MOVES_PEER_VERSION, Member, Membership, Roster};
+use super::membership::{
+    self, DEAD_LETTERS_PEER_VERSION, MOVES_PEER_VERSION, Member, Membership, PEER_VERSION,
+    PEER_VERSION_MAX, Roster,
+};
 use super::node_state::{self, NodeState, Writer};
 use super::registration::{self, Heartbeat};
 use super::security::SecurityFollower;
 use super::sharing;
+use crate::machine::group::share::DeadLetterRules;
 use crate::service::metadata::view::ClusterView;
 use crate::volume::format::{self, AssignmentFile, Format, Health, Registration, StoreReport};
 use crate::volume::layout::{self, StateFile};
@@ -30,6 +34,21 @@ use crate::volume::layout::{self, StateFile};
 const POLLS_PER_HEARTBEAT: u32 = 4;
 /// Length of the assignment's prefix that contains its controller epoch and version.
 const PREFIX_LEN: usize = 96;
+
+/// The oldest peer protocol whose brokers can do what the cluster uses.
+fn oldest_peer_version(view: &ClusterView) -> u16 {
+    if view
+        .broker_configs
+        .values()
+        .any(|it| DeadLetterRules::of(it).is_some())
+    {
+        DEAD_LETTERS_PEER_VERSION
+    } else if view.topics.locations().any(|it| it.1.attempts > 0) {
+        MOVES_PEER_VERSION
+    } else {
+        PEER_VERSION
+    }
+}
 
 /// A command to the watcher. Queued refreshes are bounded by the requests that the broker admits.
 #[derive(Debug)]
@@ -202,18 +221,9 @@ impl Watcher {
 
     async fn write_heartbeat(&mut self) {
         let started_at = self.shared.files.clock.monotonic();
-        if self
-            .shared
-            .view
-            .borrow()
-            .topics
-            .locations()
-            .any(|it| it.1.attempts > 0)
-        {
-            // An older broker that resumes from a pause then finds itself incompatible, and exits.
-            self.heartbeat
-                .edit(|own| own.peer_versions.retain(|it| *it >= MOVES_PEER_VERSION));
-        }
+        // An older broker that starts or resumes then finds itself incompatible, and exits.
+        let oldest = oldest_peer_version(&self.shared.view.borrow());
+        (self.heartbeat).edit(|own| own.peer_versions = (oldest..=PEER_VERSION_MAX).collect());
         // In a cluster, also rewrite this broker's registration file if it is missing or corrupt.
         let repair = self.is_clustered();
         let error = self.heartbeat.write(&self.shared.files, repair).await.err();

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store_adapter::ids::LogId;
+use store_adapter::ids::{LogId, OFFSETS_TOPIC_ID};
 use uuid::Uuid;
 
-use super::{CellState, Groups, PendingWrite};
+use super::{CellState, Groups, OFFSETS_TOPIC, PendingWrite};
 use crate::machine::group::classic::{ClassicGroup, Effects};
 use crate::machine::group::consumer::{
     CallContext, ConsumerConfig, ConsumerError, ConsumerGroup, Heartbeat, HeartbeatReply,
@@ -50,7 +50,50 @@ impl Topics for Option<Arc<ClusterView>> {
     }
 }
 
+/// The topics that a consumer group can name, which may include `__consumer_offsets`.
+struct Subscribable {
+    view: Option<Arc<ClusterView>>,
+    has_offsets_topic: bool,
+}
+
+impl Topics for Subscribable {
+    fn revision(&self) -> Revision {
+        self.view.revision()
+    }
+
+    fn find(&self, name: &str) -> Option<(Uuid, u32)> {
+        self.view.find(name).or_else(|| {
+            let view = self
+                .view
+                .as_ref()
+                .filter(|_| self.has_offsets_topic && name == OFFSETS_TOPIC)?;
+            Some((
+                OFFSETS_TOPIC_ID,
+                view.assignment.group_slots.len().try_into().ok()?,
+            ))
+        })
+    }
+
+    fn name(&self, id: Uuid) -> Option<Arc<str>> {
+        let is_offsets = self.has_offsets_topic && id == OFFSETS_TOPIC_ID;
+        self.view
+            .name(id)
+            .or_else(|| is_offsets.then(|| OFFSETS_TOPIC.into()))
+    }
+
+    fn leader_rack(&self, partition: Partition) -> Option<&str> {
+        self.view.leader_rack(partition)
+    }
+}
+
 impl Groups {
+    fn subscribable(&self) -> Subscribable {
+        Subscribable {
+            view: self.shared.routing.cluster(),
+            has_offsets_topic: self.consumer_config().has_offsets_topic,
+        }
+    }
+
     /// The settings of consumer groups.
     pub fn consumer_config(&self) -> &ConsumerConfig {
         &self.shared.consumers
@@ -116,7 +159,7 @@ impl Groups {
         &self,
         partitions: impl IntoIterator<Item = Partition>,
     ) -> BTreeMap<Arc<str>, Vec<i32>> {
-        by_name(partitions, &self.shared.routing.cluster())
+        by_name(partitions, &self.subscribable())
     }
 
     /// Checks that a member may fetch offsets. Only consumer groups validate this.
@@ -138,11 +181,11 @@ impl Groups {
         now: Now,
         decide: impl FnOnce(&mut CellState, &mut CallContext<'_>) -> R,
     ) -> (R, Effects) {
-        let (view, config) = (self.shared.routing.cluster(), self.consumer_config());
-        let mut ctx = CallContext::new(config, &view, now);
+        let (topics, config) = (self.subscribable(), self.consumer_config());
+        let mut ctx = CallContext::new(config, &topics, now);
         // The bytes left in the memory budget that the members of all groups share.
         ctx.budget_left = self.member_budget_left();
-        if let Some(group_configs) = configs_of(view.as_deref(), group) {
+        if let Some(group_configs) = configs_of(topics.view.as_deref(), group) {
             ctx.timing = config.timing_of(group_configs);
         }
         let reply = decide(state, &mut ctx);

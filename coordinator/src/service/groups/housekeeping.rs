@@ -49,6 +49,7 @@ impl Housekeeper {
             if next_check <= now {
                 next_check = now + interval;
                 self.check_retention();
+                (self.groups.shared.views).drop_idle(self.groups.now().mono_ms);
             }
             let wait = next_retry
                 .map_or(next_check, |at| at.min(next_check))

@@ -17,6 +17,7 @@ mod members;
 mod offset_service;
 mod offset_state;
 mod offsets;
+mod offsets_topic;
 mod routing;
 mod shares;
 mod slots;
@@ -43,6 +44,8 @@ pub use self::inspect::ListedGroup;
 pub use self::offset_service::Offsets;
 pub use self::offset_state::{OffsetState, PendingWrite};
 pub use self::offsets::{FetchedOffset, FetchedTopic, OffsetCommit, OffsetConfig, TopicPartitions};
+#[doc(hidden)]
+pub use self::offsets_topic::OFFSETS_TOPIC;
 pub use self::routing::{GroupRouting, Route};
 use self::slots::Slots;
 pub use self::writers::OffsetCounters;
@@ -122,6 +125,8 @@ struct Shared {
     slots: Slots,
     /// Groups whose files are to be read or written.
     writes: Arc<WriteQueue>,
+    /// The partitions of `__consumer_offsets`.
+    views: offsets_topic::Views,
 }
 
 impl Drop for Shared {
@@ -158,6 +163,7 @@ impl Groups {
             issued_ids: IssuedIds::default(),
             slots: Slots::default(),
             writes: Arc::new(WriteQueue::new()),
+            views: offsets_topic::Views::default(),
         });
         let task = deadlines::run(env.clone(), Arc::downgrade(&shared), wake);
         drop(env.runtime.spawn("group-deadlines", Box::pin(task)));

@@ -126,6 +126,12 @@ impl Offsets {
         let Route::Here { slot, .. } = groups.route(group) else {
             return None;
         };
-        Some((slot, groups.shared.slots.epoch(slot)?))
+        Some((slot, self.slot_epoch(slot)?))
+    }
+
+    /// Internal: the epoch at which this broker took a slot over, if it still owns it.
+    #[doc(hidden)]
+    pub fn slot_epoch(&self, slot: u32) -> Option<OwnerEpoch> {
+        self.shared.groups.shared.slots.epoch(slot)
     }
 }

@@ -247,7 +247,7 @@ impl Offsets {
     ) -> impl Future<Output = Result<(), GroupError>> + Send + use<> {
         let deleted = self.shared.groups.with_cell(group, false, |state, _| {
             state.classic.can_delete()?;
-            state.check_no_share_members()?;
+            self.shared.groups.check_share_is_idle(group, state)?;
             state.offsets.check_ready()?;
             if state.is_missing() {
                 return Err(GroupError::GroupIdNotFound);

@@ -2,16 +2,16 @@
 //! table of its file, so a failed write undoes a change. Each result comes with a [`PendingWrite`],
 //! and may be used only once that is durable (INV-G4).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::consumers::configs_of;
+use super::consumers::{GROUP_CONFIGS_PREFIX, configs_of};
 use super::{CellState, Groups, PendingWrite};
 use crate::machine::group::consumer::{ConsumerError, Heartbeat, HeartbeatReply, Partition};
 use crate::machine::group::offsets::OffsetTable;
-use crate::machine::group::share::{Rules, ShareGroup, Update, Updated};
+use crate::machine::group::share::{DeadLetterRules, Rules, ShareGroup, Update, Updated};
 use crate::machine::group::{GroupError, Now};
 
 /// The removal of a member is repeated at this interval until it is durable.
@@ -23,9 +23,57 @@ impl Groups {
     /// The settings in effect for a share group, which need not exist.
     pub fn share_rules(&self, group: &str) -> Rules {
         let view = self.shared.routing.cluster();
-        self.consumer_config()
-            .share
-            .rules(configs_of(view.as_deref(), group))
+        let config = &self.consumer_config().share;
+        let mut rules = config.rules(configs_of(view.as_deref(), group));
+        let level = view
+            .as_ref()
+            .and_then(|it| it.features.levels.get("share.version"));
+        rules.has_dead_letters &=
+            config.version_max.min(*level.unwrap_or(&i16::MAX)) >= DeadLetterRules::LEVEL;
+        rules
+    }
+
+    /// Internal: where a group's dead letters go.
+    #[doc(hidden)]
+    pub fn dead_letter_rules(&self, group: &str) -> Option<DeadLetterRules> {
+        DeadLetterRules::of(configs_of(self.shared.routing.cluster().as_deref(), group)?)
+    }
+
+    /// Internal: this broker's groups that have a dead-letter topic, with the partitions on which
+    /// dead letters are pending.
+    #[doc(hidden)]
+    pub fn groups_with_dead_letters(&self) -> BTreeMap<Arc<str>, Vec<Partition>> {
+        let view = self.shared.routing.cluster();
+        let configs = view.iter().flat_map(|it| it.broker_configs.iter());
+        let configs = configs.filter(|it| DeadLetterRules::of(it.1).is_some());
+        let pending = configs.filter_map(|(name, _)| {
+            let group = name.strip_prefix(GROUP_CONFIGS_PREFIX)?;
+            let share = self.share_group(group).ok()??;
+            let pending = share.started().filter(|it| it.1.dead_letters() > 0);
+            Some((group.into(), pending.map(|it| it.0).collect()))
+        });
+        pending.collect()
+    }
+
+    /// Checks that a share group's progress may be dropped. Pending dead letters are usually
+    /// written within moments, so that error is retriable.
+    pub(super) fn check_share_is_idle(
+        &self,
+        group: &str,
+        state: &CellState,
+    ) -> Result<(), GroupError> {
+        let Some(share) = state.share() else {
+            return Ok(());
+        };
+        if !share.members.is_empty() {
+            return Err(GroupError::NonEmptyGroup);
+        }
+        if share.started().any(|it| it.1.dead_letters() > 0)
+            && self.dead_letter_rules(group).is_some()
+        {
+            return Err(GroupError::CoordinatorLoading);
+        }
+        Ok(())
     }
 
     /// The durable state of a share group. `None` for a missing group or another type.
@@ -91,7 +139,7 @@ impl Groups {
     /// Sets the start offsets of an empty share group, which it creates if it is missing.
     pub fn reset_share(&self, group: &str, offsets: &[(Partition, i64)]) -> Prepared<()> {
         self.change_share(group, true, |share, state, _| {
-            state.check_no_share_members()?;
+            self.check_share_is_idle(group, state)?;
             for (partition, offset) in offsets {
                 share.reset(*partition, *offset);
                 if let Some(count) = self.partition_count(partition.0) {
@@ -105,7 +153,7 @@ impl Groups {
     /// Deletes an empty share group's offsets on some topics, and returns those that it had.
     pub fn forget_share(&self, group: &str, topics: &BTreeSet<Uuid>) -> Prepared<Vec<Uuid>> {
         self.change_share(group, false, |share, state, _| {
-            state.check_no_share_members()?;
+            self.check_share_is_idle(group, state)?;
             Ok(share.forget(|it| topics.contains(&it)))
         })
     }
@@ -156,11 +204,6 @@ impl CellState {
         (!self.is_share())
             .then_some(())
             .ok_or(GroupError::GroupIdNotFound)
-    }
-
-    pub(super) fn check_no_share_members(&self) -> Result<(), GroupError> {
-        let is_empty = self.share().is_none_or(|it| it.members.is_empty());
-        is_empty.then_some(()).ok_or(GroupError::NonEmptyGroup)
     }
 
     /// Prepares a change that no request waits for. The caller repeats it if it fails.

@@ -265,6 +265,7 @@ impl Writer {
         let mut state = cell.lock();
         let io_outcome = match outcome {
             Ok(()) => {
+                (self.groups.shared.views).on_written(slot, cell.id(), &snapshot.table);
                 state.offsets.on_written(snapshot);
                 state.plan_removal();
                 IoOutcome::Finished

@@ -27,9 +27,7 @@ pub enum NameError {
     #[error("topic name {0:?} may contain only ASCII letters, digits, '.', '_' and '-'")]
     IllegalCharacter(String),
     /// It is the name of a Kafka internal topic.
-    #[error(
-        "topic name {0:?} is reserved for a Kafka internal topic, which Fencepost does not have"
-    )]
+    #[error("topic name {0:?} is reserved for a Kafka internal topic")]
     Reserved(String),
 }
 

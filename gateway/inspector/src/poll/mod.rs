@@ -78,7 +78,8 @@ impl Poller {
     }
 
     async fn read(&mut self, previous: &Snapshot, at_ms: i64) -> Result<Snapshot, ClientError> {
-        let cluster = Arc::new(Cluster::load(&mut self.bootstrap, None, false).await?);
+        let cluster = Cluster::load(&mut self.bootstrap, None, false).await?;
+        let cluster = Arc::new(cluster.without_offsets_view());
         self.bootstrap.add_bootstrap(cluster.brokers.values());
         let poll = Poll {
             brokers: &self.brokers,

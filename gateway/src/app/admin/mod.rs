@@ -262,6 +262,8 @@ impl Views for Health {
         checks.extend(problem.map(|reason| Check::degraded("racks", Some(reason))));
         let problem = self.deps.broker.move_problem();
         checks.extend(problem.map(|reason| Check::degraded("moves", Some(reason))));
+        let (_, problem) = self.deps.broker.pending_dead_letters();
+        checks.extend(problem.map(|reason| Check::degraded("dead-letters", Some(reason))));
         checks
     }
 
@@ -284,6 +286,9 @@ impl Views for Health {
         let moves = self.deps.broker.count_moves();
         metrics.moves.all.set(gauge(moves.all));
         metrics.moves.blocked.set(gauge(moves.blocked));
+        metrics
+            .dead_letters
+            .set(self.deps.broker.pending_dead_letters().0);
         metrics.failing_checks.clear();
         for check in self.checks() {
             let is_failing = check.failed.is_some() || check.degraded.is_some();

@@ -15,6 +15,8 @@ use coordinator::service::txns::PendingMarkerReport;
 use serde::{Deserialize, Serialize};
 use store_adapter::ids::{LogId, ProducerId};
 
+use crate::config::keys::ranges::DEAD_LETTER_PREFIX;
+
 /// A request to another broker.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -47,6 +49,17 @@ pub(crate) enum Request {
     Sizes,
     /// From version 6: queries the copies that the receiver makes.
     Progress,
+    /// From version 8: a share group's coordinator has pending dead letters on these partitions.
+    DeadLettersPending(Arc<str>, Vec<Partition>),
+    /// From version 8: for the leader of a partition of a dead-letter topic.
+    AppendDeadLetters {
+        topic: String,
+        partition: usize,
+        /// In base64.
+        batch: String,
+    },
+    /// From version 8: for the controller.
+    CreateDeadLetterTopic(String),
 }
 
 /// The transaction that a request is about.
@@ -122,4 +135,22 @@ pub(crate) enum Response {
     Loads(Vec<(LogId, Load)>),
     Sizes(Vec<(LogId, u64)>),
     Progress(Vec<(LogId, Progress)>),
+    DeadLetters(Result<(), Obstacle>),
+}
+
+pub(crate) const OPT_IN: &str = "errors.deadletterqueue.group.enable";
+
+/// Why dead letters cannot be written now.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub(crate) enum Obstacle {
+    #[error("it does not exist")]
+    Missing,
+    #[error("its name does not start with {0:?} ({DEAD_LETTER_PREFIX})")]
+    Prefix(String),
+    #[error("it does not have {OPT_IN}=true")]
+    NotEnabled,
+    #[error("it is a mirror")]
+    Mirror,
+    #[error("{0}")]
+    Failed(String),
 }

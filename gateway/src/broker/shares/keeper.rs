@@ -10,7 +10,7 @@ use coordinator::machine::group::share::{Rules, Update, Updated, Window};
 use coordinator::service::groups::Route;
 use tokio::sync::oneshot;
 
-use super::{Broker, Group, Key, ShareError};
+use super::{Broker, Group, Key, ShareError, courier};
 use crate::broker::link::message::{Request, Response};
 
 /// No lock is shorter, so the keeper sees each one before it expires.
@@ -61,7 +61,7 @@ pub(super) fn start(broker: &Arc<Broker>, id: &Arc<str>) -> Group {
 
 impl Keeper {
     /// Returns `None` once it has removed the group.
-    async fn run_once(&mut self, broker: &Broker) -> Option<()> {
+    async fn run_once(&mut self, broker: &Arc<Broker>) -> Option<()> {
         let id = &self.id.clone();
         let (rules, now_ms) = (broker.groups.share_rules(id), broker.groups.now().mono_ms);
         let (updates, waiters) =
@@ -88,7 +88,12 @@ impl Keeper {
                 waiter.send(outcome).unwrap_or_default();
             }
         }
-        if group.partitions.is_empty() {
+        if !group.has_courier && group.dead_letters() > 0 {
+            group.has_courier = true;
+            let task = Box::pin(courier::run(Arc::downgrade(broker), id.clone()));
+            drop(broker.env.runtime.spawn("share-courier", task));
+        }
+        if group.partitions.is_empty() && !group.has_courier {
             groups.remove(id);
             return None;
         }
@@ -137,7 +142,11 @@ impl Keeper {
                     Some(progress) => Update::Save(*token, self.seq, progress.into()),
                     None if it.log.is_closed() => return false,
                     None if checks_all || !it.waiters.is_empty() => Update::Check(*token),
-                    None => return now_ms < it.used_ms + IDLE_MS || window.next_expiry().is_some(),
+                    None => {
+                        return now_ms < it.used_ms + IDLE_MS
+                            || window.next_expiry().is_some()
+                            || window.dead_letters().next().is_some();
+                    }
                 },
             };
             planned.push(((*key, update), std::mem::take(&mut it.waiters)));

@@ -1,8 +1,12 @@
 //! The partition leader's side of share groups: sessions, and a [`Window`] of locks for each group
-//! and partition in use. One task per group (`keeper`) has the coordinator store the windows.
+//! and partition in use. One task per group (`keeper`) has the coordinator store the windows,
+//! and another (`courier`) writes its dead letters.
 
 mod acquire;
+mod courier;
 mod keeper;
+mod letters;
+mod target;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,6 +51,9 @@ struct Group {
     wake_keeper: Arc<Notify>,
     /// Wakes fetches, because records may have become available.
     changed: watch::Sender<()>,
+    has_courier: bool,
+    /// Why its dead letters are not written.
+    problem: Option<String>,
 }
 
 #[derive(Debug)]
@@ -187,10 +194,26 @@ impl Session {
         self.with_group(|group| group.partitions.get(&key).map(is_open)) == Some(true)
     }
 
-    /// Opens the group's window on a log, or checks that no reset has invalidated it.
-    pub(crate) async fn open(&self, key: Key, log: &Arc<Partition>) -> Result<Stored, ReadError> {
-        let (now, visible) = (self.broker.groups.now(), log.visible());
-        let proposed_start = match self.rules.offset_reset {
+    /// Subscribes to the changes of the group's windows, if it has any.
+    pub(crate) fn watch(&self) -> Option<watch::Receiver<()>> {
+        self.with_group(|group| Some(group.changed.subscribe()))
+    }
+
+    fn with_group<R>(&self, apply: impl FnOnce(&mut Group) -> Option<R>) -> Option<R> {
+        self.broker.with_share_group(&self.key.0, apply)
+    }
+}
+
+impl Broker {
+    /// Opens a group's window on a log, or checks that no reset has invalidated it.
+    pub(crate) async fn open_window(
+        self: &Arc<Self>,
+        id: &Arc<str>,
+        key: Key,
+        log: &Arc<Partition>,
+    ) -> Result<Stored, ReadError> {
+        let (now, visible) = (self.groups.now(), log.visible());
+        let proposed_start = match self.groups.share_rules(id).offset_reset {
             OffsetReset::Earliest => visible.log_start,
             OffsetReset::ByDuration(age_ms) => {
                 let since_ms = now.wall_ms.saturating_sub(age_ms).max(0);
@@ -205,10 +228,10 @@ impl Session {
             }
             _ => visible.high_watermark,
         };
-        let groups = &mut self.broker.shares.lock().groups;
+        let groups = &mut self.shares.lock().groups;
         let group = groups
-            .entry(self.key.0.clone())
-            .or_insert_with(|| keeper::start(&self.broker, &self.key.0));
+            .entry(id.clone())
+            .or_insert_with(|| keeper::start(self, id));
         group
             .partitions
             .entry(key)
@@ -224,17 +247,14 @@ impl Session {
         Ok(group.next_update(key))
     }
 
-    /// Subscribes to the changes of the group's windows, if it has any.
-    pub(crate) fn watch(&self) -> Option<watch::Receiver<()>> {
-        self.with_group(|group| Some(group.changed.subscribe()))
+    fn with_share_group<R>(
+        &self,
+        id: &str,
+        apply: impl FnOnce(&mut Group) -> Option<R>,
+    ) -> Option<R> {
+        apply(self.shares.lock().groups.get_mut(id)?)
     }
 
-    fn with_group<R>(&self, apply: impl FnOnce(&mut Group) -> Option<R>) -> Option<R> {
-        apply(self.broker.shares.lock().groups.get_mut(&self.key.0)?)
-    }
-}
-
-impl Broker {
     /// Does nothing if a new session has replaced it, and so has taken over its records.
     fn close_ended_session(&self, key: &SessionKey) {
         let (rules, mut shares) = (self.groups.share_rules(&key.0), self.shares.lock());

@@ -36,6 +36,13 @@ pub(super) const KEYS: &[Key] = &[
         "The maximum number of members in a classic group. Further members are rejected.",
     ),
     used(
+        "offsets.topic.enable",
+        Kind::Bool,
+        "false",
+        "Whether clients can read the committed offsets from `__consumer_offsets`, as some lag \
+         monitors do. Give all brokers the same value.",
+    ),
+    used(
         "group.version",
         Kind::Choice(&["0", "1"]),
         "1",

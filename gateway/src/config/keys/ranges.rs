@@ -11,14 +11,8 @@ const DYNAMIC: &[(&str, ConfigType)] = &[
     ("background.threads", ConfigType::Int),
     ("config.providers", ConfigType::List),
     ("cordoned.log.dirs", ConfigType::List),
-    (
-        "errors.deadletterqueue.auto.create.topics.enable",
-        ConfigType::Boolean,
-    ),
-    (
-        "errors.deadletterqueue.topic.name.prefix",
-        ConfigType::String,
-    ),
+    (DEAD_LETTER_CREATE, ConfigType::Boolean),
+    (DEAD_LETTER_PREFIX, ConfigType::String),
     (
         "follower.fetch.last.tiered.offset.enable",
         ConfigType::Boolean,
@@ -88,13 +82,18 @@ const DYNAMIC: &[(&str, ConfigType)] = &[
 pub(crate) const PARTITION_VERIFICATION: &str = "transaction.partition.verification.enable";
 
 /// The keys of [`DYNAMIC`] whose dynamic value takes effect.
-pub(crate) const DYNAMIC_IN_EFFECT: [&str; 5] = [
+pub(crate) const DYNAMIC_IN_EFFECT: [&str; 7] = [
+    DEAD_LETTER_CREATE,
+    DEAD_LETTER_PREFIX,
     MOVE_THROTTLE,
     connections::TOTAL,
     connections::PER_IP,
     connections::OVERRIDES,
     PARTITION_VERIFICATION,
 ];
+
+pub(crate) const DEAD_LETTER_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+pub(crate) const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
 /// Limits the bytes per second that a broker copies for moves.
 pub(crate) const MOVE_THROTTLE: &str = "leader.replication.throttled.rate";

@@ -1,5 +1,6 @@
 //! The broker configs for share groups.
 
+use super::ranges::{DEAD_LETTER_CREATE, DEAD_LETTER_PREFIX};
 use super::{COUNT, Key, Kind, used};
 
 const fn between(min: i64, max: i64) -> Kind {
@@ -22,9 +23,14 @@ macro_rules! keys {
 
 /// The keys, in the order of the docs.
 pub(super) const KEYS: &[Key] = keys! {
-    used("share.version", Kind::Choice(&["0", "1"]), "1",
-        "With 0, this broker rejects the requests of share groups (KIP-932). To turn them off for \
-         a running cluster, set the feature of the same name to 0 with UpdateFeatures."),
+    used("share.version", Kind::Choice(&["0", "1", "2"]), "2",
+        "With 0, this broker rejects the requests of share groups (KIP-932), and with 1 it makes \
+         no dead letters (KIP-1191). For a running cluster, set the feature of the same name with \
+         UpdateFeatures."),
+    used(DEAD_LETTER_PREFIX, Kind::Text, "dlq.",
+        "The prefix that the name of a share group's dead-letter topic must have."),
+    used(DEAD_LETTER_CREATE, Kind::Bool, "false",
+        "Whether a missing dead-letter topic is created when it is needed."),
     used("group.share.max.size", COUNT, "200", "The maximum number of members in a share group."),
     used("group.share.max.share.sessions", COUNT, "2000",
         "The maximum number of share group members that fetch from this broker.");

@@ -131,7 +131,8 @@ keys! {
     "delete.retention.ms" Long "86400000" Some("log.cleaner.delete.retention.ms"),
         Use::Rules(setters::delete_retention_ms),
         "How long a tombstone is kept after compaction has removed the older records for its key.";
-    "errors.deadletterqueue.group.enable" Boolean "false" None, NO_EFFECT,
+    "errors.deadletterqueue.group.enable" Boolean "false" None,
+        Use::Rules(|_, value| ranges::check("", ConfigType::Boolean, value)),
         "Whether share groups may use the topic as a dead-letter topic.";
     "file.delete.delay.ms" Long "60000" Some("log.segment.delete.delay.ms"), NO_EFFECT,
         "Delay before an obsolete file is deleted.";

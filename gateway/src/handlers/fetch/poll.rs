@@ -193,7 +193,7 @@ async fn wait_for_bytes(watches: Vec<Watch>, missing: usize, isolation: Isolatio
     }
 }
 
-async fn preempted(preemptible: Option<&RequestMemory>) {
+pub(super) async fn preempted(preemptible: Option<&RequestMemory>) {
     match preemptible {
         Some(preemptible) => preemptible.wait_for_contention().await,
         None => std::future::pending().await,

@@ -151,7 +151,10 @@ impl<'a> Poll<'a> {
                 if self.unchecked.remove(&it.key) || !session.is_open(it.key, &it.log) {
                     let open = async {
                         it.confirm_leader(session, &mut checks).await?;
-                        session.open(it.key, &it.log).await
+                        session
+                            .broker
+                            .open_window(&session.key.0, it.key, &it.log)
+                            .await
                     };
                     match open.await {
                         Ok(stored) => opening.push((it.key, stored)),

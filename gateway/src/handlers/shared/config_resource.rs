@@ -10,6 +10,7 @@ use crate::broker::{Broker, TopicError};
 use crate::config::topic_config::keys::{self, TopicKey};
 use crate::config::topic_config::{self, ConfigOp};
 use crate::handlers::error_code;
+use crate::handlers::shared::offsets_topic;
 
 /// The resource type of a topic.
 pub(crate) const TOPIC: i8 = 2;
@@ -167,6 +168,12 @@ async fn alter_topic(
             ResponseError::InvalidRequest,
             "The topic name must not be empty. To change topic defaults, alter the broker's \
              configs.",
+        ));
+    }
+    if broker.is_offsets_topic(name) {
+        return Err(Rejection::new(
+            ResponseError::InvalidTopicException,
+            offsets_topic::READ_ONLY,
         ));
     }
     if !broker.valid_topic_name(name) {

@@ -6,5 +6,6 @@ pub(crate) mod failed;
 pub(super) mod leadership;
 pub(super) mod mirror;
 pub(super) mod new_offsets;
+pub(super) mod offsets_topic;
 pub(super) mod operations;
 pub(super) mod txn_request;

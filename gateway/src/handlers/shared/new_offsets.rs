@@ -7,7 +7,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
 
-use crate::broker::{Broker, HostedTopic};
+use crate::broker::Broker;
 use crate::handlers::shared_text;
 
 /// One offset as a client sends it.
@@ -33,14 +33,14 @@ pub(crate) fn validate<'a, P: Iterator<Item = RequestedOffset<'a>>>(
     let metadata_max = broker.config().groups.offsets.metadata_max_bytes;
     let mut outcomes = Vec::new();
     for (topic, requested) in topics {
-        let hosted_topic = broker.topic_by_name(topic);
+        let listed = broker.listed_topic(topic).ok();
         let name: Arc<str> = shared_text(topic);
         let mut partitions = Vec::new();
         for requested in requested {
-            let exists = |hosted_topic: &&Arc<HostedTopic>| {
-                hosted_topic.partition(requested.partition).is_some()
-            };
-            let code = match hosted_topic.as_ref().filter(exists) {
+            let code = match listed
+                .as_ref()
+                .filter(|it| it.has_partition(requested.partition))
+            {
                 None => Some(ResponseError::UnknownTopicOrPartition),
                 Some(_)
                     if requested
@@ -49,10 +49,10 @@ pub(crate) fn validate<'a, P: Iterator<Item = RequestedOffset<'a>>>(
                 {
                     Some(ResponseError::OffsetMetadataTooLarge)
                 }
-                Some(hosted_topic) => {
+                Some(listed) => {
                     offsets.push(NewOffset {
                         topic: Arc::clone(&name),
-                        topic_id: hosted_topic.id,
+                        topic_id: listed.id(),
                         partition: requested.partition,
                         offset: requested.offset,
                         leader_epoch: Some(requested.leader_epoch).filter(|epoch| *epoch >= 0),

@@ -16,8 +16,8 @@ const DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
 /// An unknown ID is rejected here: its topic could appear before the handler runs, unauthorized.
 fn name_of(c: &Check<'_>, id: Uuid) -> Result<TopicName, ResponseError> {
-    let topic = c.broker.topic_by_id(id);
-    let name = topic.map(|it| it.name.clone().into());
+    let topic = c.broker.listed_topic_by_id(id);
+    let name = topic.map(|it| it.name().into());
     name.ok_or(ResponseError::UnknownTopicId)
 }
 

@@ -11,6 +11,7 @@ mod groups;
 mod inspect;
 mod migration;
 mod nfs;
+mod offsets_topic;
 mod pipes;
 mod quickstart;
 mod racks;

@@ -179,6 +179,11 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
          client acknowledges it as a gap.",
     ),
     (
+        "dead-letters-wait",
+        "If a dead letter cannot be written, the share group keeps it and tries again, and pauses \
+         once too many are pending. Kafka drops it after five attempts.",
+    ),
+    (
         "share-start-offset",
         "DescribeShareGroupOffsets returns the start offset after the last acknowledgement. Kafka \
          returns the one before it.",

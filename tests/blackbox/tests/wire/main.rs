@@ -42,6 +42,7 @@ mod malformed;
 mod migration;
 mod names;
 mod offsets;
+mod offsets_topic;
 mod opened;
 mod order;
 mod parked;

@@ -23,6 +23,7 @@ impl Director {
             ledger: self.cluster.shares.clone(),
             txns: self.cluster.txns.clone(),
             targets: targets.collect(),
+            has_dead_letters: self.cluster.plan.dead_letters,
         })
     }
 

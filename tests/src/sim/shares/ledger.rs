@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::DELIVERY_LIMIT;
+use super::dead_letters::Letters;
 use crate::sim::check::{Failure, Log};
 use crate::sim::history::TopicPartition;
 
@@ -97,6 +98,32 @@ impl ShareLedger {
                 _ => {}
             }
         }
+    }
+
+    /// A record that was rejected, or released for the last time, has a dead letter (INV-G5). One
+    /// that was accepted has none.
+    pub(super) fn compare_letters(&self, letters: &Letters) -> Result<(), Failure> {
+        for (key, record) in &self.records {
+            let is_due = record
+                .confirmed
+                .iter()
+                .find_map(|(_, held)| match held.ack {
+                    Ack::Accept => Some(false),
+                    Ack::Reject => Some(true),
+                    Ack::Release if held.count == DELIVERY_LIMIT => Some(true),
+                    _ => None,
+                });
+            match (is_due, letters.contains(key)) {
+                (Some(true), false) => {
+                    return Err(format!("{key:?} has no dead letter: {record:?}"));
+                }
+                (Some(false), true) => {
+                    return Err(format!("{key:?} was accepted and is a dead letter"));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn reset(&mut self) {

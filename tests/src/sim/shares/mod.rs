@@ -1,4 +1,4 @@
-//! A share group that reads every main topic with read_committed, and the checks of INV-G4.
+//! A share group that reads every main topic with read_committed, and the checks of INV-G4 and G5.
 //! `ledger` validates each delivery. At the end, the group must drain without skipping a record.
 #![allow(clippy::default_trait_access, reason = "the types have long paths")]
 
@@ -13,6 +13,7 @@ macro_rules! call {
     }};
 }
 
+pub(super) mod dead_letters;
 mod ledger;
 mod member;
 
@@ -53,18 +54,27 @@ pub(crate) struct ShareGroup {
     pub(crate) ledger: Arc<Mutex<ShareLedger>>,
     pub(crate) txns: Arc<TxnLedger>,
     pub(crate) targets: Vec<Target>,
+    pub(crate) has_dead_letters: bool,
 }
 
 impl ShareGroup {
     /// Sets the group's configs. This must precede the creation of its topics, so that no leader
     /// knows a topic without them.
     pub(crate) async fn configure(&self) -> Result<(), Failure> {
+        let mut topic = "";
+        if self.has_dead_letters {
+            self.retry("create the topic of", || self.create_dead_letter_topic())
+                .await?;
+            topic = dead_letters::TOPIC;
+        }
         let mut request = IncrementalAlterConfigsRequest::default();
         let resource = request.resources.push_mut(Default::default());
         (resource.resource_type, resource.resource_name) = (GROUP_RESOURCE, GROUP);
         for (name, value) in [
             ("share.auto.offset.reset", "earliest"),
             ("share.isolation.level", "read_committed"),
+            ("errors.deadletterqueue.topic.name", topic),
+            ("errors.deadletterqueue.copy.record.enable", "true"),
         ] {
             let config = resource.configs.push_mut(Default::default());
             (config.name, config.value) = (name.into(), Some(value.into()));
@@ -102,6 +112,12 @@ impl ShareGroup {
     /// The final checks, without faults. After a reset, every record must be delivered again.
     pub(crate) async fn check(&self) -> Result<(), Failure> {
         self.drain_and_compare().await?;
+        if self.has_dead_letters {
+            let letters = self.read_dead_letters().await;
+            self.ledger
+                .lock()
+                .compare_letters(&letters.ok_or("failed to read the dead letters")?)?;
+        }
         self.retry("reset", || self.reset()).await?;
         self.ledger.lock().reset();
         self.drain_and_compare().await

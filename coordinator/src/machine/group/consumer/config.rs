@@ -26,6 +26,8 @@ pub struct ConsumerConfig {
     pub regex_refresh_ms: u64,
     /// The settings of share groups.
     pub share: ShareConfig,
+    /// `offsets.topic.enable`.
+    pub has_offsets_topic: bool,
 }
 
 impl Default for ConsumerConfig {
@@ -40,6 +42,7 @@ impl Default for ConsumerConfig {
             may_downgrade: true,
             regex_refresh_ms: 600_000,
             share: ShareConfig::default(),
+            has_offsets_topic: false,
         }
     }
 }

@@ -9,6 +9,7 @@
 //! outcome, no change is accepted until the file has been read and rewritten. The rewrite is needed
 //! because after one failed fsync, a later successful one does not prove durability.
 
+mod log;
 mod members;
 mod retention;
 mod size;
@@ -24,6 +25,8 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+#[doc(hidden)]
+pub use log::{OffsetLog, OffsetRecord};
 pub use retention::{Membership, Retention};
 pub use size::BYTES_MAX;
 pub(crate) use size::text as json_len;

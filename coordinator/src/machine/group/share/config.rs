@@ -8,6 +8,33 @@ use jiff::{Span, SpanRelativeTo};
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 const ISOLATION: &str = "share.isolation.level";
 const RENEWAL: &str = "share.renew.acknowledge.enable";
+const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
+
+/// Internal: where a group's dead letters go.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadLetterRules {
+    /// The name of the topic.
+    pub topic: String,
+    /// Whether they have the key and value of their record.
+    pub copies_records: bool,
+}
+
+impl DeadLetterRules {
+    /// The group config that names the topic.
+    pub const TOPIC: &str = "errors.deadletterqueue.topic.name";
+    /// The level of `share.version` that they need.
+    pub const LEVEL: i16 = 2;
+
+    /// The rules of a group with these configs, if it has a dead-letter topic.
+    pub fn of(configs: &BTreeMap<String, String>) -> Option<Self> {
+        let topic = configs.get(Self::TOPIC)?.trim();
+        let copies = configs.get(DEAD_LETTER_COPY);
+        (!topic.is_empty()).then(|| Self {
+            topic: topic.to_owned(),
+            copies_records: copies.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")),
+        })
+    }
+}
 
 /// The settings of a broker.
 #[derive(Debug, Clone)]
@@ -32,6 +59,7 @@ pub struct Rules {
     pub(crate) max_size: usize,
     pub(crate) delivery_limit: i16,
     pub(crate) may_renew: bool,
+    pub(crate) has_dead_letters: bool,
     /// How far a window may reach past its start offset.
     pub max_locks: u32,
     /// How long a member holds a record.
@@ -83,7 +111,7 @@ impl Default for ShareConfig {
             ],
             max_size: 200,
             max_sessions: 2_000,
-            version_max: 1,
+            version_max: DeadLetterRules::LEVEL,
         }
     }
 }
@@ -114,11 +142,24 @@ impl ShareConfig {
         (RENEWAL, "true", "true or false"),
     ];
 
-    /// Whether one of [`ShareConfig::CHOICES`] may have this value.
+    /// [`ShareConfig::CHOICES`], and the configs of dead letters.
+    pub fn choices() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+        Self::CHOICES.into_iter().chain([
+            (
+                DeadLetterRules::TOPIC,
+                "",
+                "empty, or a topic name that does not start with __",
+            ),
+            (DEAD_LETTER_COPY, "false", "true or false"),
+        ])
+    }
+
+    /// Whether one of [`ShareConfig::choices`] may have this value.
     pub fn allows(name: &str, value: &str) -> bool {
         match name {
             OFFSET_RESET => OffsetReset::parse(value).is_some(),
             ISOLATION => matches!(value, "read_uncommitted" | "read_committed"),
+            DeadLetterRules::TOPIC => !value.starts_with("__"),
             _ => value.to_lowercase().parse::<bool>().is_ok(),
         }
     }
@@ -139,6 +180,7 @@ impl ShareConfig {
             delivery_limit: deliveries.try_into().unwrap_or(i16::MAX),
             max_locks: locks,
             may_renew: get(RENEWAL).is_none_or(|it| it.eq_ignore_ascii_case("true")),
+            has_dead_letters: get(DeadLetterRules::TOPIC).is_some_and(|it| !it.is_empty()),
             lock_ms,
             read_committed: get(ISOLATION) == Some("read_committed"),
             offset_reset: offset_reset.unwrap_or(OffsetReset::Latest),

@@ -18,3 +18,8 @@ pub use group::{ShareGroup, ShareMember, Update, Updated};
 pub use progress::Progress;
 pub use sessions::{FINAL_EPOCH, SessionError, SessionKey, Sessions};
 pub use window::{AckError, Acknowledgement, Acquired, Claim, Window};
+#[doc(hidden)]
+pub use {
+    config::DeadLetterRules,
+    progress::{Cause, DeadLetters},
+};

@@ -5,10 +5,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::progress::FINISHED;
-use super::{Progress, Rules};
+use super::{Cause, DeadLetters, Progress, Rules};
 
-// Kafka's acknowledgement types. The others are gap (0), accept (1) and reject (3).
+// Kafka's acknowledgement types. The others are gap (0) and accept (1).
 const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
 /// The first and last offset of a range, with one acknowledgement type or one for each offset.
@@ -29,7 +30,7 @@ pub enum AckError {
 /// The state of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct State {
-    /// The deliveries before the current one, or `FINISHED`.
+    /// The deliveries before the current one, `FINISHED`, or a [`Cause::code`].
     deliveries: i16,
     /// The member that holds it, and until when, in monotonic milliseconds.
     lock: Option<(Arc<str>, u64)>,
@@ -42,19 +43,31 @@ impl State {
     }
 
     fn is_available(&self) -> bool {
-        self.lock.is_none() && self.deliveries != FINISHED
+        self.lock.is_none() && self.deliveries > FINISHED
     }
 
     fn is_held_by(&self, member: &str) -> bool {
         self.lock.as_ref().is_some_and(|it| *it.0 == *member)
     }
 
-    /// Returns whether this was its last delivery.
+    /// Returns whether this was its last delivery, and no dead letter shows that.
     fn release(&mut self, rules: &Rules) -> bool {
         let deliveries = self.deliveries.saturating_add(1);
-        let is_spent = deliveries >= rules.delivery_limit;
-        *self = Self::unlocked(if is_spent { FINISHED } else { deliveries });
-        is_spent
+        if deliveries < rules.delivery_limit {
+            *self = Self::unlocked(deliveries);
+        } else {
+            self.give_up(Cause::DeliveryLimit, rules);
+        }
+        self.deliveries == FINISHED
+    }
+
+    fn give_up(&mut self, cause: Cause, rules: &Rules) {
+        let code = cause.code(self.deliveries.saturating_add(1));
+        *self = Self::unlocked(if rules.has_dead_letters {
+            code
+        } else {
+            FINISHED
+        });
     }
 }
 
@@ -178,8 +191,28 @@ impl Window {
         if let Some((range, state)) = spans.find(|it| it.1.is_available()) {
             return Some((range, state.deliveries));
         }
-        let unseen = self.end..self.start().saturating_add(rules.max_locks.into());
-        (from <= self.end && !unseen.is_empty()).then_some((unseen, 0))
+        // Pending dead letters have a limit of their own, so that a few do not hold the group up.
+        let max = i64::from(rules.max_locks);
+        let first = self.states.iter().find(|it| it.1.deliveries > FINISHED);
+        let unseen = self.end..first.map_or(self.end, |it| *it.0).saturating_add(max);
+        let is_paused = || self.dead_letters().map(|it| it.count()).sum::<i64>() >= max;
+        (from <= self.end && !unseen.is_empty() && !is_paused()).then_some((unseen, 0))
+    }
+
+    /// Internal: the records whose dead letters have yet to be written.
+    #[doc(hidden)]
+    pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetters> {
+        (self.spans(0..self.end))
+            .filter_map(|(offsets, it)| DeadLetters::decode(offsets, it.deliveries))
+    }
+
+    /// Internal: finishes records whose dead letters are durable.
+    #[doc(hidden)]
+    pub fn settle(&mut self, written: impl Iterator<Item = Range<i64>>) {
+        for offsets in written {
+            self.archive(offsets, |it| it.deliveries < FINISHED);
+        }
+        self.merge();
     }
 
     /// Locks available records for a claim. `batches` are the offsets of all deliverable batches in
@@ -282,6 +315,7 @@ impl Window {
                 };
                 self.update(at..end, |it| match (run[0], &mut it.lock) {
                     (RENEW, Some(lock)) => lock.1 = deadline,
+                    (REJECT, _) => it.give_up(Cause::Rejected, rules),
                     (RELEASE, _) => gave_up |= it.release(rules),
                     _ => *it = State::unlocked(FINISHED),
                 });
@@ -315,9 +349,9 @@ impl Window {
             .min()
     }
 
-    /// Archives the records that were deleted from the log.
+    /// Archives the records that were deleted from the log, unless they await a dead letter.
     pub fn advance(&mut self, log_start: i64) {
-        self.archive(0..log_start, |_| true);
+        self.archive(0..log_start, |it| it.deliveries > FINISHED);
     }
 
     fn start(&self) -> i64 {

@@ -213,7 +213,7 @@ fn the_last_broker_of_a_rack_is_not_overloaded() {
 fn a_producer_that_follows_the_leaders_of_its_rack_moves_nothing_between_racks() {
     let mut cluster = Cluster::new(&[2, 2, 2], &mut fastrand::Rng::with_seed(1));
     cluster.create(12);
-    let racks = |it: &Cluster| Vec::from_iter(it.owners().iter().map(|it| it.0 / 2));
+    let racks = |it: &Cluster| it.owners().iter().map(|it| it.0 / 2).collect::<Vec<_>>();
     let topic = cluster.topics.iter().last().unwrap().clone();
     let before = racks(&cluster);
     cluster.demand.loads.clear();

@@ -145,28 +145,12 @@ pub(super) const FAILING: &[Cause] = &[
         ],
     },
     Cause {
-        reason: "**Internal topics.** The tests read or list `__consumer_offsets` or \
-                 `__transaction_state`, which [do not exist](differences.md#not-supported).",
+        reason: "**Internal topics.** `__transaction_state` does not exist. `__consumer_offsets` \
+                 [has no members](consumer-groups.md#the-offsets-topic), and cannot be deleted.",
         tests: &[
             (
                 "ConsoleConsumerTest",
-                "testGroupMetadataMessageFormatter testOffsetsMessageFormatter \
-                 testTransactionLogMessageFormatter",
-            ),
-            (
-                "GetOffsetShellTest",
-                "testTopicPartitionsArg testTopicPartitionsArgWithInternalIncluded",
-            ),
-            (
-                "ResetIntegrationTest",
-                "testReprocessingByDurationAfterResetWithoutIntermediateUserTopic \
-                 testReprocessingFromDateTimeAfterResetWithoutIntermediateUserTopic \
-                 testReprocessingFromFileAfterResetWithoutIntermediateUserTopic \
-                 testReprocessingFromScratchAfterResetWithIntermediateInternalTopic \
-                 testReprocessingFromScratchAfterResetWithIntermediateUserTopic \
-                 testReprocessingFromScratchAfterResetWithoutIntermediateUserTopic \
-                 testResetWhenInternalTopicsAreSpecified \
-                 testResetWhenLongSessionTimeoutConfiguredWithForceOption",
+                "testGroupMetadataMessageFormatter testTransactionLogMessageFormatter",
             ),
             ("TopicCommandTest", "testDeleteInternalTopic"),
         ],

@@ -1,9 +1,7 @@
 //! Share groups and group configs in `fencepost group`, `assess`, `mirror` and `verify`.
 
 use blackbox::migration::{Log, expect, expect_text, set_group_config};
-use kafka_protocol::messages::{
-    ApiVersionsRequest, DescribeConfigsRequest, DescribeShareGroupOffsetsRequest,
-};
+use kafka_protocol::messages::{ApiVersionsRequest, DescribeShareGroupOffsetsRequest};
 use serde_json::{Value, json};
 
 use super::proxy::Proxy;
@@ -209,25 +207,31 @@ async fn configs_that_affect_delivery_must_be_equal() {
     expect(0, mirror);
     expect(0, verify);
 
-    let proxy = Proxy::start(from);
-    proxy.rewrite(|_: &DescribeConfigsRequest, response| {
-        for group in response
-            .results
-            .iter_mut()
-            .filter(|it| it.resource_type == 32)
-        {
-            fill!(group; configs[name = "errors.deadletterqueue.topic.name".into(),
-                value = Some("dlq".into()), config_source = 8]);
-        }
-    });
-    let from = &proxy.address;
-    expect_text(1, &format!("assess {from}"), &["dead-letter topics"]);
-    let promote = format!("mirror --promote --quiet-time 0 --from {from} --to {to}");
+    for setting in [
+        "errors.deadletterqueue.topic.name=failed",
+        "errors.deadletterqueue.copy.record.enable=true",
+    ] {
+        set_group_config(from, "s", setting).await;
+    }
+    expect_text(
+        0,
+        &format!("assess {from}"),
+        &["set errors.deadletterqueue.topic.name.prefix"],
+    );
+    expect_text(1, verify, &["failed on LEFT", "true on LEFT"]);
+    expect(0, mirror);
+    expect(0, verify);
+
+    let without = &crate::kit::Target::start(&[("share.version", "1")]);
+    let promote = format!(
+        "mirror --promote --quiet-time 0 --from {from} --to {}",
+        without.address()
+    );
     expect_text(
         1,
         &promote,
         &[
-            "=dlq is not copied: INVALID_CONFIG (40)",
+            "=failed is not copied: INVALID_CONFIG (40)",
             "nothing was promoted",
         ],
     );

@@ -241,8 +241,8 @@ async fn assess_gives_each_client_a_verdict_with_its_reason() {
         (
             "i",
             frame("i", &offsets_reader, 12),
-            "blocks",
-            "__consumer_offsets",
+            "changes",
+            "offsets.topic.enable=true",
         ),
     ];
     for (id, request, ..) in &cases {

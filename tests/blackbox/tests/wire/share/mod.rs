@@ -4,6 +4,7 @@ mod admin;
 pub(crate) mod codec;
 mod console;
 mod consumer;
+mod dead_letters;
 mod durability;
 mod log;
 mod members;

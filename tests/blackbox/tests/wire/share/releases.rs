@@ -6,11 +6,12 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::process::{cache_dir, output, repository};
 use blackbox::raw::route::{self, Role};
 use blackbox::wallclock::wait_briefly;
+use tempfile::TempDir;
 use uuid::Uuid;
 
 use super::{ACCEPT, Group, REJECT, RELEASE, RESET, create};
 
-async fn group_on(gateway: &Gateway) -> Group {
+pub(super) async fn group_on(gateway: &Gateway) -> Group {
     let (name, bootstrap) = ("jobs", gateway.address());
     let client = route::connect(&bootstrap, Role::Group(name)).await.unwrap();
     Group {
@@ -54,22 +55,28 @@ async fn consume_the_rest(gateway: &Gateway) {
     assert_eq!(group.progress().await, (5, 10));
 }
 
-#[tokio::test]
-async fn share_format_1_opens() {
+/// Starts a broker on a fixture. With `UPDATE_FIXTURE`, `write` creates that first.
+pub(super) async fn open_fixture(name: &str, write: impl AsyncFn(&Gateway)) -> (Gateway, TempDir) {
     let (dir, options) = (tempfile::tempdir().unwrap(), GatewayOptions::default());
     let data = dir.path().join("data");
-    let archive = repository().join("tests/fixtures/share-1/journal.tar.gz");
+    let archive = repository().join(format!("tests/fixtures/{name}/journal.tar.gz"));
     let mut tar = Command::new("tar");
     if std::env::var_os("UPDATE_FIXTURE").is_some() {
         let mut gateway = Gateway::start(&data, &options).unwrap();
-        consume_partly(&gateway).await;
+        write(&gateway).await;
         gateway.stop().unwrap();
         tar.arg("-czf");
     } else {
         tar.arg("-xzf");
     }
     output(tar.arg(archive).arg("data").current_dir(&dir)).unwrap();
-    consume_the_rest(&Gateway::start(&data, &options).unwrap()).await;
+    (Gateway::start(&data, &options).unwrap(), dir)
+}
+
+#[tokio::test]
+async fn share_format_1_opens() {
+    let (gateway, _dir) = open_fixture("share-1", consume_partly).await;
+    consume_the_rest(&gateway).await;
 }
 
 #[tokio::test]
