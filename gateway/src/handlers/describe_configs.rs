@@ -356,7 +356,10 @@ fn kafka_config(broker: &Broker, key: &'static KafkaKey) -> Option<ConfigInfo> {
 
 fn broker_config(broker: &Broker, name: &'static str, key: &'static Key) -> ConfigInfo {
     let mut values = explicit_values(broker, key.name);
-    values.push((key.name.into(), key.default.to_owned(), Source::Default));
+    // As in Kafka, a broker without a rack reports null.
+    if name != "broker.rack" {
+        values.push((key.name.into(), key.default.to_owned(), Source::Default));
+    }
     let own_type = || match key.kind {
         Kind::Int { max, .. } if max > i64::from(i32::MAX) => ConfigType::Long,
         Kind::Int { .. } => ConfigType::Int,

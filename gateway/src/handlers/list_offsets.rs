@@ -114,6 +114,8 @@ async fn of_offsets_topic(
             LATEST => Some(at(log.end(), -1)),
             EARLIEST | EARLIEST_LOCAL => Some(at(0, -1)),
             MAX_TIMESTAMP => records.max_by_key(|it| it.timestamp),
+            // Without a result for every partition, Kafbat UI walks through the gap from 0 on.
+            0 if log.end() == 0 => Some(at(0, 0)),
             from @ 0.. => records.find(|it| it.timestamp >= from),
             _ => None,
         }

@@ -10,16 +10,19 @@ import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.admin.OffsetSpec;
+import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * The clients of `bench share`; see ../README.md. Takes BOOTSTRAP SECONDS IS_KAFKA_WITH_FSYNC, and
- * prints a line of table cells for one group and another for ten.
+ * The clients of `bench share`; see ../README.md. Takes BOOTSTRAP SECONDS IS_KAFKA_WITH_FSYNC
+ * OUTCOME, and prints a line of table cells for one group and another for ten.
  */
 public final class ShareBench {
     private static final int PARTITIONS = 4;
@@ -27,18 +30,26 @@ public final class ShareBench {
     private static final int ROUNDS = 5;
     private static final byte[] VALUE = new byte[100];
 
+    private static final String DEAD_LETTERS = "errors.deadletterqueue.";
+
+    /** What happens to every hundredth record. */
+    private enum Outcome { Accepted, Rejected, DeadLetter }
+
+    private final Outcome outcome;
     private final String bootstrap;
     private final String topic;
     private final List<String> groups = new ArrayList<>();
     private final List<Thread> members = new ArrayList<>();
     private final AtomicLong delivered = new AtomicLong();
+    private final AtomicLong rejected = new AtomicLong();
     private final AtomicLong confirmed = new AtomicLong();
     /** Holds the members between rounds, so that producing is not measured. */
     private final Phaser gate = new Phaser(1);
     private volatile boolean polling = true;
     private long expected;
 
-    private ShareBench(String bootstrap, String topic) {
+    private ShareBench(String bootstrap, String topic, Outcome outcome) {
+        this.outcome = outcome;
         this.bootstrap = bootstrap;
         this.topic = topic;
     }
@@ -48,10 +59,13 @@ public final class ShareBench {
         double seconds = Double.parseDouble(args[1]);
         try (var admin = Admin.create(Map.of("bootstrap.servers", args[0]))) {
             for (int groups : new int[] {1, 10}) {
-                var bench = new ShareBench(args[0], "bench-" + groups);
+                var bench = new ShareBench(args[0], "bench-" + groups, Outcome.valueOf(args[3]));
                 bench.join(admin, groups);
                 // The first case also warms up the JVMs for the second.
                 bench.measure(seconds, seconds * (groups == 1 ? 15 : 5));
+                if (bench.outcome == Outcome.DeadLetter) {
+                    bench.awaitDeadLetters(admin);
+                }
             }
             if (Boolean.parseBoolean(args[2])) {
                 var state = new ConfigResource(ConfigResource.Type.TOPIC, "__share_group_state");
@@ -63,8 +77,14 @@ public final class ShareBench {
 
     private void join(Admin admin, int count) throws Exception {
         admin.createTopics(List.of(new NewTopic(topic, PARTITIONS, (short) 1))).all().get();
-        var earliest = new ConfigEntry("share.auto.offset.reset", "earliest");
-        var change = List.of(new AlterConfigOp(earliest, AlterConfigOp.OpType.SET));
+        var change = new ArrayList<>(List.of(set("share.auto.offset.reset", "earliest")));
+        if (outcome == Outcome.DeadLetter) {
+            var target = new NewTopic("dlq." + topic, 1, (short) 1)
+                    .configs(Map.of(DEAD_LETTERS + "group.enable", "true"));
+            admin.createTopics(List.of(target)).all().get();
+            change.add(set(DEAD_LETTERS + "topic.name", target.name()));
+            change.add(set(DEAD_LETTERS + "copy.record.enable", "true"));
+        }
         while (groups.size() < count) {
             String group = topic + "-" + groups.size();
             groups.add(group);
@@ -85,8 +105,35 @@ public final class ShareBench {
                 .count() == members.size());
     }
 
+    private static AlterConfigOp set(String name, String value) {
+        return new AlterConfigOp(new ConfigEntry(name, value), AlterConfigOp.OpType.SET);
+    }
+
+    private void awaitDeadLetters(Admin admin) throws Exception {
+        var target = new TopicPartition("dlq." + topic, 0);
+        await("dead letters", 500, () -> admin.listOffsets(Map.of(target, OffsetSpec.latest()))
+                .partitionResult(target).get().offset() == rejected.get());
+    }
+
+    private void poll(KafkaShareConsumer<byte[], byte[]> consumer) {
+        var records = consumer.poll(Duration.ofMillis(100));
+        delivered.addAndGet(records.count());
+        if (outcome == Outcome.Accepted) {
+            return;
+        }
+        for (var record : records) {
+            if (record.offset() % 100 == 0) {
+                rejected.incrementAndGet();
+                consumer.acknowledge(record, AcknowledgeType.REJECT);
+            } else {
+                consumer.acknowledge(record);
+            }
+        }
+    }
+
     private void consume(String group, BitSet confirmedOffsets) {
-        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", group);
+        Map<String, Object> config = Map.of("bootstrap.servers", bootstrap, "group.id", group,
+                "share.acknowledgement.mode", outcome == Outcome.Accepted ? "implicit" : "explicit");
         var bytes = new ByteArrayDeserializer();
         try (var consumer = new KafkaShareConsumer<>(config, bytes, bytes)) {
             consumer.setAcknowledgementCommitCallback((acknowledged, error) -> {
@@ -107,7 +154,7 @@ public final class ShareBench {
             consumer.subscribe(List.of(topic));
             while (!gate.isTerminated()) {
                 while (polling) {
-                    delivered.addAndGet(consumer.poll(Duration.ofMillis(100)).count());
+                    poll(consumer);
                 }
                 gate.arriveAndAwaitAdvance();
             }

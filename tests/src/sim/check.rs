@@ -27,10 +27,9 @@ pub(crate) type Failure = String;
 pub(crate) async fn check(client: &Client) -> Result<(), Failure> {
     let connection = client.connect().await;
     let (targets, offline) = check_topics(client, &connection).await?;
-    for target in targets
-        .iter()
-        .filter(|target| !txns::is_topic(&target.name))
-    {
+    for target in targets.iter().filter(|target| {
+        !txns::is_topic(&target.name) && target.name != super::shares::dead_letters::TOPIC
+    }) {
         for partition in 0..target.partitions {
             let tp = (target.id, partition);
             if offline.contains(&tp) {

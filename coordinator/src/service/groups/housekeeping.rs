@@ -88,8 +88,8 @@ impl Housekeeper {
             return;
         }
         let names: BTreeSet<&str> = deleted.iter().map(|(name, _)| &**name).collect();
-        self.for_each_group(|_, state, _| {
-            state.tidy_share(|it| it.forget(|id| current.is_deleted(id)));
+        self.for_each_group(|group, state, _| {
+            state.forget_deleted(group, |id| current.is_deleted(id));
             // Older volumes store no topic ID, so their offsets are matched by name.
             let purged = state.offsets.book.purge(|name, id| match id {
                 Some(id) => names.contains(name) && deleted.contains(&(name.into(), id)),
@@ -114,7 +114,7 @@ impl Housekeeper {
                 .book
                 .purge(|name, id| is_topic_deleted(&topics, name, id));
             log_deferred(purged.err());
-            state.tidy_share(|it| it.forget(|id| topics.is_deleted(id)));
+            state.forget_deleted(group, |id| topics.is_deleted(id));
             state.store_members();
             expire(state, now_ms, config.retention_ms);
             // Transaction outcomes are kept to reject late commits, until the producer ID expires.

@@ -3,7 +3,7 @@
 //! A view is built by its first read. From then on, a writer leaves each table that it has stored
 //! in the view's inbox, and the next read applies it. A commit therefore never waits for a reader.
 //!
-//! A view starts at the assignment's version times 2^36. Every takeover and restart writes a new
+//! A view starts above the assignment's version times 2^36. Every takeover and restart writes a new
 //! assignment, so positions rise without being stored.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use super::Groups;
 use super::offsets::is_topic_deleted;
 use crate::machine::group::GroupError;
 use crate::machine::group::offsets::{OffsetLog, OffsetTable};
-use crate::service::metadata::view::ClusterView;
+use crate::service::metadata::view::{Assignment, ClusterView, Ownership};
 
 /// Internal: the name of the topic.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -84,7 +84,7 @@ impl Views {
                 .take_if(|it| it.read_ms + IDLE_MS < now_ms))
             .is_some()
             {
-                log.restart(0);
+                log.restart(0, false);
                 view.changed.send_replace(());
             }
         }
@@ -94,6 +94,14 @@ impl Views {
 fn base(cluster: &ClusterView) -> i64 {
     let version = cluster.assignment.version.cast_signed();
     version.saturating_mul(POSITIONS_PER_VERSION)
+}
+
+/// Whether an earlier process may have served the slot.
+fn has_predecessor(assignment: &Assignment, owner: &Ownership) -> bool {
+    let mut brokers = assignment.brokers.iter();
+    owner.epoch > 1
+        || assignment.controller_epoch > 1
+        || brokers.any(|it| it.id == owner.broker && it.instance() > Some(1))
 }
 
 /// Internal: `__consumer_offsets`.
@@ -124,7 +132,8 @@ impl Groups {
         let cluster = routing.cluster().filter(|_| routing.is_current());
         let cluster = cluster.ok_or(GroupError::NotCoordinator)?;
         let owner = cluster.assignment.group_slots.get(slot as usize);
-        let epoch = owner.ok_or(GroupError::NotCoordinator)?.epoch;
+        let owner = owner.ok_or(GroupError::NotCoordinator)?;
+        let epoch = owner.epoch;
         self.shared.slots.check(slot, epoch)?;
         let view = self.shared.views.of(slot);
         let now = self.now();
@@ -138,7 +147,9 @@ impl Groups {
         let changes = if let Some(inbox) = before.filter(|it| it.epoch == epoch) {
             inbox.changes
         } else {
-            log.restart(base(&cluster));
+            // A reader that outlives a restore finds the same version, but a later time.
+            let start = base(&cluster) + now.wall_ms.rem_euclid(POSITIONS_PER_VERSION / 2);
+            log.restart(start, has_predecessor(&cluster.assignment, owner));
             self.tables(&cluster, slot)
                 .inspect_err(|_| *view.inbox.lock() = None)?
         };
@@ -157,6 +168,7 @@ impl Groups {
             });
             log.update(&group, offsets, now.wall_ms);
         }
+        log.keep_end(now.wall_ms);
         // The next owner could repeat further positions.
         if log.end() > self.offset_log_limit() {
             return Err(GroupError::CoordinatorNotAvailable);

@@ -23,14 +23,9 @@ impl Groups {
     /// The settings in effect for a share group, which need not exist.
     pub fn share_rules(&self, group: &str) -> Rules {
         let view = self.shared.routing.cluster();
-        let config = &self.consumer_config().share;
-        let mut rules = config.rules(configs_of(view.as_deref(), group));
-        let level = view
-            .as_ref()
-            .and_then(|it| it.features.levels.get("share.version"));
-        rules.has_dead_letters &=
-            config.version_max.min(*level.unwrap_or(&i16::MAX)) >= DeadLetterRules::LEVEL;
-        rules
+        self.consumer_config()
+            .share
+            .rules(configs_of(view.as_deref(), group))
     }
 
     /// Internal: where a group's dead letters go.
@@ -55,8 +50,7 @@ impl Groups {
         pending.collect()
     }
 
-    /// Checks that a share group's progress may be dropped. Pending dead letters are usually
-    /// written within moments, so that error is retriable.
+    /// Checks that a share group's progress may be dropped.
     pub(super) fn check_share_is_idle(
         &self,
         group: &str,
@@ -71,7 +65,11 @@ impl Groups {
         if share.started().any(|it| it.1.dead_letters() > 0)
             && self.dead_letter_rules(group).is_some()
         {
-            return Err(GroupError::CoordinatorLoading);
+            tracing::warn!(
+                group,
+                "a group cannot be reset or deleted while dead letters are pending"
+            );
+            return Err(GroupError::NonEmptyGroup);
         }
         Ok(())
     }
@@ -204,6 +202,22 @@ impl CellState {
         (!self.is_share())
             .then_some(())
             .ok_or(GroupError::GroupIdNotFound)
+    }
+
+    /// Drops a share group's progress on deleted topics.
+    pub(super) fn forget_deleted(&mut self, group: &str, is_deleted: impl Fn(Uuid) -> bool) {
+        self.tidy_share(|share| {
+            let lost = share.started().filter(|it| is_deleted(it.0.0));
+            let count: i64 = lost.map(|it| it.1.dead_letters()).sum();
+            if count > 0 {
+                tracing::warn!(
+                    group,
+                    count,
+                    "discarded dead letters: their topic was deleted"
+                );
+            }
+            share.forget(is_deleted)
+        });
     }
 
     /// Prepares a change that no request waits for. The caller repeats it if it fails.

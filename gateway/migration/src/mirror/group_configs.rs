@@ -6,7 +6,7 @@ use gateway_client::configs::{self, GROUP_RESOURCE};
 use gateway_commands::output::Failure;
 
 use super::Run;
-use crate::group_configs::{DELIVERY_KEYS, read_both, to_copy};
+use crate::group_configs::{DEAD_LETTER_TOPIC, DELIVERY_KEYS, read_both, to_copy, value};
 use crate::portable::Configs;
 use crate::select::{self, GroupOffsets, ShareGroups};
 
@@ -36,6 +36,15 @@ impl Run<'_> {
             let is_share = share_groups.contains_key(&name);
             let problems = match both {
                 Ok(both) => {
+                    if let Some(topic) = value(&both[0], DEAD_LETTER_TOPIC).map(str::trim)
+                        && !self.topics.contains_key(topic)
+                        && !self.target.cluster.topics.contains_key(topic)
+                    {
+                        self.progress.warn(&format!(
+                            "group {name}: its dead-letter topic {topic} is neither selected nor \
+                             on the target; without it, the group will pause"
+                        ));
+                    }
                     self.set_group_configs(&name, to_copy(&both, is_share))
                         .await?
                 }

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use store_adapter::fault::{Flaw, has_flaw};
 use uuid::Uuid;
 
-use super::letters::{Draft, PASS_BYTES};
+use super::letters::{Draft, Letters, PASS_BYTES};
 use super::target::{batch_bytes_max, failed};
 use super::{Broker, Group, Key, Stored};
 use crate::broker::link::PEER_TIMEOUT;
@@ -149,6 +149,7 @@ impl Broker {
             topic: job.log.topic().to_string(),
             partition: job.key.1,
             pending: job.pending.clone(),
+            copies_records: rules.copies_records,
             originals: Vec::new(),
             end: i64::MAX,
             batch_bytes_max: batch_bytes_max(target),
@@ -157,19 +158,19 @@ impl Broker {
         if rules.copies_records {
             read_originals(&job.log, &mut draft).await.map_err(failed)?;
         }
-        let letters = if draft.originals.is_empty() {
+        let batches = if draft.originals.is_empty() {
             draft.build()
         } else {
             let built = job.log.on_thread(move || draft.build()).await;
             built.ok_or_else(|| failed("no thread could be started"))?
         };
-        if has_flaw(Flaw::DeadLetterForgotten) {
-            self.finish(id, &job, letters.end);
-        }
-        for batch in &letters.batches {
+        for Letters { batch, end } in batches {
+            if has_flaw(Flaw::DeadLetterForgotten) {
+                self.finish(id, &job, end);
+            }
             self.send_letters(target, job.key.1, batch.bytes()).await?;
+            self.finish(id, &job, end);
         }
-        self.finish(id, &job, letters.end);
         Ok(())
     }
 

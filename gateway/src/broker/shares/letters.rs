@@ -31,6 +31,7 @@ pub(super) struct Draft {
     pub(super) topic: String,
     pub(super) partition: i32,
     pub(super) pending: Vec<DeadLetters>,
+    pub(super) copies_records: bool,
     /// The stored batches whose keys and values are copied.
     pub(super) originals: Vec<Bytes>,
     /// Later offsets wait for the next pass.
@@ -39,10 +40,10 @@ pub(super) struct Draft {
     pub(super) now_ms: i64,
 }
 
-/// The batches for the pending offsets below `end`.
-#[derive(Debug, Default)]
+/// A batch with the dead letters of pending offsets below `end`.
+#[derive(Debug)]
 pub(super) struct Letters {
-    pub(super) batches: Vec<Batch>,
+    pub(super) batch: Batch,
     pub(super) end: i64,
 }
 
@@ -50,18 +51,23 @@ struct Writer<'a> {
     draft: &'a Draft,
     headers: [Header; 6],
     batch: BatchBuilder,
-    letters: Letters,
+    letters: Vec<Letters>,
+    end: i64,
+    /// The letters that lack their record's key and value.
+    bare: usize,
     bytes: usize,
 }
 
 impl Draft {
     /// A record that is gone, cannot be decoded or is too large gets only the headers.
-    pub(super) fn build(&self) -> Letters {
+    pub(super) fn build(&self) -> Vec<Letters> {
         let mut writer = Writer {
             draft: self,
             headers: HEADERS.map(|it| (format!("__dlq.errors.{it}").into(), Some(Vec::new()))),
             batch: BatchBuilder::default(),
-            letters: Letters::default(),
+            letters: Vec::new(),
+            end: 0,
+            bare: 0,
             bytes: 0,
         };
         let offsets = self
@@ -86,7 +92,7 @@ impl Draft {
                 {
                     let contents =
                         (offset == it.offset).then_some([it.record.key, it.record.value]);
-                    writer.push(offset, of, contents.unwrap_or_default());
+                    writer.push(offset, of, contents);
                 }
                 ControlFlow::Continue(())
             });
@@ -101,9 +107,17 @@ impl Draft {
         while writer.has_room()
             && let Some((offset, of)) = offsets.next()
         {
-            writer.push(offset, of, [None; 2]);
+            writer.push(offset, of, None);
         }
         writer.end_batch();
+        if self.copies_records && writer.bare > 0 {
+            tracing::warn!(
+                group = self.group,
+                topic = self.topic,
+                count = writer.bare,
+                "dead letters lack their key and value, which are gone or too large"
+            );
+        }
         writer.letters
     }
 }
@@ -113,7 +127,7 @@ impl Writer<'_> {
         self.bytes < PASS_BYTES
     }
 
-    fn push(&mut self, offset: i64, of: &DeadLetters, contents: [Option<&[u8]>; 2]) {
+    fn push(&mut self, offset: i64, of: &DeadLetters, contents: Option<[Option<&[u8]>; 2]>) {
         let draft = self.draft;
         let message = match of.cause {
             Cause::Rejected => "Offset rejected by client.",
@@ -136,25 +150,27 @@ impl Writer<'_> {
             size += name.len() + text.len();
         }
         let room = draft.batch_bytes_max.saturating_sub(HEADER_LEN);
-        let copied: usize = contents.iter().flatten().map(|it| it.len()).sum();
-        let fits = size + copied <= room;
-        let [key, value] = contents.map(|it| it.filter(|_| fits));
-        size += if fits { copied } else { 0 };
+        let copied: usize = contents.iter().flatten().flatten().map(|it| it.len()).sum();
+        let contents = contents.filter(|_| size + copied <= room);
+        size += contents.map_or(0, |_| copied);
+        self.bare += usize::from(contents.is_none());
+        let [key, value] = contents.unwrap_or_default();
         if self.batch.len() + size > room {
             self.end_batch();
         }
         self.batch
             .push(0, draft.now_ms, (key, value), &self.headers);
         self.bytes += size;
-        self.letters.end = offset + 1;
+        self.end = offset + 1;
     }
 
     fn end_batch(&mut self) {
         let batch = std::mem::take(&mut self.batch);
         if !batch.is_empty() {
-            self.letters
-                .batches
-                .push(batch.build(Producer::NONE, Sequence(-1)));
+            self.letters.push(Letters {
+                batch: batch.build(Producer::NONE, Sequence(-1)),
+                end: self.end,
+            });
         }
     }
 }

@@ -14,7 +14,7 @@ use super::Broker;
 use crate::broker::link::message::{OPT_IN, Obstacle, Request, Response};
 use crate::broker::{HostedTopic, NewTopic};
 use crate::config::keys::ranges::{DEAD_LETTER_CREATE, DEAD_LETTER_PREFIX};
-use crate::partition::validate;
+use crate::partition::validate::{self, ValidateError};
 use crate::protocol::admitted::RequestMemory;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,7 +79,9 @@ impl Broker {
         let new = NewTopic {
             name: name.to_owned(),
             partitions: self.config.num_partitions,
-            configs: [(OPT_IN.to_owned(), "true".to_owned())].into(),
+            configs: [(OPT_IN, "true"), ("message.timestamp.type", "CreateTime")]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
         };
         self.create_topic(new, false)
             .await
@@ -149,7 +151,13 @@ impl Broker {
                     .await
             }
         };
-        let ticket = partition.append(&valid.map_err(failed)?.batch, RequestMemory::default());
+        let valid = valid.map_err(|error| match error {
+            ValidateError::InvalidRecords(_) => {
+                failed("it is compacted, and a dead letter has no key")
+            }
+            other => failed(other),
+        })?;
+        let ticket = partition.append(&valid.batch, RequestMemory::default());
         let outcome = self.env.within(TIMEOUT, ticket.outcome()).await;
         outcome
             .ok_or_else(|| failed("the write timed out"))?

@@ -24,9 +24,9 @@ macro_rules! keys {
 /// The keys, in the order of the docs.
 pub(super) const KEYS: &[Key] = keys! {
     used("share.version", Kind::Choice(&["0", "1", "2"]), "2",
-        "With 0, this broker rejects the requests of share groups (KIP-932), and with 1 it makes \
-         no dead letters (KIP-1191). For a running cluster, set the feature of the same name with \
-         UpdateFeatures."),
+        "With 0, this broker rejects the requests of share groups (KIP-932), and with 1 no further \
+         group can get a dead-letter topic (KIP-1191). For a running cluster, set the feature of \
+         the same name with UpdateFeatures."),
     used(DEAD_LETTER_PREFIX, Kind::Text, "dlq.",
         "The prefix that the name of a share group's dead-letter topic must have."),
     used(DEAD_LETTER_CREATE, Kind::Bool, "false",

@@ -23,6 +23,7 @@ mod hint_filter;
 mod loads;
 mod machine;
 mod migration;
+mod offsets_topic;
 mod opened;
 mod promotion;
 mod results;
@@ -115,6 +116,8 @@ pub(crate) enum Tool {
         #[arg(long, default_value_t = 16)]
         partitions: i32,
     },
+    /// Measures offset commits with and without a reader of `__consumer_offsets`.
+    OffsetsTopic,
     /// Measures `fencepost open` beside Kafka on the same files.
     Open {
         /// Data in the topic, in MiB.
@@ -159,6 +162,7 @@ pub(crate) fn main(args: Args) -> Result<String> {
         Some(Tool::Consumers) => consumers::measure(&args),
         Some(Tool::Console) => console::measure(&args),
         Some(Tool::Migration { mib, partitions }) => migration::measure(&args, mib, partitions),
+        Some(Tool::OffsetsTopic) => offsets_topic::measure(&args),
         Some(Tool::Open { mib }) => opened::measure(&args, mib),
         Some(Tool::Promotion { topics, ref peer }) => {
             promotion::measure(&args, topics, peer.as_deref())

@@ -309,6 +309,7 @@ fn every_difference_is_tested() {
         include_str!("records.rs"),
         include_str!("sessions.rs"),
         include_str!("share/admin.rs"),
+        include_str!("share/dead_letters.rs"),
         include_str!("share/log.rs"),
         include_str!("share/sessions.rs"),
         include_str!("topics.rs"),

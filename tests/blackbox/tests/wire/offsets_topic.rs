@@ -41,7 +41,7 @@ async fn fetch_from(target: &Target, position: i64, wait_ms: i32) -> fetch::Fetc
     retry(fetch, |it| it.error_code != 6).await
 }
 
-/// The new records as `PARTITION=OFFSET`, `PARTITION` for a tombstone, and `group` for the group's.
+/// The new records as `PARTITION=OFFSET`, `PARTITION` for a tombstone, and the name for a group's.
 async fn read(target: &Target, position: &mut i64) -> Vec<String> {
     let fetched = fetch_from(target, *position, 0).await;
     assert_eq!((fetched.error_code, fetched.log_start_offset), (0, 0));
@@ -51,8 +51,8 @@ async fn read(target: &Target, position: &mut i64) -> Vec<String> {
         *position = it.offset + 1;
         let key = it.key.unwrap();
         let Some(mut partition) = key.strip_prefix(b"\0\x01\0\x01g\0\x01t") else {
-            assert_eq!((&*key, it.value), (&b"\0\x02\0\x01g"[..], None));
-            return "group".to_owned();
+            assert_eq!((&key[..2], it.value), (&b"\0\x02"[..], None));
+            return String::from_utf8_lossy(&key[4..]).into_owned();
         };
         let offset = it
             .value
@@ -108,10 +108,12 @@ async fn a_reader_sees_commits_and_deletions_through_a_restart() {
     let delete = request!(DeleteGroupsRequest: groups_names = vec![n("g")]);
     assert_eq!(codes(&client.call(&delete, 2).await.unwrap()), [0_i16; 0]);
     commit(&mut client, &[(1, 3)]).await;
-    assert_eq!(read(&target, position).await, ["0", "group", "1=3"]);
+    assert_eq!(read(&target, position).await, ["0", "g", "1=3"]);
     ops::delete_topic(&mut client, "t").await.unwrap();
     fetch_from(&target, *position, 60_000).await;
     assert_eq!(read(&target, position).await, ["1"]);
+    target.kill_and_restart();
+    assert_eq!(read(&target, position).await, ["__fencepost_placeholder"]);
     assert_eq!(fetch_from(&target, *position + 5, 0).await.error_code, 0);
     assert_eq!(fetch_from(&target, i64::MAX, 0).await.error_code, 1);
 }

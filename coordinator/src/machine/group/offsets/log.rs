@@ -9,6 +9,8 @@ use super::CommittedOffset;
 /// Tombstones are kept for this long, and up to this many.
 const TOMBSTONE_MS: i64 = 3_600_000;
 const TOMBSTONES_MAX: usize = 65_536;
+/// The group whose tombstone marks the end of an otherwise empty log.
+const PLACEHOLDER: &str = "__fencepost_placeholder";
 
 /// A topic and partition. `None` stands for the group itself.
 type Key = Option<(Arc<str>, i32)>;
@@ -35,15 +37,25 @@ pub struct OffsetLog {
     /// The positions of tombstones, of which some have been replaced.
     tombstones: VecDeque<i64>,
     next: i64,
+    /// A reader may have seen an end above 0.
+    was_used: bool,
 }
 
 impl OffsetLog {
     /// Drops all records. Later ones follow the dropped ones, and are at least at `base`.
-    pub(crate) fn restart(&mut self, base: i64) {
+    pub(crate) fn restart(&mut self, base: i64, has_predecessor: bool) {
         *self = Self {
             next: self.next.max(base),
+            was_used: self.was_used || has_predecessor || !self.records.is_empty(),
             ..Self::default()
         };
+    }
+
+    /// Keeps the end from falling back to 0 in a log that was rebuilt without records.
+    pub(crate) fn keep_end(&mut self, now_ms: i64) {
+        if self.was_used && self.records.is_empty() {
+            self.delete(&PLACEHOLDER.into(), now_ms);
+        }
     }
 
     /// The position after the last record; 0 without records.
@@ -91,7 +103,7 @@ impl OffsetLog {
             .groups
             .get(group)
             .and_then(|it| it.iter().max_by_key(|it| it.1));
-        if last.is_some_and(|(key, _)| key.is_some()) {
+        if last.is_none_or(|(key, _)| key.is_some()) {
             self.append(group, None, None, now_ms);
         }
     }

@@ -46,7 +46,7 @@ impl Benchmark {
             Self::Inspector(args) => inspector::measure(args, binary),
             Self::Proxy(args) => proxy::measure(&args, binary),
             Self::Quotas(args) => quotas::measure(args, binary),
-            Self::Share(args) => share::measure(args, binary),
+            Self::Share(args) => share::measure(&args, binary),
             Self::State(part) => state::measure(part, binary),
             Self::Tables(args) => tables::measure(&args, binary),
         }

@@ -23,6 +23,9 @@ pub(super) struct Args {
     /// The length of each of the five rounds. The warm-up takes 15 times as long.
     #[arg(long, default_value_t = 1.5)]
     seconds: f64,
+    /// What happens to every hundredth record.
+    #[arg(long, default_value = "accepted")]
+    hundredth: Outcome,
     #[arg(default_values = ["fencepost", "kafka", "kafka-fsync"])]
     brokers: Vec<Broker>,
 }
@@ -34,11 +37,19 @@ enum Broker {
     KafkaFsync,
 }
 
-pub(super) fn measure(args: Args, binary: &Path) -> Result<()> {
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Outcome {
+    Accepted,
+    Rejected,
+    /// Rejected, and copied to a dead-letter topic.
+    DeadLetter,
+}
+
+pub(super) fn measure(args: &Args, binary: &Path) -> Result<()> {
     output(Command::new(repository().join("scripts/setup-clients.sh")).arg("java"))?;
     println!("| Broker | Groups | Median records/s | Range | Records checked |");
     println!("|---|---|---|---|---|");
-    for broker in args.brokers {
+    for &broker in &args.brokers {
         // The system's temporary directory may be a tmpfs, where an fsync costs nothing.
         let dir = tempfile::tempdir_in(cache_dir())?;
         if broker == Broker::Fencepost {
@@ -48,7 +59,7 @@ pub(super) fn measure(args: Args, binary: &Path) -> Result<()> {
                 ..GatewayOptions::default()
             };
             let gateway = Gateway::start(&dir.path().join("data"), &options)?;
-            consume(broker, &gateway.address(), args.seconds)?;
+            consume(broker, &gateway.address(), args)?;
         } else {
             let properties = SETTINGS.iter().chain(&KAFKA_THREADS);
             let kafka = KafkaNode::start(&OracleOptions {
@@ -58,21 +69,22 @@ pub(super) fn measure(args: Args, binary: &Path) -> Result<()> {
                 parent_dir: Some(dir.path().to_owned()),
                 ..OracleOptions::default()
             })?;
-            consume(broker, &kafka.address(), args.seconds)?;
+            consume(broker, &kafka.address(), args)?;
         }
     }
     Ok(())
 }
 
-fn consume(broker: Broker, address: &str, seconds: f64) -> Result<()> {
+fn consume(broker: Broker, address: &str, args: &Args) -> Result<()> {
     let classes = cache_dir().join("clients/java");
     let logging = repository().join("tests/clients/java/log4j2.properties");
     let mut java = Command::new("java");
     java.args(["-Xms2g", "-Xmx2g", "-XX:+UseParallelGC", "-cp"])
         .arg(format!("{}:{}", classes.display(), class_path()?))
         .arg(format!("-Dlog4j2.configurationFile={}", logging.display()))
-        .args(["ShareBench", address, &seconds.to_string()])
-        .arg((broker == Broker::KafkaFsync).to_string());
+        .args(["ShareBench", address, &args.seconds.to_string()])
+        .arg((broker == Broker::KafkaFsync).to_string())
+        .arg(format!("{:?}", args.hundredth));
     for cells in output(java.stderr(Stdio::inherit()))?.lines() {
         println!("| {broker:?} | {cells} |");
     }

@@ -99,6 +99,8 @@ async fn every_kafka_key_is_read_or_reported_as_ignored() {
         has(name)
             || has(bare)
             || bare.starts_with("allow.unverified.")
+            // The code has constants for these.
+            || bare.starts_with("errors.deadletterqueue.")
             || name.rsplit('.').next() == Some("level")
     };
     let (ignored, used): (Vec<_>, Vec<_>) = configs.iter().partition(|it| {

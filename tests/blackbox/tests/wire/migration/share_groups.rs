@@ -219,7 +219,7 @@ async fn configs_that_affect_delivery_must_be_equal() {
         &["set errors.deadletterqueue.topic.name.prefix"],
     );
     expect_text(1, verify, &["failed on LEFT", "true on LEFT"]);
-    expect(0, mirror);
+    expect_text(0, mirror, &["topic failed is neither selected nor on"]);
     expect(0, verify);
 
     let without = &crate::kit::Target::start(&[("share.version", "1")]);

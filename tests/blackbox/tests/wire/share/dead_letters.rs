@@ -135,31 +135,32 @@ async fn a_copy_has_the_key_and_value_unless_it_is_too_large() {
     group.set(COPY, "true").await;
     group.set(RESET, "earliest").await;
     group.join("a").await;
-    let values = [
-        Some("v".to_owned()),
-        Some("x".repeat(700)),
-        None,
-        Some("w".to_owned()),
-    ];
-    let records = values.map(|value| Record {
-        key: Some("k".into()),
-        value: value.map(Into::into),
-    });
-    let batch = BatchSpec {
-        records: records.into(),
-        ..BatchSpec::default()
-    };
-    ops::produce(&mut group.leader().await, "copied", 3, batch.build())
-        .await
-        .unwrap();
     let mut a = group.consumer("a").await;
-    assert_eq!(a.take(4).await, [(0, 3, 1)]);
-    assert_eq!(a.ack(0, 3, REJECT).await, 0);
-    let expected = (0..).zip(["k v", "null null", "k null", "k w"]);
-    let expected: Vec<_> = expected
-        .map(|(offset, it)| group.letter(it, offset, 1, REJECTED))
-        .collect();
-    group.await_letters(1, &expected).await;
+    let mut expected = Vec::new();
+    let large = "x".repeat(700);
+    // Kafka copies nothing from a batch that has a large record.
+    for cases in [
+        &[(Some("v"), "k v"), (None, "k null"), (Some("w"), "k w")][..],
+        &[(Some(&large), "null null")],
+    ] {
+        let first = i64::try_from(expected.len()).unwrap();
+        let mut batch = BatchSpec::default();
+        batch.records.clear();
+        for (offset, (value, copy)) in (first..).zip(cases) {
+            batch.records.push(Record {
+                key: Some("k".into()),
+                value: value.map(|it| it.to_owned().into()),
+            });
+            expected.push(group.letter(copy, offset, 1, REJECTED));
+        }
+        ops::produce(&mut group.leader().await, "copied", 3, batch.build())
+            .await
+            .unwrap();
+        let last = i64::try_from(expected.len()).unwrap() - 1;
+        assert_eq!(a.take(last - first + 1).await, [(first, last, 1)]);
+        assert_eq!(a.ack(first, last, REJECT).await, 0);
+        group.await_letters(1, &expected).await;
+    }
     assert_eq!(group.try_set(TOPIC, "__internal").await, 40);
     assert_eq!(group.try_set(COPY, "perhaps").await, 40);
 }
@@ -226,7 +227,7 @@ async fn a_group_pauses_with_its_cause_and_loses_nothing() {
     );
     a.close().await;
     group.leave("a").await;
-    assert_eq!(group.reset(0).await, 14);
+    assert_eq!(group.reset(0).await, 68);
     group.use_target().await;
     let trim = ops::trim_request("paused", &[(0, 100)]);
     assert_eq!(group.code(&trim, 2).await, 0);
@@ -247,6 +248,53 @@ async fn a_group_pauses_with_its_cause_and_loses_nothing() {
     expected.sort();
     group.await_letters(0, &expected).await;
     await_eq(async || group.reset(0).await, 0).await;
+}
+
+#[tokio::test]
+async fn a_batch_that_the_topic_rejects_does_not_repeat_earlier_ones() {
+    if skipped_on_kafka() {
+        return;
+    }
+    let target = start(&[]);
+    let mut group = Group::new(&target, "keyless", &[]).await;
+    let configs = [
+        OPT_IN,
+        ("max.message.bytes", "400"),
+        ("cleanup.policy", "compact"),
+    ];
+    group.create_target(1, &configs).await;
+    group.use_target().await;
+    group.set(COPY, "true").await;
+    let records = [Some("k".into()), None].map(|key| Record { key, value: None });
+    let batch = BatchSpec {
+        records: records.into(),
+        ..BatchSpec::default()
+    };
+    ops::produce(&mut group.leader().await, group.name, 0, batch.build())
+        .await
+        .unwrap();
+    let mut a = group.consumer("a").await;
+    a.take(2).await;
+    assert_eq!(a.ack(0, 1, REJECT).await, 0);
+    eventually("the cause", || {
+        target
+            .admin("/readyz?verbose")
+            .body
+            .contains("it is compacted")
+    });
+    group.await_lag(1).await;
+    assert_eq!(
+        group.letters(0).await,
+        [group.letter("k null", 0, 1, REJECTED)]
+    );
+    ops::delete_topic(&mut group.client, group.name)
+        .await
+        .unwrap();
+    eventually("a warning", || {
+        target
+            .gateway(|it, _| it.log().unwrap())
+            .contains("their topic was deleted")
+    });
 }
 
 #[tokio::test]
