@@ -43,7 +43,9 @@ pub(crate) async fn page(request: PageRequest) -> Response {
             .map(|it| format!("Cluster id {}", it.cluster_id));
         let body = html! {
             (heading("Cluster", &id.unwrap_or_default()))
-            @if let Some(cluster) = &cluster { (brokers(cluster, &health)) (racks(cluster, &health)) (ownership(cluster)) }
+            @if let Some(cluster) = &cluster {
+                (brokers(cluster, &health)) (racks(cluster, &health)) (ownership(cluster))
+            }
             @if let Some(it) = health.brokers.iter().find_map(|it| it.durability.as_ref()) {
                 p.notice.info { "Durability: " (it) "." }
             }

@@ -136,7 +136,9 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
             @if let Some(it) = &detail.dead_letters {
                 p.notice.info[it.pending == 0].warn[it.pending > 0] {
                     "Dead letters go to " code { (it.topic) } ". Pending: " (number(it.pending)) "."
-                    @if it.pending > 0 { " The " a href="/ui" { "overview" } " names any obstacle." }
+                    @if it.pending > 0 {
+                        " The " a href="/" { "overview" } " names any obstacle."
+                    }
                 }
             }
             (committed_offsets(&request, &offsets, is_share))

@@ -52,8 +52,8 @@ pub(super) fn rotate_partitions(topic: Uuid, count: usize, shards: &mut Vec<Shar
 }
 
 /// Extends a topic's `shards` to `total` partitions. New partitions rotate over the racks and their
-/// brokers, and each goes to its broker's emptiest shard. `weights` are the shards' partition counts.
-/// With a `quota`, a broker uses only so many of its shards.
+/// brokers, and each goes to its broker's emptiest shard. `weights` are the shards' partition
+/// counts. With a `quota`, a broker uses only so many of its shards.
 pub(super) fn spread_partitions(
     owners: &[BrokerId],
     weights: &[usize],

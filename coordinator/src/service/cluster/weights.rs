@@ -159,7 +159,8 @@ impl<'a> Scales<'a> {
         }
     }
 
-    /// The best broker for `shares`, unless they should stay with their owner. The rack is chosen first.
+    /// The best broker for `shares`, unless they should stay with their owner.
+    /// The rack is chosen first.
     pub(super) fn better_owner(&mut self, shares: &[Share], origin: Origin) -> Option<BrokerId> {
         let position = self.position(origin.owner);
         let rack = self.racks.choose(&shares.iter().map(|it| it.part), origin);

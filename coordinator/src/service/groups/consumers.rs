@@ -181,7 +181,8 @@ impl Groups {
         now: Now,
         decide: impl FnOnce(&mut CellState, &mut CallContext<'_>) -> R,
     ) -> (R, Effects) {
-        let (topics, config) = (self.subscribable(), self.consumer_config());
+        let topics = self.subscribable();
+        let config = self.consumer_config();
         let mut ctx = CallContext::new(config, &topics, now);
         // The bytes left in the memory budget that the members of all groups share.
         ctx.budget_left = self.member_budget_left();

@@ -97,7 +97,7 @@ fn base(cluster: &ClusterView) -> i64 {
 }
 
 /// Whether an earlier process may have served the slot.
-fn has_predecessor(assignment: &Assignment, owner: &Ownership) -> bool {
+fn has_predecessor(assignment: &Assignment, owner: Ownership) -> bool {
     let mut brokers = assignment.brokers.iter();
     owner.epoch > 1
         || assignment.controller_epoch > 1
@@ -149,7 +149,7 @@ impl Groups {
         } else {
             // A reader that outlives a restore finds the same version, but a later time.
             let start = base(&cluster) + now.wall_ms.rem_euclid(POSITIONS_PER_VERSION / 2);
-            log.restart(start, has_predecessor(&cluster.assignment, owner));
+            log.restart(start, has_predecessor(&cluster.assignment, *owner));
             self.tables(&cluster, slot)
                 .inspect_err(|_| *view.inbox.lock() = None)?
         };

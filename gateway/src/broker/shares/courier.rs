@@ -206,7 +206,8 @@ impl Broker {
     }
 
     pub(in crate::broker) fn start_dead_letter_reminders(self: &Arc<Self>) {
-        let (weak, clock) = (Arc::downgrade(self), self.env.clock.clone());
+        let weak = Arc::downgrade(self);
+        let clock = self.env.clock.clone();
         let task = async move {
             loop {
                 clock.sleep(REMINDER_INTERVAL).await;

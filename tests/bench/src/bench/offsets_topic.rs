@@ -42,7 +42,7 @@ async fn create_topic(address: &str) -> Result<()> {
 }
 
 async fn fill(address: &str) -> Result<()> {
-    let offsets = &Vec::from_iter((0..PARTITIONS).map(|it| (it, 1)));
+    let offsets: &Vec<_> = &(0..PARTITIONS).map(|it| (it, 1)).collect();
     let connections = (0..CONNECTIONS).map(async |first| {
         let client = &mut RawClient::connect(address).await?;
         for number in (first..GROUPS).step_by(CONNECTIONS) {
@@ -61,7 +61,9 @@ async fn fill(address: &str) -> Result<()> {
 }
 
 pub(super) fn measure(args: &Args) -> Result<String> {
-    let (dir, runtime, mut table) = (args.data_dir()?, Runtime::new()?, Table::default());
+    let dir = args.data_dir()?;
+    let runtime = Runtime::new()?;
+    let mut table = Table::default();
     let span = RunTime::from_ms(1_000, args.seconds() * 1_000);
     let start = |subject| {
         let enable = [("offsets.topic.enable", "true")];
@@ -83,7 +85,8 @@ pub(super) fn measure(args: &Args) -> Result<String> {
             })?;
         }
         for groups in [1, 16, 256] {
-            let (mut without, mut with) = (Vec::new(), Vec::new());
+            let mut without = Vec::new();
+            let mut with = Vec::new();
             for _ in 0..args.runs {
                 without.push(commits::run(&mut unread, groups, span)?.rate);
                 if let Some(broker) = &mut read {

@@ -143,7 +143,8 @@ proptest! {
         (racks, layouts) in (member_racks(), [0..4_usize, 1..4_usize]),
         (old, new) in (1..9_usize, 1..9_usize),
     ) {
-        let (mut cluster, mut targets) = (Cluster::default(), Vec::new());
+        let mut cluster = Cluster::default();
+        let mut targets = Vec::new();
         for (size, layout) in [old, new].into_iter().zip(layouts) {
             cluster.set_racks(LAYOUTS[layout]);
             let locality = Locality { members: racks.clone(), topics: &cluster };
@@ -152,9 +153,12 @@ proptest! {
             targets = assign_in(Some(&locality), Assignor::Uniform, &counts, &members);
         }
         let total = counts.iter().sum::<u32>() as usize;
-        let (share, rest) = (total / new, total % new);
+        let share = total / new;
+        let rest = total % new;
         prop_assert!(targets.iter().all(|it| (share..=share + 1).contains(&it.len())));
-        let (mut certain, mut more, mut local) = (0, 0, 0);
+        let mut certain = 0;
+        let mut more = 0;
+        let mut local = 0;
         for rack in ["a", "b", "c", "d"].map(Some) {
             let is_led = |it: &&Partition| cluster.leader_rack(**it) == rack;
             let led = targets.iter().flatten().filter(is_led).count();
@@ -175,7 +179,7 @@ proptest! {
     ) {
         let cluster = Cluster { racks: LAYOUTS[layout], ..Cluster::default() };
         let locality = Locality { members: racks, topics: &cluster };
-        let assign = |by, counts: &[_], members: &[_]| assign_in(Some(&locality), by, counts, members);
+        let assign = |by, counts: &[_], all: &[_]| assign_in(Some(&locality), by, counts, all);
         let all = || 0..wants.len();
         for by in Assignor::ALL {
             let first: Vec<_> = wants.iter().map(|it| (it.0, Partitions::new())).collect();
@@ -299,7 +303,8 @@ fn a_regex_is_resolved_again_after_a_change_or_the_refresh_interval() {
 
 #[test]
 fn targets_follow_the_racks_once_they_have_settled() {
-    let (config, mut cluster) = (ConsumerConfig::default(), Cluster::default());
+    let config = ConsumerConfig::default();
+    let mut cluster = Cluster::default();
     cluster.set("t", 2);
     let mut group = ConsumerGroup::new(at(0));
     let mut first_partitions_at = |ms, racks| {

@@ -151,9 +151,11 @@ mod tests {
     #[test]
     fn a_slow_reader_converges() {
         for seed in 0..200 {
-            let (mut rng, mut log) = (fastrand::Rng::with_seed(seed), OffsetLog::default());
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let mut log = OffsetLog::default();
             let mut truth = BTreeMap::<Arc<str>, BTreeMap<Key, CommittedOffset>>::new();
-            let (mut seen, mut position) = (truth.clone(), 0);
+            let mut seen = truth.clone();
+            let mut position = 0;
             for step in 0..200 {
                 let group: Arc<str> = rng.u8(..3).to_string().into();
                 let key = Some((rng.u8(..2).to_string().into(), rng.i32(0..3)));

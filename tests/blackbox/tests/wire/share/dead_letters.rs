@@ -209,7 +209,7 @@ async fn a_group_pauses_with_its_cause_and_loses_nothing() {
     let reports = |cause: &str| {
         eventually(cause, || {
             target.admin("/readyz?verbose").body.contains(cause)
-        })
+        });
     };
     reports("does not start with \"dlq.\"");
     assert_eq!(a.take(0).await, []);
