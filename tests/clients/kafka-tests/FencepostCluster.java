@@ -48,6 +48,9 @@ import org.apache.kafka.test.TestUtils;
  */
 final class FencepostCluster implements ClusterInstance {
     private static final long TIMEOUT_MS = 60_000;
+    /** Kafka creates that topic for the first group, and other tests expect it to be absent. */
+    private static final String USES_OFFSETS_TOPIC = "testReprocessing.*|testResetWhen.*"
+            + "|testOffsetsMessageFormatter|testTopicPartitionsArg(WithInternalIncluded)?";
 
     private final String name;
     private final ClusterConfig config;
@@ -69,7 +72,7 @@ final class FencepostCluster implements ClusterInstance {
         settings.put("log.dirs", data.getAbsolutePath());
         settings.put("cluster.id", clusterId);
         settings.put("listener.security.protocol.map", clientListener().value() + ":" + protocol);
-        settings.put("offsets.topic.enable", "true");
+        settings.put("offsets.topic.enable", String.valueOf(name.matches(USES_OFFSETS_TOPIC)));
         // A busy machine must not cause a failover.
         settings.put("broker.session.timeout.ms", "30000");
         if (protocol == SecurityProtocol.SSL) {
