@@ -139,6 +139,11 @@ pub(super) fn measure(args: &Args, sizes: &[u32]) -> Result<String> {
         binary: Some(gatewayproc::build("release")?),
         ..GatewayOptions::default()
     };
+    args.check_only(&["racks".to_owned()])?;
+    rack_loss(dir, &options, runs, &mut table)?;
+    if !args.only.is_empty() {
+        return table.finish(dir);
+    }
     let mut cluster = Cluster::start(&dir.join("three"), |_| options.clone())?;
     idle(&mut cluster, &mut table)?;
     let mut three = Load::start(cluster.bootstrap(), dir)?;
@@ -177,7 +182,6 @@ pub(super) fn measure(args: &Args, sizes: &[u32]) -> Result<String> {
     }
     drop((three, cluster));
     without_hints(dir, &options, &mut table)?;
-    rack_loss(dir, &options, runs, &mut table)?;
     table.finish(dir)
 }
 

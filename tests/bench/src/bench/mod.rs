@@ -95,7 +95,7 @@ pub(crate) enum Tool {
     Sweep(sweep::Options),
     /// Measures a steady load while retention and compaction run.
     Steady(steady::Options),
-    /// Measures three brokers beside a lone one.
+    /// Measures three brokers beside a lone one, and the loss of a rack (`--only racks`).
     Cluster {
         /// Data in the topic whose leader is killed, in GiB; one measurement for each.
         #[arg(long, value_delimiter = ',', default_values_t = [1, 10])]

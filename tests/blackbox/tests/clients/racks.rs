@@ -116,7 +116,8 @@ impl Group {
             } else {
                 0
             };
-            if stable == 15 {
+            // A fetch that franz-go sent before the rebalance waits for up to five seconds.
+            if stable == 30 {
                 return Ok(());
             }
             pause(Duration::from_millis(200));
