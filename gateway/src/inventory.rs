@@ -282,6 +282,10 @@ fn visit_names(request: &AnyRequest, topic_names: &dyn TopicNames, add: &dyn Fn(
                 add(consumed, topic);
             }
         }
+        AnyRequest::StreamsGroupHeartbeat(it) => {
+            let subtopologies = it.topology.iter().flat_map(|it| &it.subtopologies);
+            (subtopologies.flat_map(|it| &it.source_topics)).for_each(|it| add(consumed, it));
+        }
         AnyRequest::ConsumerGroupHeartbeat(it) => {
             it.subscribed_topic_names
                 .iter()

@@ -46,8 +46,10 @@ if has shellcheck shellcheck; then
 fi
 if has schemas packages java; then
     version=$(sed -n 's|.*<kafka.version>\(.*\)</kafka.version>.*|\1|p' tests/oracle/pom.xml)
-    scripts/generate-schemas.py "$cache/kafka-$version/kafka-clients-$version.jar" |
-        diff -u gateway/formats/src/schema/generated.rs -
+    jar=$cache/kafka-$version/kafka-clients-$version.jar
+    scripts/generate-schemas.py "$jar" | diff -u gateway/formats/src/schema/generated.rs -
+    scripts/generate-schemas.py --messages "$jar" |
+        diff -u gateway/formats/src/messages/generated.rs -
 fi
 cc -fsyntax-only -Wall -Wextra -Werror scripts/test/hosts/*.c
 if ((${#python[@]})) && has python python-linters; then

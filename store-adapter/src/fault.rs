@@ -116,6 +116,8 @@ pub enum Flaw {
     SourceNotSealed,
     /// A record is finished before its dead letter is durable.
     DeadLetterForgotten,
+    /// A member of a streams group receives a task that another has yet to revoke.
+    TaskNotRevoked,
 }
 
 impl Flaw {
@@ -128,6 +130,7 @@ impl Flaw {
         Flaw::CompactedFileDropped,
         Flaw::SourceNotSealed,
         Flaw::DeadLetterForgotten,
+        Flaw::TaskNotRevoked,
     ];
 }
 

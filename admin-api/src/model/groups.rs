@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Source, TopicPartitions};
+use crate::views::TaskSet;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -104,14 +105,14 @@ pub(crate) struct GroupSummary {
     pub(crate) group: String,
     /// Id of the coordinating broker.
     pub(crate) coordinator: i32,
-    /// `classic`, `consumer` (KIP-848) or `share` (KIP-932).
+    /// `classic`, `consumer` (KIP-848), `share` (KIP-932) or `streams` (KIP-1071).
     #[serde(rename = "type")]
     pub(crate) group_type: String,
     /// Kafka's state name, such as `Stable` or `Empty`.
     pub(crate) state: String,
-    /// `consumer`, `connect`, `share`, or empty if the group never had a member.
+    /// `consumer`, `connect`, `share`, `streams`, or empty if the group never had a member.
     pub(crate) protocol_type: String,
-    /// Number of members. Absent for a streams group of a polled cluster.
+    /// Number of members. Absent for a group of a polled cluster that cannot be described.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) member_count: Option<usize>,
     /// Topics for which it has committed offsets. At most 100 are listed.
@@ -162,15 +163,18 @@ pub(crate) struct GroupMember {
     pub(crate) host: String,
     /// The partitions assigned to a consumer, including those that it has yet to give up.
     pub(crate) assignment: Vec<TopicPartitions>,
-    /// The member's own protocol: `classic`, `consumer` or `share`.
+    /// The member's own protocol: `classic`, `consumer`, `share` or `streams`.
     #[serde(rename = "type")]
     pub(crate) member_type: String,
     /// The member epoch, except in a classic group. It is -2 while a static member is away.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) member_epoch: Option<i32>,
-    /// In a group of type `consumer`, the partitions that the member is to have.
+    /// In a group of type `consumer` or `streams`, the partitions that the member is to have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) target_assignment: Option<Vec<TopicPartitions>>,
+    /// In a streams group, its tasks by subtopology.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) tasks: Vec<TaskSet>,
 }
 
 /// A consumer group and its members.

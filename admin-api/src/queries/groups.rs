@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::http::Uri;
 use coordinator::machine::group::classic::{ClassicDescription, DescribedMember};
+use coordinator::machine::group::consumer::streams::{ASSIGNOR, STREAMS, StreamsGroup};
 use coordinator::machine::group::consumer::{Member, Roster};
 use coordinator::machine::group::offsets::OffsetTable;
 use coordinator::machine::group::share::ShareGroup;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::offsets::{TopicOffsets, lag};
 use super::share::Positions;
+use super::streams;
 use super::waiting::only_markers;
 use crate::app::App;
 use crate::model::{
@@ -44,6 +46,7 @@ enum Membership {
     /// The members of a KIP-848 group, and the coordinator, which maps their topic IDs to names.
     Consumer(Arc<Roster>, Groups),
     Share(Arc<ShareGroup>, Groups),
+    Streams(StreamsGroup),
     External(Arc<ExternalGroup>),
 }
 
@@ -58,6 +61,9 @@ impl Membership {
         };
         if let Some(share) = groups.share_group(id)? {
             return Ok(Some(Self::Share(share, groups.clone())));
+        }
+        if let Some(streams) = groups.streams_group(id)? {
+            return Ok(Some(Self::Streams(streams)));
         }
         match groups.roster(id)? {
             Some(roster) => Ok(Some(Self::Consumer(roster, groups.clone()))),
@@ -178,6 +184,7 @@ impl Group {
             Membership::Classic(it) => Some(it.members.len()),
             Membership::Consumer(it, _) => Some(it.members.len()),
             Membership::Share(it, _) => Some(it.members.len()),
+            Membership::Streams(it) => Some(it.roster.members.len()),
             Membership::External(it) => it.members.as_ref().map(Vec::len),
         }
     }
@@ -193,9 +200,13 @@ impl Group {
                         .map(move |it| classic_member(it, is_consumer)),
                 )
             }
-            Membership::External(it) => {
-                let members = it.members.iter().flatten();
-                Box::new(members.map(|it| external_member(it, self.is_share())))
+            Membership::External(group) => {
+                let members = group.members.iter().flatten();
+                Box::new(members.map(|it| external_member(it, &group.group_type)))
+            }
+            Membership::Streams(group) => {
+                let members = group.roster.members.values();
+                Box::new(members.map(|it| streams::member(it, &group.application)))
             }
             Membership::Share(share, groups) => {
                 Box::new(share.members.iter().map(|(id, it)| GroupMember {
@@ -207,6 +218,7 @@ impl Group {
                     member_type: GroupType::Share.name().to_owned(),
                     member_epoch: Some(it.epoch),
                     target_assignment: None,
+                    tasks: Vec::new(),
                 }))
             }
             Membership::Consumer(roster, groups) => Box::new(
@@ -241,6 +253,7 @@ impl Group {
                 (GroupType::Consumer.name(), it.state(), Some("consumer"))
             }
             Membership::Share(it, _) => (GroupType::Share.name(), it.state(), Some("share")),
+            Membership::Streams(it) => (STREAMS, it.roster.state(), Some(STREAMS)),
             Membership::External(it) => {
                 coordinator = it.coordinator;
                 (&*it.group_type, &*it.state, Some(&*it.protocol_type))
@@ -269,6 +282,10 @@ impl Group {
                 Some((it.epoch, it.assignment_epoch)),
             ),
             Membership::Share(it, _) => (Some(ShareGroup::ASSIGNOR), Some((it.epoch, it.epoch))),
+            Membership::Streams(it) => (
+                Some(ASSIGNOR),
+                Some((it.roster.epoch, it.roster.assignment_epoch)),
+            ),
             Membership::External(it) => {
                 (Some(&*it.protocol).filter(|it| !it.is_empty()), it.epochs)
             }
@@ -318,6 +335,7 @@ fn classic_member(member: &DescribedMember, is_consumer: bool) -> GroupMember {
         }),
         member_type: GroupType::Classic.name().to_owned(),
         member_epoch: None,
+        tasks: Vec::new(),
         target_assignment: None,
     }
 }
@@ -337,28 +355,28 @@ fn consumer_member(member: &Member, groups: &Groups) -> GroupMember {
         member_type: member_type.name().to_owned(),
         member_epoch: Some(member.epoch),
         target_assignment: Some(by_topic(groups.by_name(member.target.iter().copied()))),
+        tasks: Vec::new(),
     }
 }
 
-fn external_member(member: &ExternalMember, is_share: bool) -> GroupMember {
-    let member_type = match member.epoch {
-        _ if is_share => GroupType::Share,
-        Some(_) => GroupType::Consumer,
-        None => GroupType::Classic,
-    };
+fn external_member(member: &ExternalMember, group_type: &str) -> GroupMember {
+    let member_type = member
+        .epoch
+        .map_or(GroupType::Classic.name(), |_| group_type);
     GroupMember {
         member_id: member.id.clone(),
         instance_id: member.instance_id.clone(),
         client_id: member.client_id.clone(),
         host: member.host.trim_start_matches('/').to_owned(),
         assignment: by_topic(member.assignment.clone()),
-        member_type: member_type.name().to_owned(),
+        member_type: member_type.to_owned(),
         member_epoch: member.epoch,
+        tasks: member.tasks.clone(),
         target_assignment: None,
     }
 }
 
-fn by_topic(topics: BTreeMap<impl ToString, Vec<i32>>) -> Vec<TopicPartitions> {
+pub(super) fn by_topic(topics: BTreeMap<impl ToString, Vec<i32>>) -> Vec<TopicPartitions> {
     let topics = topics
         .into_iter()
         .map(|(topic, partitions)| (topic.to_string(), partitions));
@@ -390,9 +408,18 @@ pub(crate) fn consuming_groups(
                 (offsets.entry(topic.to_owned()).or_default()).insert(partition, offset);
             }
         };
-        for TopicPartitions { topic, partitions } in group.assignments() {
-            for n in partitions {
-                record(&topic, n, -1);
+        for member in group.members() {
+            let assigned = member
+                .assignment
+                .iter()
+                .map(|it| (&it.topic, &it.partitions));
+            // A task also waits for its changelog when it restores its state.
+            let tasks = member.tasks.iter();
+            let read = tasks.flat_map(|it| it.topics.iter().map(|topic| (topic, &it.active)));
+            for (topic, partitions) in assigned.chain(read) {
+                for n in partitions {
+                    record(topic, *n, -1);
+                }
             }
         }
         // An offset past the last stable offset may be a sign of `read_uncommitted`. A group

@@ -22,6 +22,7 @@ pub(crate) mod remedy;
 pub(crate) mod remote;
 pub(crate) mod search;
 mod share;
+mod streams;
 pub(crate) mod stuck;
 pub(crate) mod summary;
 pub(crate) mod traces;

@@ -140,8 +140,25 @@ pub struct ExternalMember {
     pub client_id: String,
     /// The client's host.
     pub host: String,
-    /// The member epoch, if it uses the protocol of KIP-848 or KIP-932.
+    /// The member epoch, unless it uses the classic protocol.
     pub epoch: Option<i32>,
     /// Its partitions, by topic.
     pub assignment: BTreeMap<String, Vec<i32>>,
+    /// Its tasks, in a streams group.
+    pub tasks: Vec<TaskSet>,
+}
+
+/// The tasks that a member of a streams group has in one subtopology. Task `0_2` is partition 2 of
+/// subtopology `0`.
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize, utoipa::ToSchema)]
+#[non_exhaustive]
+pub struct TaskSet {
+    /// The subtopology's id.
+    pub subtopology: String,
+    /// The partition numbers of the tasks that it runs.
+    pub active: Vec<i32>,
+    /// Those of the tasks whose state it keeps a copy of.
+    pub standby: Vec<i32>,
+    /// The input topics of these tasks, and their changelogs.
+    pub topics: Vec<String>,
 }

@@ -26,7 +26,9 @@ pub use futures_util::future::BoxFuture;
 
 pub use self::data::{ArchiveUsage, ConfigEntry, DataViews, FetchedBytes, LedPartition, Topic};
 pub(crate) use self::decoding::Decoding;
-pub use self::external::{ExternalGroup, ExternalMember, ExternalViews, OFFSETS_TOPIC, PollStatus};
+pub use self::external::{
+    ExternalGroup, ExternalMember, ExternalViews, OFFSETS_TOPIC, PollStatus, TaskSet,
+};
 pub use self::record::Record;
 pub(crate) use self::record::{Contents, Payload};
 pub use self::scan::Scan;

@@ -21,17 +21,18 @@ use serde::Serialize;
 
 use super::error::{ClientError, check};
 use super::share_groups::{self, SHARE};
+use super::streams_groups::{self, STREAMS};
 use super::topics::{PartitionId, str_bytes};
 use super::{Client, CoordinatorKey};
 
 /// Returned by DescribeGroups v6 for an unknown group.
 pub(super) const GROUP_ID_NOT_FOUND: i16 = 69;
-/// Returned by a broker whose `group.version` or `share.version` is 0.
+/// Returned by a broker on which a type of group is turned off.
 pub(super) const UNSUPPORTED_VERSION: i16 = 35;
 /// The last version that identifies topics by name; later ones use topic IDs.
 pub const COMMIT_VERSION_MAX: i16 = 9;
 
-/// A classic, consumer or share group as its coordinator sees it. A missing one is in state Dead.
+/// A group of any type as its coordinator sees it. A missing one is in state Dead.
 pub async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup, ClientError> {
     let response = client
         .call_coordinator(
@@ -52,6 +53,9 @@ pub async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup
         }
         if let Some(found) = Box::pin(describe_share_group(client, group)).await? {
             return Ok(found);
+        }
+        if let Some(found) = Box::pin(streams_groups::describe(client, group)).await? {
+            return Ok(as_classic(&found));
         }
     }
     Ok(described)
@@ -84,6 +88,23 @@ async fn describe_share_group(
         .with_protocol_type(SHARE.into())
         .with_protocol_data(found.assignor_name);
     Ok(Some(described))
+}
+
+/// A streams group in the form of a classic one. Members have the partitions of their active tasks.
+fn as_classic(group: &streams_groups::StreamsGroup) -> DescribedGroup {
+    let members = group.described.members.iter().map(|it| {
+        DescribedGroupMember::default()
+            .with_member_id(it.member_id.clone())
+            .with_group_instance_id(it.instance_id.clone())
+            .with_client_id(it.client_id.clone())
+            .with_client_host(it.client_host.clone())
+            .with_member_assignment(assignment(group.partitions(it).into_iter()))
+    });
+    DescribedGroup::default()
+        .with_members(members.collect())
+        .with_group_state(group.described.group_state.clone())
+        .with_protocol_type(STREAMS.into())
+        .with_protocol_data(str_bytes(group.assignor()))
 }
 
 /// Encodes a member's assignment as the classic protocol does.

@@ -31,6 +31,7 @@ pub mod retry;
 pub mod sandbox;
 pub mod security;
 pub mod share_groups;
+pub mod streams_groups;
 pub mod tap;
 mod topic_ids;
 pub mod topics;

@@ -54,7 +54,7 @@ async fn is_unused(client: &mut Client, (kind, name): &Resource) -> Result<bool,
                 code => check(code, context).map(|()| false),
             }
         }
-        // A list may omit a group, and a description takes a streams group for a missing one.
+        // A list may omit a group, and a description takes an unknown type for a missing group.
         Kind::Group => Ok(
             groups::describe(client, name).await?.group_state.as_str() == "Dead"
                 && groups::list(client, &[], &[])

@@ -7,6 +7,7 @@ pub mod guard;
 pub mod import;
 pub mod jaas;
 pub mod keystore;
+pub mod messages;
 pub mod properties;
 pub mod retriable;
 #[cfg(feature = "samples")]

@@ -15,9 +15,9 @@ use kafka_protocol::messages as kp;
 use kafka_protocol::protocol::{Decodable as _, HeaderVersion as _, Request, StrBytes};
 use uuid::Uuid;
 
-use crate::guard;
 use crate::schema::generated::request_types;
 use crate::schema::{Field, Kind, Message, Struct};
+use crate::{guard, messages};
 
 /// The number of elements in a dense array.
 const DENSE_LEN: usize = 400;
@@ -164,7 +164,7 @@ impl ResponseType {
 }
 
 macro_rules! response_types {
-    ($($request:ident)*) => { &[$(ResponseType::of::<kp::$request>()),*] };
+    ($($module:ident::$request:ident)*) => { &[$(ResponseType::of::<$module::$request>()),*] };
 }
 
 pub static RESPONSES: &[ResponseType] = request_types!(response_types);

@@ -126,8 +126,8 @@ impl Message {
     const fn request(key: i16, flexible_from: i16, body: Struct) -> Self {
         let element_limit = match key {
             // These may name every partition of a large cluster: Produce, Fetch, the offset APIs,
-            // AddPartitionsToTxn, ConsumerGroupHeartbeat, ShareFetch and ShareAcknowledge.
-            0 | 1 | 8 | 9 | 24 | 28 | 47 | 68 | 78 | 79 => 262_144,
+            // AddPartitionsToTxn, ShareFetch, ShareAcknowledge and two of the heartbeats.
+            0 | 1 | 8 | 9 | 24 | 28 | 47 | 68 | 78 | 79 | 88 => 262_144,
             _ => 65_536,
         };
         Self {

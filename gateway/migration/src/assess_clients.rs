@@ -17,6 +17,7 @@ use crate::broker::Broker;
 const FILE_MIB_MAX: u64 = 64;
 const ANONYMOUS: &str = "User:ANONYMOUS";
 const GET_TELEMETRY_SUBSCRIPTIONS: i16 = 71;
+const TOPOLOGY_DESCRIPTION_UPDATE: i16 = 93;
 const PUSH_TELEMETRY: i16 = 72;
 const TIMEOUT_LIMIT: &str = "transaction.max.timeout.ms";
 
@@ -110,6 +111,11 @@ fn api_finding(fencepost: &dyn Broker, used: &UsedApi) -> Option<(Level, String)
         )),
         // Clients send these two only if the broker advertises them.
         None if used.key == GET_TELEMETRY_SUBSCRIPTIONS => None,
+        // And this one only if the broker asks for it.
+        None if used.key == TOPOLOGY_DESCRIPTION_UPDATE => Some((
+            Level::Note,
+            "its topology description (KIP-1331) is not stored".to_owned(),
+        )),
         None if used.key == PUSH_TELEMETRY => Some((
             Level::Note,
             "its metrics (KIP-714) are not collected".to_owned(),

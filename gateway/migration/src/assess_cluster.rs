@@ -105,7 +105,10 @@ pub(super) fn broker_configs(fencepost: &dyn Broker, source: &ConfigMap) -> Vec<
                 format!("{name} is set to a hidden value; Fencepost's default is {ours}")
             }
             // Older brokers do not have these group types.
-            None if name.starts_with("group.consumer.") || name.starts_with("group.share.") => {
+            None if ["group.consumer.", "group.share.", "group.streams."]
+                .iter()
+                .any(|it| name.starts_with(it)) =>
+            {
                 return None;
             }
             None if key.is_kafkas => {

@@ -38,7 +38,7 @@ pub(super) async fn assess(
             continue;
         }
         let findings = match (kind.as_str(), offsets) {
-            ("" | "classic" | "consumer", Some(Err(reason))) => Err(reason.clone()),
+            ("" | "classic" | "consumer" | "streams", Some(Err(reason))) => Err(reason.clone()),
             _ if source.cluster.is_opened() => Ok(vec![(
                 Level::Note,
                 "opened files do not show the protocol; assess the running cluster".to_owned(),
@@ -46,6 +46,7 @@ pub(super) async fn assess(
             ("" | "classic", _) => Ok(vec![supported("classic")]),
             ("consumer", _) => assignor(source, name, &kind, &["uniform", "range"]).await,
             ("share", _) => assignor(source, name, &kind, &["simple"]).await,
+            ("streams", _) => assignor(source, name, &kind, &["sticky"]).await,
             _ => Ok(vec![(
                 Level::Fail,
                 format!("{kind} groups are not supported"),
@@ -61,7 +62,7 @@ pub(super) async fn assess(
         };
         let notes = notes.map(|notes| notes.into_iter().map(|it| (Level::Note, it)).collect());
         add(report, subject, "offsets", notes);
-        if matches!(kind.as_str(), "consumer" | "share") {
+        if matches!(kind.as_str(), "consumer" | "share" | "streams") {
             configurable.insert(name.clone());
         }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use coordinator::service::cluster::{
     BrokerConfigs, CONFIGS_LEN_MAX, Configs, DEAD_LETTERS_PEER_VERSION, Levels,
+    STREAMS_PEER_VERSION, STREAMS_VERSION,
 };
 use store_adapter::compression::Compression;
 use uuid::Uuid;
@@ -197,11 +198,36 @@ impl Broker {
     /// The features that the cluster offers, and their levels.
     pub fn features(&self) -> Features {
         let group_max = groups::version_max(&self.config.settings);
-        Features::limited(
-            &self.catalogue.features(),
+        let limits = [
             group_max,
             self.share_version_max(),
-        )
+            self.streams_version_max(),
+        ];
+        Features::limited(&self.catalogue.features(), limits)
+    }
+
+    /// Whether the cluster has stored a level for a feature.
+    pub(crate) fn has_finalized(&self, feature: &str) -> bool {
+        self.catalogue.features().levels.contains_key(feature)
+    }
+
+    fn all_brokers_know(&self, peer_version: u16) -> bool {
+        (self.node()).is_none_or(|it| it.broker_older_than(peer_version).is_none())
+    }
+
+    fn streams_version_max(&self) -> i16 {
+        // Once the feature is on, an older broker exits. Running applications must not notice it.
+        let is_on = self.catalogue.features().levels.get(STREAMS_VERSION) > Some(&0);
+        let is_known = is_on || self.all_brokers_know(STREAMS_PEER_VERSION);
+        i16::from(is_known && groups::allows_protocol(&self.config.settings, "streams"))
+    }
+
+    pub(crate) fn has_streams_groups(&self) -> bool {
+        level(
+            &self.catalogue.features(),
+            STREAMS_VERSION,
+            self.streams_version_max(),
+        ) > 0
     }
 
     /// Whether the consumer group protocol is on.
@@ -215,11 +241,7 @@ impl Broker {
 
     /// Each level needs its requests on every broker.
     fn share_version_max(&self) -> i16 {
-        let is_known = |version| {
-            self.node()
-                .is_none_or(|it| it.broker_older_than(version).is_none())
-        };
-        let known = [2, DEAD_LETTERS_PEER_VERSION].map(|it| i16::from(is_known(it)));
+        let known = [2, DEAD_LETTERS_PEER_VERSION].map(|it| i16::from(self.all_brokers_know(it)));
         self.groups
             .consumer_config()
             .share

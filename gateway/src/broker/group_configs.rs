@@ -6,7 +6,7 @@ use coordinator::service::cluster::Configs;
 use coordinator::service::groups::GROUP_CONFIGS_PREFIX;
 
 use super::{Broker, TopicError};
-use crate::config::groups::{IGNORED_CONFIG, check_group};
+use crate::config::groups::{IGNORED_CONFIGS, check_group};
 
 /// Maximum total size of all group configs: half the size limit of `cluster.json`, which holds
 /// them.
@@ -59,9 +59,10 @@ impl Broker {
         if validate_only || configs == current {
             return Ok(());
         }
-        let config = IGNORED_CONFIG;
-        if configs.contains_key(config) && configs.get(config) != current.get(config) {
-            tracing::warn!(group, config, "group config is stored but has no effect");
+        for config in IGNORED_CONFIGS {
+            if configs.contains_key(config) && configs.get(config) != current.get(config) {
+                tracing::warn!(group, config, "group config is stored but has no effect");
+            }
         }
         // On a full disk, free the reserved space so that the change can be written.
         self.release_disk_reserve().await;

@@ -5,17 +5,22 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use coordinator::machine::group::classic::ClassicConfig;
+use coordinator::machine::group::consumer::streams::StreamsConfig;
 use coordinator::machine::group::consumer::{Assignor, ConsumerConfig, Timing};
 use coordinator::machine::group::share::ShareConfig;
 use coordinator::service::groups::{GroupConfig, OffsetConfig};
 
 use super::topic_config::entries;
-use super::{ConfigError, Settings};
+use super::{ConfigError, Settings, keys};
 
 const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 const ASSIGNORS: &str = "group.consumer.assignors";
-/// The only group config that is accepted but has no effect.
-pub(crate) const IGNORED_CONFIG: &str = "share.assignment.interval.ms";
+/// The group configs that are accepted but have no effect.
+pub(crate) const IGNORED_CONFIGS: [&str; 3] = [
+    "share.assignment.interval.ms",
+    "streams.num.warmup.replicas",
+    "streams.rack.aware.assignment.tags",
+];
 
 pub(super) fn groups(settings: &Settings) -> Result<GroupConfig, ConfigError> {
     // Called only to validate the `group.consumer.*` keys at startup.
@@ -48,12 +53,14 @@ pub(super) fn groups(settings: &Settings) -> Result<GroupConfig, ConfigError> {
 
 /// The highest level of `group.version` that the settings allow.
 pub(crate) fn version_max(settings: &Settings) -> i16 {
-    let protocols = settings.get(PROTOCOLS).value;
-    let is_listed = entries(&protocols).any(|it| it.eq_ignore_ascii_case("consumer"));
-    i16::from(is_listed && settings.get("group.version").value != "0")
+    i16::from(allows_protocol(settings, "consumer") && settings.get("group.version").value != "0")
 }
 
-/// The `group.consumer.*` and `group.share.*` keys.
+pub(crate) fn allows_protocol(settings: &Settings, name: &str) -> bool {
+    entries(&settings.get(PROTOCOLS).value).any(|it| it.eq_ignore_ascii_case(name))
+}
+
+/// The `group.consumer.*`, `group.share.*` and `group.streams.*` keys.
 pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigError> {
     let known = ["classic", "consumer", "share", "streams"];
     if entries(&settings.get(PROTOCOLS).value).any(|it| !known.contains(&&*it.to_lowercase())) {
@@ -63,6 +70,7 @@ pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigErro
     }
     let mut config = ConsumerConfig::default();
     config.share = share(settings)?;
+    config.streams = streams(settings)?;
     config.has_offsets_topic = settings.is_true("offsets.topic.enable");
     let mut values = config.timing.values();
     // The session timeout, heartbeat interval and assignment interval, which a group may override.
@@ -115,28 +123,37 @@ fn share(settings: &Settings) -> Result<ShareConfig, ConfigError> {
     Ok(config)
 }
 
+fn streams(settings: &Settings) -> Result<StreamsConfig, ConfigError> {
+    let mut config = StreamsConfig::default();
+    for (number, name) in config.numbers.iter_mut().zip(StreamsConfig::NUMBERS) {
+        *number = bounded(settings, name)?;
+    }
+    let timing = config.rules(None).timing;
+    if timing.heartbeat_interval_ms >= timing.session_timeout_ms {
+        let allowed = "less than group.streams.session.timeout.ms";
+        return Err(settings.invalid_value("group.streams.heartbeat.interval.ms", allowed));
+    }
+    config.max_size = settings.number("group.streams.max.size")?;
+    Ok(config)
+}
+
 /// The broker's default for a group config, and its bounds.
 fn bounded(settings: &Settings, name: &str) -> Result<(u32, RangeInclusive<u32>), ConfigError> {
     let [key, min, max] = broker_keys(name);
-    let (value, bounds) = (
-        settings.number(&key)?,
-        settings.number(&min)?..=settings.number(&max)?,
-    );
+    let bound = |key: &str, or| keys::find(key).map_or(Ok(or), |_| settings.number(key));
+    let value = settings.number(&key)?;
+    let bounds = bound(&min, 0)?..=bound(&max, i32::MAX.cast_unsigned())?;
     check_bounds(name, &bounds, value).map_err(|it| settings.invalid_value(&key, it))?;
     Ok((value, bounds))
 }
 
-/// One warning for each custom assignor and unsupported protocol.
+/// One warning for each custom assignor.
 pub(super) fn warnings(settings: &Settings) -> Vec<String> {
     let names = settings.get(ASSIGNORS).value;
     let custom = entries(&names).filter(|it| assignor(it).is_none());
     let warning =
         |it| format!("{ASSIGNORS}: {it} is ignored because Java classes cannot be loaded");
-    let protocols = settings.get(PROTOCOLS).value;
-    let streams = entries(&protocols).find(|it| it.eq_ignore_ascii_case("streams"));
-    let streams =
-        streams.map(|it| format!("{PROTOCOLS}: {it} is ignored because it is not supported"));
-    custom.map(warning).chain(streams).collect()
+    custom.map(warning).collect()
 }
 
 /// Checks the configs of one group.
@@ -144,23 +161,25 @@ pub(crate) fn check_group(
     config: &ConsumerConfig,
     configs: &BTreeMap<String, String>,
 ) -> Result<(), String> {
-    let share_bounds = ShareConfig::NUMBERS
-        .iter()
-        .zip(config.share.numbers.iter().map(|it| &it.1));
-    let bounds = Timing::CONFIGS
-        .iter()
-        .zip(&config.bounds)
-        .chain(share_bounds);
+    let names = ShareConfig::NUMBERS.iter().chain(&StreamsConfig::NUMBERS);
+    let numbers = config.share.numbers.iter().chain(&config.streams.numbers);
+    let others = names.zip(numbers.map(|it| &it.1));
+    let bounds = Timing::CONFIGS.iter().zip(&config.bounds).chain(others);
     for (name, value) in configs {
         if let Some((_, bounds)) = bounds.clone().find(|it| it.0 == name) {
             let number = value.trim().parse().unwrap_or(u32::MAX);
             check_bounds(name, bounds, number).map_err(|it| format!("{name} must be {it}"))?;
             continue;
         }
-        let choice = ShareConfig::choices().find(|it| it.0 == name);
+        let choice = choices().find(|it| it.0 == name);
         let (.., allowed) =
             choice.ok_or_else(|| format!("Unknown group config name: {name:.300}"))?;
-        if !ShareConfig::allows(name, value.trim()) {
+        let allows = if name.starts_with("streams.") {
+            StreamsConfig::allows
+        } else {
+            ShareConfig::allows
+        };
+        if !allows(name, value.trim()) {
             return Err(format!("{name} must be {allowed}"));
         }
     }
@@ -168,24 +187,50 @@ pub(crate) fn check_group(
         let [session, heartbeat, ..] = ShareConfig::NUMBERS;
         return Err(format!("{session} must be greater than {heartbeat}"));
     }
-    let timing = config.timing_of(configs);
-    let [session, heartbeat, _] = Timing::CONFIGS;
-    (timing.session_timeout_ms > timing.heartbeat_interval_ms)
-        .then_some(())
-        .ok_or_else(|| format!("{session} must be greater than {heartbeat}"))
+    let streams = config.streams.rules(Some(configs)).timing;
+    for (kind, timing) in [
+        ("consumer", config.timing_of(configs)),
+        ("streams", streams),
+    ] {
+        if timing.session_timeout_ms <= timing.heartbeat_interval_ms {
+            return Err(format!(
+                "{kind}.session.timeout.ms must be greater than {kind}.heartbeat.interval.ms"
+            ));
+        }
+    }
+    Ok(())
 }
 
-/// The broker's keys for the default of a group config, its minimum and its maximum.
+/// The group configs that have a default among the broker's settings.
+pub(crate) fn numbers() -> impl Iterator<Item = &'static str> {
+    let numbers = Timing::CONFIGS.into_iter().chain(ShareConfig::NUMBERS);
+    numbers.chain(StreamsConfig::NUMBERS)
+}
+
+/// The other group configs: name, default and allowed values.
+pub(crate) fn choices() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+    ShareConfig::choices().chain(StreamsConfig::CHOICES)
+}
+
+/// The broker's keys for the default of a group config, its minimum and its maximum. The last two
+/// need not exist.
 pub(crate) fn broker_keys(name: &str) -> [String; 3] {
-    let (kind, name) = name.split_once('.').unwrap_or_default();
-    ["", "min.", "max."].map(|bound| format!("group.{kind}.{bound}{name}"))
+    let (kind, rest) = name.split_once('.').unwrap_or_default();
+    let bound = |which| format!("group.{kind}.{which}.{}", rest.trim_start_matches("num."));
+    [format!("group.{name}"), bound("min"), bound("max")]
 }
 
 /// Checks a value of a group config. The error text completes "must be".
 fn check_bounds(name: &str, bounds: &RangeInclusive<u32>, value: u32) -> Result<(), String> {
     let [_, min, max] = broker_keys(name);
-    let (from, to) = (bounds.start(), bounds.end());
-    let allowed = || format!("an integer from {from} ({min}) to {to} ({max})");
+    let named = |bound, key: &str| match keys::find(key) {
+        Some(_) => format!("{bound} ({key})"),
+        None => format!("{bound}"),
+    };
+    let allowed = || {
+        let from = named(bounds.start(), &min);
+        format!("an integer from {from} to {}", named(bounds.end(), &max))
+    };
     bounds.contains(&value).then_some(()).ok_or_else(allowed)
 }
 

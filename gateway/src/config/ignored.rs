@@ -39,9 +39,10 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("log.message.format.", "only message format v2 is supported"),
     ("group.share.assignors", "share groups have one assignor"),
     (
-        "group.",
-        "streams groups are not supported, and the group coordinator needs no tuning",
+        "group.streams.",
+        "streams groups have one assignor, without warm-up tasks or rack awareness, and no plugins",
     ),
+    ("group.", "the group coordinator needs no tuning"),
     (
         "offsets.",
         "committed offsets are stored in files, not in a topic",

@@ -13,6 +13,7 @@ pub(crate) mod ranges;
 mod retention;
 mod security;
 mod share;
+mod streams;
 mod txns;
 mod unused;
 
@@ -126,6 +127,7 @@ pub fn all() -> impl Iterator<Item = &'static Key> {
         compaction::KEYS,
         groups::KEYS,
         share::KEYS,
+        streams::KEYS,
         txns::KEYS,
         cluster::KEYS,
         security::KEYS,

@@ -242,7 +242,7 @@ fn inapplicable_keys(
     security: security::SecurityConfig,
 ) -> BTreeMap<String, UnusedReason> {
     let mut keys = security.ignored_keys;
-    let [interval, ..] = groups::broker_keys(groups::IGNORED_CONFIG);
+    let [interval, ..] = groups::broker_keys("share.assignment.interval.ms");
     if settings.given(&interval).is_some_and(|it| it.value != "0") {
         keys.push((interval, "share groups are assigned without a delay"));
     }

@@ -1,10 +1,11 @@
-//! ApiVersions (key 18), v0-v4.
+//! ApiVersions (key 18), v0-v5. From v5 a client may name the cluster and broker that it expects.
 //!
 //! The response is built from the handler list and the feature table. From v3 the request has the
 //! client's software name and version, which are kept for the connection. A value outside Kafka's
 //! pattern gets `INVALID_REQUEST (42)` with no API keys, and the connection stays usable. v0 to v3
 //! omit supported features that start at level 0 (KAFKA-17492). The response header is always v0.
 
+use gateway_formats::messages;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
@@ -12,12 +13,31 @@ use kafka_protocol::messages::api_versions_response::{
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::protocol::api::{ApiInfo, RequestContext, api_table};
+use crate::broker::Broker;
+use crate::protocol::api::{AnyResponse, ApiInfo, RequestContext, Staged, api_table};
 use crate::protocol::features::Features;
 
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{build_response as answer, unsupported_version_response as step_down};
+
+pub(crate) fn handle(
+    broker: &Broker,
+    context: &RequestContext,
+    mut request: messages::ApiVersionsRequest,
+) -> Staged<AnyResponse> {
+    let error = match (request.cluster_id.take(), request.node_id) {
+        (None, -1) => None,
+        (None, _) | (_, -1) => Some(ResponseError::InvalidRequest),
+        (Some(cluster), node) if cluster == broker.cluster_id() && node == broker.id().0 => None,
+        _ => Some(ResponseError::RebootstrapRequired),
+    };
+    let mut response = build_response(context, &request.into(), &broker.features());
+    if let Some(error) = error.filter(|_| response.error_code == 0) {
+        response = ApiVersionsResponse::default().with_error_code(error.code());
+    }
+    Staged::Now(AnyResponse::ApiVersions(Box::new(response.into())))
+}
 
 /// Builds the response, and records the client's software name for the connection.
 pub fn build_response(

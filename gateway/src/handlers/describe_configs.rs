@@ -10,8 +10,6 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coordinator::machine::group::consumer::Timing;
-use coordinator::machine::group::share::ShareConfig;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
@@ -180,9 +178,11 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
         Resource::Group(group) => {
             let overrides = broker.group_configs(&group);
             let to_info = |name| group_config(broker, name, overrides.get(name));
-            let numbers = Timing::CONFIGS.into_iter().chain(ShareConfig::NUMBERS);
-            let choices = ShareConfig::choices().map(|it| group_choice(it, overrides.get(it.0)));
-            Ok(numbers.filter_map(to_info).chain(choices).collect())
+            let choices = groups::choices().map(|it| group_choice(it, overrides.get(it.0)));
+            Ok(groups::numbers()
+                .filter_map(to_info)
+                .chain(choices)
+                .collect())
         }
         Resource::ClusterDefault => {
             let configs = broker.broker_configs();

@@ -123,15 +123,9 @@ pub(super) async fn auto_create(
     });
     let request = kp::CreateTopicsRequest::default().with_topics(topics.collect());
     let request = AnyRequest::CreateTopics(Box::new(request));
-    let context = RequestContext {
-        // The first version in which -1 selects the default replication factor.
-        version: 4,
-        ..context.clone()
-    };
-    if let Staged::Later(created) = handle(broker, &context, request) {
-        // The caller reports which topics exist afterwards.
-        created.await;
-    }
+    // The first version in which -1 selects the default replication factor. The caller reports
+    // which topics exist afterwards.
+    super::call_admin(broker, context, request, 4).await;
 }
 
 /// `None` if the outcome is unknown, or no controller was found in time.

@@ -33,7 +33,7 @@ fn list(broker: &Broker, request: &ListGroupsRequest, version: i16) -> ListGroup
         Ok(groups) => {
             let wanted = groups.iter().filter(|group| {
                 accepts(&request.states_filter, group.state)
-                    && accepts(&request.types_filter, group.group_type.name())
+                    && accepts(&request.types_filter, group.type_name())
             });
             response.groups = wanted.map(|group| listed_group(group, version)).collect();
         }
@@ -55,7 +55,7 @@ fn listed_group(group: &ListedGroup, version: i16) -> list_groups_response::List
         listed.group_state = text(group.state);
     }
     if version >= 5 {
-        listed.group_type = text(group.group_type.name());
+        listed.group_type = text(group.type_name());
     }
     listed
 }

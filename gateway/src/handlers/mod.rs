@@ -51,6 +51,7 @@ mod quotas;
 pub(crate) mod security;
 mod share;
 pub(crate) mod shared;
+mod streams;
 mod sync_group;
 mod txn_offset_commit;
 mod update_features;
@@ -63,6 +64,7 @@ use kafka_protocol::messages as kp;
 use kafka_protocol::protocol::StrBytes;
 use smallvec::smallvec;
 use store_adapter::ids::ProducerId;
+use store_adapter::runtime::BoxFuture;
 
 use crate::broker::Broker;
 use crate::protocol::api::{
@@ -141,11 +143,10 @@ async fn handle(
         AnyRequest::DescribeShareGroupOffsets(r) => share::offsets::describe(broker, context, r.0),
         AnyRequest::AlterShareGroupOffsets(r) => share::offsets::alter(broker, context, *r),
         AnyRequest::DeleteShareGroupOffsets(r) => share::offsets::delete(broker, context, *r),
+        AnyRequest::StreamsGroupHeartbeat(r) => streams::heartbeat::handle(broker, context, r),
+        AnyRequest::StreamsGroupDescribe(r) => streams::describe::handle(broker, context, *r),
         AnyRequest::ListGroups(request) => list_groups::handle(broker, context, *request),
-        AnyRequest::ApiVersions(request) => {
-            let response = api_versions::build_response(context, &request, &broker.features());
-            Staged::Now(AnyResponse::ApiVersions(Box::new(response)))
-        }
+        AnyRequest::ApiVersions(request) => api_versions::handle(broker, context, *request),
         AnyRequest::CreateTopics(request) => create_topics::handle(broker, context, *request),
         AnyRequest::DeleteTopics(request) => delete_topics::handle(broker, context, *request),
         AnyRequest::InitProducerId(request) => init_producer_id::handle(broker, context, &request),
@@ -210,6 +211,27 @@ async fn handle(
             list_transactions::handle(broker, context, *request)
         }
     }
+}
+
+/// Runs an admin request that a client's request entails, on the controller if there is one. The
+/// caller has authorized it.
+fn call_admin<'a>(
+    broker: &'a Arc<Broker>,
+    context: &RequestContext,
+    request: AnyRequest,
+    version: i16,
+) -> BoxFuture<'a, Option<AnyResponse>> {
+    let context = RequestContext {
+        version,
+        ..context.clone()
+    };
+    Box::pin(async move {
+        match broker.call_any(&context, request).await {
+            Staged::Now(response) => Some(response),
+            Staged::Later(response) => Some(response.await),
+            _ => None,
+        }
+    })
 }
 
 /// Waits for the connection's earlier requests with the same transactional ID, producer or group

@@ -500,7 +500,7 @@ mod tests {
             .compactions
             .count(&CompactionOutcome { rewritten, sealed });
         let denied = ApiVersionsResponse::default().with_error_code(35);
-        metrics.count_any_errors(&AnyResponse::ApiVersions(Box::new(denied)));
+        metrics.count_any_errors(&AnyResponse::ApiVersions(Box::new(denied.into())));
         metrics.count_any_errors(&AnyResponse::Metadata(Box::default()));
         let text = metrics.encode().unwrap();
         for line in [

@@ -34,11 +34,10 @@ pub(crate) const ADD_PARTITIONS_BATCHED_FROM: i16 = 4;
 
 /// Kafka's name for any API, whether it is supported or not.
 pub(crate) fn api_name(key: i16) -> String {
-    match (kp::ApiKey::try_from(key), key) {
-        (Ok(api), _) => format!("{api:?}"),
-        (_, 88) => "StreamsGroupHeartbeat".to_owned(),
-        (_, 89) => "StreamsGroupDescribe".to_owned(),
-        _ => format!("API {key}"),
+    match kp::ApiKey::try_from(key) {
+        Ok(api) => format!("{api:?}"),
+        Err(()) => (api_table().iter().find(|it| it.key == key))
+            .map_or_else(|| format!("API {key}"), |it| it.name.to_owned()),
     }
 }
 
@@ -280,14 +279,17 @@ macro_rules! define_released_messages {
     (@convert $released:ident, $any:ident, $($name:ident)*) => {
         impl From<$released> for $any {
             fn from(message: $released) -> Self {
-                match message { $($released::$name(it) => Self::$name(it),)* }
+                match message { $($released::$name(it) => Self::$name(Box::new((*it).into())),)* }
             }
         }
 
         impl $any {
             /// `None` for a later API.
             pub(crate) fn into_released(self) -> Option<$released> {
-                match self { $(Self::$name(it) => Some($released::$name(it)),)* _ => None }
+                match self {
+                    $(Self::$name(it) => Some($released::$name(Box::new((*it).into()))),)*
+                    _ => None,
+                }
             }
         }
     };

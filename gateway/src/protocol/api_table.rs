@@ -9,20 +9,42 @@ macro_rules! all_apis {
     ($apply:ident) => {
 #[rustfmt::skip]
         $crate::api_list! { $apply;
+            ApiVersions, 18, 0..=5, 0, gateway_formats::messages::ApiVersionsRequest,
+                gateway_formats::messages::ApiVersionsResponse,
+                "An unknown version gets UNSUPPORTED_VERSION (35) in a v0 response (KIP-511). In \
+                 v5, a client that expects another broker or cluster gets REBOOTSTRAP_REQUIRED \
+                 (129) (KIP-1242).";
             AlterReplicaLogDirs, 34, 1..=2, 1,
                 kp::AlterReplicaLogDirsRequest, kp::AlterReplicaLogDirsResponse,
                 "Accepts the broker's one directory, so nothing moves. Any other gets \
                  LOG_DIR_NOT_FOUND (57).";
+            StreamsGroupHeartbeat, 88, 0..=1, 0,
+                gateway_formats::messages::StreamsGroupHeartbeatRequest,
+                gateway_formats::messages::StreamsGroupHeartbeatResponse,
+                "[Streams groups](streams-groups.md) (KIP-1071). Changes are durable before the \
+                 response.";
+            StreamsGroupDescribe, 89, 0..=1, 0,
+                gateway_formats::messages::StreamsGroupDescribeRequest,
+                Wide<gateway_formats::messages::StreamsGroupDescribeResponse>,
+                "No topology descriptions (KIP-1331) are stored.";
         }
     };
 }
 pub(crate) use all_apis;
 
 /// The rows of release 0.3.0, which generate `ApiRequest` and `ApiResponse`. Those are
-/// exhaustive, so later APIs are in `all_apis!`.
+/// exhaustive, so later APIs are in `all_apis!`. A row whose types have changed since is in the
+/// first rule, and again in `all_apis!`.
 #[macro_export]
 macro_rules! api_list {
-    ($apply:ident $(; $($later:tt)*)?) => {
+    ($apply:ident) => {
+        #[rustfmt::skip]
+        $crate::api_list! { $apply;
+            ApiVersions, 18, 0..=4, 0, kp::ApiVersionsRequest, kp::ApiVersionsResponse,
+                "An unknown version gets UNSUPPORTED_VERSION (35) in a v0 response (KIP-511).";
+        }
+    };
+    ($apply:ident; $($later:tt)*) => {
         #[rustfmt::skip]
         $apply! {
             Produce, 0, 3..=13, 0, kp::ProduceRequest, kp::ProduceResponse,
@@ -67,8 +89,6 @@ macro_rules! api_list {
             SaslHandshake, 17, 0..=1, 0, kp::SaslHandshakeRequest, kp::SaslHandshakeResponse,
                 "Offers PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER. After v0, tokens are \
                  sent without a request header.";
-            ApiVersions, 18, 0..=4, 0, kp::ApiVersionsRequest, kp::ApiVersionsResponse,
-                "An unknown version gets UNSUPPORTED_VERSION (35) in a v0 response (KIP-511).";
             CreateTopics, 19, 2..=7, 2, kp::CreateTopicsRequest, kp::CreateTopicsResponse,
                 "Accepts any replication factor. The topic reports one replica per live broker, up \
                  to three, or `virtual.replicas` if that is more.";
@@ -164,8 +184,9 @@ macro_rules! api_list {
                 "Reports the controller as the only voter.";
             UpdateFeatures, 57, 0..=2, 0,
                 kp::UpdateFeaturesRequest, kp::UpdateFeaturesResponse,
-                "Supports `transaction.version` and `share.version` 0 to 2, and `group.version` 0 \
-                 to 1. Changes are durable and in effect before the response.";
+                "Supports `transaction.version` and `share.version` 0 to 2, and `group.version` \
+                 and `streams.version` 0 to 1. Changes are durable and in effect before the \
+                 response.";
             DescribeCluster, 60, 0..=2, 0,
                 kp::DescribeClusterRequest, kp::DescribeClusterResponse,
                 "Lists the live brokers and the controller, and on request dead brokers as fenced.";
@@ -215,7 +236,7 @@ macro_rules! api_list {
             DeleteShareGroupOffsets, 92, 0..=0, 0,
                 kp::DeleteShareGroupOffsetsRequest, kp::DeleteShareGroupOffsetsResponse,
                 "A group with members gets NON_EMPTY_GROUP (68).";
-            $($($later)*)?
+            $($later)*
         }
     };
 }

@@ -1,6 +1,6 @@
 //! The table of supported features and their finalized levels (KIP-584).
 
-use coordinator::service::cluster::FinalizedFeatures;
+use coordinator::service::cluster::{FinalizedFeatures, STREAMS_VERSION};
 
 /// The transaction protocol. Level 2 bumps the producer epoch with every transaction (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
@@ -36,11 +36,14 @@ pub struct Features {
 impl Features {
     /// The features of this build, at the levels that the cluster has finalized.
     pub fn of(finalized: &FinalizedFeatures) -> Self {
-        Self::limited(finalized, 1, 2)
+        Self::limited(finalized, [1, 2, 1])
     }
 
-    /// Like `of`, for a broker that limits `group.version` and `share.version`.
-    pub(crate) fn limited(finalized: &FinalizedFeatures, group_max: i16, share_max: i16) -> Self {
+    /// Like `of`, for a broker that limits `group.version`, `share.version` and `streams.version`.
+    pub(crate) fn limited(
+        finalized: &FinalizedFeatures,
+        [group_max, share_max, streams_max]: [i16; 3],
+    ) -> Self {
         let row = |name, max| Feature {
             name,
             min: 0,
@@ -51,6 +54,7 @@ impl Features {
             table: vec![
                 row(GROUP_VERSION, group_max),
                 row(SHARE_VERSION, share_max),
+                row(STREAMS_VERSION, streams_max),
                 Feature {
                     name: TRANSACTION_VERSION,
                     min: 0,
@@ -92,6 +96,7 @@ mod tests {
             let expected = [
                 ("group.version", 1),
                 ("share.version", 2),
+                ("streams.version", 1),
                 ("transaction.version", known),
             ];
             assert_eq!((levels, features.epoch), (expected.to_vec(), 5));

@@ -69,7 +69,7 @@ impl Request {
             );
             request.head.version = 0;
             return request.respond(&AnyResponse::ApiVersions(Box::new(
-                unsupported_version_response(),
+                unsupported_version_response().into(),
             )));
         }
         let decoded = header::decode(&content)

@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use anyhow::Result;
 use bytes::{Bytes, BytesMut};
+use gateway_formats::messages::ApiVersionsResponse;
 use kafka_protocol::messages::{self as kp, ApiKey, BrokerId};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 
@@ -105,10 +106,12 @@ impl Proxy {
                 })
             }
             // An error may be in version 0, whatever the request's version (KIP-511).
-            Ok(ApiKey::ApiVersions) if starts_with_success(&frame) => edit(request, frame, |it| {
-                self.cap_versions(it);
-                Ok(true)
-            }),
+            Ok(ApiKey::ApiVersions) if starts_with_success(&frame) => {
+                edit(request, frame, |it: &mut ApiVersionsResponse| {
+                    self.cap_versions(&mut it.0);
+                    Ok(true)
+                })
+            }
             _ => Ok(frame),
         }
     }

@@ -42,6 +42,7 @@ fn changes(request: &Api, version: i16, names: &dyn TopicNames) -> Option<Vec<Re
         | Api::LeaveGroup(_)
         | Api::ConsumerGroupHeartbeat(_)
         | Api::ShareGroupHeartbeat(_)
+        | Api::StreamsGroupHeartbeat(_)
         | Api::ShareFetch(_)
         | Api::ShareAcknowledge(_)
         | Api::OffsetCommit(_) => ids.collect(),
@@ -119,7 +120,7 @@ async fn admit(sandbox: &Sandbox, proxy: &Proxy, request: &Request) -> Result<()
     for resource in changed.ok_or_else(forbidden)? {
         sandbox.admit(client, resource).await?;
     }
-    // Neither request changes a topic that exists.
+    // None of these requests changes a topic that exists.
     match &request.body {
         Some(Api::CreateTopics(it)) if !it.validate_only => {
             for topic in &it.topics {
@@ -132,6 +133,13 @@ async fn admit(sandbox: &Sandbox, proxy: &Proxy, request: &Request) -> Result<()
                 sandbox
                     .claim_topic(client, sandbox.default_topic().with_name(name), false)
                     .await?;
+            }
+        }
+        // The coordinator creates these.
+        Some(Api::StreamsGroupHeartbeat(it)) => {
+            for name in it.internal_topics() {
+                let topic = sandbox.default_topic().with_name(name.clone());
+                sandbox.claim_topic(client, topic, true).await?;
             }
         }
         _ => {}

@@ -15,7 +15,8 @@ import org.apache.kafka.streams.state.KeyValueStore;
 /**
  * Counts the values of a topic with Kafka Streams, exactly once: through a repartition topic into a
  * store with a changelog, and every count to another topic, keyed by the value. Arguments:
- * BOOTSTRAP APPLICATION_ID STATE_DIRECTORY INPUT OUTPUT. It runs until standard input ends.
+ * BOOTSTRAP APPLICATION_ID STATE_DIRECTORY INPUT OUTPUT [GROUP_PROTOCOL]. It runs until standard
+ * input ends.
  */
 public final class WordCounts {
     private WordCounts() {}
@@ -41,6 +42,7 @@ public final class WordCounts {
         settings.put(StreamsConfig.NUM_STREAM_THREADS_CONFIG, 2);
         settings.put(StreamsConfig.consumerPrefix("session.timeout.ms"), 10_000);
         settings.put(StreamsConfig.consumerPrefix("auto.offset.reset"), "earliest");
+        settings.put(StreamsConfig.GROUP_PROTOCOL_CONFIG, args.length > 5 ? args[5] : "classic");
         return settings;
     }
 

@@ -84,10 +84,7 @@ impl Client {
     }
 
     /// Waits for a response; `None` on timeout or a broken connection.
-    pub(crate) async fn await_response(
-        &self,
-        wait: oneshot::Receiver<ApiResponse>,
-    ) -> Option<ApiResponse> {
+    pub(crate) async fn await_response<R>(&self, wait: oneshot::Receiver<R>) -> Option<R> {
         tokio::select! {
             biased;
             response = wait => response.ok(),

@@ -10,6 +10,7 @@
 //! later or only shows up in an OffsetFetch response.
 
 pub(crate) mod consumers;
+pub(crate) mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::disk::{Disk, DiskRates, Hook};
-use super::groups::{Ledger, consumers};
+use super::groups::{Ledger, consumers, streams};
 use super::history::History;
 use super::http;
 use super::net::{Network, Server};
@@ -450,7 +450,13 @@ fn config(plan: &Plan, role: Role) -> BootConfig {
     broker.auto_create_topics = true;
     broker.groups.classic.initial_rebalance_delay_ms = 50;
     broker.groups.classic.min_session_timeout_ms = 10;
-    for (key, value) in consumers::SETTINGS.into_iter().chain(shares::SETTINGS) {
+    for (key, value) in [
+        &consumers::SETTINGS[..],
+        &streams::SETTINGS,
+        &shares::SETTINGS,
+    ]
+    .concat()
+    {
         Arc::make_mut(&mut broker.settings).set(key, value, Origin::Library);
     }
     config

@@ -8,7 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
-use gateway::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
+use gateway::api::{
+    AnyRequest, AnyResponse, ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged,
+};
 use gateway::broker::Broker;
 use gateway::order::{self, Pipeline, ReadyCounter};
 use gateway::turns::Turns;
@@ -95,10 +97,22 @@ impl std::fmt::Debug for Network {
 
 /// A request in flight.
 struct Sent {
-    request: ApiRequest,
+    call: Call,
     version: i16,
     batches: Vec<BatchId>,
-    reply: oneshot::Sender<ApiResponse>,
+}
+
+/// A request, and the channel to its client.
+enum Call {
+    Released(ApiRequest, oneshot::Sender<ApiResponse>),
+    Any(AnyRequest, oneshot::Sender<AnyResponse>),
+}
+
+/// Hands a response to its client, which may have stopped waiting.
+type Delivery = Box<dyn FnOnce() + Send>;
+
+fn deliver<R: Send + 'static>(staged: Staged<R>, to: oneshot::Sender<R>) -> Staged<Delivery> {
+    staged.map(|response| -> Delivery { Box::new(|| drop(to.send(response))) })
 }
 
 /// A client's end of a connection.
@@ -113,6 +127,22 @@ pub(crate) struct Connection {
 pub(crate) struct Broken;
 
 impl Connection {
+    /// Like `send`, for an API that the released enums lack.
+    pub(crate) async fn send_any(
+        &self,
+        request: AnyRequest,
+        version: i16,
+    ) -> Result<oneshot::Receiver<AnyResponse>, Broken> {
+        let (reply, wait) = oneshot::channel();
+        let sent = Sent {
+            call: Call::Any(request, reply),
+            version,
+            batches: Vec::new(),
+        };
+        self.requests.send(sent).await.map_err(|_| Broken)?;
+        Ok(wait)
+    }
+
     /// Sends a request. The receiver yields the response, or fails if the connection breaks.
     pub(crate) async fn send(
         &self,
@@ -122,10 +152,9 @@ impl Connection {
     ) -> Result<oneshot::Receiver<ApiResponse>, Broken> {
         let (reply, wait) = oneshot::channel();
         let sent = Sent {
-            request,
+            call: Call::Released(request, reply),
             version,
             batches,
-            reply,
         };
         self.requests.send(sent).await.map_err(|_| Broken)?;
         Ok(wait)
@@ -331,8 +360,8 @@ impl Network {
     }
 }
 
-/// A response that may not be ready yet, and the channel to its client.
-type PendingResponse = (Staged<ApiResponse>, oneshot::Sender<ApiResponse>);
+/// A response that may not be ready yet.
+type PendingResponse = Staged<Delivery>;
 
 /// Starts a connection's requests in order.
 async fn read(
@@ -365,11 +394,15 @@ async fn read(
                 .note(&format!("connection {id} broke before a request"));
             return;
         }
-        if matches!(sent.request, ApiRequest::ShareFetch(_)) {
+        if matches!(sent.call, Call::Released(ApiRequest::ShareFetch(_), _)) {
             // A share session ends with its connection.
             close_guard.get_or_insert_with(|| closed.clone().drop_guard());
         }
-        let overlaps = order::overlaps(sent.request.key(), sent.version);
+        let key = match &sent.call {
+            Call::Released(request, _) => request.key(),
+            Call::Any(request, _) => request.key(),
+        };
+        let overlaps = order::overlaps(key, sent.version);
         let its_turn =
             async { line.wait_can_overlap().await && (overlaps || line.wait_idle().await) };
         let begins = tokio::select! {
@@ -390,13 +423,16 @@ async fn read(
         for batch in &sent.batches {
             net.history.submitted(*batch, server.number);
         }
-        let response = server.broker.call(&context, sent.request).await;
+        let response = match sent.call {
+            Call::Released(request, to) => deliver(server.broker.call(&context, request).await, to),
+            Call::Any(request, to) => deliver(server.broker.call_any(&context, request).await, to),
+        };
         match response {
             Staged::Now(_) => line.add(overlaps, false),
             Staged::Later(_) | Staged::Parked(_) => line.add(overlaps, true),
             Staged::Silent | Staged::Unsaid(_) | Staged::Close(_) => {}
         }
-        if staged.send((response, sent.reply)).await.is_err() {
+        if staged.send(response).await.is_err() {
             return;
         }
     }
@@ -409,7 +445,7 @@ async fn write(
     mut responses: mpsc::Receiver<PendingResponse>,
     settled: ReadyCounter,
 ) {
-    while let Some((staged, reply)) = responses.recv().await {
+    while let Some(staged) = responses.recv().await {
         let response = match staged {
             Staged::Now(response) => response,
             Staged::Later(response) | Staged::Parked(response) => response.await,
@@ -426,7 +462,6 @@ async fn write(
             net.world.note("connection broke before a response");
             return;
         }
-        // The client may have stopped waiting.
-        reply.send(response).unwrap_or_default();
+        response();
     }
 }

@@ -138,6 +138,8 @@ pub(crate) struct Plan {
     pub(crate) members: u32,
     /// Members of a group with the consumer protocol.
     pub(crate) consumers: u32,
+    /// They use the streams protocol instead.
+    pub(crate) uses_streams: bool,
     /// Members of the share group.
     pub(crate) share_members: u32,
     /// The share group has a dead-letter topic.
@@ -385,6 +387,7 @@ impl Plan {
             committers: rng.u32(0..=2),
             members: [0, 0, 2, 3, 5][rng.usize(0..5)],
             consumers: if seed % 3 == 1 { 3 } else { 0 },
+            uses_streams: seed % 6 == 4,
             share_members: 0,
             dead_letters: false,
             // A power cut without fsync may lose only part of a transaction.

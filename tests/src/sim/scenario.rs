@@ -370,7 +370,7 @@ impl Director {
             drop(runtime.spawn("member", Box::pin(member)));
         }
         for number in 0..plan.consumers {
-            let member = consumers::member(context(consumers::GROUP, number));
+            let member = consumers::member(context(consumers::GROUP, number), plan.uses_streams);
             drop(runtime.spawn("consumer", Box::pin(member)));
         }
     }

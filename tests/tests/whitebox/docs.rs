@@ -57,9 +57,8 @@ APIs and versions, and [limits.md](limits.md) lists the resource limits.
 | Kerberos, delegation tokens | \
 See [Security](security.md#what-is-not-supported). |
 | Quotas other than byte rates | They are [stored, but have no effect](quotas.md). |
-| Custom broker-side assignors | Consumer groups have `uniform` and `range`. |
-| Streams groups | Their APIs are not advertised. \
-Kafka Streams works with the classic group protocol. |
+| Custom broker-side assignors | Consumer groups have `uniform` and `range`, and streams groups \
+`sticky`. |
 | Internal topics | `__transaction_state`, `__share_group_state` and `__cluster_metadata` do not \
 exist and cannot be created. A client that reads one gets UNKNOWN_TOPIC_OR_PARTITION (3). |
 | Lag monitors that read `__consumer_offsets` | They need \

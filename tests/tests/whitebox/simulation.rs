@@ -200,6 +200,13 @@ mod planted {
 
     #[test]
     #[ignore = "stage simulation: takes minutes"]
+    fn task_not_revoked() {
+        let seeds = (0..SEEDS).filter(|seed| seed % 6 == 4);
+        assert_causes(Flaw::TaskNotRevoked, "two members own partitions", seeds);
+    }
+
+    #[test]
+    #[ignore = "stage simulation: takes minutes"]
     fn dead_letter_forgotten() {
         let seeds = scenario::SHARE_SEEDS.take(SHARE_SEEDS);
         assert_causes(Flaw::DeadLetterForgotten, "has no dead letter", seeds);

@@ -5,7 +5,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use super::overview::problems;
-use super::reset;
+use super::{reset, tasks};
 use crate::console::components::{
     ago, badge, card, detail_heading, group_link, heading, labeled_values, missing_brokers,
     or_unavailable, pager, partition_link, partitions, producer, search, table, table_card,
@@ -145,6 +145,7 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
             div { (uncommitted(&detail, is_share)) }
             @if !is_share { (staged_offsets(&offsets)) }
             (members(&detail))
+            @if summary.group_type == "streams" { (tasks::card(&detail, &report)) }
             (reset::form(&request, summary))
         };
         Ok(Page::live(id, body))

@@ -14,6 +14,7 @@ mod records;
 pub(super) mod reset;
 pub(super) mod search;
 pub(super) mod stuck;
+mod tasks;
 pub(super) mod topics;
 pub(super) mod transaction;
 pub(super) mod transactions;

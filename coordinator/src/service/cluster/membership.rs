@@ -16,7 +16,13 @@ use crate::volume::format::{
 pub const PEER_VERSION: u16 = 1;
 /// The highest version that this broker supports. Later versions only add requests and files, so
 /// the handshake keeps [`PEER_VERSION`], which older brokers require.
-pub(super) const PEER_VERSION_MAX: u16 = 8;
+pub(super) const PEER_VERSION_MAX: u16 = 9;
+/// Internal: the first version whose brokers coordinate streams groups.
+#[doc(hidden)]
+pub const STREAMS_PEER_VERSION: u16 = 9;
+/// Internal: the feature that is finalized before the first streams group forms.
+#[doc(hidden)]
+pub const STREAMS_VERSION: &str = "streams.version";
 /// Internal: the first version whose brokers write dead letters.
 #[doc(hidden)]
 pub const DEAD_LETTERS_PEER_VERSION: u16 = 8;

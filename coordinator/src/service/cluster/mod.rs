@@ -107,7 +107,10 @@ pub use files::txns::VolumeSlotFiles;
 pub use handle::ClusterNode;
 pub use identity::read_cluster_id;
 pub use inspect::{BrokerFile, QUEUE_SHOWN_MAX, QueuedMarkers, SharedFiles};
-pub use membership::{DEAD_LETTERS_PEER_VERSION, Member, Membership, PEER_VERSION, Roster, Secret};
+pub use membership::{
+    DEAD_LETTERS_PEER_VERSION, Member, Membership, PEER_VERSION, Roster, STREAMS_PEER_VERSION,
+    STREAMS_VERSION, Secret,
+};
 pub use node_state::NodeStatus;
 pub use recover::{RecoveryNote, StoreContents, recover};
 pub use security::SecurityView;

@@ -19,7 +19,7 @@ use super::files::Files;
 use super::liveness::{self, ControllerRole, Election, OtherBrokers};
 use super::membership::{
     self, DEAD_LETTERS_PEER_VERSION, MOVES_PEER_VERSION, Member, Membership, PEER_VERSION,
-    PEER_VERSION_MAX, Roster,
+    PEER_VERSION_MAX, Roster, STREAMS_PEER_VERSION, STREAMS_VERSION,
 };
 use super::node_state::{self, NodeState, Writer};
 use super::registration::{self, Heartbeat};
@@ -37,7 +37,9 @@ const PREFIX_LEN: usize = 96;
 
 /// The oldest peer protocol whose brokers can do what the cluster uses.
 fn oldest_peer_version(view: &ClusterView) -> u16 {
-    if view
+    if view.features.levels.get(STREAMS_VERSION) > Some(&0) {
+        STREAMS_PEER_VERSION
+    } else if view
         .broker_configs
         .values()
         .any(|it| DeadLetterRules::of(it).is_some())

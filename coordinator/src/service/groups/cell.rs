@@ -38,7 +38,7 @@ pub struct GroupCell {
 pub struct CellState {
     /// Classic membership. It is empty in a consumer group.
     pub classic: ClassicGroup,
-    /// Membership of a consumer group.
+    /// Membership of a consumer group or a streams group.
     pub(super) consumer: Option<ConsumerGroup>,
     /// The session timeouts of a share group's members.
     pub(super) share_timers: Timers<Arc<str>>,
@@ -123,7 +123,7 @@ impl CellState {
         has_no_members && self.pending_requests.is_empty() && self.offsets.is_blank()
     }
 
-    /// Whether it is a consumer group with members.
+    /// Whether it is a consumer group or a streams group with members.
     pub(super) fn has_consumers(&self) -> bool {
         (self.consumer.as_ref()).is_some_and(|it| it.empty_since().is_none())
     }
@@ -135,7 +135,7 @@ impl CellState {
         }
     }
 
-    /// The stored members and assignments, if this is a consumer group (KIP-848).
+    /// The stored members and assignments, if this is a consumer group or a streams group.
     pub(super) fn durable_roster(&self) -> Option<&Arc<Roster>> {
         self.consumer.as_ref()?;
         self.offsets.book.durable().roster.as_ref()

@@ -108,18 +108,40 @@ impl Groups {
         group: &str,
         request: &Heartbeat,
     ) -> Result<(HeartbeatReply, PendingWrite), ConsumerError> {
+        self.by_epochs(group, request.epoch, |state, ctx| {
+            let convert = ConsumerGroup::from_classic;
+            state.with_roster(group, request.epoch, ctx, convert, |it, ctx| {
+                if it.roster().is_streams() {
+                    return Err(GroupError::GroupIdNotFound.into());
+                }
+                it.heartbeat(request, ctx)
+            })
+        })
+    }
+
+    /// Runs a heartbeat with a member epoch, and prepares its write.
+    pub(super) fn by_epochs<R>(
+        &self,
+        group: &str,
+        epoch: i32,
+        heartbeat: impl FnOnce(&mut CellState, &mut CallContext<'_>) -> Result<R, ConsumerError>,
+    ) -> Result<(R, PendingWrite), ConsumerError> {
         self.admit(group)?;
         // Epoch 0 is a join. An unknown group may also exist in a file whose ID could not be read.
-        let create = request.epoch == 0 || self.shared.slots.may_have_unidentified_file(group);
+        let create = epoch == 0 || self.shared.slots.may_have_unidentified_file(group);
         let result = self.decide(group, create, |state, now| {
             self.with_context(group, state, now, |state, ctx| {
                 state.offsets.check_loaded()?;
                 state.check_not_share()?;
+                if epoch == 0 && state.is_missing() {
+                    // An expired group may still be loaded, with its type and topology.
+                    state.consumer = None;
+                }
                 if state.consumer.is_none() {
                     // A write with an unknown outcome may have created a share group.
                     state.offsets.check_ready()?;
                 }
-                let reply = heartbeat(group, state, request, ctx)?;
+                let reply = heartbeat(state, ctx)?;
                 let stored = state.store_roster();
                 Ok((reply, state.offsets.add_waiter(stored)?))
             })
@@ -139,8 +161,8 @@ impl Groups {
         }
     }
 
-    /// The stored members and assignments of a consumer group. `None` for a missing or classic
-    /// group.
+    /// The stored members and assignments of a consumer group. `None` for a missing group or
+    /// another type.
     ///
     /// # Errors
     /// As [`Groups::describe`].
@@ -151,7 +173,10 @@ impl Groups {
         };
         let state = cell.lock();
         state.offsets.check_loaded()?;
-        Ok(state.durable_roster().cloned())
+        Ok(state
+            .durable_roster()
+            .filter(|it| !it.is_streams())
+            .cloned())
     }
 
     /// Groups partition numbers by topic name, omitting deleted topics.
@@ -188,6 +213,7 @@ impl Groups {
         ctx.budget_left = self.member_budget_left();
         if let Some(group_configs) = configs_of(topics.view.as_deref(), group) {
             ctx.timing = config.timing_of(group_configs);
+            ctx.streams = config.streams.rules(Some(group_configs));
         }
         let reply = decide(state, &mut ctx);
         // If the write cannot be prepared now, the next decision or retention check retries it.
@@ -240,25 +266,29 @@ impl Groups {
     }
 }
 
-/// Applies a heartbeat. The first member to join with this protocol converts a classic group.
-fn heartbeat(
-    group: &str,
-    state: &mut CellState,
-    request: &Heartbeat,
-    ctx: &mut CallContext<'_>,
-) -> Result<HeartbeatReply, ConsumerError> {
-    if let Some(consumer) = &mut state.consumer {
-        return consumer.heartbeat(request, ctx);
+impl CellState {
+    /// Applies a heartbeat. The first member to join with its protocol converts a classic group.
+    pub(super) fn with_roster<R>(
+        &mut self,
+        group: &str,
+        epoch: i32,
+        ctx: &mut CallContext<'_>,
+        convert: impl FnOnce(&ClassicGroup, &CallContext<'_>) -> Result<ConsumerGroup, ConsumerError>,
+        heartbeat: impl FnOnce(&mut ConsumerGroup, &mut CallContext<'_>) -> Result<R, ConsumerError>,
+    ) -> Result<R, ConsumerError> {
+        if let Some(consumer) = &mut self.consumer {
+            return heartbeat(consumer, ctx);
+        }
+        if epoch != 0 {
+            return Err(GroupError::GroupIdNotFound.into());
+        }
+        let mut consumer = convert(&self.classic, ctx).inspect_err(|error| {
+            // Clients report only that the group does not exist.
+            tracing::info!(group, %error, "rejected a member with another group protocol");
+        })?;
+        let reply = heartbeat(&mut consumer, ctx)?;
+        self.drop_members(group, GroupError::RebalanceInProgress, ctx.now);
+        (self.classic, self.consumer) = (ClassicGroup::new(ctx.now), Some(consumer));
+        Ok(reply)
     }
-    if request.epoch != 0 {
-        return Err(GroupError::GroupIdNotFound.into());
-    }
-    let mut consumer = ConsumerGroup::from_classic(&state.classic, ctx).inspect_err(|error| {
-        // Clients report only that the group does not exist.
-        tracing::info!(group, %error, "rejected a member with the consumer protocol");
-    })?;
-    let reply = consumer.heartbeat(request, ctx)?;
-    state.drop_members(group, GroupError::RebalanceInProgress, ctx.now);
-    (state.classic, state.consumer) = (ClassicGroup::new(ctx.now), Some(consumer));
-    Ok(reply)
 }

@@ -6,6 +6,7 @@ use store_adapter::ids::ProducerId;
 
 use super::offsets::membership;
 use super::{Groups, Offsets};
+use crate::machine::group::consumer::streams::STREAMS;
 use crate::machine::group::offsets::OffsetTable;
 use crate::machine::group::{GroupError, GroupType};
 use crate::machine::txn::Trace;
@@ -15,12 +16,22 @@ use crate::machine::txn::Trace;
 pub struct ListedGroup {
     /// The group id.
     pub group: Arc<str>,
-    /// Its type.
+    /// Its type. A streams group has `Consumer`; see [`ListedGroup::type_name`].
     pub group_type: GroupType,
     /// Kafka's name of its state.
     pub state: &'static str,
-    /// `consumer`, or empty.
+    /// Such as `consumer`, or empty.
     pub protocol_type: Arc<str>,
+}
+
+impl ListedGroup {
+    /// Kafka's name of its type, including `streams`.
+    pub fn type_name(&self) -> &'static str {
+        match self.group_type {
+            GroupType::Consumer if *self.protocol_type == *STREAMS => STREAMS,
+            other => other.name(),
+        }
+    }
 }
 
 impl Groups {

@@ -21,6 +21,7 @@ mod offsets_topic;
 mod routing;
 mod shares;
 mod slots;
+mod streams;
 mod unload;
 mod writers;
 

@@ -364,7 +364,7 @@ impl Offsets {
 pub(super) fn membership(state: &CellState) -> Membership {
     if let Some(consumer) = &state.consumer {
         return Membership {
-            protocol_type: Some("consumer".into()),
+            protocol_type: Some(consumer.roster().protocol_type().into()),
             empty_since_ms: consumer.empty_since(),
         };
     }

@@ -11,6 +11,7 @@ use store_adapter::ids::{ProducerEpoch, ProducerId};
 use uuid::Uuid;
 
 use super::{Extra, Format, FormatError, generation, roster};
+use crate::machine::group::consumer::streams::STREAMS;
 use crate::machine::group::offsets::{
     BYTES_MAX, CommittedOffset, LastDecision, OffsetTable, StagedOffset, StagedTxn, TableParts,
     TxnNumber,
@@ -76,7 +77,7 @@ pub struct GroupOffsetsFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_since_ms: Option<i64>,
     /// The membership, in `generation` (classic) or `consumerGroup` (the KIP-848 roster of
-    /// members), a share group in `shareGroup`, and unknown fields.
+    /// members) or `streamsGroup`, a share group in `shareGroup`, and unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -289,7 +290,8 @@ impl GroupOffsetsFile {
             file.set_share_group(group);
         }
         if let Some(stored) = &table.roster {
-            (file.extra).insert(roster::FIELD.to_owned(), roster::to_value(stored));
+            let field = roster::field(stored.is_streams());
+            (file.extra).insert(field.to_owned(), roster::to_value(stored));
         }
         file
     }
@@ -347,12 +349,12 @@ impl GroupOffsetsFile {
             .as_ref()
             .and_then(generation::from_value)
             .map(Arc::new);
-        // A release that does not know this field preserves it even in a tombstone, where it is
-        // stale.
-        let stored = preserved
-            .extra
-            .remove(roster::FIELD)
-            .filter(|_| !self.deleted);
+        // A release that does not know these fields preserves them even in a tombstone, or after
+        // it has given the ID to another kind of group. They are then stale.
+        let [consumer, streams] = [false, true].map(|it| preserved.extra.remove(roster::field(it)));
+        let is_streams = table.protocol_type().is_some_and(|it| **it == *STREAMS);
+        let stored = if is_streams { streams } else { consumer };
+        let stored = stored.filter(|_| !self.deleted);
         table.roster = stored.as_ref().and_then(roster::from_value).map(Arc::new);
         // Such a release may also have given a share group's ID to another kind of group.
         preserved.extra.remove(SHARE_FIELD);

@@ -1,5 +1,6 @@
 //! The field `consumerGroup` of a group's offsets file: the *roster*, meaning the epochs, members
-//! and assignments of a KIP-848 consumer group. The next coordinator resumes from it.
+//! and assignments of a KIP-848 consumer group. The next coordinator resumes from it. The field
+//! `streamsGroup` has the same form, with an `application`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,12 +12,19 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use crate::machine::group::classic::Protocol;
+use crate::machine::group::consumer::streams::{Application, Instance};
 use crate::machine::group::consumer::{
     Assignor, ClassicMember, Member, PartitionEpochs, Roster, Subscription, TopicNames, by_topic,
 };
 
-/// The name of the field.
-pub(super) const FIELD: &str = "consumerGroup";
+/// The name of the field. Earlier releases must not take a streams group for a consumer group.
+pub(super) fn field(is_streams: bool) -> &'static str {
+    if is_streams {
+        "streamsGroup"
+    } else {
+        "consumerGroup"
+    }
+}
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -30,6 +38,8 @@ struct RosterEntry {
     regexes: BTreeMap<Arc<str>, Arc<TopicNames>>,
     subscriptions: Vec<SubscriptionEntry>,
     members: Vec<MemberEntry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    application: Option<Application>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -65,6 +75,8 @@ struct MemberEntry {
     revoking: PartitionEpochsEntry,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     classic: Option<ClassicEntry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    instance: Option<Arc<Instance>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -98,6 +110,7 @@ pub(super) fn to_value(roster: &Roster) -> Value {
         regexes: roster.regexes.clone(),
         members: members.collect(),
         subscriptions,
+        application: roster.application.clone(),
     };
     // Structs of strings and numbers always convert.
     serde_json::to_value(entry).unwrap_or_default()
@@ -118,14 +131,17 @@ pub(super) fn from_value(value: &Value) -> Option<Roster> {
     let members = entry.members.into_iter();
     let members =
         members.map(|it| Some((it.member_id.clone(), it.into_member(&subscriptions)?.into())));
-    Some(Roster {
+    let mut roster = Roster {
         epoch: entry.epoch,
         assignment_epoch: entry.assignment_epoch,
         assignor: Assignor::named(&entry.assignor)?,
         members: members.collect::<Option<_>>()?,
         topics: entry.topics,
         regexes: entry.regexes,
-    })
+        application: entry.application,
+    };
+    roster.update_layout();
+    Some(roster)
 }
 
 impl MemberEntry {
@@ -152,6 +168,7 @@ impl MemberEntry {
             target: by_topic(member.target.iter().copied()),
             assigned: held(&member.assigned),
             revoking: held(&member.revoking),
+            instance: member.instance.clone(),
             classic: member.classic.as_ref().map(|it| ClassicEntry {
                 session_timeout_ms: it.session_timeout_ms,
                 protocols: it.protocols.iter().map(protocol).collect(),
@@ -195,6 +212,7 @@ impl MemberEntry {
             assigned: from_entry(self.assigned),
             revoking: from_entry(self.revoking),
             classic,
+            instance: self.instance,
         })
     }
 }

@@ -138,7 +138,7 @@ struct GroupArgs {
         conflicts_with = "all_groups"
     )]
     groups: Vec<String>,
-    /// Select all consumer groups
+    /// Select all consumer groups and streams groups
     #[arg(long)]
     all_groups: bool,
     /// Select share groups with --all-groups, and create a missing group as one in a reset
@@ -148,7 +148,7 @@ struct GroupArgs {
 
 impl GroupArgs {
     /// Returns the group IDs without duplicates. `--all-groups` skips groups whose protocol type is
-    /// neither `consumer` nor empty, because other kinds of client manage those.
+    /// not `consumer`, `streams` or empty, because other kinds of client manage those.
     async fn names(&self, client: &mut Client) -> Result<Vec<String>, Failure> {
         let mut names = self.groups.clone();
         if self.all_groups {
@@ -157,7 +157,7 @@ impl GroupArgs {
                 if self.share {
                     row.is_share()
                 } else {
-                    matches!(&*row.protocol_type, "consumer" | "")
+                    matches!(&*row.protocol_type, "consumer" | "streams" | "")
                 }
             };
             names.extend(listed.into_iter().filter(is_selected).map(|row| row.group));

@@ -645,6 +645,86 @@ pub fn request(key: i16) -> Option<&'static Message> {
                 )))),
             )))),
         )) },
+        // StreamsGroupHeartbeatRequest
+        88 => &const { Message::request(88, 0, record!(
+            since(0, STRING), // GroupId
+            since(0, STRING), // MemberId
+            since(0, INT32), // MemberEpoch
+            since(0, INT32), // EndpointInformationEpoch
+            since(0, STRING).nullable_from(0), // InstanceId
+            since(0, STRING).nullable_from(0), // RackId
+            since(0, INT32), // RebalanceTimeoutMs
+            since(0, Kind::MaybeStruct(&record!( // Topology
+                since(0, INT32), // Epoch
+                since(0, Array(&Kind::Struct(&record!( // Subtopologies
+                    since(0, STRING), // SubtopologyId
+                    since(0, Array(&STRING)), // SourceTopics
+                    since(0, Array(&STRING)), // SourceTopicRegex
+                    since(0, Array(&Kind::Struct(&record!( // StateChangelogTopics
+                        since(0, STRING), // Name
+                        since(0, INT32), // Partitions
+                        since(0, INT16), // ReplicationFactor
+                        since(0, Array(&Kind::Struct(&record!( // TopicConfigs
+                            since(0, STRING), // Key
+                            since(0, STRING), // Value
+                        )))),
+                    )))),
+                    since(0, Array(&STRING)), // RepartitionSinkTopics
+                    since(0, Array(&Kind::Struct(&record!( // RepartitionSourceTopics
+                        since(0, STRING), // Name
+                        since(0, INT32), // Partitions
+                        since(0, INT16), // ReplicationFactor
+                        since(0, Array(&Kind::Struct(&record!( // TopicConfigs
+                            since(0, STRING), // Key
+                            since(0, STRING), // Value
+                        )))),
+                    )))),
+                    since(0, Array(&Kind::Struct(&record!( // CopartitionGroups
+                        since(0, Array(&INT16)), // SourceTopics
+                        since(0, Array(&INT16)), // SourceTopicRegex
+                        since(0, Array(&INT16)), // RepartitionSourceTopics
+                    )))),
+                )))),
+            ))).nullable_from(0),
+            since(0, Array(&Kind::Struct(&record!( // ActiveTasks
+                since(0, STRING), // SubtopologyId
+                since(0, Array(&INT32)), // Partitions
+            )))).nullable_from(0),
+            since(0, Array(&Kind::Struct(&record!( // StandbyTasks
+                since(0, STRING), // SubtopologyId
+                since(0, Array(&INT32)), // Partitions
+            )))).nullable_from(0),
+            since(0, Array(&Kind::Struct(&record!( // WarmupTasks
+                since(0, STRING), // SubtopologyId
+                since(0, Array(&INT32)), // Partitions
+            )))).nullable_from(0),
+            since(0, STRING).nullable_from(0), // ProcessId
+            since(0, Kind::MaybeStruct(&record!( // UserEndpoint
+                since(0, STRING), // Host
+                since(0, UINT16), // Port
+            ))).nullable_from(0),
+            since(0, Array(&Kind::Struct(&record!( // ClientTags
+                since(0, STRING), // Key
+                since(0, STRING), // Value
+            )))).nullable_from(0),
+            since(0, Array(&Kind::Struct(&record!( // TaskOffsets
+                since(0, STRING), // SubtopologyId
+                since(0, INT32), // Partition
+                since(0, INT64), // Offset
+            )))).nullable_from(0),
+            since(0, Array(&Kind::Struct(&record!( // TaskEndOffsets
+                since(0, STRING), // SubtopologyId
+                since(0, INT32), // Partition
+                since(0, INT64), // Offset
+            )))).nullable_from(0),
+            since(0, BOOL), // ShutdownApplication
+        )) },
+        // StreamsGroupDescribeRequest
+        89 => &const { Message::request(89, 0, record!(
+            since(0, Array(&STRING)), // GroupIds
+            since(0, BOOL), // IncludeAuthorizedOperations
+            since(1, BOOL), // IncludeTopologyDescription
+        )) },
         // DescribeShareGroupOffsetsRequest
         90 => &const { Message::request(90, 0, record!(
             since(0, Array(&Kind::Struct(&record!( // Groups
@@ -1632,6 +1712,179 @@ pub fn response(key: i16) -> Option<&'static Message> {
                 since(0, STRING).nullable_from(0), // Rack
             )))),
         )) },
+        // StreamsGroupHeartbeatResponse
+        88 => &const { Message::response(0, record!(
+            since(0, INT32), // ThrottleTimeMs
+            since(0, INT16), // ErrorCode
+            since(0, STRING).nullable_from(0), // ErrorMessage
+            since(0, STRING), // MemberId
+            since(0, INT32), // MemberEpoch
+            since(0, INT32), // HeartbeatIntervalMs
+            within(0, 0, INT32), // AcceptableRecoveryLagLegacy
+            since(0, INT32), // TaskOffsetIntervalMs
+            since(1, INT64), // AcceptableRecoveryLag
+            since(0, Array(&Kind::Struct(&record!( // Status
+                since(0, INT8), // StatusCode
+                since(0, STRING), // StatusDetail
+            )))).nullable_from(0),
+            since(0, Array(&Kind::Struct(&record!( // ActiveTasks
+                since(0, STRING), // SubtopologyId
+                since(0, Array(&INT32)), // Partitions
+            )))).nullable_from(0),
+            since(0, Array(&Kind::Struct(&record!( // StandbyTasks
+                since(0, STRING), // SubtopologyId
+                since(0, Array(&INT32)), // Partitions
+            )))).nullable_from(0),
+            since(0, Array(&Kind::Struct(&record!( // WarmupTasks
+                since(0, STRING), // SubtopologyId
+                since(0, Array(&INT32)), // Partitions
+            )))).nullable_from(0),
+            since(1, BOOL), // TopologyDescriptionRequired
+            since(0, INT32), // EndpointInformationEpoch
+            since(0, Array(&Kind::Struct(&record!( // PartitionsByUserEndpoint
+                since(0, Kind::Struct(&record!( // UserEndpoint
+                    since(0, STRING), // Host
+                    since(0, UINT16), // Port
+                ))),
+                since(0, Array(&Kind::Struct(&record!( // ActivePartitions
+                    since(0, STRING), // Topic
+                    since(0, Array(&INT32)), // Partitions
+                )))),
+                since(0, Array(&Kind::Struct(&record!( // StandbyPartitions
+                    since(0, STRING), // Topic
+                    since(0, Array(&INT32)), // Partitions
+                )))),
+            )))).nullable_from(0),
+        )) },
+        // StreamsGroupDescribeResponse
+        89 => &const { Message::response(0, record!(
+            since(0, INT32), // ThrottleTimeMs
+            since(0, Array(&Kind::Struct(&record!( // Groups
+                since(0, INT16), // ErrorCode
+                since(0, STRING).nullable_from(0), // ErrorMessage
+                since(0, STRING), // GroupId
+                since(0, STRING), // GroupState
+                since(0, INT32), // GroupEpoch
+                since(0, INT32), // AssignmentEpoch
+                since(0, Kind::MaybeStruct(&record!( // Topology
+                    since(0, INT32), // Epoch
+                    since(0, Array(&Kind::Struct(&record!( // Subtopologies
+                        since(0, STRING), // SubtopologyId
+                        since(0, Array(&STRING)), // SourceTopics
+                        since(0, Array(&STRING)), // RepartitionSinkTopics
+                        since(0, Array(&Kind::Struct(&record!( // StateChangelogTopics
+                            since(0, STRING), // Name
+                            since(0, INT32), // Partitions
+                            since(0, INT16), // ReplicationFactor
+                            since(0, Array(&Kind::Struct(&record!( // TopicConfigs
+                                since(0, STRING), // Key
+                                since(0, STRING), // Value
+                            )))),
+                        )))),
+                        since(0, Array(&Kind::Struct(&record!( // RepartitionSourceTopics
+                            since(0, STRING), // Name
+                            since(0, INT32), // Partitions
+                            since(0, INT16), // ReplicationFactor
+                            since(0, Array(&Kind::Struct(&record!( // TopicConfigs
+                                since(0, STRING), // Key
+                                since(0, STRING), // Value
+                            )))),
+                        )))),
+                    )))).nullable_from(0),
+                ))).nullable_from(0),
+                since(0, Array(&Kind::Struct(&record!( // Members
+                    since(0, STRING), // MemberId
+                    since(0, INT32), // MemberEpoch
+                    since(0, STRING).nullable_from(0), // InstanceId
+                    since(0, STRING).nullable_from(0), // RackId
+                    since(0, STRING), // ClientId
+                    since(0, STRING), // ClientHost
+                    since(0, INT32), // TopologyEpoch
+                    since(0, STRING), // ProcessId
+                    since(0, Kind::MaybeStruct(&record!( // UserEndpoint
+                        since(0, STRING), // Host
+                        since(0, UINT16), // Port
+                    ))).nullable_from(0),
+                    since(0, Array(&Kind::Struct(&record!( // ClientTags
+                        since(0, STRING), // Key
+                        since(0, STRING), // Value
+                    )))),
+                    since(0, Array(&Kind::Struct(&record!( // TaskOffsets
+                        since(0, STRING), // SubtopologyId
+                        since(0, INT32), // Partition
+                        since(0, INT64), // Offset
+                    )))),
+                    since(0, Array(&Kind::Struct(&record!( // TaskEndOffsets
+                        since(0, STRING), // SubtopologyId
+                        since(0, INT32), // Partition
+                        since(0, INT64), // Offset
+                    )))),
+                    since(0, Kind::Struct(&record!( // Assignment
+                        since(0, Array(&Kind::Struct(&record!( // ActiveTasks
+                            since(0, STRING), // SubtopologyId
+                            since(0, Array(&INT32)), // Partitions
+                        )))),
+                        since(0, Array(&Kind::Struct(&record!( // StandbyTasks
+                            since(0, STRING), // SubtopologyId
+                            since(0, Array(&INT32)), // Partitions
+                        )))),
+                        since(0, Array(&Kind::Struct(&record!( // WarmupTasks
+                            since(0, STRING), // SubtopologyId
+                            since(0, Array(&INT32)), // Partitions
+                        )))),
+                    ))),
+                    since(0, Kind::Struct(&record!( // TargetAssignment
+                        since(0, Array(&Kind::Struct(&record!( // ActiveTasks
+                            since(0, STRING), // SubtopologyId
+                            since(0, Array(&INT32)), // Partitions
+                        )))),
+                        since(0, Array(&Kind::Struct(&record!( // StandbyTasks
+                            since(0, STRING), // SubtopologyId
+                            since(0, Array(&INT32)), // Partitions
+                        )))),
+                        since(0, Array(&Kind::Struct(&record!( // WarmupTasks
+                            since(0, STRING), // SubtopologyId
+                            since(0, Array(&INT32)), // Partitions
+                        )))),
+                    ))),
+                    since(0, BOOL), // IsClassic
+                )))),
+                since(0, INT32), // AuthorizedOperations
+                since(1, Kind::MaybeStruct(&record!( // TopologyDescription
+                    since(1, Array(&Kind::Struct(&record!( // Subtopologies
+                        since(1, STRING), // SubtopologyId
+                        since(1, Array(&Kind::Struct(&record!( // Nodes
+                            since(1, STRING), // Name
+                            since(1, INT8), // NodeType
+                            since(1, Array(&STRING)), // SourceTopics
+                            since(1, STRING).nullable_from(1), // SinkTopic
+                            since(1, Array(&STRING)), // Stores
+                            since(1, Array(&STRING)), // Successors
+                        )))),
+                    )))),
+                    since(1, Array(&Kind::Struct(&record!( // GlobalStores
+                        since(1, Kind::Struct(&record!( // Source
+                            since(1, STRING), // Name
+                            since(1, INT8), // NodeType
+                            since(1, Array(&STRING)), // SourceTopics
+                            since(1, STRING).nullable_from(1), // SinkTopic
+                            since(1, Array(&STRING)), // Stores
+                            since(1, Array(&STRING)), // Successors
+                        ))),
+                        since(1, Kind::Struct(&record!( // Processor
+                            since(1, STRING), // Name
+                            since(1, INT8), // NodeType
+                            since(1, Array(&STRING)), // SourceTopics
+                            since(1, STRING).nullable_from(1), // SinkTopic
+                            since(1, Array(&STRING)), // Stores
+                            since(1, Array(&STRING)), // Successors
+                        ))),
+                    )))),
+                ))).nullable_from(1),
+                since(1, INT8), // TopologyDescriptionStatus
+                since(1, STRING).nullable_from(1), // AssignorName
+            )))),
+        )) },
         // DescribeShareGroupOffsetsResponse
         90 => &const { Message::response(0, record!(
             since(0, INT32), // ThrottleTimeMs
@@ -1687,67 +1940,69 @@ pub fn response(key: i16) -> Option<&'static Message> {
 #[cfg(feature = "samples")]
 macro_rules! request_types {
     ($apply:ident) => { $apply!(
-        ProduceRequest
-        FetchRequest
-        ListOffsetsRequest
-        MetadataRequest
-        OffsetCommitRequest
-        OffsetFetchRequest
-        FindCoordinatorRequest
-        JoinGroupRequest
-        HeartbeatRequest
-        LeaveGroupRequest
-        SyncGroupRequest
-        DescribeGroupsRequest
-        ListGroupsRequest
-        SaslHandshakeRequest
-        ApiVersionsRequest
-        CreateTopicsRequest
-        DeleteTopicsRequest
-        DeleteRecordsRequest
-        InitProducerIdRequest
-        OffsetForLeaderEpochRequest
-        AddPartitionsToTxnRequest
-        AddOffsetsToTxnRequest
-        EndTxnRequest
-        WriteTxnMarkersRequest
-        TxnOffsetCommitRequest
-        DescribeAclsRequest
-        CreateAclsRequest
-        DeleteAclsRequest
-        DescribeConfigsRequest
-        AlterConfigsRequest
-        AlterReplicaLogDirsRequest
-        DescribeLogDirsRequest
-        SaslAuthenticateRequest
-        CreatePartitionsRequest
-        DeleteGroupsRequest
-        ElectLeadersRequest
-        IncrementalAlterConfigsRequest
-        AlterPartitionReassignmentsRequest
-        ListPartitionReassignmentsRequest
-        OffsetDeleteRequest
-        DescribeClientQuotasRequest
-        AlterClientQuotasRequest
-        DescribeUserScramCredentialsRequest
-        AlterUserScramCredentialsRequest
-        DescribeQuorumRequest
-        UpdateFeaturesRequest
-        DescribeClusterRequest
-        DescribeProducersRequest
-        DescribeTransactionsRequest
-        ListTransactionsRequest
-        ConsumerGroupHeartbeatRequest
-        ConsumerGroupDescribeRequest
-        ListConfigResourcesRequest
-        DescribeTopicPartitionsRequest
-        ShareGroupHeartbeatRequest
-        ShareGroupDescribeRequest
-        ShareFetchRequest
-        ShareAcknowledgeRequest
-        DescribeShareGroupOffsetsRequest
-        AlterShareGroupOffsetsRequest
-        DeleteShareGroupOffsetsRequest
+        kp::ProduceRequest
+        kp::FetchRequest
+        kp::ListOffsetsRequest
+        kp::MetadataRequest
+        kp::OffsetCommitRequest
+        kp::OffsetFetchRequest
+        kp::FindCoordinatorRequest
+        kp::JoinGroupRequest
+        kp::HeartbeatRequest
+        kp::LeaveGroupRequest
+        kp::SyncGroupRequest
+        kp::DescribeGroupsRequest
+        kp::ListGroupsRequest
+        kp::SaslHandshakeRequest
+        messages::ApiVersionsRequest
+        kp::CreateTopicsRequest
+        kp::DeleteTopicsRequest
+        kp::DeleteRecordsRequest
+        kp::InitProducerIdRequest
+        kp::OffsetForLeaderEpochRequest
+        kp::AddPartitionsToTxnRequest
+        kp::AddOffsetsToTxnRequest
+        kp::EndTxnRequest
+        kp::WriteTxnMarkersRequest
+        kp::TxnOffsetCommitRequest
+        kp::DescribeAclsRequest
+        kp::CreateAclsRequest
+        kp::DeleteAclsRequest
+        kp::DescribeConfigsRequest
+        kp::AlterConfigsRequest
+        kp::AlterReplicaLogDirsRequest
+        kp::DescribeLogDirsRequest
+        kp::SaslAuthenticateRequest
+        kp::CreatePartitionsRequest
+        kp::DeleteGroupsRequest
+        kp::ElectLeadersRequest
+        kp::IncrementalAlterConfigsRequest
+        kp::AlterPartitionReassignmentsRequest
+        kp::ListPartitionReassignmentsRequest
+        kp::OffsetDeleteRequest
+        kp::DescribeClientQuotasRequest
+        kp::AlterClientQuotasRequest
+        kp::DescribeUserScramCredentialsRequest
+        kp::AlterUserScramCredentialsRequest
+        kp::DescribeQuorumRequest
+        kp::UpdateFeaturesRequest
+        kp::DescribeClusterRequest
+        kp::DescribeProducersRequest
+        kp::DescribeTransactionsRequest
+        kp::ListTransactionsRequest
+        kp::ConsumerGroupHeartbeatRequest
+        kp::ConsumerGroupDescribeRequest
+        kp::ListConfigResourcesRequest
+        kp::DescribeTopicPartitionsRequest
+        kp::ShareGroupHeartbeatRequest
+        kp::ShareGroupDescribeRequest
+        kp::ShareFetchRequest
+        kp::ShareAcknowledgeRequest
+        messages::StreamsGroupHeartbeatRequest
+        messages::StreamsGroupDescribeRequest
+        kp::DescribeShareGroupOffsetsRequest
+        kp::AlterShareGroupOffsetsRequest
+        kp::DeleteShareGroupOffsetsRequest
     ) };
 }
 #[cfg(feature = "samples")]

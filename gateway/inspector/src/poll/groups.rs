@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use admin_api::views::{ExternalGroup, ExternalMember, OFFSETS_TOPIC};
+use admin_api::views::{ExternalGroup, ExternalMember, OFFSETS_TOPIC, TaskSet};
 use coordinator::machine::group::assigned_partitions;
 use coordinator::machine::group::offsets::{CommittedOffset, TableParts};
 use gateway_client::error::ClientError;
 use gateway_client::retry::RETRY_BACKOFF;
 use gateway_client::topics::str_bytes;
-use gateway_client::{Client, configs, share_groups};
+use gateway_client::{Client, configs, share_groups, streams_groups};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
@@ -93,6 +93,55 @@ async fn read_share(
     Ok(())
 }
 
+/// Fills in a streams group's members and their tasks.
+async fn read_streams(
+    client: &mut Client,
+    id: &str,
+    group: &mut ExternalGroup,
+) -> Result<(), ClientError> {
+    let Some(found) = streams_groups::describe(client, id).await? else {
+        return Ok(());
+    };
+    let members = found.described.members.iter().map(|it| {
+        let ids = [&it.member_id, &it.client_id, &it.client_host];
+        let mut member = member(ids, it.instance_id.as_deref());
+        member.epoch = Some(it.member_epoch);
+        let partitions = found.partitions(it).into_iter();
+        member.assignment = partitions
+            .map(|(topic, all)| (topic.to_string(), all))
+            .collect();
+        let sets = found.subtopologies().map(|of| task_set(it, of));
+        member.tasks = sets
+            .filter(|it| it.active.len() + it.standby.len() > 0)
+            .collect();
+        member
+    });
+    group.members = Some(members.collect());
+    group.state = found.described.group_state.to_string();
+    found.assignor().clone_into(&mut group.protocol);
+    group.epochs = Some((
+        found.described.group_epoch,
+        found.described.assignment_epoch,
+    ));
+    Ok(())
+}
+
+fn task_set(member: &streams_groups::Member, of: &streams_groups::Subtopology) -> TaskSet {
+    let (mut set, own) = (TaskSet::default(), &member.assignment);
+    set.subtopology = of.subtopology_id.to_string();
+    [set.active, set.standby] = [&own.active_tasks, &own.standby_tasks].map(|all| {
+        let tasks = all
+            .iter()
+            .filter(|it| it.subtopology_id == of.subtopology_id);
+        let numbers: BTreeSet<_> = tasks.flat_map(|it| &it.partitions).copied().collect();
+        Vec::from_iter(numbers)
+    });
+    let changelogs = of.state_changelog_topics.iter().map(|it| &it.name);
+    let topics = streams_groups::inputs(of).chain(changelogs);
+    set.topics = topics.map(|it| it.to_string()).collect();
+    set
+}
+
 impl Poll<'_> {
     pub(super) async fn read_groups(&self, snapshot: &mut Snapshot, mut staged: Staged) {
         let (all, mut groups) = (
@@ -136,6 +185,12 @@ impl Poll<'_> {
         for (id, (group, _)) in groups.iter_mut().filter(|it| it.1.0.is_share()) {
             let mut client = self.brokers.client(self.address(broker)?).await;
             self.received(broker, Box::pin(read_share(&mut client, id, group)).await);
+        }
+        for (id, (group, _)) in &mut groups {
+            if group.group_type == streams_groups::STREAMS {
+                let mut client = self.brokers.client(self.address(broker)?).await;
+                self.received(broker, Box::pin(read_streams(&mut client, id, group)).await);
+            }
         }
         Some(groups)
     }

@@ -136,7 +136,11 @@ impl Preset {
     pub(super) fn rules(self) -> Vec<Value> {
         let commits = &["EndTxn", "OffsetCommit"][..];
         let offset_commits = &["OffsetCommit", "TxnOffsetCommit"][..];
-        let heartbeats = &["Heartbeat", "ConsumerGroupHeartbeat"][..];
+        let heartbeats = &[
+            "Heartbeat",
+            "ConsumerGroupHeartbeat",
+            "StreamsGroupHeartbeat",
+        ][..];
         let (kind, apis, ms) = match self {
             Self::LostProduceResponse => ("lose-response", &["Produce"][..], None),
             Self::LostCommitResponse => ("lose-response", commits, None),

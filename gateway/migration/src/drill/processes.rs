@@ -109,6 +109,7 @@ impl Process {
             &format!("listeners=PLAINTEXT://{address}"),
             &format!("num.partitions={}", drill.partitions),
             "group.initial.rebalance.delay.ms=0",
+            "group.streams.initial.rebalance.delay.ms=0",
             "group.min.session.timeout.ms=1000",
             "journal.reserved.bytes=0",
             // Recorded input can be of any age.

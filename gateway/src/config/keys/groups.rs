@@ -3,7 +3,7 @@
 
 use super::{COUNT, Key, Kind, MILLIS, used};
 
-const GROUP_MILLIS: Kind = Kind::Int {
+pub(super) const GROUP_MILLIS: Kind = Kind::Int {
     min: 0,
     max: i32::MAX as i64,
 };
@@ -52,8 +52,9 @@ pub(super) const KEYS: &[Key] = &[
     used(
         "group.coordinator.rebalance.protocols",
         Kind::Text,
-        "classic,consumer",
-        "A list without `consumer` has the effect of `group.version=0`.",
+        "classic,consumer,streams",
+        "A list without `consumer` has the effect of `group.version=0`. Without `streams`, this \
+         broker rejects streams groups (KIP-1071).",
     ),
     used(
         "group.consumer.session.timeout.ms",

@@ -7,22 +7,24 @@ const fn between(min: i64, max: i64) -> Kind {
     Kind::Int { min, max }
 }
 
-/// Lists the keys. Each row after the first `;` is the default of a group config, with its bounds.
+/// Lists the keys. Each row after the second `;` is the default of a group config, with its bounds.
 macro_rules! keys {
-    ($($plain:expr),+; $($name:literal, $kind:expr, $min:literal <= $default:literal <=
-     $max:literal, $doc:literal;)+) => {
+    ($prefix:literal; $($plain:expr),+; $($name:literal, $kind:expr, $min:literal <=
+     $default:literal <= $max:literal, $doc:literal;)+) => {
         &[$($plain,)+ $(
-            used(concat!("group.share.", $name), $kind, stringify!($default), $doc),
-            used(concat!("group.share.min.", $name), $kind, stringify!($min),
-                concat!("The minimum of `group.share.", $name, "` and of its group config.")),
-            used(concat!("group.share.max.", $name), $kind, stringify!($max),
-                concat!("The maximum of `group.share.", $name, "` and of its group config.")),
+            used(concat!($prefix, $name), $kind, stringify!($default), $doc),
+            used(concat!($prefix, "min.", $name), $kind, stringify!($min),
+                concat!("The minimum of `", $prefix, $name, "` and of its group config.")),
+            used(concat!($prefix, "max.", $name), $kind, stringify!($max),
+                concat!("The maximum of `", $prefix, $name, "` and of its group config.")),
         )+]
     };
 }
+pub(super) use keys;
 
 /// The keys, in the order of the docs.
 pub(super) const KEYS: &[Key] = keys! {
+    "group.share.";
     used("share.version", Kind::Choice(&["0", "1", "2"]), "2",
         "With 0, this broker rejects the requests of share groups (KIP-932), and with 1 no further \
          group can get a dead-letter topic (KIP-1191). For a running cluster, set the feature of \

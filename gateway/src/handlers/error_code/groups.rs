@@ -41,6 +41,7 @@ pub(crate) fn consumer(error: &ConsumerError) -> ResponseError {
         ConsumerError::StaleMemberEpoch => ResponseError::StaleMemberEpoch,
         ConsumerError::UnreleasedInstanceId => ResponseError::UnreleasedInstanceId,
         ConsumerError::CommitWithoutEpoch => ResponseError::UnsupportedVersion,
+        ConsumerError::Invalid(_) => ResponseError::InvalidRequest,
         ConsumerError::Full(_) => ResponseError::GroupMaxSizeReached,
         // The group ID belongs to a group of the classic protocol.
         ConsumerError::Classic(_) => ResponseError::GroupIdNotFound,

@@ -36,13 +36,12 @@ pub(super) fn find_coordinator(
     ))
 }
 
-pub(super) fn heartbeat(
+pub(super) fn heartbeat<'a>(
     c: &Check<'_>,
     group: &str,
-    topics: Option<&Vec<kp::TopicName>>,
+    mut topics: impl Iterator<Item = &'a kp::TopicName>,
 ) -> Result<Ruling, ResponseError> {
     c.need(Read, Group, group)?;
-    let mut topics = topics.into_iter().flatten();
     topics.try_for_each(|name| c.need(Describe, Topic, name))?;
     Ok(Ruling::Pass)
 }

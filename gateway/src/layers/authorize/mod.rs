@@ -58,11 +58,13 @@ fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
         Api::Heartbeat(it) => group(&it.group_id)?,
         Api::LeaveGroup(it) => group(&it.group_id)?,
         Api::ConsumerGroupHeartbeat(it) => {
-            groups::heartbeat(c, &it.group_id, it.subscribed_topic_names.as_ref())?
+            groups::heartbeat(c, &it.group_id, it.subscribed_topic_names.iter().flatten())?
         }
         Api::ShareGroupHeartbeat(it) => {
-            groups::heartbeat(c, &it.group_id, it.subscribed_topic_names.as_ref())?
+            groups::heartbeat(c, &it.group_id, it.subscribed_topic_names.iter().flatten())?
         }
+        // Its handler checks the creation of internal topics.
+        Api::StreamsGroupHeartbeat(it) => groups::heartbeat(c, &it.group_id, it.topics())?,
         // The other handlers of share groups check the topics, which requests need not name.
         Api::ShareFetch(_) | Api::ShareAcknowledge(_) | Api::AlterShareGroupOffsets(_) => {
             request.group().map_or(Ok(Ruling::Pass), |it| group(it))?
@@ -71,7 +73,9 @@ fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
             c.need(Delete, Group, &it.group_id).map(|()| Ruling::Pass)?
         }
         // These also check each group.
-        Api::ShareGroupDescribe(_) | Api::DescribeShareGroupOffsets(_) => Ruling::Pass,
+        Api::ShareGroupDescribe(_)
+        | Api::DescribeShareGroupOffsets(_)
+        | Api::StreamsGroupDescribe(_) => Ruling::Pass,
         Api::ConsumerGroupDescribe(it) => groups::consumer_describe(c, it),
         Api::DescribeGroups(it) => groups::describe(c, it),
         Api::ListGroups(_) => groups::list(c),

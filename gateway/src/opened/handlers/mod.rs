@@ -113,9 +113,10 @@ impl Service {
         let address = &self.addresses[context.connection.listener];
         Staged::Now(match request {
             Q::ApiVersions(it) => {
-                let mut all = api_versions::build_response(context, &it, &Features::default());
+                let mut all =
+                    api_versions::build_response(context, &(*it).into(), &Features::default());
                 (all.api_keys).retain(|it| APIS.iter().any(|api| *api as i16 == it.api_key));
-                R::ApiVersions(all.into())
+                R::ApiVersions(Box::new(all.into()))
             }
             Q::SaslHandshake(_) => return security::handshake(),
             Q::SaslAuthenticate(_) => return security::authenticate(),

@@ -76,6 +76,7 @@ errors_only! {
     SaslAuthenticate: error_code;
     SaslHandshake: error_code;
     ShareGroupDescribe: groups.error_code;
+    StreamsGroupDescribe: groups.error_code;
     UpdateFeatures: error_code, results.error_code;
     WriteTxnMarkers: markers.topics.partitions.error_code;
 }

@@ -70,6 +70,14 @@ impl Table {
         reject: Some(|_, body, _, error| body.error_code = error.code()),
     };
 
+    pub(super) const StreamsGroupHeartbeat: super::StreamsGroupHeartbeat = Facts {
+        errors: codes!(error_code),
+        transactional_id: |_| None,
+        group: |it| Some(&it.group_id),
+        any_topic: |it, filter| it.topics().any(|it| filter(it, None)),
+        reject: Some(|_, body, _, error| body.error_code = error.code()),
+    };
+
     pub(super) const ShareFetch: super::ShareFetch = Facts {
         errors: codes!(
             error_code,

@@ -33,12 +33,10 @@ fn exactly_the_supported_keys_have_a_schema() {
 
 #[test]
 fn flexible_versions_are_those_of_the_decoder() {
-    use kafka_protocol::messages::ApiKey;
     for (key, version) in supported_versions() {
         let flexible = version >= schema::request(key).unwrap().flexible_from;
-        let header = ApiKey::try_from(key)
-            .unwrap()
-            .request_header_version(version);
+        // The APIs that `kafka-protocol` lacks are flexible from their first version.
+        let header = kp::ApiKey::try_from(key).map_or(2, |it| it.request_header_version(version));
         assert_eq!(header, if flexible { 2 } else { 1 }, "key {key} v{version}");
     }
 }

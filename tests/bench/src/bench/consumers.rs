@@ -25,7 +25,7 @@ use blackbox::wallclock::now;
 
 const RUNS: usize = 5;
 
-type Figures = BTreeMap<String, Vec<f64>>;
+pub(super) type Figures = BTreeMap<String, Vec<f64>>;
 
 pub(super) fn measure(args: &Args) -> Result<String> {
     let mut figures = Figures::new();
@@ -76,7 +76,7 @@ pub(super) fn measure(args: &Args) -> Result<String> {
 }
 
 /// Topics named by number, with 100 partitions each.
-struct NumberedTopics;
+pub(super) struct NumberedTopics;
 
 impl Topics for NumberedTopics {
     fn revision(&self) -> Revision {

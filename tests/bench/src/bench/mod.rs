@@ -31,6 +31,7 @@ mod security;
 mod standalone;
 mod steady;
 mod stores;
+mod streams;
 mod subject;
 mod summary;
 mod sweep;
@@ -135,6 +136,8 @@ pub(crate) enum Tool {
     },
     /// Measures `SASL_SSL` beside Kafka, the cost of ACLs, and a burst of failed sign-ins.
     Security,
+    /// Measures Kafka Streams with both group protocols beside Kafka, and large assignments.
+    Streams,
     /// Measures the PostgreSQL and S3 stores beside plain requests to the same server.
     Stores {
         /// Only these, separated by commas: postgres, archive or s3.
@@ -162,6 +165,7 @@ pub(crate) fn main(args: Args) -> Result<String> {
         Some(Tool::Consumers) => consumers::measure(&args),
         Some(Tool::Console) => console::measure(&args),
         Some(Tool::Migration { mib, partitions }) => migration::measure(&args, mib, partitions),
+        Some(Tool::Streams) => streams::measure(&args),
         Some(Tool::OffsetsTopic) => offsets_topic::measure(&args),
         Some(Tool::Open { mib }) => opened::measure(&args, mib),
         Some(Tool::Promotion { topics, ref peer }) => {

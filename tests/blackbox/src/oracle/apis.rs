@@ -84,7 +84,6 @@ pub const KAFKA_APIS: [(i16, &str, i16, i16); 77] = [
 const TOKENS: &str = "delegation tokens are not supported";
 const QUORUM: &str = "there is no KRaft quorum";
 const SHARE: &str = "only Kafka's brokers send it, to their share coordinator";
-const STREAMS: &str = "streams groups are not supported";
 const SCHEMA: &str = "the decoder has no newer schema";
 
 /// Keys that are not served, or not to Kafka's highest version, and why.
@@ -92,7 +91,6 @@ pub const UNSUPPORTED: &[(i16, &str)] = &[
     (2, "the decoder has no newer schema; v11 only adds tiering"),
     (8, SCHEMA),
     (9, SCHEMA),
-    (18, SCHEMA),
     (27, SCHEMA),
     (28, SCHEMA),
     (
@@ -112,8 +110,6 @@ pub const UNSUPPORTED: &[(i16, &str)] = &[
     (85, SHARE),
     (86, SHARE),
     (87, SHARE),
-    (88, STREAMS),
-    (89, STREAMS),
-    (93, STREAMS),
+    (93, "topology descriptions (KIP-1331) are not stored"),
     (94, QUORUM),
 ];

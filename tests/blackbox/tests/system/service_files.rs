@@ -121,6 +121,9 @@ fn the_compose_cluster_forms() {
                     .as_str()
                     .unwrap()
                     .replace("0.0.0.0:9092", "127.0.0.1:0");
+                // An unset `${NAME:-default}`.
+                let default = value.strip_suffix('}').and_then(|it| it.split_once(":-"));
+                let value = default.map_or(&*value, |it| it.1);
                 (key.clone(), value.replace("0.0.0.0:19092", "127.0.0.1:0"))
             });
         start(

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 use crate::kit::{Target, on_kafka, text};
 
 /// API key, lowest version and highest version of every supported API.
-pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 61] = [
+pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 63] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 10),
@@ -25,7 +25,7 @@ pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 61] = [
     (15, 0, 6),
     (16, 0, 5),
     (17, 0, 1),
-    (18, 0, 4),
+    (18, 0, 5),
     (19, 2, 7),
     (20, 1, 6),
     (21, 0, 2),
@@ -69,6 +69,8 @@ pub(crate) const SUPPORTED_APIS: [(i16, i16, i16); 61] = [
     (77, 1, 1),
     (78, 1, 2),
     (79, 1, 2),
+    (88, 0, 1),
+    (89, 0, 1),
     (90, 0, 1),
     (91, 0, 0),
     (92, 0, 0),
@@ -96,7 +98,7 @@ async fn api_versions_advertises_the_supported_ranges() {
         assert_eq!(got.len(), response.api_keys.len(), "no key twice");
         for row in SUPPORTED_APIS {
             let (key, min, max) = row;
-            if [2, 8, 9, 18, 27, 28, 35, 42].contains(&key) && on_kafka() {
+            if [2, 8, 9, 27, 28, 35, 42].contains(&key) && on_kafka() {
                 // Kafka supports one more version than the protocol library has a schema for.
                 assert!(got.contains(&(key, min, max + 1)));
             } else {
@@ -244,6 +246,34 @@ async fn invalid_init_producer_id_requests_are_rejected() {
             got,
             (code, -1, -1),
             "{id:?} {producer_id} {epoch} v{version}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_expects_another_broker_or_cluster_must_bootstrap_again() {
+    let target = Target::shared();
+    let mut client = target.connect().await;
+    let all = request!(MetadataRequest: topics = Some(Vec::new()));
+    let metadata = client.call(&all, 12).await.unwrap();
+    let (cluster, node) = (metadata.cluster_id, metadata.brokers[0].node_id.0);
+    for (cluster_id, node_id, code) in [
+        (cluster.clone(), node, 0),
+        (None, -1, 0),
+        (cluster.clone(), node + 1, 129),
+        (Some(text("another")), node, 129),
+        (cluster, -1, 42),
+        (None, node, 42),
+    ] {
+        let request = gateway_formats::messages::ApiVersionsRequest {
+            cluster_id,
+            node_id,
+            ..versions_request("wire", "1").into()
+        };
+        let response = client.call(&request, 5).await.unwrap();
+        assert_eq!(
+            (response.error_code, response.api_keys.is_empty()),
+            (code, code != 0)
         );
     }
 }

@@ -427,7 +427,7 @@ async fn invalid_alter_requests_are_rejected() {
 }
 
 /// Every topic config that has an effect, and the test that sets it and checks that effect.
-const EFFECTS: [(&str, &str); 20] = [
+const EFFECTS: [(&str, &str); 21] = [
     (
         "cleanup.policy",
         "the_newest_record_of_every_key_keeps_its_offset",
@@ -439,6 +439,10 @@ const EFFECTS: [(&str, &str); 20] = [
     (
         "delete.retention.ms",
         "tombstone_is_removed_after_delete_retention_ms",
+    ),
+    (
+        "errors.deadletterqueue.group.enable",
+        "a_topic_that_has_not_opted_in_gets_nothing",
     ),
     (
         "local.retention.bytes",
@@ -510,6 +514,7 @@ fn every_config_that_is_accepted_has_a_test_of_its_effect() {
         include_str!("compression.rs"),
         include_str!("configs.rs"),
         include_str!("retention.rs"),
+        include_str!("share/dead_letters.rs"),
         include_str!("../system/servers/archive.rs"),
     ];
     let sources = sources.concat();

@@ -179,6 +179,16 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
          client acknowledges it as a gap.",
     ),
     (
+        "streams-commit-needs-task",
+        "A member of a streams group can commit offsets only for the tasks that it has. Kafka \
+         accepts any partition with the member's current epoch.",
+    ),
+    (
+        "streams-topology-checked",
+        "A topology with duplicate ids or topics, or with a copartition index out of range, gets \
+         STREAMS_INVALID_TOPOLOGY (130). Kafka accepts it or fails with UNKNOWN_SERVER_ERROR (-1).",
+    ),
+    (
         "dead-letters-wait",
         "If a dead letter cannot be written, the share group keeps it and tries again, and pauses \
          once too many are pending. Kafka drops it after five attempts.",

@@ -58,6 +58,7 @@ mod retention;
 mod security;
 mod sessions;
 mod share;
+mod streams;
 mod tools;
 mod topics;
 mod transactions;

@@ -1,5 +1,5 @@
-//! Members of a group with the consumer protocol. They commit through the same ledger as classic
-//! members, with member epochs for generations.
+//! Members of a group with the consumer protocol or the streams protocol. They commit through the
+//! same ledger as classic members, with member epochs for generations.
 //!
 //! If two members believe that they have one partition, the one that got it first must have been
 //! removed: none of its later commits may succeed.
@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use gateway::api::{ApiRequest, ApiResponse};
+use kafka_protocol::messages::ConsumerGroupHeartbeatRequest;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 use super::{
     Connection, Ledger, MemberContext, Membership, REBALANCE_MS, RETRIABLE, UNKNOWN_MEMBER_ID,
@@ -75,10 +75,20 @@ impl Ledger {
     }
 }
 
-struct Consumer {
-    context: MemberContext,
-    member: Membership,
-    owned: Vec<i32>,
+/// The response to a heartbeat of either protocol.
+pub(super) struct Reply {
+    pub(super) code: i16,
+    pub(super) epoch: i32,
+    pub(super) given: Option<Vec<i32>>,
+}
+
+pub(super) struct Consumer {
+    pub(super) context: MemberContext,
+    is_streams: bool,
+    pub(super) member: Membership,
+    pub(super) owned: Vec<i32>,
+    /// The partitions of a streams member's standby tasks.
+    pub(super) standby: Vec<i32>,
     /// The owned partitions whose committed offset it has fetched.
     positioned: Vec<i32>,
     incarnation: u32,
@@ -90,12 +100,14 @@ struct Consumer {
 
 /// Runs a member for ever: it joins, commits, exceeds its session timeout, leaves and rejoins.
 /// Member 0 is static.
-pub(crate) async fn member(context: MemberContext) {
+pub(crate) async fn member(context: MemberContext, is_streams: bool) {
     let client = context.client.clone();
     let mut consumer = Consumer {
         context,
         member: Membership::default(),
+        is_streams,
         owned: Vec::new(),
+        standby: Vec::new(),
         positioned: Vec::new(),
         incarnation: 0,
         needs_full_request: true,
@@ -113,7 +125,7 @@ pub(crate) async fn member(context: MemberContext) {
 }
 
 impl Consumer {
-    fn is_static(&self) -> bool {
+    pub(super) fn is_static(&self) -> bool {
         self.context.number == 0
     }
 
@@ -121,6 +133,7 @@ impl Consumer {
         self.incarnation += 1;
         self.member.id = text(&format!("{}-{}", self.context.number, self.incarnation));
         self.has_stray_request = false;
+        self.standby.clear();
         self.apply_assignment(0, Vec::new());
     }
 
@@ -153,25 +166,17 @@ impl Consumer {
             ..
         } = self.context.clone();
         let response = self.heartbeat(connection, self.member.generation).await?;
-        match response.error_code {
+        match response.code {
             0 => {
-                let topics = response
-                    .assignment
-                    .map(|it| it.topic_partitions.into_iter());
-                let given = topics.map(|it| it.flat_map(|it| it.partitions).collect());
-                self.apply_assignment(
-                    response.member_epoch,
-                    given.unwrap_or_else(|| self.owned.clone()),
-                );
+                let given = response.given.unwrap_or_else(|| self.owned.clone());
+                self.apply_assignment(response.epoch, given);
                 self.needs_full_request = false;
             }
             UNRELEASED_INSTANCE_ID if self.is_static() => {}
             UNKNOWN_MEMBER_ID | FENCED_INSTANCE_ID => self.new_incarnation(),
             FENCED_MEMBER_EPOCH if self.has_stray_request => self.new_incarnation(),
             code if RETRIABLE.contains(&code) => return None,
-            code => client
-                .history
-                .violation(&format!("ConsumerGroupHeartbeat got {code}")),
+            code => client.history.violation(&format!("a heartbeat got {code}")),
         }
         let key = |partition: i32| (GROUP.to_owned(), target.name.clone(), partition);
         for partition in self.owned.clone() {
@@ -207,11 +212,26 @@ impl Consumer {
         Some(())
     }
 
-    async fn heartbeat(
-        &mut self,
-        connection: &Connection,
-        epoch: i32,
-    ) -> Option<ConsumerGroupHeartbeatResponse> {
+    async fn heartbeat(&mut self, connection: &Connection, epoch: i32) -> Option<Reply> {
+        let client = self.context.client.clone();
+        let sent = client.env.clock.monotonic();
+        let reply = if self.is_streams {
+            self.streams_heartbeat(connection, epoch).await
+        } else {
+            self.consumer_heartbeat(connection, epoch).await
+        };
+        let Some(reply) = reply else {
+            self.has_stray_request |= client.env.clock.monotonic() >= sent + REQUEST_TIMEOUT;
+            return None;
+        };
+        (client.world).note(&format!(
+            "heartbeat {} {epoch} {:?}: {} {}",
+            self.member.id, self.owned, reply.code, reply.epoch
+        ));
+        Some(reply)
+    }
+
+    async fn consumer_heartbeat(&self, connection: &Connection, epoch: i32) -> Option<Reply> {
         let MemberContext { client, target, .. } = &self.context;
         let owned = TopicPartitions::default().with_topic_id(target.id);
         let owned = (epoch > 0).then(|| owned.with_partitions(self.owned.clone()));
@@ -229,18 +249,15 @@ impl Consumer {
             request.subscribed_topic_names = Some(vec![topic_name(&target.name)]);
         }
         let request = ApiRequest::ConsumerGroupHeartbeat(Box::new(request));
-        let sent = client.env.clock.monotonic();
-        let Some(ApiResponse::ConsumerGroupHeartbeat(it)) =
-            client.call(connection, request, 1).await
+        let ApiResponse::ConsumerGroupHeartbeat(it) = client.call(connection, request, 1).await?
         else {
-            self.has_stray_request |= client.env.clock.monotonic() >= sent + REQUEST_TIMEOUT;
             return None;
         };
-        let (id, code, next) = (&self.member.id, it.error_code, it.member_epoch);
-        (client.world).note(&format!(
-            "heartbeat {id} {epoch} {:?}: {code} {next}",
-            self.owned
-        ));
-        Some(*it)
+        let topics = it.assignment.map(|it| it.topic_partitions.into_iter());
+        Some(Reply {
+            code: it.error_code,
+            epoch: it.member_epoch,
+            given: topics.map(|it| it.flat_map(|it| it.partitions).collect()),
+        })
     }
 }

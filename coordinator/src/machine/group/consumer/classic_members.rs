@@ -61,8 +61,8 @@ impl ConsumerGroup {
             member_id: id,
             instance_id: join.instance_id.as_deref(),
         };
-        // Mixed groups are not allowed if migration is disabled in both directions.
-        if !ctx.config.may_upgrade && !ctx.config.may_downgrade {
+        // A group cannot be mixed if it is a streams group, or migration is disabled both ways.
+        if self.roster.is_streams() || (!ctx.config.may_upgrade && !ctx.config.may_downgrade) {
             return Err(GroupError::InconsistentGroupProtocol.into());
         }
         self.check_size(caller, ctx)?;

@@ -24,12 +24,16 @@ impl ConsumerGroup {
         }
         // A heartbeat can overtake a commit, so an older epoch is valid for the partitions that the
         // member has held since that epoch (KIP-1251).
-        let owned_since_epoch = |it: &NewOffset| {
-            let since = member.owned_since(&(it.topic_id, it.partition));
-            since.is_some_and(|since| since <= epoch)
-        };
-        if epoch == member.epoch || (epoch < member.epoch && offsets.iter().all(owned_since_epoch))
-        {
+        let held_since_epoch = |it| member.owned_since(&it).is_some_and(|since| since <= epoch);
+        let application = self.roster.application.as_ref();
+        let is_valid =
+            |it: &NewOffset| match application.map(|app| app.claim_on(&it.topic, it.partition)) {
+                // Whatever its epoch, a member commits only for the tasks that it runs.
+                Some(Some(claim)) => held_since_epoch(claim),
+                Some(None) => epoch == member.epoch,
+                None => epoch == member.epoch || held_since_epoch((it.topic_id, it.partition)),
+            };
+        if epoch <= member.epoch && offsets.iter().all(is_valid) {
             return Ok(());
         }
         Err(stale_epoch_error(member))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::Assignor;
+use super::streams::StreamsConfig;
 use crate::machine::group::share::ShareConfig;
 
 /// The settings of a broker.
@@ -26,6 +27,9 @@ pub struct ConsumerConfig {
     pub regex_refresh_ms: u64,
     /// The settings of share groups.
     pub share: ShareConfig,
+    /// Internal: the settings of streams groups.
+    #[doc(hidden)]
+    pub streams: StreamsConfig,
     /// `offsets.topic.enable`.
     pub has_offsets_topic: bool,
 }
@@ -42,6 +46,7 @@ impl Default for ConsumerConfig {
             may_downgrade: true,
             regex_refresh_ms: 600_000,
             share: ShareConfig::default(),
+            streams: StreamsConfig::default(),
             has_offsets_topic: false,
         }
     }
@@ -50,17 +55,24 @@ impl Default for ConsumerConfig {
 impl ConsumerConfig {
     /// The timing of a group with these configs. Stored values are clamped to the current bounds.
     pub fn timing_of(&self, configs: &BTreeMap<String, String>) -> Timing {
-        let mut values = self.timing.values();
-        for ((value, name), bounds) in values.iter_mut().zip(Timing::CONFIGS).zip(&self.bounds) {
-            if let Some(configured) = configs
-                .get(name)
-                .and_then(|it| it.trim().parse::<u32>().ok())
-            {
-                *value = configured.max(*bounds.start()).min(*bounds.end());
-            }
-        }
-        values.into()
+        let defaults = self.timing.values();
+        let numbers = std::array::from_fn(|index| (defaults[index], self.bounds[index].clone()));
+        overridden(Timing::CONFIGS, &numbers, Some(configs)).into()
     }
+}
+
+/// The values in effect of group configs, given each one's default and bounds. Stored values are
+/// clamped to the bounds.
+pub(crate) fn overridden<const N: usize>(
+    names: [&str; N],
+    numbers: &[(u32, RangeInclusive<u32>); N],
+    configs: Option<&BTreeMap<String, String>>,
+) -> [u32; N] {
+    std::array::from_fn(|index| {
+        let (default, bounds) = &numbers[index];
+        let own = configs.and_then(|it| it.get(names[index])?.trim().parse::<u32>().ok());
+        own.map_or(*default, |it| it.max(*bounds.start()).min(*bounds.end()))
+    })
 }
 
 /// The timeout and intervals of a group.

@@ -17,7 +17,7 @@ const WAITING_INTERVAL_MS: u32 = 500;
 const RESOLVE_INTERVAL_MS: u64 = 1000;
 
 impl Heartbeat {
-    fn caller(&self) -> Caller<'_> {
+    pub(super) fn caller(&self) -> Caller<'_> {
         Caller {
             member_id: &self.member_id,
             instance_id: self.instance_id.as_deref(),
@@ -31,7 +31,7 @@ impl Heartbeat {
     }
 
     /// Returns `old` updated with the fields that this request sets.
-    fn applied_to(&self, old: &Member) -> Member {
+    pub(super) fn applied_to(&self, old: &Member) -> Member {
         let mut subscription = old.subscription.clone();
         if let Some(names) = self.names.as_ref().filter(|it| **it != subscription.names) {
             let (names, regex) = (names.clone(), subscription.regex.clone());
@@ -79,25 +79,39 @@ impl ConsumerGroup {
         if !member.revoking.is_empty() {
             self.start_rebalance_timeout(&member, ctx);
         }
+        let request = (request.epoch, request.is_full());
+        Ok(self.reply(old.as_deref(), &member, request, ctx))
+    }
+
+    /// The response to a request with `epoch` that changed `old` to `member`.
+    pub(super) fn reply(
+        &self,
+        old: Option<&Member>,
+        member: &Member,
+        (epoch, needs_assignment): (i32, bool),
+        ctx: &CallContext<'_>,
+    ) -> HeartbeatReply {
         let knows_assignment = old.is_some_and(|old| {
-            old.epoch == request.epoch && old.assigned.keys().eq(member.assigned.keys())
+            old.epoch == epoch && old.assigned.keys().eq(member.assigned.keys())
         });
         let is_waiting = self.roster.epoch > self.roster.assignment_epoch
-            || (member.revoking.is_empty() && !self.roster.is_reconciled(&member));
-        let interval_ms = ctx.timing.heartbeat_interval_ms;
-        Ok(HeartbeatReply {
+            || (member.revoking.is_empty() && !self.roster.is_reconciled(member));
+        let interval_ms = ctx
+            .timing_of(self.roster.is_streams())
+            .heartbeat_interval_ms;
+        HeartbeatReply {
             epoch: member.epoch,
             interval_ms: if is_waiting {
                 interval_ms.min(WAITING_INTERVAL_MS)
             } else {
                 interval_ms
             },
-            assignment: (!knows_assignment || request.is_full())
+            assignment: (!knows_assignment || needs_assignment)
                 .then(|| member.assigned.keys().copied().collect()),
-        })
+        }
     }
 
-    fn leave(
+    pub(super) fn leave(
         &mut self,
         request: &Heartbeat,
         ctx: &mut CallContext<'_>,
@@ -111,6 +125,7 @@ impl ConsumerGroup {
             member.assigned.values_mut().for_each(|epoch| *epoch = 0);
             self.stop_rebalance_timeout(&member.id);
             self.put(&request.member_id, member);
+            self.end_shutdown();
         } else {
             self.remove(&member.id, "the member left the group", ctx);
         }
@@ -129,14 +144,22 @@ impl ConsumerGroup {
         let members = &self.roster.members;
         let is_member = members.contains_key(caller.member_id)
             || self.static_member(caller.instance_id).is_some();
-        if !is_member && members.len() >= ctx.config.max_size {
-            return Err(ConsumerError::Full("group.consumer.max.size"));
+        let (max_size, key) = if self.roster.is_streams() {
+            (ctx.streams.max_size, "group.streams.max.size")
+        } else {
+            (ctx.config.max_size, "group.consumer.max.size")
+        };
+        if !is_member && members.len() >= max_size {
+            return Err(ConsumerError::Full(key));
         }
         Ok(())
     }
 
     /// The member that sends the request, or that its sender replaces. `None` for a new one.
-    fn identify(&self, request: &Heartbeat) -> Result<Option<Arc<Member>>, ConsumerError> {
+    pub(super) fn identify(
+        &self,
+        request: &Heartbeat,
+    ) -> Result<Option<Arc<Member>>, ConsumerError> {
         if request.epoch == 0 {
             let old = self.predecessor(request.caller())?;
             let is_in_use = |it: &Arc<Member>| {
@@ -229,7 +252,7 @@ impl ConsumerGroup {
             self.revoke_unsubscribed(&mut member, ctx);
         }
         if let Some(old) = old.filter(|old| old.id != member.id) {
-            self.stop_timers(&old.id);
+            self.forget(&old.id);
             ctx.events.push(GroupEvent::Replaced {
                 instance_id: member.instance_id.clone().unwrap_or_default(),
                 old: MemberId(old.id.clone()),
@@ -238,6 +261,8 @@ impl ConsumerGroup {
         }
         self.restart_session(&member, ctx);
         let assignor_changed = old.is_some_and(|old| old.assignor != member.assignor);
+        let process = |it: &Member| it.instance.as_ref().map(|it| it.process);
+        let process_changed = old.is_some_and(|old| process(old) != process(&member));
         if old.is_some_and(|old| old.rack_id != member.rack_id) {
             self.revision = None;
         }
@@ -249,6 +274,8 @@ impl ConsumerGroup {
             self.bump_epoch("a member joined", ctx);
         } else if subscription_changed || changed_regex.is_some() {
             self.bump_epoch("a subscription changed", ctx);
+        } else if process_changed {
+            self.bump_epoch("a static member has a new process", ctx);
         } else if assignor_changed && self.preferred_assignor(ctx) != self.roster.assignor {
             self.bump_epoch("the preferred assignor changed", ctx);
         }

@@ -12,13 +12,15 @@
 mod assignors;
 mod classic_members;
 mod commits;
-mod config;
+pub(super) mod config;
 mod convert;
 mod heartbeat;
 mod locality;
 mod protocol;
 mod reconcile;
 mod roster;
+#[doc(hidden)]
+pub mod streams;
 mod target;
 
 #[cfg(test)]
@@ -37,6 +39,7 @@ pub use protocol::{
 pub(crate) use roster::{ClassicMember, PartitionEpochs, by_name};
 pub use roster::{Member, Partition, Partitions, Roster, Subscription, TopicNames, by_topic};
 
+use self::streams::Reports;
 use super::classic::{Caller, GroupEvent, MemberId};
 use super::timers::Timers;
 use super::{GroupError, Now};
@@ -59,7 +62,7 @@ enum Timeout {
     Rebalance,
 }
 
-/// The membership of one consumer group.
+/// The membership of one consumer group or streams group.
 #[derive(Debug, Clone)]
 pub struct ConsumerGroup {
     roster: Arc<Roster>,
@@ -68,6 +71,10 @@ pub struct ConsumerGroup {
     timers: Timers<(Timeout, Arc<str>)>,
     /// When the target was computed, in monotonic milliseconds.
     assigned_at: Option<u64>,
+    /// The end of a streams group's initial rebalance delay, in monotonic milliseconds.
+    delayed_until: u64,
+    /// What the members of a streams group have reported.
+    reports: Reports,
     /// The revision of the cluster's topics that the roster was last compared with.
     revision: Option<Revision>,
     /// A hash of the racks of the members and of their partitions' leaders.
@@ -95,6 +102,8 @@ impl ConsumerGroup {
             empty_since_ms: now.wall_ms,
             timers: Timers::new(),
             assigned_at: None,
+            delayed_until: 0,
+            reports: Reports::default(),
             revision: None,
             racks_hash: None,
             racks_settle_at: None,
@@ -143,10 +152,15 @@ impl ConsumerGroup {
 
     /// The approximate memory that the group uses, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes + self.owned_partitions.len() * PARTITION_BYTES
+        let topology = self.roster.application.as_ref();
+        let streams = topology.map_or(0, |it| it.topology.bytes()) + self.reports.bytes;
+        self.bytes + self.owned_partitions.len() * PARTITION_BYTES + streams
     }
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
+        if let Some(application) = &self.roster.application {
+            return self.empty_since().is_none() && application.topology.reader_of(topic).is_some();
+        }
         let mut subscriptions = self.subscriptions.keys();
         subscriptions.any(|it| self.roster.covers(it, topic))
     }
@@ -186,13 +200,14 @@ impl ConsumerGroup {
     fn remove(&mut self, id: &str, reason: &str, ctx: &mut CallContext<'_>) {
         let Some(member) = self.take(id) else { return };
         self.release(&member.subscription);
-        self.stop_timers(&member.id);
+        self.forget(&member.id);
         ctx.events.push(GroupEvent::Removed {
             member: MemberId(member.id.clone()),
             reason: reason.to_owned(),
         });
         self.bump_epoch("a member left", ctx);
         self.empty_since_ms = ctx.now.wall_ms;
+        self.end_shutdown();
     }
 
     /// Inserts a member, replacing the one with the ID `old` if it exists.
@@ -205,8 +220,9 @@ impl ConsumerGroup {
         if let Some(old) = old {
             self.release(&old.subscription);
         }
-        let members = &mut Arc::make_mut(&mut self.roster).members;
-        members.insert(member.id.clone(), Arc::new(member));
+        let roster = Arc::make_mut(&mut self.roster);
+        roster.note_change_of(&member);
+        roster.members.insert(member.id.clone(), Arc::new(member));
     }
 
     /// Adds a member to the fields that are derived from the roster.
@@ -226,7 +242,9 @@ impl ConsumerGroup {
     /// Removes a member from the roster. The caller must `release` its subscription.
     fn take(&mut self, id: &str) -> Option<Arc<Member>> {
         self.roster.members.get(id)?;
-        let member = Arc::make_mut(&mut self.roster).members.remove(id)?;
+        let roster = Arc::make_mut(&mut self.roster);
+        let member = roster.members.remove(id)?;
+        roster.note_change_of(&member);
         for partition in member.owned_partitions() {
             self.owned_partitions.remove(&partition);
         }
@@ -267,7 +285,8 @@ impl ConsumerGroup {
 
     fn restart_session(&mut self, member: &Member, ctx: &CallContext<'_>) {
         let classic = member.classic.as_ref().map(|it| it.session_timeout_ms);
-        let after_ms = classic.unwrap_or(ctx.timing.session_timeout_ms);
+        let after_ms =
+            classic.unwrap_or(ctx.timing_of(member.instance.is_some()).session_timeout_ms);
         (self.timers).set(
             (Timeout::Session, member.id.clone()),
             ctx.now.mono_ms,
@@ -285,7 +304,9 @@ impl ConsumerGroup {
         self.timers.cancel((Timeout::Rebalance, id.clone()));
     }
 
-    fn stop_timers(&mut self, id: &Arc<str>) {
+    /// Drops what is kept about a former member outside the roster.
+    fn forget(&mut self, id: &Arc<str>) {
+        self.reports.take(id);
         self.timers.cancel((Timeout::Session, id.clone()));
         self.stop_rebalance_timeout(id);
     }

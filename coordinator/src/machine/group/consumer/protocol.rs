@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::streams::StreamsRules;
 use super::{Assignor, ConsumerConfig, Partition, Partitions, Timing, TopicNames};
 use crate::machine::group::classic::GroupEvent;
 use crate::machine::group::{GroupError, Now};
@@ -29,6 +30,7 @@ pub trait Topics {
 pub struct CallContext<'a> {
     pub(crate) config: &'a ConsumerConfig,
     pub(crate) timing: Timing,
+    pub(crate) streams: StreamsRules,
     pub(crate) topics: &'a dyn Topics,
     pub(crate) now: Now,
     /// The bytes left in the memory budget for the members of all groups.
@@ -49,10 +51,19 @@ impl<'a> CallContext<'a> {
         Self {
             config,
             timing: config.timing,
+            streams: config.streams.rules(None),
             topics,
             now,
             budget_left: usize::MAX,
             events: Vec::new(),
+        }
+    }
+
+    pub(super) fn timing_of(&self, is_streams: bool) -> Timing {
+        if is_streams {
+            self.streams.timing
+        } else {
+            self.timing
         }
     }
 }
@@ -132,6 +143,9 @@ pub enum ConsumerError {
     /// The group is a classic group and cannot be converted, for the given reason.
     #[error("the group uses the classic protocol, and {0}")]
     Classic(&'static str),
+    /// The request contradicts the group, as the text explains.
+    #[error("{0}")]
+    Invalid(&'static str),
     /// The caller must resolve this regex and retry the request.
     #[error("the regex has not been resolved")]
     Unresolved(Arc<str>),

@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use store_adapter::fault::{Flaw, has_flaw};
+
 use super::{CallContext, ConsumerGroup, Member, Partition, PartitionEpochs, Partitions};
 use crate::machine::group::GroupError;
 
@@ -34,11 +36,14 @@ impl ConsumerGroup {
         if !owns_any(&member.revoking) {
             member.revoking.clear();
             member.epoch = self.roster.assignment_epoch;
+            let is_free = |it: &Partition| {
+                !self.owned_partitions.contains(it)
+                    || old.owned_since(it).is_some()
+                    || (old.instance.is_some() && has_flaw(Flaw::TaskNotRevoked))
+            };
             for partition in &old.target {
-                if !self.owned_partitions.contains(partition)
-                    || old.revoking.contains_key(partition)
-                {
-                    member.assigned.insert(*partition, member.epoch);
+                if is_free(partition) && old.partner_of(*partition).iter().all(is_free) {
+                    member.assigned.entry(*partition).or_insert(member.epoch);
                 }
             }
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::streams::{Application, Instance};
 use super::{Assignor, Topics};
 use crate::machine::group::classic::Protocol;
 use crate::machine::group::offsets::json_len;
@@ -48,6 +49,8 @@ pub struct Roster {
     pub(crate) topics: Arc<BTreeMap<Arc<str>, (Uuid, u32)>>,
     /// The topics that each subscribed regex matches.
     pub(crate) regexes: BTreeMap<Arc<str>, Arc<TopicNames>>,
+    /// Only a streams group has it.
+    pub(crate) application: Option<Application>,
 }
 
 impl Roster {
@@ -59,6 +62,7 @@ impl Roster {
             members: BTreeMap::new(),
             topics: Arc::default(),
             regexes: BTreeMap::new(),
+            application: None,
         }
     }
 
@@ -66,6 +70,8 @@ impl Roster {
     pub fn state(&self) -> &'static str {
         if self.members.is_empty() {
             "Empty"
+        } else if self.application.iter().any(|it| !it.is_ready()) {
+            "NotReady"
         } else if self.epoch > self.assignment_epoch {
             "Assigning"
         } else if self.members.values().all(|it| self.is_reconciled(it)) {
@@ -151,6 +157,9 @@ pub struct Member {
     pub(crate) assigned: PartitionEpochs,
     pub(crate) revoking: PartitionEpochs,
     pub(crate) classic: Option<ClassicMember>,
+    /// Internal: only a member of a streams group has it.
+    #[doc(hidden)]
+    pub instance: Option<Arc<Instance>>,
 }
 
 /// The extra state of a member that uses the classic protocol.
@@ -190,6 +199,7 @@ impl Member {
         400 + texts
             .map(|text| json_len(text))
             .chain(protocols)
+            .chain(self.instance.iter().map(|it| it.bytes()))
             .sum::<usize>()
     }
 }

@@ -17,7 +17,8 @@ const RACKS_SETTLE_MS: u64 = 10_000;
 impl Roster {
     /// A hash of the racks that `uniform` considers; `None` if there are none.
     fn racks_hash(&self, topics: &dyn Topics) -> Option<u64> {
-        let members = self.members.values().map(|it| &it.rack_id);
+        let members = self.members.values().filter(|it| it.instance.is_none());
+        let members = members.map(|it| &it.rack_id);
         members.clone().flatten().next()?;
         let mut hasher = DefaultHasher::new();
         members.for_each(|it| it.hash(&mut hasher));
@@ -66,8 +67,14 @@ impl ConsumerGroup {
         let is_current = |group: &Self| group.roster.epoch == group.roster.assignment_epoch;
         // The version of the cluster's topic metadata. While it is unchanged, skip the refresh.
         let revision = Some(ctx.topics.revision());
-        if is_current(self) && self.revision != revision && self.refresh_topics(ctx) {
+        // A streams group reports its missing topics even while its assignment is delayed.
+        let follows_topics = is_current(self) || self.roster.is_streams();
+        if follows_topics && self.revision != revision && self.refresh_topics(ctx) {
             self.bump_epoch("the subscribed topics changed", ctx);
+        }
+        let application = self.roster.application.as_ref();
+        if is_current(self) && application.is_some_and(|it| it.is_outdated(&ctx.streams)) {
+            self.bump_epoch("the number of standbys changed", ctx);
         }
         if self
             .racks_settle_at
@@ -81,8 +88,12 @@ impl ConsumerGroup {
         {
             self.bump_epoch("the racks of leaders or members changed", ctx);
         }
-        let interval_ms = u64::from(ctx.timing.assignment_interval_ms);
-        let is_early = (self.assigned_at).is_some_and(|at| ctx.now.mono_ms < at + interval_ms);
+        let interval_ms = u64::from(
+            ctx.timing_of(self.roster.is_streams())
+                .assignment_interval_ms,
+        );
+        let due = (self.assigned_at).map_or(0, |at| at + interval_ms);
+        let is_early = ctx.now.mono_ms < due.max(self.delayed_until);
         if !is_current(self) && !is_early {
             self.refresh_topics(ctx);
             self.assign(ctx);
@@ -96,6 +107,8 @@ impl ConsumerGroup {
             .subscriptions
             .keys()
             .flat_map(|it| self.roster.topic_names(it));
+        let application = self.roster.application.iter();
+        let names = names.chain(application.flat_map(|it| it.topology.topics()));
         let names: BTreeSet<_> = names.collect();
         let found = names
             .into_iter()
@@ -103,7 +116,7 @@ impl ConsumerGroup {
         let topics = found.collect();
         let has_changed = *self.roster.topics != topics;
         if has_changed {
-            Arc::make_mut(&mut self.roster).topics = Arc::new(topics);
+            Arc::make_mut(&mut self.roster).set_topics(topics);
         }
         let racks = self.roster.racks_hash(ctx.topics);
         if std::mem::replace(&mut self.racks_hash, racks) != racks {
@@ -123,9 +136,13 @@ impl ConsumerGroup {
     fn assign(&mut self, ctx: &mut CallContext<'_>) {
         let assignor = self.preferred_assignor(ctx);
         let roster = Arc::make_mut(&mut self.roster);
-        for (id, target) in roster.new_targets(assignor, ctx.topics) {
-            if let Some(member) = roster.members.get_mut(&id) {
-                Arc::make_mut(member).target = target;
+        if roster.is_streams() {
+            roster.assign_tasks(&self.reports, ctx.streams.standby_replicas);
+        } else {
+            for (id, target) in roster.new_targets(assignor, ctx.topics) {
+                if let Some(member) = roster.members.get_mut(&id) {
+                    Arc::make_mut(member).target = target;
+                }
             }
         }
         (roster.assignor, roster.assignment_epoch) = (assignor, roster.epoch);

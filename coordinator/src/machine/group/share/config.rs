@@ -5,6 +5,8 @@ use std::ops::RangeInclusive;
 
 use jiff::{Span, SpanRelativeTo};
 
+use crate::machine::group::consumer::config::overridden;
+
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 const ISOLATION: &str = "share.isolation.level";
 const RENEWAL: &str = "share.renew.acknowledge.enable";
@@ -167,11 +169,8 @@ impl ShareConfig {
     /// The rules of a group with these configs. Stored numbers are clamped to the current bounds.
     pub fn rules(&self, configs: Option<&BTreeMap<String, String>>) -> Rules {
         let get = |name: &str| Some(configs?.get(name)?.trim());
-        let [session, heartbeat, _, lock_ms, deliveries, locks] = std::array::from_fn(|index| {
-            let (default, bounds) = &self.numbers[index];
-            let own = get(Self::NUMBERS[index]).and_then(|it| it.parse::<u32>().ok());
-            own.map_or(*default, |it| it.max(*bounds.start()).min(*bounds.end()))
-        });
+        let [session, heartbeat, _, lock_ms, deliveries, locks] =
+            overridden(Self::NUMBERS, &self.numbers, configs);
         let offset_reset = get(OFFSET_RESET).and_then(OffsetReset::parse);
         Rules {
             session_timeout_ms: session,

@@ -20,48 +20,6 @@ pub(super) const LEFT_OUT: &[Cause] = &[
         ],
     },
     Cause {
-        reason: "Streams groups are not supported.",
-        tests: &[
-            (
-                "DeleteStreamsGroupOffsetTest",
-                "testDeleteOffsetsNonExistingGroup \
-                 testDeleteOffsetsOfEmptyStreamsGroupWithAllTopics \
-                 testDeleteOffsetsOfEmptyStreamsGroupWithMultipleTopics \
-                 testDeleteOffsetsOfEmptyStreamsGroupWithTopicOnly \
-                 testDeleteOffsetsOfEmptyStreamsGroupWithTopicPartition \
-                 testDeleteOffsetsOfEmptyStreamsGroupWithUnknownTopicOnly \
-                 testDeleteOffsetsOfEmptyStreamsGroupWithUnknownTopicPartition \
-                 testDeleteOffsetsOfStableStreamsGroupWithTopicOnly \
-                 testDeleteOffsetsOfStableStreamsGroupWithTopicPartition \
-                 testDeleteOffsetsOfStableStreamsGroupWithUnknownTopicOnly \
-                 testDeleteOffsetsOfStableStreamsGroupWithUnknownTopicPartition",
-            ),
-            (
-                "DeleteStreamsGroupTest",
-                "testDeleteAllGroupsAfterVersionDowngrade \
-                 testDeleteAllGroupsWithDeletingInternalTopics \
-                 testDeleteMultipleGroupsWithoutDeletingInternalTopics \
-                 testDeleteSingleGroupWithDeletingInternalTopics \
-                 testDeleteSingleGroupWithoutDeletingInternalTopics",
-            ),
-            (
-                "DescribeStreamsGroupTest",
-                "testDescribeNonExistingStreamsGroup testDescribeStreamsGroups",
-            ),
-            ("GroupsCommandTest", "testGroupCommand"),
-            (
-                "ListStreamsGroupTest",
-                "testListStreamsGroupOutput testListStreamsGroupWithSpecifiedStates \
-                 testListStreamsGroupWithStates testListStreamsGroupWithoutFilters",
-            ),
-            (
-                "ResetStreamsGroupOffsetTest",
-                "testResetOffset testResetOffsetsWithDeleteAllInternalTopics \
-                 testResetOffsetsWithDeleteSpecifiedInternalTopics",
-            ),
-        ],
-    },
-    Cause {
         reason: "Their result depends on which broker happens to lead a new partition.",
         tests: &[(
             "ReassignPartitionsCommandTest",
@@ -192,15 +150,6 @@ pub(super) const FAILING: &[Cause] = &[
                  testOnlyOneBrokerAndOneController",
             ),
         ],
-    },
-    Cause {
-        reason: "**Streams groups** are not supported, and have no configs.",
-        tests: &[(
-            "ConfigCommandIntegrationTest",
-            "testAlterStreamsGroupHeartbeatInterval testAlterStreamsGroupNumOfStandbyReplicas \
-             testAlterStreamsGroupNumWarmupReplicas testAlterStreamsGroupSessionTimeout \
-             testAlterStreamsGroupTaskOffsetInterval testDescribeStreamsGroupConfigs",
-        )],
     },
     Cause {
         reason: "**Client metrics.** The telemetry APIs are not supported, so there are no \

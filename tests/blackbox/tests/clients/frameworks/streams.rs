@@ -20,7 +20,11 @@ const WORDS_PER_ROUND: usize = 1_000;
 const DISTINCT_WORDS: usize = 40;
 
 /// Starts the word count application.
-fn start_counter(fixture: &Fixture<'_>, run_number: usize) -> anyhow::Result<ChildProcess> {
+fn start_counter(
+    fixture: &Fixture<'_>,
+    run_number: usize,
+    protocol: &str,
+) -> anyhow::Result<ChildProcess> {
     let classes = cache_dir().join("clients/java");
     let state = fixture.dir.join(format!("state-{run_number}"));
     let command = java_from(&classes, "WordCounts")?;
@@ -30,6 +34,7 @@ fn start_counter(fixture: &Fixture<'_>, run_number: usize) -> anyhow::Result<Chi
         &state.display().to_string(),
         "words",
         "counts",
+        protocol,
     ]
     .map(str::to_owned);
     ChildProcess::start(
@@ -54,7 +59,7 @@ fn feed(fixture: &mut Fixture<'_>, all: &mut BTreeMap<String, u64>) -> anyhow::R
 }
 
 /// Runs the configured number of kills, and continues until `duration` has elapsed.
-fn count(kind: Kind, version: &str, duration: Duration) -> anyhow::Result<()> {
+fn count(kind: Kind, [version, protocol]: [&str; 2], duration: Duration) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("streams-").tempdir()?;
     // Compaction runs every few rounds, on the smallest files possible.
     let mut fixture = Fixture::start_on(
@@ -63,6 +68,9 @@ fn count(kind: Kind, version: &str, duration: Duration) -> anyhow::Result<()> {
         &[
             ("transaction.version", version),
             ("group.initial.rebalance.delay.ms", "100"),
+            ("group.streams.min.session.timeout.ms", "10000"),
+            ("group.streams.session.timeout.ms", "10000"),
+            ("group.streams.num.standby.replicas", "1"),
             ("log.cleaner.backoff.ms", "200"),
             ("log.cleaner.min.cleanable.ratio", "0"),
             ("log.retention.ms", "-1"),
@@ -73,7 +81,10 @@ fn count(kind: Kind, version: &str, duration: Duration) -> anyhow::Result<()> {
     }
     let mut expected = BTreeMap::new();
     let mut total = 0;
-    let mut program = start_counter(&fixture, 0)?;
+    let mut program = start_counter(&fixture, 0, protocol)?;
+    // In a streams group, a second process keeps standbys. The two take turns to be killed.
+    let second = (protocol == "streams").then(|| start_counter(&fixture, usize::MAX, protocol));
+    let mut second = second.transpose()?;
     // A cluster's outages are in turn a kill, a pause and a rolling restart.
     let kills = fixture.kills.max(if kind == Kind::Cluster { 3 } else { 0 });
     let clock = Deadline::after(duration);
@@ -88,7 +99,10 @@ fn count(kind: Kind, version: &str, duration: Duration) -> anyhow::Result<()> {
         let kill_at = kill_at + random_count(&mut fixture.rng, round / 2);
         fixture.await_committed("counts", kill_at, &program)?;
         program.kill()?;
-        program = start_counter(&fixture, run_number)?;
+        program = start_counter(&fixture, run_number, protocol)?;
+        if let Some(second) = &mut second {
+            std::mem::swap(&mut program, second);
+        }
         total += round;
     }
     let found = fixture.await_committed("counts", total, &program)?;
@@ -111,17 +125,35 @@ fn count(kind: Kind, version: &str, duration: Duration) -> anyhow::Result<()> {
 #[test]
 #[ignore = "stage frameworks: needs a JVM"]
 fn streams_count_exactly_once() -> anyhow::Result<()> {
-    count(Kind::from_env()?, "2", Duration::ZERO)
+    count(Kind::from_env()?, ["2", "classic"], Duration::ZERO)
 }
 
 #[test]
 #[ignore = "stage frameworks: needs a JVM"]
 fn three_brokers_under_outages_with_version_1() -> anyhow::Result<()> {
-    count(Kind::Cluster, "1", Duration::from_mins(scaled(1, 10)))
+    count(
+        Kind::Cluster,
+        ["1", "classic"],
+        Duration::from_mins(scaled(1, 10)),
+    )
 }
 
 #[test]
 #[ignore = "stage frameworks: needs a JVM"]
 fn three_brokers_under_outages_with_version_2() -> anyhow::Result<()> {
-    count(Kind::Cluster, "2", Duration::from_mins(scaled(1, 10)))
+    count(
+        Kind::Cluster,
+        ["2", "classic"],
+        Duration::from_mins(scaled(1, 10)),
+    )
+}
+
+#[test]
+#[ignore = "stage frameworks: needs a JVM"]
+fn three_brokers_under_outages_with_the_streams_protocol() -> anyhow::Result<()> {
+    count(
+        Kind::Cluster,
+        ["2", "streams"],
+        Duration::from_mins(scaled(1, 10)),
+    )
 }

@@ -319,6 +319,16 @@ async fn consumers_of_imported_batches_survive_failover_without_reset() {
 #[test]
 #[ignore = "stage frameworks: needs Apache Kafka and kcat"]
 fn kafka_streams_stops_on_kafka_and_resumes_on_fencepost() {
+    move_word_counts("classic");
+}
+
+#[test]
+#[ignore = "stage frameworks: needs Apache Kafka and kcat"]
+fn a_streams_group_stops_on_kafka_and_resumes_on_fencepost() {
+    move_word_counts("streams");
+}
+
+fn move_word_counts(protocol: &str) {
     let (source, dir) = (kafka(&[]), tempfile::tempdir().unwrap());
     let target = Gateway::start(&dir.path().join("data"), &GatewayOptions::default()).unwrap();
     let (from, to) = (&source.address(), &target.address());
@@ -335,7 +345,10 @@ fn kafka_streams_stops_on_kafka_and_resumes_on_fencepost() {
             .display()
             .to_string();
         let program = java_from(&cache_dir().join("clients/java"), "WordCounts").unwrap();
-        let program = with_args(program, [broker, "counter", &state, "words", "counts"]);
+        let program = with_args(
+            program,
+            [broker, "counter", &state, "words", "counts", protocol],
+        );
         let mut program =
             ChildProcess::start("counter", program, Streams::StdinPiped, dir.path()).unwrap();
         run(command(""), &format!("produce words -b {broker}"), &words);
@@ -347,8 +360,9 @@ fn kafka_streams_stops_on_kafka_and_resumes_on_fencepost() {
     };
     count_on(from, 2_000);
     let set = "--topics counter-counts-changelog,counter-words-repartition,counts:";
-    expect_text(0, &format!("assess {from}"), &[set]);
-    // The group has not consumed this input, and keeps its member until the session times out.
+    let supported = format!("the {protocol} protocol is supported");
+    expect_text(0, &format!("assess {from}"), &[set, &supported]);
+    // The group has not consumed this input. A classic member stays until its session times out.
     run(command(""), &format!("produce words -b {from}"), &words);
     let promote = format!("mirror --from {from} --to {to} --promote");
     eventually("the cut-over", || {

@@ -29,7 +29,7 @@ async fn share_group_of_kafka_resumes_on_fencepost() {
     for config in [
         "share.auto.offset.reset=earliest",
         "share.isolation.level=read_committed",
-        "streams.num.standby.replicas=1",
+        "streams.acceptable.recovery.lag=1",
     ] {
         set_group_config(from, "s", config).await;
     }
@@ -51,7 +51,7 @@ async fn share_group_of_kafka_resumes_on_fencepost() {
     expect_text(
         0,
         &promote,
-        &["streams.num.standby.replicas=1 is not copied"],
+        &["streams.acceptable.recovery.lag=1 is not copied"],
     );
     expect_text(
         0,

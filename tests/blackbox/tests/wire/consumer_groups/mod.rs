@@ -18,6 +18,7 @@ use kafka_protocol::messages::{
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+pub(crate) use self::offsets::txn_commit;
 use crate::groups::{connect, group_id};
 use crate::kit::{Target, text};
 

@@ -1,6 +1,6 @@
 //! Offset requests and member epochs.
 
-use blackbox::raw::{group as classic, ops, txn};
+use blackbox::raw::{RawClient, group as classic, ops, txn};
 use blackbox::wallclock::wait_until;
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
@@ -17,6 +17,43 @@ use super::{Group, member, shared};
 use crate::groups::group_id;
 use crate::kit::{differs, text};
 
+/// Sends TxnOffsetCommit in a new transaction, and returns its error code. `id` names the
+/// group, the topic and the transaction.
+pub(crate) async fn txn_commit(
+    client: &mut RawClient,
+    id: &str,
+    (member, epoch): (&str, i32),
+    partition: i32,
+) -> i16 {
+    txn::await_coordinator(client, id).await.unwrap();
+    let mut session = kafka_protocol::messages::InitProducerIdResponse::default();
+    wait_until("a session", async || {
+        session = client
+            .call(&txn::init_request(id, 60_000), 4)
+            .await
+            .unwrap();
+        session.error_code == 0
+    })
+    .await;
+    let add = AddOffsetsToTxnRequest::default()
+        .with_transactional_id(text(id).into())
+        .with_producer_id(session.producer_id)
+        .with_producer_epoch(session.producer_epoch)
+        .with_group_id(group_id(id));
+    assert_eq!(client.call(&add, 3).await.unwrap().error_code, 0);
+    let offset = TxnOffsetCommitRequestPartition::default().with_partition_index(partition);
+    let topic = TxnOffsetCommitRequestTopic::default().with_name(ops::topic_name(id));
+    let request = TxnOffsetCommitRequest::default()
+        .with_transactional_id(add.transactional_id)
+        .with_producer_id(add.producer_id)
+        .with_producer_epoch(add.producer_epoch)
+        .with_group_id(add.group_id)
+        .with_member_id(text(member))
+        .with_generation_id(epoch)
+        .with_topics(vec![topic.with_partitions(vec![offset])]);
+    client.call(&request, 3).await.unwrap().topics[0].partitions[0].error_code
+}
+
 impl Group {
     pub(super) async fn commit(
         &mut self,
@@ -29,36 +66,8 @@ impl Group {
         self.client.call(&request, version).await.unwrap().topics[0].partitions[0].error_code
     }
 
-    /// Sends TxnOffsetCommit in a new transaction, and returns its error code.
-    async fn txn_commit(&mut self, (member, epoch): (&str, i32), partition: i32) -> i16 {
-        let (client, id) = (&mut self.client, self.name);
-        txn::await_coordinator(client, id).await.unwrap();
-        let mut session = kafka_protocol::messages::InitProducerIdResponse::default();
-        wait_until("a session", async || {
-            session = client
-                .call(&txn::init_request(id, 60_000), 4)
-                .await
-                .unwrap();
-            session.error_code == 0
-        })
-        .await;
-        let add = AddOffsetsToTxnRequest::default()
-            .with_transactional_id(text(id).into())
-            .with_producer_id(session.producer_id)
-            .with_producer_epoch(session.producer_epoch)
-            .with_group_id(group_id(id));
-        assert_eq!(client.call(&add, 3).await.unwrap().error_code, 0);
-        let offset = TxnOffsetCommitRequestPartition::default().with_partition_index(partition);
-        let topic = TxnOffsetCommitRequestTopic::default().with_name(ops::topic_name(id));
-        let request = TxnOffsetCommitRequest::default()
-            .with_transactional_id(add.transactional_id)
-            .with_producer_id(add.producer_id)
-            .with_producer_epoch(add.producer_epoch)
-            .with_group_id(add.group_id)
-            .with_member_id(text(member))
-            .with_generation_id(epoch)
-            .with_topics(vec![topic.with_partitions(vec![offset])]);
-        client.call(&request, 3).await.unwrap().topics[0].partitions[0].error_code
+    async fn txn_commit(&mut self, by: (&str, i32), partition: i32) -> i16 {
+        txn_commit(&mut self.client, self.name, by, partition).await
     }
 
     async fn fetch(&mut self, member: Option<&str>, epoch: i32) -> i16 {

@@ -17,24 +17,24 @@ use kafka_protocol::protocol::StrBytes;
 use crate::kit::{Target, text};
 
 /// A resource type, a name and an operation, by Kafka's codes.
-type Permission = (i8, &'static str, i8);
+pub(crate) type Permission = (i8, &'static str, i8);
 
-const TOPIC: i8 = 2;
-const GROUP: i8 = 3;
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const GROUP: i8 = 3;
 const TXN: i8 = 5;
-const READ: i8 = 3;
+pub(crate) const READ: i8 = 3;
 const WRITE: i8 = 4;
-const CREATE: i8 = 5;
+pub(crate) const CREATE: i8 = 5;
 const DELETE: i8 = 6;
 const ALTER: i8 = 7;
-const DESCRIBE: i8 = 8;
+pub(crate) const DESCRIBE: i8 = 8;
 
 /// Converts a name to any of the protocol's string types.
 pub(crate) fn n<T: From<StrBytes>>(name: &str) -> T {
     text(name).into()
 }
 
-fn start(users: &[impl AsRef<str>], settings: &[(&str, &str)]) -> (Target, Secured) {
+pub(crate) fn start(users: &[impl AsRef<str>], settings: &[(&str, &str)]) -> (Target, Secured) {
     let secured = Secured::new(&["SASL_PLAINTEXT"], users);
     let secured = settings
         .iter()
@@ -58,7 +58,7 @@ async fn acl_count(admin: &mut RawClient) -> usize {
 }
 
 /// Adds new ACLs, and waits until they are in effect: Kafka responds earlier.
-async fn allow(admin: &mut RawClient, grants: &[(&str, Permission)]) {
+pub(crate) async fn allow(admin: &mut RawClient, grants: &[(&str, Permission)]) {
     let (mut request, before) = (CreateAclsRequest::default(), acl_count(admin).await);
     for (user, (resource, name, operation)) in grants {
         fill!(request; creations[resource_type = *resource, resource_name = n(name),

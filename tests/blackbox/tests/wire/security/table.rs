@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 
 use blackbox::raw::{ops, txn};
 use bytes::Bytes;
+use gateway_formats::messages::{StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest};
 use kafka_protocol::protocol::Request;
 use uuid::Uuid;
 
@@ -63,7 +64,21 @@ fn rows(id: Uuid) -> Vec<Row> {
         spec.attributes = txn::TRANSACTIONAL;
         Some(spec.build())
     };
-    rows! {
+    let heartbeat = row(ALL, &[share(READ), topic(DESCRIBE)], |_| {
+        let mut topology = crate::streams::topology("t");
+        topology.subtopologies.truncate(1);
+        topology.subtopologies[0].repartition_sink_topics.clear();
+        StreamsGroupHeartbeatRequest {
+            group_id: n("s"),
+            topology: Some(topology),
+            ..Default::default()
+        }
+    });
+    let describe = row(ALL, &[share(DESCRIBE)], |_| StreamsGroupDescribeRequest {
+        group_ids: vec![n("s")],
+        ..Default::default()
+    });
+    let others = rows! {
         3..=12, [topic(WRITE)] => ProduceRequest { acks = -1, timeout_ms = 9000,
             topic_data[name = n("t"), partition_data[records = Some(plain(1))]] };
         13..=13, [topic(WRITE)] => ProduceRequest { acks = -1, timeout_ms = 9000,
@@ -201,7 +216,8 @@ fn rows(id: Uuid) -> Vec<Row> {
             topics[topic_name = n("t"), partitions[partition_index = 0]] };
         ALL, [share(DELETE), topic(READ)] => DeleteShareGroupOffsetsRequest { group_id = n("s"),
             topics[topic_name = n("t")] };
-    }
+    };
+    others.into_iter().chain([heartbeat, describe]).collect()
 }
 
 /// The fields of a denied response that have the valid value 0 where Kafka sends -1.

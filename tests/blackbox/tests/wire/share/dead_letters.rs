@@ -183,7 +183,8 @@ async fn a_topic_is_created_only_if_the_broker_allows_it() {
 async fn a_topic_that_has_not_opted_in_gets_nothing() {
     let target = shared();
     let mut group = Group::new(&target, "foreign", &[1]).await;
-    group.create_target(1, &[]).await;
+    let opted_out = ("errors.deadletterqueue.group.enable", "false");
+    group.create_target(1, &[opted_out]).await;
     group.use_target().await;
     let mut a = group.consumer("a").await;
     a.take(1).await;

@@ -9,7 +9,7 @@ mod durability;
 mod log;
 mod members;
 mod records;
-mod releases;
+pub(crate) mod releases;
 mod sessions;
 
 use std::sync::{Arc, Weak};

@@ -56,7 +56,7 @@ async fn consume_the_rest(gateway: &Gateway) {
 }
 
 /// Starts a broker on a fixture. With `UPDATE_FIXTURE`, `write` creates that first.
-pub(super) async fn open_fixture(name: &str, write: impl AsyncFn(&Gateway)) -> (Gateway, TempDir) {
+pub(crate) async fn open_fixture(name: &str, write: impl AsyncFn(&Gateway)) -> (Gateway, TempDir) {
     let (dir, options) = (tempfile::tempdir().unwrap(), GatewayOptions::default());
     let data = dir.path().join("data");
     let archive = repository().join(format!("tests/fixtures/{name}/journal.tar.gz"));
