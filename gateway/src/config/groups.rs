@@ -201,6 +201,12 @@ pub(crate) fn check_group(
     Ok(())
 }
 
+/// As in Kafka, these group configs are described only if they are set.
+pub(crate) const INTERNAL_CONFIGS: [&str; 2] = [
+    "streams.num.warmup.replicas",
+    "streams.task.offset.interval.ms",
+];
+
 /// The group configs that have a default among the broker's settings.
 pub(crate) fn numbers() -> impl Iterator<Item = &'static str> {
     let numbers = Timing::CONFIGS.into_iter().chain(ShareConfig::NUMBERS);
@@ -223,13 +229,12 @@ pub(crate) fn broker_keys(name: &str) -> [String; 3] {
 /// Checks a value of a group config. The error text completes "must be".
 fn check_bounds(name: &str, bounds: &RangeInclusive<u32>, value: u32) -> Result<(), String> {
     let [_, min, max] = broker_keys(name);
-    let named = |bound, key: &str| match keys::find(key) {
-        Some(_) => format!("{bound} ({key})"),
-        None => format!("{bound}"),
-    };
-    let allowed = || {
-        let from = named(bounds.start(), &min);
-        format!("an integer from {from} to {}", named(bounds.end(), &max))
+    let (from, to) = (bounds.start(), bounds.end());
+    let allowed = || match [&min, &max].map(|it| keys::find(it).is_some()) {
+        [true, true] => format!("in the range {from} to {to} inclusive. See {min} and {max}"),
+        [true, false] => format!("greater than or equal to {from}. See {min}"),
+        [false, true] => format!("less than or equal to {to}, and not negative. See {max}"),
+        [false, false] => format!("an integer from {from} to {to}"),
     };
     bounds.contains(&value).then_some(()).ok_or_else(allowed)
 }

@@ -179,10 +179,10 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
             let overrides = broker.group_configs(&group);
             let to_info = |name| group_config(broker, name, overrides.get(name));
             let choices = groups::choices().map(|it| group_choice(it, overrides.get(it.0)));
-            Ok(groups::numbers()
-                .filter_map(to_info)
-                .chain(choices)
-                .collect())
+            let is_shown =
+                |it: &&str| overrides.contains_key(*it) || !groups::INTERNAL_CONFIGS.contains(it);
+            let numbers = groups::numbers().filter(is_shown).filter_map(to_info);
+            Ok(numbers.chain(choices).collect())
         }
         Resource::ClusterDefault => {
             let configs = broker.broker_configs();

@@ -161,7 +161,7 @@ mod tests {
             mock::spawn_layer::<RawRequest, Ordered, _>(VersionGateLayer::new());
         handle.allow(1);
         assert!(stack.poll_ready().is_ready());
-        for version in [5, 99, -1] {
+        for version in [6, 99, -1] {
             let ordered = stack.call(raw(18, version)).await.unwrap();
             assert_eq!(ordered.version, 0);
             assert_eq!(ordered.correlation_id, 7);
@@ -174,7 +174,7 @@ mod tests {
                 .iter()
                 .map(|api| (api.api_key, api.min_version, api.max_version))
                 .collect();
-            assert_eq!(keys, [(18, 0, 4)]);
+            assert_eq!(keys, [(18, 0, 5)]);
         }
     }
 }

@@ -104,7 +104,11 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
         let path = format!("groups/{}", encode_segment(id));
         let offsets =
             request.url_with_params(&format!("{path}/offsets"), &["page_size", "page_token"]);
-        let stuck = url("stuck", [("group", id), ("omit_outcomes", "true")]);
+        let min_age = request.query().filter(|it| it.0 == "min_age_ms");
+        let stuck = url(
+            "stuck",
+            min_age.chain([("group", id), ("omit_outcomes", "true")]),
+        );
         let (detail, offsets, report) = tokio::try_join!(
             request.get::<GroupDetail>(&path),
             request.get::<GroupOffsets>(&offsets),

@@ -29,9 +29,8 @@ impl Groups {
             let topology = topology.ok_or(GroupError::GroupIdNotFound)?;
             if classic.members().next().is_some() {
                 return Err(ConsumerError::Classic("it still has members"));
-            } else if topology.bytes() > ctx.budget_left {
-                return Err(GroupError::CoordinatorNotAvailable.into());
             }
+            self.check_offset_budget(|| topology.bytes())?;
             Ok(ConsumerGroup::with_topology(topology, ctx.now))
         };
         let epoch = request.member.epoch;

@@ -46,8 +46,8 @@ async fn unsupported_api_versions_gets_v0_error_and_keeps_the_connection() {
         .await
         .unwrap();
     let response = kit::read_response(&mut client).await.unwrap();
-    // A v0 response: UNSUPPORTED_VERSION (35), and ApiVersions (key 18) with versions 0 to 4.
-    assert_eq!(&response.body[..], b"\0\x23\0\0\0\x01\0\x12\0\0\0\x04");
+    // A v0 response: UNSUPPORTED_VERSION (35), and ApiVersions (key 18) with versions 0 to 5.
+    assert_eq!(&response.body[..], b"\0\x23\0\0\0\x01\0\x12\0\0\0\x05");
     client.write_all(&api_versions_v3(2)).await.unwrap();
     assert_eq!(kit::next_id(&mut client).await, 2);
 }

@@ -28,7 +28,11 @@ pub(super) fn measure(args: &Args) -> Result<String> {
         for topic in ["small", "large", "idle"] {
             client.create_topic(topic, 4)?;
         }
-        let sizes = if args.quick { ["1", "4000"] } else { ["3", "600000"] };
+        let sizes = if args.quick {
+            ["1", "4000"]
+        } else {
+            ["3", "600000"]
+        };
         let mut command = driver::java("StreamsBench")?;
         let state = format!("-Djava.io.tmpdir={}", dir.path().display());
         command.env("JAVA_TOOL_OPTIONS", state);

@@ -262,8 +262,8 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     (
         "newer-schemas",
         "The newest versions of [some APIs](compatibility.md#unsupported-apis-and-versions), such \
-         as ApiVersions v5 and TxnOffsetCommit v6, are neither advertised nor accepted, because \
-         the protocol library has no schemas for them. Clients use the previous version.",
+         as TxnOffsetCommit v6, are neither advertised nor accepted, because the protocol library \
+         has no schemas for them. Clients use the previous version.",
     ),
     (
         "frame-limit-by-api",

@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 
-use crate::kit::{Target, differs};
+use crate::kit::{Target};
 use crate::malformed::{Outcome, Row, framed, header, request, run};
 
 const API_VERSIONS: i16 = 18;
@@ -29,7 +29,7 @@ fn unsupported_version_response(correlation_id: i32) -> Vec<u8> {
     body.put_i32(correlation_id);
     body.put_i16(35);
     body.put_i32(1);
-    for number in [18, 0, differs("newer-schemas", 5, 4)] {
+    for number in [18, 0, 5] {
         body.put_i16(number);
     }
     body
@@ -125,7 +125,7 @@ fn headers() -> Vec<Row> {
             request(key, version, false, &[0; 16]),
         ));
     }
-    for version in [99, differs("newer-schemas", 6, 5), -1] {
+    for version in [99, 6, -1] {
         let bytes = request(API_VERSIONS, version, true, &[]);
         let expected = Outcome::Bytes(unsupported_version_response(77));
         rows.push(Row::new(

@@ -152,9 +152,7 @@ impl ConsumerGroup {
 
     /// The approximate memory that the group uses, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let topology = self.roster.application.as_ref();
-        let streams = topology.map_or(0, |it| it.topology.bytes()) + self.reports.bytes;
-        self.bytes + self.owned_partitions.len() * PARTITION_BYTES + streams
+        self.bytes + self.owned_partitions.len() * PARTITION_BYTES + self.reports.bytes
     }
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {

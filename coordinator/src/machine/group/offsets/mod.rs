@@ -156,7 +156,10 @@ impl OffsetBook {
 
     /// An upper bound on the group's size in bytes: the larger of the two tables.
     pub fn bytes(&self) -> usize {
-        self.durable.bytes.max(self.working.bytes) + self.working.share_bytes
+        let application = self.working.roster.iter().flat_map(|it| &it.application);
+        // Like offsets, a topology outlives the group's members.
+        let topology: usize = application.map(|it| it.topology.bytes()).sum();
+        self.durable.bytes.max(self.working.bytes) + self.working.share_bytes + topology
     }
 
     /// An upper bound on the bytes that committing these offsets adds.

@@ -20,6 +20,11 @@ pub(super) const LEFT_OUT: &[Cause] = &[
         ],
     },
     Cause {
+        reason: "It waits for a topology description (KIP-1331), which needs a Java plugin in the \
+                 broker.",
+        tests: &[("DescribeStreamsGroupTest", "testDescribeStreamsGroups")],
+    },
+    Cause {
         reason: "Their result depends on which broker happens to lead a new partition.",
         tests: &[(
             "ReassignPartitionsCommandTest",

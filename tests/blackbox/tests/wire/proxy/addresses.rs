@@ -128,19 +128,27 @@ async fn api_versions_are_capped_and_a_client_can_step_down() {
         .iter()
         .find(|it| it.api_key == 18)
         .unwrap();
-    assert_eq!((response.error_code, own.max_version), (35, 4));
+    assert_eq!((response.error_code, own.max_version), (35, 5));
     // The request is too new for the broker.
     let request = ApiVersionsRequest::default();
     let rejection = versions(&[(18, 0, 2)]).with_error_code(35);
     link.assert_relays(&frame("c", &request, 4), &encode(&rejection, 0))
         .await;
 
+    // The broker checks the identity that the client expects, here cluster `c` and node 7.
+    let identified = raw_frame("c", 18, 5, b"\0\x02a\x021\x02c\0\0\0\x07\0");
+    let rebootstrap = versions(&[]).with_error_code(129);
+    link.assert_relays(&identified, &encode(&rebootstrap, 4))
+        .await;
+    let accepted = versions(&[(18, 0, 5)]);
+    link.assert_relays(&identified, &encode(&accepted, 4)).await;
+
     let caps = [
         (0, 13),
         (1, 18),
         (3, 13),
         (10, 6),
-        (18, 4),
+        (18, 5),
         (60, 2),
         (78, 2),
         (79, 2),

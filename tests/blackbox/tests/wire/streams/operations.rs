@@ -1,16 +1,18 @@
 //! Restarts, releases, permissions, and what operators see.
 
-use blackbox::gatewayproc::{Gateway, GatewayOptions};
+use blackbox::console::Console;
+use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
 use blackbox::process::cache_dir;
 use blackbox::raw::route::{self, Role};
-use blackbox::raw::{RawClient, ops};
+use blackbox::raw::{RawClient, ops, txn};
 use blackbox::wallclock::{eventually, wait_briefly};
 
 use super::{Group, Member, SETTINGS, member, shared, statuses};
 use crate::groups::connect;
-use crate::kit::{Target, skipped_on_kafka};
+use crate::kit::{P, Target, codes, get, skipped_on_kafka};
 use crate::security::{CREATE, DESCRIBE, GROUP, READ, TOPIC, allow, start};
 use crate::share::releases::open_fixture;
+use crate::txn_apis;
 
 #[tokio::test]
 async fn a_restart_moves_no_task_and_keeps_the_shutdown_request() {
@@ -26,7 +28,7 @@ async fn a_restart_moves_no_task_and_keeps_the_shutdown_request() {
     let before = group.describe().await;
     target.kill_and_restart();
     group.client = connect(&target, group.name).await;
-    let file = target.gateway(|_, data| data.join("__consumer_offsets/kept.json"));
+    let file = target.gateway(|_, data| data.join("__cluster/__consumer_offsets/kept.json"));
     let written = || std::fs::metadata(&file).unwrap().modified().unwrap();
     let first = written();
     for member in [&mut a, &mut b] {
@@ -58,8 +60,8 @@ async fn internal_topics_need_the_clients_permission() {
     .await;
     let client = secured.connect("app").await;
     let (mut group, mut a) = (Group { client, name }, member("a"));
-    let status = group.heartbeat(&mut a).await.status.unwrap().remove(0);
-    assert_eq!(status.status_code, 3);
+    let all = group.heartbeat(&mut a).await.status.unwrap();
+    let status = all.iter().find(|it| it.status_code == 3).unwrap();
     assert!(status.status_detail.contains("authorized to"), "{status:?}");
     let listed = request!(MetadataRequest: topics = None);
     let listed = admin.call(&listed, 12).await.unwrap().topics;
@@ -95,6 +97,25 @@ async fn commands_and_the_console_show_members_and_tasks() {
         "topics": ["st-shown-repartition", "st-shown-changelog"],
     });
     assert_eq!(detail["members"][0]["tasks"][1], tasks);
+
+    let (id, changelog) = ("st-open", "st-shown-changelog");
+    let client = &mut txn_apis::connect(&target, id).await;
+    let session = txn_apis::new_session(client, id).await;
+    let mut spec = P(session.0, session.1, 0, 1).spec();
+    (spec.attributes, spec.records[0].key) = (txn::TRANSACTIONAL, Some("key".into()));
+    let request = txn::produce_request(id, changelog, 1, spec.build());
+    assert_eq!(codes(&client.call(&request, 12).await.unwrap()), [0]);
+    let flags = format!("-b {} --poll-interval-ms 100", target.address());
+    let console = Console::start(&binary().unwrap(), &flags).unwrap();
+    for site in [
+        target.gateway(|it, _| it.admin_address()),
+        console.address.clone(),
+    ] {
+        eventually("the blocked task", || {
+            let page = get(&site, "/ui/groups/st-shown?min_age_ms=0").body;
+            page.contains("task 1_1: ") && !page.contains("task 1_0: ")
+        });
+    }
 }
 
 async fn group_on(gateway: &Gateway) -> Group {

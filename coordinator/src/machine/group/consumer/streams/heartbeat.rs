@@ -10,7 +10,7 @@ use super::{
 };
 use crate::machine::group::GroupError;
 use crate::machine::group::consumer::{
-    CallContext, ConsumerError, ConsumerGroup, Heartbeat, Member, Partitions,
+    BYTES_MAX, CallContext, ConsumerError, ConsumerGroup, Heartbeat, Member, Partitions,
 };
 
 impl Application {
@@ -95,8 +95,10 @@ impl ConsumerGroup {
         }
         let member = self.updated_member(request, old.as_deref())?;
         // A new member's offsets must be known when `update` computes the targets.
-        let earlier = self.reports.take(&base.member_id);
-        let report = earlier.updated(request, &application, ctx.budget_left);
+        let room = ctx
+            .budget_left
+            .min(BYTES_MAX.saturating_sub(self.reports.bytes));
+        let report = (self.reports.take(&base.member_id)).updated(request, &application, room);
         self.reports.put(base.member_id.clone(), report);
         if let Err(error) = self.update(old.as_deref(), member, (base.epoch, None), ctx) {
             self.reports.take(&base.member_id);
@@ -222,7 +224,9 @@ impl ConsumerGroup {
     fn statuses(&self, application: &Application, member: &Member) -> Vec<Status> {
         let epoch = application.topology.epoch();
         let is_stale = member.instance.iter().any(|it| it.topology_epoch < epoch);
-        let is_delayed = self.roster.epoch > self.roster.assignment_epoch;
+        // A client that is told of a delay neither processes nor commits.
+        let is_delayed =
+            self.roster.epoch > self.roster.assignment_epoch && member.assigned.is_empty();
         let statuses = [
             is_stale.then_some(Status::StaleTopology(epoch)),
             is_delayed.then_some(Status::AssignmentDelayed),

@@ -1,7 +1,7 @@
 //! Derives the partition counts of internal topics, and the tasks, from a topology and the topics
 //! that exist.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::protocol::summarize;
@@ -46,7 +46,9 @@ fn plan(all: &[Subtopology], existing: &Counts, counts: &mut Counts) -> Result<V
     if !missing.is_empty() {
         return Err(Status::MissingSourceTopics(missing));
     }
-    *counts = repartition_counts(all, existing.clone());
+    // The plan must not depend on which internal topics have been created so far.
+    *counts = repartition_counts(all, |it| existing.get(it).copied());
+    counts.extend(existing.clone());
     let (mut tasks, mut missing) = (Vec::new(), Vec::new());
     for subtopology in all {
         copartition(subtopology, existing, counts)?;
@@ -91,30 +93,36 @@ fn largest_input(subtopology: &Subtopology, counts: &Counts) -> Option<u32> {
     known.copied().max()
 }
 
-/// Extends `counts` to the repartition topics. One that neither exists nor has a fixed count gets
-/// that of its writer's largest input. One without a writer, or in a loop, stays absent.
-pub(super) fn repartition_counts(all: &[Subtopology], mut counts: Counts) -> Counts {
-    for topic in all.iter().flat_map(|it| &it.repartition_sources) {
-        if let Some(fixed) = fixed_count(topic) {
-            counts.entry(topic.name.clone()).or_insert(fixed);
+/// The counts of the sources and repartition topics. One of those without a fixed count gets that
+/// of its writer's largest input. One without a writer, or in a loop, is absent.
+pub(super) fn repartition_counts(
+    all: &[Subtopology],
+    of_source: impl Fn(&str) -> Option<u32>,
+) -> Counts {
+    let (mut counts, mut readers) = (Counts::new(), BTreeMap::new());
+    for (index, it) in all.iter().enumerate() {
+        counts.extend(
+            it.sources
+                .iter()
+                .filter_map(|it| Some((it.clone(), of_source(it)?))),
+        );
+        for topic in &it.repartition_sources {
+            readers.insert(&topic.name, index);
+            counts.extend(fixed_count(topic).map(|count| (topic.name.clone(), count)));
         }
     }
-    let mut waiting: Vec<_> = all.iter().collect();
-    loop {
-        let before = waiting.len();
-        waiting.retain(|writer| {
-            let Some(count) = largest_input(writer, &counts) else {
-                return true;
-            };
-            for sink in &writer.repartition_sinks {
-                counts.entry(sink.clone()).or_insert(count);
-            }
-            false
-        });
-        if waiting.len() == before {
-            return counts;
+    let (mut due, mut done) = ((0..all.len()).collect::<BTreeSet<_>>(), BTreeSet::new());
+    while let Some(index) = due.pop_first() {
+        let Some(count) = largest_input(&all[index], &counts) else {
+            continue;
+        };
+        done.insert(index);
+        for sink in &all[index].repartition_sinks {
+            counts.entry(sink.clone()).or_insert(count);
+            due.extend(readers.get(sink).filter(|it| !done.contains(*it)));
         }
     }
+    counts
 }
 
 /// Gives the topics of each copartition group one count. Only those that are free to change do.

@@ -201,3 +201,24 @@ fn a_restarted_process_gets_the_tasks_on_its_disk() {
     let stateful = |id: &str| application.target(&group.roster.members[id]).active["1"].clone();
     assert_eq!([stateful("a"), stateful("b")], [[1], [0]]);
 }
+
+#[test]
+fn a_plan_does_not_change_while_its_topics_are_created() {
+    let subtopologies = vec![
+        subtopology("0", [&["a"], &[], &["joined"], &[]]),
+        subtopology("1", [&["b"], &["joined"], &["grouped"], &[]]),
+        subtopology("2", [&[], &["grouped"], &[], &["log"]]),
+    ];
+    let topology = Topology::new(0, subtopologies).unwrap();
+    let mut existing = BTreeMap::from([("a", 8), ("b", 4)]);
+    let first = Layout::of(&topology, |it| existing.get(it).copied()).partitions;
+    for topic in ["joined", "log"] {
+        existing.insert(topic, first[topic]);
+        let layout = Layout::of(&topology, |it| existing.get(it).copied());
+        assert!(matches!(
+            layout.obstacle,
+            Some(Status::MissingInternalTopics(_))
+        ));
+        assert_eq!(layout.partitions, first);
+    }
+}

@@ -180,8 +180,7 @@ impl Topology {
                 return Err(TopologyError::DuplicateTopic(topic.clone()));
             }
         }
-        let sources = all.iter().flat_map(|it| &it.sources);
-        let counts = repartition_counts(all, sources.map(|it| (it.clone(), 1)).collect());
+        let counts = repartition_counts(all, |_| Some(1));
         match topology.readers.keys().find(|it| !counts.contains_key(*it)) {
             Some(topic) => Err(TopologyError::Unresolvable(topic.clone())),
             None => Ok(topology),
