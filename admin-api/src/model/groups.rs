@@ -201,6 +201,9 @@ pub(crate) struct GroupDetail {
     /// For a share group with a dead-letter topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dead_letters: Option<DeadLetters>,
+    /// Why a streams group is `NotReady`. Absent on a polled cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) not_ready_reason: Option<String>,
     /// The members. At most 1,000 are listed.
     pub(crate) members: Vec<GroupMember>,
     /// Assigned partitions for which the group has committed no offset.

@@ -311,6 +311,12 @@ impl Group {
             assignment_epoch: epochs.map(|it| it.1),
             read_committed: self.read_committed(),
             dead_letters: self.share.as_ref().and_then(|it| it.dead_letters.clone()),
+            not_ready_reason: match &self.membership {
+                Membership::Streams(it) if !it.roster.members.is_empty() => {
+                    it.application.obstacle().map(ToString::to_string)
+                }
+                _ => None,
+            },
             uncommitted: by_topic(uncommitted),
             members: self.members().take(MEMBERS_MAX).collect(),
         }

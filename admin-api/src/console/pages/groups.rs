@@ -137,6 +137,7 @@ pub(crate) async fn detail_page(request: PageRequest) -> Response {
                 ("Lag to last stable offset", &or_dash(summary.lag_to_last_stable)),
                 ("Staging transactions", &number(summary.pending_count)),
             ]))
+            @if let Some(reason) = &detail.not_ready_reason { p.notice.warn { (reason) } }
             @if let Some(it) = &detail.dead_letters {
                 p.notice.info[it.pending == 0].warn[it.pending > 0] {
                     "Dead letters go to " code { (it.topic) } ". Pending: " (number(it.pending)) "."

@@ -18,6 +18,8 @@ use crate::service::metadata::view::ClusterView;
 /// Group configs are stored with the broker configs, keyed by this prefix and the group ID.
 pub const GROUP_CONFIGS_PREFIX: &str = "group/";
 
+type Outcome<R> = Result<R, ConsumerError>;
+
 pub(super) fn configs_of<'a>(
     view: Option<&'a ClusterView>,
     group: &str,
@@ -124,7 +126,7 @@ impl Groups {
         &self,
         group: &str,
         epoch: i32,
-        heartbeat: impl FnOnce(&mut CellState, &mut CallContext<'_>) -> Result<R, ConsumerError>,
+        heartbeat: impl FnOnce(&mut CellState, &mut CallContext<'_>) -> Outcome<R>,
     ) -> Result<(R, PendingWrite), ConsumerError> {
         self.admit(group)?;
         // Epoch 0 is a join. An unknown group may also exist in a file whose ID could not be read.
@@ -273,9 +275,9 @@ impl CellState {
         group: &str,
         epoch: i32,
         ctx: &mut CallContext<'_>,
-        convert: impl FnOnce(&ClassicGroup, &CallContext<'_>) -> Result<ConsumerGroup, ConsumerError>,
-        heartbeat: impl FnOnce(&mut ConsumerGroup, &mut CallContext<'_>) -> Result<R, ConsumerError>,
-    ) -> Result<R, ConsumerError> {
+        convert: impl FnOnce(&ClassicGroup, &CallContext<'_>) -> Outcome<ConsumerGroup>,
+        heartbeat: impl FnOnce(&mut ConsumerGroup, &mut CallContext<'_>) -> Outcome<R>,
+    ) -> Outcome<R> {
         if let Some(consumer) = &mut self.consumer {
             return heartbeat(consumer, ctx);
         }
@@ -288,7 +290,8 @@ impl CellState {
         })?;
         let reply = heartbeat(&mut consumer, ctx)?;
         self.drop_members(group, GroupError::RebalanceInProgress, ctx.now);
-        (self.classic, self.consumer) = (ClassicGroup::new(ctx.now), Some(consumer));
+        self.classic = ClassicGroup::new(ctx.now);
+        self.consumer = Some(consumer);
         Ok(reply)
     }
 }

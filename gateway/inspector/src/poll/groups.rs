@@ -127,7 +127,8 @@ async fn read_streams(
 }
 
 fn task_set(member: &streams_groups::Member, of: &streams_groups::Subtopology) -> TaskSet {
-    let (mut set, own) = (TaskSet::default(), &member.assignment);
+    let mut set = TaskSet::default();
+    let own = &member.assignment;
     set.subtopology = of.subtopology_id.to_string();
     [set.active, set.standby] = [&own.active_tasks, &own.standby_tasks].map(|all| {
         let tasks = all

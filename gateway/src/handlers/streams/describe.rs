@@ -36,7 +36,8 @@ pub(crate) fn handle(
     context: &RequestContext,
     mut request: StreamsGroupDescribeRequest,
 ) -> Staged<AnyResponse> {
-    let (access, mut seen) = (broker.access(context), BTreeSet::new());
+    let access = broker.access(context);
+    let mut seen = BTreeSet::new();
     request.group_ids.retain(|it| seen.insert(it.clone()));
     stage_within_budget(broker, context, move |broker| {
         let groups = request.group_ids.iter().map(|id| {

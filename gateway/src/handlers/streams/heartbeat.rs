@@ -37,7 +37,8 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: Box<Request>,
 ) -> Staged<AnyResponse> {
-    let (broker, context) = (broker.clone(), context.clone());
+    let broker = broker.clone();
+    let context = context.clone();
     Staged::Later(Box::pin(async move {
         let response = respond(&broker, &context, &request).await;
         let response = response.unwrap_or_else(|it| Response {
@@ -55,7 +56,8 @@ async fn respond(
     request: &Request,
 ) -> Result<Response, Rejection> {
     check_enabled(broker)?;
-    let (group, heartbeat) = (request.group_id.as_str(), request::parse(context, request)?);
+    let group = request.group_id.as_str();
+    let heartbeat = request::parse(context, request)?;
     let reject = |error: ConsumerError| match error {
         ConsumerError::Group(GroupError::GroupIdNotFound) => Rejection::new(
             ResponseError::GroupIdNotFound,
@@ -68,6 +70,14 @@ async fn respond(
     }
     let (reply, write) = (broker.groups().streams_heartbeat(group, &heartbeat)).map_err(reject)?;
     write.durable().await.map_err(|it| reject(it.into()))?;
+    if request.shutdown_application {
+        let client = &*heartbeat.member.client_id;
+        tracing::warn!(
+            group,
+            client,
+            "a member requested the shutdown of its application"
+        );
+    }
     if reply.tasks.is_some() {
         // As for consumer groups, a replaced coordinator must not return a stale assignment.
         let confirmed = broker.confirm_coordinator(group).await;
@@ -82,6 +92,9 @@ async fn respond(
     for status in &reply.statuses {
         let mut detail = status.to_string();
         if let Status::MissingInternalTopics(topics) = status {
+            if heartbeat.owned.iter().any(|it| !it.active.is_empty()) {
+                tracing::warn!(group, "{detail}. They were in use, and are recreated empty");
+            }
             match create_topics(broker, context, topics).await {
                 // The next heartbeat gets the tasks.
                 Ok(()) => response.heartbeat_interval_ms = response.heartbeat_interval_ms.min(500),
@@ -106,7 +119,8 @@ async fn finalize_feature(broker: &Arc<Broker>, context: &RequestContext) -> Res
     let update = request
         .feature_updates
         .push_mut(FeatureUpdateKey::default());
-    (update.feature, update.max_version_level) = (STREAMS_VERSION.into(), 1);
+    update.feature = STREAMS_VERSION.into();
+    update.max_version_level = 1;
     call_admin(
         broker,
         context,
@@ -175,7 +189,7 @@ fn status_code(status: &Status) -> i8 {
         Status::MissingSourceTopics(_) => 1,
         Status::IncorrectlyPartitioned(_) => 2,
         Status::MissingInternalTopics(_) => 3,
-        Status::Shutdown(_) => 4,
+        Status::Shutdown => 4,
         Status::AssignmentDelayed => 5,
     }
 }
@@ -188,7 +202,8 @@ fn response(reply: &StreamsReply) -> Response {
         });
         ids.collect()
     };
-    let (tasks, endpoints) = (reply.tasks.as_ref(), reply.endpoints.as_ref());
+    let tasks = reply.tasks.as_ref();
+    let endpoints = reply.endpoints.as_ref();
     Response {
         member_epoch: reply.epoch,
         heartbeat_interval_ms: reply.interval_ms.cast_signed(),

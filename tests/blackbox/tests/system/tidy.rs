@@ -175,7 +175,8 @@ fn crates_depend_only_on_what_the_graph_allows() {
                 let edge = edges.contains(&&*other)
 // The admin API reaches no store, except in its tests.
 || (is_below && (is_dev || *name != "admin-api"))
-|| (is_dev && other == "blackbox");
+|| (is_dev && other == "blackbox")
+|| (is_dev && (*name, &*other) == ("blackbox", "gateway-formats"));
                 assert!(edge, "{name} must not depend on {other}");
             }
         }

@@ -256,7 +256,8 @@ async fn a_client_that_expects_another_broker_or_cluster_must_bootstrap_again() 
     let mut client = target.connect().await;
     let all = request!(MetadataRequest: topics = Some(Vec::new()));
     let metadata = client.call(&all, 12).await.unwrap();
-    let (cluster, node) = (metadata.cluster_id, metadata.brokers[0].node_id.0);
+    let cluster = metadata.cluster_id;
+    let node = metadata.brokers[0].node_id.0;
     for (cluster_id, node_id, code) in [
         (cluster.clone(), node, 0),
         (None, -1, 0),

@@ -322,6 +322,7 @@ fn every_difference_is_tested() {
         include_str!("share/dead_letters.rs"),
         include_str!("share/log.rs"),
         include_str!("share/sessions.rs"),
+        include_str!("streams/members.rs"),
         include_str!("topics.rs"),
         include_str!("transactions/crashes.rs"),
         include_str!("transactions/held_markers.rs"),

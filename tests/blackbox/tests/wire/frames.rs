@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 
-use crate::kit::{Target};
+use crate::kit::Target;
 use crate::malformed::{Outcome, Row, framed, header, request, run};
 
 const API_VERSIONS: i16 = 18;

@@ -125,7 +125,6 @@ impl ConsumerGroup {
             member.assigned.values_mut().for_each(|epoch| *epoch = 0);
             self.stop_rebalance_timeout(&member.id);
             self.put(&request.member_id, member);
-            self.end_shutdown();
         } else {
             self.remove(&member.id, "the member left the group", ctx);
         }

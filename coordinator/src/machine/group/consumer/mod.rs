@@ -205,7 +205,6 @@ impl ConsumerGroup {
         });
         self.bump_epoch("a member left", ctx);
         self.empty_since_ms = ctx.now.wall_ms;
-        self.end_shutdown();
     }
 
     /// Inserts a member, replacing the one with the ID `old` if it exists.

@@ -70,7 +70,7 @@ impl Roster {
     pub fn state(&self) -> &'static str {
         if self.members.is_empty() {
             "Empty"
-        } else if self.application.iter().any(|it| !it.is_ready()) {
+        } else if self.application.iter().any(|it| it.obstacle().is_some()) {
             "NotReady"
         } else if self.epoch > self.assignment_epoch {
             "Assigning"

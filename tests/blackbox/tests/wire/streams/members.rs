@@ -7,7 +7,7 @@ use gateway_formats::messages::streams_group_heartbeat_request::CopartitionGroup
 use super::{Group, Member, Request, member, shared, statuses};
 use crate::consumer_groups::txn_commit;
 use crate::groups::{connect, delete, join, join_params};
-use crate::kit::{differs, text};
+use crate::kit::{differs, on_kafka, text};
 
 impl Group {
     /// Commits an offset of a task of subtopology 0.
@@ -20,11 +20,17 @@ impl Group {
 
 #[tokio::test]
 async fn internal_topics_are_created_and_tasks_follow_the_source() {
-    let (target, name) = (shared(), "st-topics");
+    let target = shared();
+    let name = "st-topics";
     let client = connect(&target, name).await;
-    let (mut group, mut a) = (Group { client, name }, member("a"));
+    let mut group = Group { client, name };
+    let mut a = member("a");
     assert_eq!(statuses(&group.heartbeat(&mut a).await), [1]);
     assert_eq!(group.describe().await.group_state.as_str(), "NotReady");
+    if !on_kafka() {
+        let page = target.admin("/ui/groups/st-topics").body;
+        assert!(page.contains("Source topics are missing: st-topics"));
+    }
     ops::create_topic(&mut group.client, name, 2, &[])
         .await
         .unwrap();
@@ -65,11 +71,9 @@ async fn internal_topics_are_created_and_tasks_follow_the_source() {
 #[tokio::test]
 async fn a_task_moves_once_it_is_revoked_and_its_former_owner_cannot_commit() {
     let target = shared();
-    let (mut group, mut a, mut b) = (
-        Group::new(&target, "st-move").await,
-        member("a"),
-        member("b"),
-    );
+    let mut group = Group::new(&target, "st-move").await;
+    let mut a = member("a");
+    let mut b = member("b");
     group.settle(&mut [&mut a]).await;
     let before = a.clone();
     group.heartbeat(&mut b).await;
@@ -104,7 +108,8 @@ async fn a_task_moves_once_it_is_revoked_and_its_former_owner_cannot_commit() {
     let kept = a.active.iter().find(is_first).unwrap();
     assert_eq!(group.commit(("a", before.epoch), kept).await, 0);
     assert_eq!(group.commit(("a", before.epoch), lost).await, 113);
-    let (current, partition) = (("a", a.epoch), lost[2..].parse().unwrap());
+    let current = ("a", a.epoch);
+    let partition = lost[2..].parse().unwrap();
     assert_eq!(
         group.commit(current, lost).await,
         differs("streams-commit-needs-task", 0, 113)
@@ -125,14 +130,18 @@ async fn a_task_moves_once_it_is_revoked_and_its_former_owner_cannot_commit() {
 async fn members_learn_the_endpoints_and_a_static_one_keeps_its_tasks() {
     let target = shared();
     let instance = Some("static");
-    let (mut a, mut b) = (
-        Member {
-            instance,
-            ..member("a1")
-        },
-        member("b"),
-    );
+    let mut a = Member {
+        instance,
+        ..member("a1")
+    };
+    let mut b = member("b");
+    a.has_endpoint = true;
+    b.has_endpoint = true;
     let mut group = Group::new(&target, "st-static").await;
+    // Kafka fails to list endpoints while it has not seen the source topic.
+    let mut first = member("c");
+    group.settle(&mut [&mut first]).await;
+    group.leave(&first, -1).await;
     group.settle(&mut [&mut a, &mut b]).await;
     group.heartbeat(&mut b).await;
     assert_eq!(
@@ -170,7 +179,8 @@ async fn members_learn_the_endpoints_and_a_static_one_keeps_its_tasks() {
 #[tokio::test]
 async fn an_empty_classic_group_converts_with_its_offsets_and_back() {
     let target = shared();
-    let (mut group, mut a) = (Group::new(&target, "st-convert").await, member("a"));
+    let mut group = Group::new(&target, "st-convert").await;
+    let mut a = member("a");
     let offsets = async |group: &mut Group| {
         let request = request!(OffsetFetchRequest: group_id = crate::groups::group_id(group.name),
             topics = None);
@@ -252,7 +262,9 @@ async fn bad_requests_change_nothing() {
         assert_eq!(group.send(&request).await.error_code, code, "edit {index}");
         assert_eq!(group.describe().await.error_code, 69, "edit {index}");
     }
-    let (mut a, mut b, mut c) = (member("a"), member("b"), member("c"));
+    let mut a = member("a");
+    let mut b = member("b");
+    let mut c = member("c");
     group.settle(&mut [&mut a]).await;
     let before = group.describe().await;
     let mut other = b.request(group.name);
@@ -264,7 +276,7 @@ async fn bad_requests_change_nothing() {
     };
     for (request, code) in [
         (other, 42),
-        (changed(|it| it.active.push("0_2".to_owned())), 42),
+        (changed(|it| it.active.push("1_2".to_owned())), 42),
         (changed(|it| it.active.push("2_0".to_owned())), 42),
         (changed(|it| it.epoch += 1), 110),
         (changed(|it| it.id = "z"), 25),

@@ -81,6 +81,7 @@ struct Member {
     /// Task IDs, such as `0_1`.
     active: Vec<String>,
     standby: Vec<String>,
+    has_endpoint: bool,
     endpoint_epoch: i32,
 }
 
@@ -99,9 +100,9 @@ fn statuses(response: &Response) -> Vec<i8> {
 impl Member {
     fn request(&self, group: &str) -> Request {
         let ids = |tasks: &[String]| {
-            let ids = tasks.iter().map(|it| TaskIds {
-                subtopology_id: text(&it[..1]),
-                partitions: vec![it[2..].parse().unwrap()],
+            let ids = tasks.chunk_by(|a, b| a[..1] == b[..1]).map(|all| TaskIds {
+                subtopology_id: text(&all[0][..1]),
+                partitions: all.iter().map(|it| it[2..].parse().unwrap()).collect(),
             });
             Some(ids.collect())
         };
@@ -115,7 +116,7 @@ impl Member {
             rebalance_timeout_ms: 60_000,
             topology: is_join.then(|| topology(group)),
             process_id: is_join.then(|| text(&self.id[..1])),
-            user_endpoint: is_join.then(|| Endpoint {
+            user_endpoint: (is_join && self.has_endpoint).then(|| Endpoint {
                 host: text(&self.id[..1]),
                 port: 50_000,
             }),

@@ -1,7 +1,9 @@
 //! Restarts, releases, permissions, and what operators see.
 
+use blackbox::cluster::TOKEN;
 use blackbox::console::Console;
 use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
+use blackbox::http;
 use blackbox::process::cache_dir;
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, ops, txn};
@@ -9,7 +11,7 @@ use blackbox::wallclock::{eventually, wait_briefly};
 
 use super::{Group, Member, SETTINGS, member, shared, statuses};
 use crate::groups::connect;
-use crate::kit::{P, Target, codes, get, skipped_on_kafka};
+use crate::kit::{P, Target, codes, skipped_on_kafka};
 use crate::security::{CREATE, DESCRIBE, GROUP, READ, TOPIC, allow, start};
 use crate::share::releases::open_fixture;
 use crate::txn_apis;
@@ -20,7 +22,9 @@ async fn a_restart_moves_no_task_and_keeps_the_shutdown_request() {
         return;
     }
     let target = Target::start(&SETTINGS);
-    let (mut group, mut a, mut b) = (Group::new(&target, "kept").await, member("a"), member("b"));
+    let mut group = Group::new(&target, "kept").await;
+    let mut a = member("a");
+    let mut b = member("b");
     group.settle(&mut [&mut a, &mut b]).await;
     let mut request = a.request(group.name);
     request.shutdown_application = true;
@@ -39,16 +43,15 @@ async fn a_restart_moves_no_task_and_keeps_the_shutdown_request() {
         );
     }
     assert_eq!((group.describe().await, written()), (before, first));
-    for member in [&a, &b] {
-        group.leave(member, -1).await;
-    }
+    // The application starts again, while its dead members are still in the group.
     assert_eq!(statuses(&group.heartbeat(&mut member("c")).await), [0; 0]);
 }
 
 #[tokio::test]
 async fn internal_topics_need_the_clients_permission() {
     let (target, secured) = start(&["app".to_owned()], &[]);
-    let (name, topics) = ("acl", ["acl", "acl-repartition", "acl-changelog"]);
+    let name = "acl";
+    let topics = ["acl", "acl-repartition", "acl-changelog"];
     let mut admin = target.with_topic(name, 2).await;
     connect(&target, name).await;
     let granted = topics.map(|it| (TOPIC, it, DESCRIBE)).into_iter();
@@ -59,7 +62,8 @@ async fn internal_topics_need_the_clients_permission() {
     )
     .await;
     let client = secured.connect("app").await;
-    let (mut group, mut a) = (Group { client, name }, member("a"));
+    let mut group = Group { client, name };
+    let mut a = member("a");
     let all = group.heartbeat(&mut a).await.status.unwrap();
     let status = all.iter().find(|it| it.status_code == 3).unwrap();
     assert!(status.status_detail.contains("authorized to"), "{status:?}");
@@ -80,7 +84,8 @@ async fn commands_and_the_console_show_members_and_tasks() {
         return;
     }
     let target = shared();
-    let (mut group, mut a) = (Group::new(&target, "st-shown").await, member("a"));
+    let mut group = Group::new(&target, "st-shown").await;
+    let mut a = member("a");
     group.settle(&mut [&mut a]).await;
     let run = |line: &str| target.gateway(|it, _| it.command(line, "")).unwrap();
     assert!(run("group list --type streams").contains("st-shown"));
@@ -98,11 +103,13 @@ async fn commands_and_the_console_show_members_and_tasks() {
     });
     assert_eq!(detail["members"][0]["tasks"][1], tasks);
 
-    let (id, changelog) = ("st-open", "st-shown-changelog");
+    let id = "st-open";
+    let changelog = "st-shown-changelog";
     let client = &mut txn_apis::connect(&target, id).await;
     let session = txn_apis::new_session(client, id).await;
     let mut spec = P(session.0, session.1, 0, 1).spec();
-    (spec.attributes, spec.records[0].key) = (txn::TRANSACTIONAL, Some("key".into()));
+    spec.attributes = txn::TRANSACTIONAL;
+    spec.records[0].key = Some("key".into());
     let request = txn::produce_request(id, changelog, 1, spec.build());
     assert_eq!(codes(&client.call(&request, 12).await.unwrap()), [0]);
     let flags = format!("-b {} --poll-interval-ms 100", target.address());
@@ -112,21 +119,31 @@ async fn commands_and_the_console_show_members_and_tasks() {
         console.address.clone(),
     ] {
         eventually("the blocked task", || {
-            let page = get(&site, "/ui/groups/st-shown?min_age_ms=0").body;
+            let token = [("Authorization", &*format!("Bearer {TOKEN}"))];
+            let page = http::call(
+                &site,
+                "GET",
+                "/ui/groups/st-shown?min_age_ms=0",
+                None,
+                &token,
+            );
+            let page = page.unwrap().body;
             page.contains("task 1_1: ") && !page.contains("task 1_0: ")
         });
     }
 }
 
 async fn group_on(gateway: &Gateway) -> Group {
-    let (name, address) = ("counter", gateway.address());
+    let name = "counter";
+    let address = gateway.address();
     let client = route::connect(&address, Role::Group(name)).await.unwrap();
     Group { client, name }
 }
 
 /// Leaves `a` revoking, and `b` waiting for it.
 async fn begin_a_rebalance(gateway: &Gateway) {
-    let (mut group, mut a) = (group_on(gateway).await, member("a"));
+    let mut group = group_on(gateway).await;
+    let mut a = member("a");
     ops::create_topic(&mut group.client, group.name, 2, &[])
         .await
         .unwrap();

@@ -51,6 +51,7 @@ impl Roster {
             return;
         };
         application.standby_replicas = standby_replicas;
+        application.bump_endpoint_epoch();
         let mut plan = Plan::new(application, self.members.values(), reports);
         let counts = application.layout.tasks.iter().enumerate();
         let tasks = counts.flat_map(|(subtopology, count)| {
@@ -77,7 +78,8 @@ impl<'a> Plan<'a> {
         members: impl Iterator<Item = &'m Arc<Member>>,
         reports: &Reports,
     ) -> Self {
-        let (mut seats, mut threads) = (Vec::new(), BTreeMap::new());
+        let mut seats = Vec::new();
+        let mut threads = BTreeMap::new();
         let mut warm: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (index, member) in members.enumerate() {
             let process = member.instance.as_ref().map_or(1, |it| it.process);

@@ -118,13 +118,19 @@ impl ConsumerGroup {
         }
         let knows_endpoints =
             base.epoch > 0 && request.endpoint_epoch == application.endpoint_epoch;
+        // Until the targets are computed, the tasks of a former member are at no endpoint.
+        let has_endpoints = self.roster.epoch == self.roster.assignment_epoch;
         Ok(StreamsReply {
             epoch: reply.epoch,
             interval_ms: reply.interval_ms,
             tasks: reply.assignment.map(|_| application.assigned(&member)),
             statuses: self.statuses(application, &member),
-            endpoint_epoch: application.endpoint_epoch,
-            endpoints: (!knows_endpoints).then(|| self.endpoints(application)),
+            endpoint_epoch: if has_endpoints {
+                application.endpoint_epoch
+            } else {
+                -1
+            },
+            endpoints: (has_endpoints && !knows_endpoints).then(|| self.endpoints(application)),
         })
     }
 
@@ -147,6 +153,8 @@ impl ConsumerGroup {
         if let Some(tags) = &request.client_tags {
             instance.client_tags.clone_from(tags);
         }
+        // A static member's replacement is a new start.
+        instance.must_shut_down &= old.is_some_and(|it| it.id == member.id);
         if let Some(topology) = &request.topology {
             instance.topology_epoch = topology.epoch();
         }
@@ -212,18 +220,24 @@ impl ConsumerGroup {
         Ok(member)
     }
 
+    /// Marks the present members only. They stay in the group after they have shut down, and would
+    /// otherwise keep the application from starting again.
     fn note_shutdown(&mut self, request: &StreamsHeartbeat) {
-        if request.requests_shutdown
-            && self.application().is_ok_and(|it| it.shutdown_by.is_none())
-            && let Some(application) = &mut Arc::make_mut(&mut self.roster).application
-        {
-            application.shutdown_by = Some(request.member.member_id.clone());
+        if !request.requests_shutdown {
+            return;
+        }
+        let members = self.roster.members.values();
+        let unaware = members.filter(|it| it.instance.iter().any(|it| !it.must_shut_down));
+        for mut member in unaware.map(|it| Member::clone(it)).collect::<Vec<_>>() {
+            Arc::make_mut(member.instance.get_or_insert_default()).must_shut_down = true;
+            self.put(&member.id.clone(), member);
         }
     }
 
     fn statuses(&self, application: &Application, member: &Member) -> Vec<Status> {
         let epoch = application.topology.epoch();
         let is_stale = member.instance.iter().any(|it| it.topology_epoch < epoch);
+        let must_shut_down = member.instance.iter().any(|it| it.must_shut_down);
         // A client that is told of a delay neither processes nor commits.
         let is_delayed =
             self.roster.epoch > self.roster.assignment_epoch && member.assigned.is_empty();
@@ -231,18 +245,26 @@ impl ConsumerGroup {
             is_stale.then_some(Status::StaleTopology(epoch)),
             is_delayed.then_some(Status::AssignmentDelayed),
             application.layout.obstacle.clone(),
-            application.shutdown_by.clone().map(Status::Shutdown),
+            must_shut_down.then_some(Status::Shutdown),
         ];
         statuses.into_iter().flatten().collect()
     }
 
+    /// A task that is moving is listed with its old owner or its new one. The client counts the
+    /// listed partitions to find that of a key, so it would otherwise query a wrong one.
     fn endpoints(&self, application: &Application) -> Vec<Hosted> {
         let hosted = self.roster.members.values().filter_map(|member| {
             let endpoint = member.instance.as_ref()?.endpoint.clone()?;
-            let tasks = application.assigned(member);
+            let due = member
+                .target
+                .iter()
+                .filter(|it| !self.owned_partitions.contains(it));
+            let active = application
+                .tasks(member.owned_partitions().chain(due.copied()))
+                .active;
             let partitions = Tasks {
-                active: application.partitions(&tasks.active),
-                standby: application.partitions(&tasks.standby),
+                active: application.partitions(&active),
+                standby: application.partitions(&application.assigned(member).standby),
             };
             Some(Hosted {
                 endpoint,

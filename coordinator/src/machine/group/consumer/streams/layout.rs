@@ -49,7 +49,8 @@ fn plan(all: &[Subtopology], existing: &Counts, counts: &mut Counts) -> Result<V
     // The plan must not depend on which internal topics have been created so far.
     *counts = repartition_counts(all, |it| existing.get(it).copied());
     counts.extend(existing.clone());
-    let (mut tasks, mut missing) = (Vec::new(), Vec::new());
+    let mut tasks = Vec::new();
+    let mut missing = Vec::new();
     for subtopology in all {
         copartition(subtopology, existing, counts)?;
         let largest = largest_input(subtopology, counts).unwrap_or(0);
@@ -99,7 +100,8 @@ pub(super) fn repartition_counts(
     all: &[Subtopology],
     of_source: impl Fn(&str) -> Option<u32>,
 ) -> Counts {
-    let (mut counts, mut readers) = (Counts::new(), BTreeMap::new());
+    let mut counts = Counts::new();
+    let mut readers = BTreeMap::new();
     for (index, it) in all.iter().enumerate() {
         counts.extend(
             it.sources
@@ -111,7 +113,8 @@ pub(super) fn repartition_counts(
             counts.extend(fixed_count(topic).map(|count| (topic.name.clone(), count)));
         }
     }
-    let (mut due, mut done) = ((0..all.len()).collect::<BTreeSet<_>>(), BTreeSet::new());
+    let mut due = (0..all.len()).collect::<BTreeSet<_>>();
+    let mut done = BTreeSet::new();
     while let Some(index) = due.pop_first() {
         let Some(count) = largest_input(&all[index], &counts) else {
             continue;

@@ -47,9 +47,6 @@ pub struct Application {
     standby_replicas: u32,
     /// It rises whenever the tasks of a query endpoint may have changed.
     endpoint_epoch: i32,
-    /// The member that asked all others to shut down.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    shutdown_by: Option<Arc<str>>,
     /// Derived from the topology and the roster's topics.
     #[serde(skip)]
     layout: Arc<Layout>,
@@ -71,6 +68,9 @@ pub struct Instance {
     /// Its `client.tag.*` settings.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub client_tags: BTreeMap<Arc<str>, Arc<str>>,
+    /// A shutdown of the application was requested while it was a member.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) must_shut_down: bool,
 }
 
 /// What a member has reported. It is not stored, because a client repeats it to a new coordinator.
@@ -109,9 +109,9 @@ impl Instance {
 }
 
 impl Application {
-    /// Whether all topics exist with the right partition counts, so that tasks are assigned.
-    pub(super) fn is_ready(&self) -> bool {
-        self.layout.obstacle.is_none()
+    /// Why no task is assigned, unless all topics exist with the right partition counts.
+    pub fn obstacle(&self) -> Option<&Status> {
+        self.layout.obstacle.as_ref()
     }
 
     /// The partition count that a topic has, or that an internal one is to get.
@@ -233,7 +233,6 @@ impl ConsumerGroup {
             topology,
             standby_replicas: 0,
             endpoint_epoch: 0,
-            shutdown_by: None,
             layout: Arc::default(),
         });
         roster.update_layout();
@@ -247,17 +246,6 @@ impl ConsumerGroup {
             roster: roster.clone(),
             reports: self.reports.by_member.clone(),
         })
-    }
-
-    /// Ends a shutdown once no running member is left, so that the application can start again.
-    pub(super) fn end_shutdown(&mut self) {
-        let is_requested = (self.roster.application.iter()).any(|it| it.shutdown_by.is_some());
-        if is_requested
-            && self.roster.members.values().all(|it| it.epoch < 0)
-            && let Some(application) = &mut Arc::make_mut(&mut self.roster).application
-        {
-            application.shutdown_by = None;
-        }
     }
 }
 

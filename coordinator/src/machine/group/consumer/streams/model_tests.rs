@@ -70,7 +70,8 @@ impl Client {
         request.member.instance_id = (n < 2).then(|| n.to_string().into());
         request.member.epoch = self.epoch;
         if self.epoch != 0 {
-            (request.topology, request.process_id) = (None, None);
+            request.topology = None;
+            request.process_id = None;
             let earlier = self.reported.replace(self.running.clone());
             request.owned = self
                 .reported
@@ -118,6 +119,17 @@ impl Model {
                 match group.streams_heartbeat(&client.request(n), ctx) {
                     _ if !is_delivered => client.reported = None,
                     Ok(reply) => {
+                        if let Some(endpoints) = &reply.endpoints {
+                            let listed =
+                                endpoints.iter().flat_map(|it| flat(&it.partitions.active));
+                            let listed: BTreeSet<_> = listed.collect();
+                            for topic in &TOPICS[..2] {
+                                let count = self.cluster.topics.get(*topic).map_or(0, |it| it.1);
+                                assert!(
+                                    (0..count).all(|n| listed.contains(&format!("{topic}_{n}")))
+                                );
+                            }
+                        }
                         client.epoch = reply.epoch;
                         client.received = reply.tasks.unwrap_or_else(|| client.received.clone());
                     }
@@ -147,7 +159,8 @@ impl Model {
             }
             _ => {}
         }
-        let (mut active, mut local) = (BTreeSet::new(), BTreeSet::new());
+        let mut active = BTreeSet::new();
+        let mut local = BTreeSet::new();
         for (n, client) in self.clients.iter().enumerate() {
             // A client that was removed cannot commit.
             if self.group.roster.members.contains_key(&*client.id(n)) {

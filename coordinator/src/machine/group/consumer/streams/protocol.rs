@@ -78,7 +78,7 @@ pub struct StreamsReply {
     pub statuses: Vec<Status>,
     /// The epoch of the endpoints.
     pub endpoint_epoch: i32,
-    /// One entry for each member with an endpoint, or `None` if the member knows them.
+    /// One entry for each member with an endpoint, or `None` if the member is to keep what it has.
     pub endpoints: Option<Vec<Hosted>>,
 }
 
@@ -97,9 +97,9 @@ pub enum Status {
     /// The caller should create them. Each has its partition count.
     #[error("Internal topics are missing: {}", summarize(.0.iter().map(|it| &it.name)))]
     MissingInternalTopics(Vec<InternalTopic>),
-    /// All members are to shut down.
-    #[error("The member {0} has requested the shutdown of the whole application.")]
-    Shutdown(Arc<str>),
+    /// The member is to shut down.
+    #[error("A member has requested the shutdown of the whole application.")]
+    Shutdown,
     /// The targets are out of date, and their computation is not due yet.
     #[error("The assignment waits for the initial rebalance delay or the assignment interval.")]
     AssignmentDelayed,

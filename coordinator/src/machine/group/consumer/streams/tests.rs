@@ -49,6 +49,10 @@ pub(super) fn join(member: &str, process: &str) -> StreamsHeartbeat {
         },
         topology: Some(counting()),
         process_id: Some(process.into()),
+        endpoint: Some(Endpoint {
+            host: process.into(),
+            port: 80,
+        }),
         ..StreamsHeartbeat::default()
     }
 }
@@ -79,7 +83,8 @@ fn internal_topics_follow_their_writers_joins_and_what_exists() {
             Some(other) => other.to_string(),
         }
     };
-    let (alone, fixed) = ([&[][..], &["r"]], [&[][..], &["r:2"]]);
+    let alone = [&[][..], &["r"]];
+    let fixed = [&[][..], &["r:2"]];
     assert_eq!(outcome(alone, &[]), "Source topics are missing: a");
     assert_eq!(outcome(alone, &[("a", 4)]), "r:4 log:4");
     assert_eq!(outcome(fixed, &[("a", 4)]), "r:2 log:2");
@@ -148,17 +153,20 @@ fn targets_after(
     group: &mut ConsumerGroup,
     requests: &[StreamsHeartbeat],
 ) -> Vec<[Vec<String>; 2]> {
-    let (mut cluster, mut config) = (Cluster::default(), ConsumerConfig::default());
+    let mut cluster = Cluster::default();
+    let mut config = ConsumerConfig::default();
     for topic in ["words", "by-word", "counts"] {
         cluster.set(topic, 6);
     }
-    (config.streams.numbers[2].0, config.streams.numbers[3].0) = (0, 1);
+    config.streams.numbers[2].0 = 0;
+    config.streams.numbers[3].0 = 1;
     config.streams.numbers[4].0 = 0;
     for request in requests {
         let ctx = &mut CallContext::new(&config, &cluster, at(0));
         group.streams_heartbeat(request, ctx).unwrap();
     }
-    let (roster, application) = (&group.roster, group.roster.application.as_ref().unwrap());
+    let roster = &group.roster;
+    let application = group.roster.application.as_ref().unwrap();
     let targets = roster.members.values().map(|it| application.target(it));
     targets
         .map(|it| [flat(&it.active), flat(&it.standby)])
@@ -186,7 +194,8 @@ fn tasks_stay_or_go_where_their_state_is() {
 #[test]
 fn a_restarted_process_gets_the_tasks_on_its_disk() {
     let group = &mut ConsumerGroup::with_topology(counting(), at(0));
-    let (mut cluster, config) = (Cluster::default(), ConsumerConfig::default());
+    let mut cluster = Cluster::default();
+    let config = ConsumerConfig::default();
     for topic in ["words", "by-word", "counts"] {
         cluster.set(topic, 2);
     }
