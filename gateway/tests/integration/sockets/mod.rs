@@ -32,7 +32,7 @@ async fn api_versions_gets_a_response() {
         response
             .api_keys
             .iter()
-            .any(|api| api.api_key == 18 && api.max_version == 4)
+            .any(|api| api.api_key == 18 && api.max_version == 5)
     );
     assert_eq!(kit.software(), Some("raw 1.0".to_owned()));
 }

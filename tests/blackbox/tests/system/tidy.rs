@@ -157,7 +157,10 @@ fn crates_depend_only_on_what_the_graph_allows() {
                 "admin-api",
             ],
         ),
-        ("tests", vec!["blackbox", "gateway", "coordinator"]),
+        (
+            "tests",
+            vec!["blackbox", "gateway", "gateway-formats", "coordinator"],
+        ),
         ("bench", vec!["blackbox", "coordinator"]),
         ("blackbox", vec![]),
     ]);

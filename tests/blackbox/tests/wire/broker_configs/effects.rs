@@ -91,7 +91,11 @@ async fn every_kafka_key_is_read_or_reported_as_ignored() {
         let bare = name.replace("r.min.", "r.").replace("r.max.", "r.");
         let bare = bare
             .replace("share.min.", "share.")
-            .replace("share.max.", "share.");
+            .replace("share.max.", "share.")
+            .replace("streams.max.standby.", "streams.num.standby.")
+            .replace("streams.max.warmup.", "streams.num.warmup.")
+            .replace("streams.min.", "streams.")
+            .replace("streams.max.", "streams.");
         let bare = bare
             .trim_start_matches("group.")
             .trim_start_matches("sasl.oauthbearer.");
