@@ -115,7 +115,7 @@ fn a_session_follows_its_role_and_tokens_outlast_the_provider() {
     let token = &format!("Bearer {TOKEN}");
     let health = || call(admin, "GET", "/readyz", token).body;
     assert!(
-        health().starts_with("ok, degraded\nsecurity: "),
+        health().starts_with("ok, degraded\nsign-in: "),
         "{}",
         health()
     );
