@@ -48,7 +48,7 @@ pub(super) fn measure(args: &Args, options: &Options) -> Result<String> {
     }
     let report = format!("{}\n{}", machine::describe(dir.path())?, grid.tables());
     let picture = if args.write {
-        summary::write_into(summary::APPENDIX, "sweep", &report)?;
+        summary::write_into("docs/sweep.md", "sweep", &report)?;
         summary::write_into_docs("extremes", &grid.extremes())?;
         repository().join("docs/sweep.svg")
     } else {
