@@ -19,7 +19,7 @@ mod typed;
 pub use decoder::{Decoded, Decoder, KeyFormat, Wanted};
 pub use encoder::Encoder;
 pub use error::Error;
-pub use formats::{ConnectSchemas, hex};
+pub use formats::ConnectSchemas;
 pub use frame::{Field, Role, SchemaId, id_headers};
 pub use registry::{Registry, Response, Transport};
 pub use schema::Schema;
@@ -27,6 +27,11 @@ pub use typed::{Meaning, Typed};
 
 /// Whether this build can convert records.
 pub const HAS_FORMATS: bool = cfg!(feature = "formats");
+
+/// Bytes in hexadecimal.
+pub fn hex(bytes: &[u8]) -> impl std::fmt::Display {
+    std::fmt::from_fn(move |f| bytes.iter().try_for_each(|it| write!(f, "{it:02x}")))
+}
 
 #[cfg(test)]
 #[cfg(feature = "formats")]

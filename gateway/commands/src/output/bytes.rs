@@ -1,7 +1,5 @@
 //! Converts record bytes to text for JSON output, and decodes escapes in command-line arguments.
 
-use std::fmt::Write as _;
-
 use serde_json::{Map, Value};
 
 /// Inserts `bytes` under `name` if they are UTF-8 or null, else in hexadecimal under `{name}Hex`.
@@ -18,12 +16,7 @@ pub fn insert_bytes(into: &mut Map<String, Value>, name: &str, bytes: Option<&[u
 
 /// Encodes `bytes` in hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
-    let mut digits = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        // Writing to a string does not fail.
-        write!(digits, "{byte:02x}").unwrap_or_default();
-    }
-    digits
+    gateway_schemas::hex(bytes).to_string()
 }
 
 /// The inverse of [`hex`].

@@ -1,7 +1,6 @@
 //! Writes and reads JSON without rounding a number.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Display};
 use std::io::Write as _;
 
 use base64::display::Base64Display;
@@ -10,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::error::{Invalid, Result, ensure};
+use crate::hex;
 use crate::typed::{Mark, Meaning};
 
 const JSON_BYTES_MAX: usize = 32 << 20;
@@ -23,12 +23,6 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(json: &'a str, expected: &str) -> Re
 
 pub(super) fn mismatch(json: &str, expected: &str) -> Invalid {
     format_args!("expected {expected}, found {json:.60}").into()
-}
-
-/// Internal: bytes in hexadecimal.
-#[doc(hidden)]
-pub fn hex(bytes: &[u8]) -> impl Display {
-    fmt::from_fn(move |f| bytes.iter().try_for_each(|it| write!(f, "{it:02x}")))
 }
 
 pub(super) struct Output<'a> {

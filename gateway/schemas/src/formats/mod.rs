@@ -15,7 +15,6 @@ use serde_json::value::RawValue;
 use self::avro::Avro;
 pub use self::connect::ConnectSchemas;
 use self::json::Output;
-pub use self::json::hex;
 use self::protobuf::Protobuf;
 use crate::error::{Result, ensure};
 use crate::frame::Frame;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
+use gateway_schemas::hex;
 use jiff::Timestamp;
 use ring::digest::{SHA256, digest};
 use ring::hmac;
@@ -64,7 +65,7 @@ impl Credentials {
         if !self.session_token.is_empty() {
             query.insert("X-Amz-Security-Token", self.session_token.clone());
         }
-        let hash = |text: &str| hex(digest(&SHA256, text.as_bytes()).as_ref());
+        let hash = |text: &str| hex(digest(&SHA256, text.as_bytes()).as_ref()).to_string();
         let (parameters, host) = (encode(&query), target.host);
         let request = format!("GET\n/\n{parameters}\nhost:{host}\n\nhost\n{}", hash(""));
         let text = format!("{ALGORITHM}\n{time}\n{scope}\n{}", hash(&request));
@@ -74,7 +75,7 @@ impl Credentials {
         };
         let secret = format!("AWS4{}", self.secret).into_bytes();
         let key = scope.split('/').fold(secret, sign);
-        query.insert("X-Amz-Signature", hex(&sign(key, &text)));
+        query.insert("X-Amz-Signature", hex(&sign(key, &text)).to_string());
         Ok(query)
     }
 }
@@ -84,8 +85,4 @@ pub(super) fn encode(query: &Query) -> String {
         .iter()
         .map(|(name, value)| format!("{name}={}", url_encode(value)));
     pairs.collect::<Vec<_>>().join("&")
-}
-
-fn hex(bytes: &[u8]) -> String {
-    format!("{:x}", bytes::Bytes::copy_from_slice(bytes))
 }

@@ -6,8 +6,9 @@ use apache_avro::types::Value;
 
 use super::types::{Kind, Type, Types};
 use crate::error::Result;
-use crate::formats::json::{Output, hex};
+use crate::formats::json::Output;
 use crate::formats::logical::{Logical, UNCHANGED, write_decimal};
+use crate::hex;
 use crate::typed::Meaning;
 
 pub(super) fn write(types: &Types, of: &Type, value: &Value, out: &mut Output<'_>) -> Result {
