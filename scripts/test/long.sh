@@ -323,11 +323,25 @@ install_archive() {
     scripts/test/wheel.sh "$scratch"/fencepost-*.whl
 }
 
+# The broker with each optional store alone, and with nothing optional.
+check_features() {
+    local features
+    for features in postgres s3 ''; do
+        if CARGO_TARGET_DIR=$CARGO_TARGET_DIR/lint cargo clippy --locked -p gateway \
+            --no-default-features --features "$features" -- -D warnings; then
+            echo "PASSED features-${features:-none}"
+        else
+            part_status=1
+        fi
+    done
+}
+
 # Each documented way to install commits and reads a transaction. In the short form, all of them
 # share one release build.
 stage_install() {
     make_scratch
     scripts/setup-clients.sh packages
+    check_features
     install_archive
     cargo install --locked --path gateway --root "$scratch/path"
     check_install "$scratch/path"
