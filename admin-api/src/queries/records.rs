@@ -279,7 +279,12 @@ impl RecordQuery {
                 let query = serde_urlencoded::to_string(self).unwrap_or_default();
                 let topic = encode_segment(topic);
                 let path = format!("topics/{topic}/partitions/{n}/records?omit_ids&{query}");
-                app.get_from_peer(leader, &path).await
+                // A download moves megabytes, and fails as a whole.
+                if self.whole {
+                    app.await_from_peer(leader, &path).await
+                } else {
+                    app.get_from_peer(leader, &path).await
+                }
             }
             None => self.run_local(app, (topic, n)).await,
         }

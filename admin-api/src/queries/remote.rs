@@ -101,8 +101,22 @@ impl App {
         serde_json::from_str(&response).map_err(|_| "it is starting or overloaded".to_owned())
     }
 
-    /// Gets a path under `/api/v1/` from another broker.
+    /// Gets a path under `/api/v1/` from another broker, for a page that can do without it.
     pub(crate) async fn get_from_peer<T: DeserializeOwned>(
+        &self,
+        broker: i32,
+        path: &str,
+    ) -> Result<T, Problem> {
+        tokio::select! {
+            response = self.await_from_peer(broker, path) => response,
+            () = self.gateway.sleep(READ_TIMEOUT) => {
+                Err(Problem::retry_later(format!("broker {broker}: no response in time")))
+            }
+        }
+    }
+
+    /// The same, with the timeout of an action.
+    pub(crate) async fn await_from_peer<T: DeserializeOwned>(
         &self,
         broker: i32,
         path: &str,
@@ -117,10 +131,8 @@ impl App {
             hides_contents: self.hides_contents(),
         });
         let failed = |reason: &str| Problem::retry_later(format!("broker {broker}: {reason}"));
-        let response: ForwardedResponse = tokio::select! {
-            response = self.query_peer(broker, &query) => response.map_err(|it| failed(&it))?,
-            () = self.gateway.sleep(READ_TIMEOUT) => return Err(failed("no response in time")),
-        };
+        let response = self.query_peer(broker, &query).await;
+        let response: ForwardedResponse = response.map_err(|it| failed(&it))?;
         serde_json::from_str(&response.body).map_err(|_| {
             let body: serde_json::Value = serde_json::from_str(&response.body).unwrap_or_default();
             failed(body["detail"].as_str().unwrap_or("unexpected response"))
