@@ -201,7 +201,7 @@ pub(crate) struct GroupDetail {
     /// For a share group with a dead-letter topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dead_letters: Option<DeadLetters>,
-    /// Why a streams group is `NotReady`. Absent on a polled cluster.
+    /// Why a streams group is `NotReady`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) not_ready_reason: Option<String>,
     /// The members. At most 1,000 are listed.

@@ -315,6 +315,7 @@ impl Group {
                 Membership::Streams(it) if !it.roster.members.is_empty() => {
                     it.application.obstacle().map(ToString::to_string)
                 }
+                Membership::External(it) => it.not_ready_reason.clone(),
                 _ => None,
             },
             uncommitted: by_topic(uncommitted),

@@ -119,6 +119,8 @@ pub struct ExternalGroup {
     pub start_offsets: BTreeMap<(String, i32), (i64, Option<i64>)>,
     /// Whether a share group uses `read_committed`, if its configs can be read.
     pub read_committed: Option<bool>,
+    /// Why a streams group is `NotReady`.
+    pub not_ready_reason: Option<String>,
 }
 
 impl ExternalGroup {

@@ -16,6 +16,9 @@ use super::{Client, CoordinatorKey};
 /// The group type and protocol type of a streams group.
 pub const STREAMS: &str = "streams";
 
+/// The state of a group whose topics are missing, or do not fit its topology.
+pub const NOT_READY: &str = "NotReady";
+
 /// A streams group, and the partitions that its tasks can read.
 #[derive(Debug, Clone)]
 pub struct StreamsGroup {
@@ -77,6 +80,24 @@ impl StreamsGroup {
     pub fn subtopologies(&self) -> impl Iterator<Item = &Subtopology> {
         let topology = self.described.topology.iter();
         topology.flat_map(|it| it.subtopologies.iter().flatten())
+    }
+
+    /// Why it is `NotReady`. Only its members get the coordinator's own reason.
+    pub fn obstacle(&self) -> Option<String> {
+        if self.described.group_state.as_str() != NOT_READY {
+            return None;
+        }
+        let sources = self.subtopologies().flat_map(|it| &it.source_topics);
+        let missing = sources.filter(|it| !self.existing.contains(&PartitionId::new(it, 0)));
+        let missing: BTreeSet<_> = missing.map(|it| it.as_str()).collect();
+        Some(if missing.is_empty() {
+            "Its internal topics are missing, or partition counts do not match; the application's \
+             log has the details"
+                .to_owned()
+        } else {
+            let missing = Vec::from_iter(missing).join(", ");
+            format!("Source topics are missing: {missing}")
+        })
     }
 
     /// The name of its assignor. Before Kafka 4.4, there was only one.

@@ -9,12 +9,14 @@ use coordinator::service::cluster::validate_topic_name;
 use gateway_client::list_offsets::{LATEST, offsets_at};
 use gateway_client::remote::all;
 use gateway_client::topics::{Cluster, PartitionId};
-use gateway_client::{Client, CoordinatorKey, groups, share_groups};
+use gateway_client::{Client, CoordinatorKey, groups, share_groups, streams_groups};
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use serde::Serialize;
 
 use super::{GroupArgs, partial_result, scope};
-use crate::output::{Columns, Failure, Format, Row, help, joined, or_dash, render};
+use crate::output::{
+    Columns, Failure, Format, Row, help, joined, or_dash, print_diagnostic, render,
+};
 
 /// Arguments of `fencepost group describe`.
 #[derive(Debug, Clone, Args)]
@@ -62,6 +64,12 @@ impl Describe {
         let mut first_failure = None;
         for group in self.groups.names(client).await? {
             let description = groups::describe(client, &group).await?;
+            if description.group_state.as_str() == streams_groups::NOT_READY {
+                let found = Box::pin(streams_groups::describe(client, &group)).await?;
+                if let Some(reason) = found.and_then(|it| it.obstacle()) {
+                    print_diagnostic(&format!("warning: group {group} is not ready. {reason}"));
+                }
+            }
             if description.group_state.as_str() != "Dead" {
                 self.collect_rows(client, &group, &description, &mut collected)
                     .await?;

@@ -119,6 +119,7 @@ async fn read_streams(
     group.members = Some(members.collect());
     group.state = found.described.group_state.to_string();
     found.assignor().clone_into(&mut group.protocol);
+    group.not_ready_reason = found.obstacle();
     group.epochs = Some((
         found.described.group_epoch,
         found.described.assignment_epoch,

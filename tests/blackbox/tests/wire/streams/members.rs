@@ -27,6 +27,8 @@ async fn internal_topics_are_created_and_tasks_follow_the_source() {
     let mut a = member("a");
     assert_eq!(statuses(&group.heartbeat(&mut a).await), [1]);
     assert_eq!(group.describe().await.group_state.as_str(), "NotReady");
+    let describe = format!("group describe {name} -b {}", target.address());
+    blackbox::migration::expect_text(0, &describe, &["Source topics are missing: st-topics"]);
     if !on_kafka() {
         let page = target.admin("/ui/groups/st-topics").body;
         assert!(page.contains("Source topics are missing: st-topics"));
