@@ -61,6 +61,13 @@ impl ClusterConfig {
     }
 }
 
+/// Locality without a rack turns it off for the whole cluster.
+pub(super) fn warning(settings: &Settings) -> Option<String> {
+    let lacks_rack = settings.get("broker.rack").value.is_empty();
+    (lacks_rack && settings.is_true("rack.locality.enable"))
+        .then(|| "rack.locality.enable has no effect, because broker.rack is not set".to_owned())
+}
+
 impl Endpoint {
     /// Whether this is a wildcard address, which binds all interfaces.
     pub(crate) fn is_wildcard(&self) -> bool {

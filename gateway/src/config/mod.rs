@@ -184,6 +184,7 @@ impl Config {
                 &connections::LimitOverrides::new(settings, &BTreeMap::new()).warnings,
                 &groups::warnings(settings),
                 admin::warning(settings).as_slice(),
+                cluster::warning(settings).as_slice(),
             ]
             .concat(),
         })

@@ -431,6 +431,14 @@ fn aliases_in_the_same_source_must_agree() {
 }
 
 #[test]
+fn rack_locality_without_a_rack_warns() {
+    let locality = ("rack.locality.enable", "true");
+    let warnings = |pairs: &[_]| config(pairs).unwrap().warnings;
+    assert!(warnings(&[locality])[0].contains("broker.rack"));
+    assert!(warnings(&[locality, ("broker.rack", "a")]).is_empty());
+}
+
+#[test]
 fn transaction_slot_count_other_than_50_warns() {
     let key = "transaction.state.log.num.partitions";
     assert!(config(&[(key, "50")]).unwrap().warnings.is_empty());

@@ -51,7 +51,7 @@ impl Racks {
         }
     }
 
-    /// The rack that clients are told.
+    /// The rack that is advertised to clients.
     pub fn of(&self, broker: BrokerId) -> Option<&Arc<str>> {
         self.by_broker.get(&broker)
     }

@@ -65,7 +65,7 @@ pub(super) const KEYS: &[Key] = &[
         "broker.rack",
         Kind::Text,
         "",
-        "The broker's rack or zone, of at most 255 bytes. Clients are told once every live broker \
+        "The broker's rack or zone, of at most 255 bytes. It is advertised once every live broker \
          has one.",
     ),
     used(
