@@ -24,19 +24,38 @@ pub use self::{build_response as answer, unsupported_version_response as step_do
 pub(crate) fn handle(
     broker: &Broker,
     context: &RequestContext,
-    mut request: messages::ApiVersionsRequest,
+    request: messages::ApiVersionsRequest,
 ) -> Staged<AnyResponse> {
+    let features = broker.features();
+    let response = respond_as(
+        &broker.cluster_id(),
+        broker.id().0,
+        context,
+        request,
+        &features,
+    );
+    Staged::Now(AnyResponse::ApiVersions(Box::new(response.into())))
+}
+
+/// The response of this node of this cluster, which the client may not have expected.
+pub(crate) fn respond_as(
+    cluster_id: &str,
+    node_id: i32,
+    context: &RequestContext,
+    mut request: messages::ApiVersionsRequest,
+    features: &Features,
+) -> ApiVersionsResponse {
     let error = match (request.cluster_id.take(), request.node_id) {
         (None, -1) => None,
         (None, _) | (_, -1) => Some(ResponseError::InvalidRequest),
-        (Some(cluster), node) if cluster == broker.cluster_id() && node == broker.id().0 => None,
+        (Some(cluster), node) if cluster.as_str() == cluster_id && node == node_id => None,
         _ => Some(ResponseError::RebootstrapRequired),
     };
-    let mut response = build_response(context, &request.into(), &broker.features());
-    if let Some(error) = error.filter(|_| response.error_code == 0) {
-        response = ApiVersionsResponse::default().with_error_code(error.code());
+    let response = build_response(context, &request.into(), features);
+    match error.filter(|_| response.error_code == 0) {
+        Some(error) => ApiVersionsResponse::default().with_error_code(error.code()),
+        None => response,
     }
-    Staged::Now(AnyResponse::ApiVersions(Box::new(response.into())))
 }
 
 /// Builds the response, and records the client's software name for the connection.

@@ -113,8 +113,9 @@ impl Service {
         let address = &self.addresses[context.connection.listener];
         Staged::Now(match request {
             Q::ApiVersions(it) => {
+                let features = Features::default();
                 let mut all =
-                    api_versions::build_response(context, &(*it).into(), &Features::default());
+                    api_versions::respond_as(&opened.cluster_id, BROKER.0, context, *it, &features);
                 (all.api_keys).retain(|it| APIS.iter().any(|api| *api as i16 == it.api_key));
                 R::ApiVersions(Box::new(all.into()))
             }

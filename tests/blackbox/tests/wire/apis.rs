@@ -252,8 +252,10 @@ async fn invalid_init_producer_id_requests_are_rejected() {
 
 #[tokio::test]
 async fn a_client_that_expects_another_broker_or_cluster_must_bootstrap_again() {
-    let target = Target::shared();
-    let mut client = target.connect().await;
+    check_expected_identities(Target::shared().connect().await).await;
+}
+
+pub(crate) async fn check_expected_identities(mut client: blackbox::raw::RawClient) {
     let all = request!(MetadataRequest: topics = Some(Vec::new()));
     let metadata = client.call(&all, 12).await.unwrap();
     let cluster = metadata.cluster_id;

@@ -348,3 +348,12 @@ fn a_listener_with_sasl_admits_only_its_users() {
         &["has no ACLs"],
     );
 }
+
+#[tokio::test]
+async fn a_client_of_the_broker_that_had_the_address_must_bootstrap_again() {
+    let disks = Disks::new();
+    disks.segment("a/t-0", 0, &Log::default().records("k=a"));
+    let it = disks.open("");
+    let client = blackbox::raw::RawClient::connect(&it.kafka).await.unwrap();
+    crate::apis::check_expected_identities(client).await;
+}
