@@ -1,7 +1,7 @@
 //! `__consumer_offsets` as clients see it: its place among the topics, and Kafka's encoding of its
 //! records. The group coordinator holds the records, and partition N is its slot N.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use coordinator::machine::group::offsets::{OffsetLog, OffsetRecord};
@@ -64,6 +64,21 @@ impl Broker {
             && self.topic_by_name(&OFFSETS_TOPIC.into()).is_none();
         let view = self.node().filter(|_| is_enabled)?.view();
         Some(ListedTopic::Offsets(view.assignment.group_slots.len()))
+    }
+
+    /// For a Fetch of that topic. Its client has metadata from a broker that has it enabled.
+    pub(crate) fn serves_offsets_topic(&self) -> bool {
+        static WARNING: Once = Once::new();
+        let is_enabled = self.offsets_topic().is_some();
+        if !is_enabled {
+            WARNING.call_once(|| {
+                tracing::warn!(
+                    "a client cannot read this broker's groups from {OFFSETS_TOPIC}; set \
+                     offsets.topic.enable=true on every broker"
+                );
+            });
+        }
+        is_enabled
     }
 
     pub(crate) fn is_offsets_topic(&self, name: &str) -> bool {

@@ -359,7 +359,7 @@ impl Target {
     fn is_offsets_topic(&self, broker: &Broker) -> bool {
         let is_named =
             || self.key.topic_id == OFFSETS_TOPIC_ID || self.key.name.as_str() == OFFSETS_TOPIC;
-        self.topic.is_none() && is_named() && broker.offsets_topic().is_some()
+        self.topic.is_none() && is_named() && broker.serves_offsets_topic()
     }
 
     /// Sets the error that Kafka returns to a follower that is not a replica of the partition.

@@ -209,3 +209,18 @@ async fn a_fetch_may_also_name_other_topics() {
     let (found, ()) = tokio::join!(with_records(&request), commit(&mut client, &[(0, 1)]));
     assert_eq!(found, [TOPIC]);
 }
+
+#[tokio::test]
+async fn a_broker_without_the_setting_fails_a_fetch_and_names_it() {
+    if skipped_on_kafka() {
+        return;
+    }
+    let target = Target::start(&[]);
+    let client = &mut target.connect().await;
+    let fetched = fetch::fetch(client, TOPIC, &[(SLOT, 0)], 0, 1 << 20).await;
+    assert_eq!(fetched.unwrap()[0].error_code, 3);
+    blackbox::wallclock::eventually("the warning", || {
+        let log = target.gateway(|it, _| it.log()).unwrap();
+        log.contains("offsets.topic.enable=true on every broker")
+    });
+}
