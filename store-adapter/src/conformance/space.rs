@@ -156,7 +156,7 @@ impl Listings {
             let listed = fixture.store.pieces(main_log(), from, min_bytes);
             listed.await.unwrap()
         };
-        loop {
+        for _ in 0..100 {
             let all = pieces(u64::MAX).await;
             let some = pieces(100_000).await;
             let parts = fixture.store.parts(main_log(), from);
@@ -164,6 +164,7 @@ impl Listings {
                 return Self { all, some, parts };
             }
         }
+        panic!("the store lists other pieces each time");
     }
 }
 

@@ -93,7 +93,7 @@ impl ArchiveBucket {
     }
 
     pub(crate) async fn names(&self, dir: &str) -> Result<Vec<String>, StoreError> {
-        self.store.objects.list_all(dir, "").await
+        Ok(self.store.objects.list_all(dir, "").await?.names)
     }
 
     pub(crate) async fn is_empty(&self) -> Result<bool, StoreError> {
@@ -186,23 +186,16 @@ impl ArchiveBucket {
         let mut sizes = BTreeMap::new();
         for shard in self.shards().await? {
             let dir = self.store.dir(shard).dir(SEGMENT);
-            let mut token = None;
-            loop {
-                let page = (self.store.objects.list(dir.clone(), String::new(), token)).await?;
-                let ids = page.names.iter().map(|it| ObjectId::parse(it));
-                sizes.extend(ids.zip(page.sizes).filter_map(|(id, size)| {
-                    let name = ObjectName {
-                        shard,
-                        created_ms: id?.0.cast_signed(),
-                        nonce: id?.1.cast_signed(),
-                    };
-                    Some((name, size))
-                }));
-                token = page.next;
-                if token.is_none() {
-                    break;
-                }
-            }
+            let all = self.store.objects.list_all(&dir, "").await?;
+            let ids = all.names.iter().map(|it| ObjectId::parse(it));
+            sizes.extend(ids.zip(all.sizes).filter_map(|(id, size)| {
+                let name = ObjectName {
+                    shard,
+                    created_ms: id?.0.cast_signed(),
+                    nonce: id?.1.cast_signed(),
+                };
+                Some((name, size))
+            }));
         }
         Ok(sizes)
     }

@@ -89,7 +89,11 @@ impl ShardDir {
         after: Option<ObjectId>,
     ) -> Result<Vec<ObjectId>, StoreError> {
         let after = after.map(ObjectId::name).unwrap_or_default();
-        Ok(ids(&self.objects.list_all(&self.dir(kind), &after).await?))
+        Ok(ids(&self
+            .objects
+            .list_all(&self.dir(kind), &after)
+            .await?
+            .names))
     }
 
     /// One page of a directory, and the token of the next.

@@ -209,7 +209,12 @@ impl S3 {
         let name = format!("probe/{id}");
         self.objects.store(name.clone(), "probe".into()).await?;
         let is_overwritten = self.objects.create(name.clone(), "probe".into()).await?;
-        let is_listed = self.objects.list_all("probe", "").await?.contains(&id);
+        let is_listed = self
+            .objects
+            .list_all("probe", "")
+            .await?
+            .names
+            .contains(&id);
         self.objects.delete(vec![name]).await?;
         let defect = if is_overwritten {
             "ignores conditional PUT (If-None-Match), which fencing needs"

@@ -43,7 +43,6 @@ const RELOAD_SECONDS: u64 = 2;
 #[derive(Debug)]
 pub(super) struct Page {
     pub(super) names: Vec<String>,
-    #[cfg_attr(not(feature = "postgres"), allow(dead_code))]
     pub(super) sizes: Vec<u64>,
     /// The token of the next page.
     pub(super) next: Option<String>,
@@ -73,17 +72,18 @@ pub(super) fn conflict_error(name: &str) -> StoreError {
 }
 
 impl dyn Objects {
-    /// All pages of a listing that is known to be short.
-    pub(super) async fn list_all(&self, dir: &str, after: &str) -> Result<Vec<String>, StoreError> {
-        let (mut names, mut token) = (Vec::new(), None);
-        loop {
-            let page = self.list(dir.to_owned(), after.to_owned(), token).await?;
-            names.extend(page.names);
-            token = page.next;
-            if token.is_none() {
-                return Ok(names);
-            }
+    /// All pages of a listing, joined.
+    pub(super) async fn list_all(&self, dir: &str, after: &str) -> Result<Page, StoreError> {
+        let mut all = self.list(dir.to_owned(), after.to_owned(), None).await?;
+        while all.next.is_some() {
+            let page = self
+                .list(dir.to_owned(), after.to_owned(), all.next)
+                .await?;
+            all.names.extend(page.names);
+            all.sizes.extend(page.sizes);
+            all.next = page.next;
         }
+        Ok(all)
     }
 
     /// Keeps an existing object. A conflict may also be with a write that then fails.
