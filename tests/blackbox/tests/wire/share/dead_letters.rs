@@ -1,15 +1,14 @@
 //! Dead-letter topics (KIP-1191).
 
 use blackbox::cluster::Cluster;
-use blackbox::gatewayproc::{Gateway, GatewayOptions};
-use blackbox::process::cache_dir;
+use blackbox::gatewayproc::Gateway;
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{fetch, ops};
 use blackbox::wallclock::{await_eq, eventually, wait_briefly};
 use kafka_protocol::records::RecordBatchDecoder;
 
-use super::releases::{group_on, open_fixture};
+use super::releases::{group_on, old_and_new, open_fixture};
 use super::{
     ACCEPT, GAP, Group, LIMIT, LOCK, REJECT, RELEASE, RESET, WINDOW, create, shared, start,
 };
@@ -385,16 +384,7 @@ async fn share_format_2_opens() {
 async fn an_earlier_release_loses_no_dead_letter() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    let released = GatewayOptions {
-        binary: Some(cache_dir().join("released/fencepost-95c3fd0c")),
-        ..GatewayOptions::default()
-    };
-    let current = GatewayOptions {
-        args: ["--broker-id", "1"].map(str::to_owned).into(),
-        ..GatewayOptions::default()
-    };
-    let mut old = Gateway::start(&data, &released).unwrap();
-    let mut new = Gateway::start(&data, &current).unwrap();
+    let [mut old, mut new] = old_and_new(&data, "95c3fd0c", &[]);
     let mut group = group_on(&new).await;
     group.client = blackbox::raw::RawClient::connect(new.address())
         .await

@@ -1,5 +1,6 @@
 //! The stored format, and clusters with a release that lacks share groups.
 
+use std::path::Path;
 use std::process::Command;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
@@ -73,6 +74,20 @@ pub(crate) async fn open_fixture(name: &str, write: impl AsyncFn(&Gateway)) -> (
     (Gateway::start(&data, &options).unwrap(), dir)
 }
 
+/// Broker 0 of a release, and broker 1 of this build.
+pub(crate) fn old_and_new(data: &Path, release: &str, overrides: &[&str]) -> [Gateway; 2] {
+    let released = GatewayOptions {
+        binary: Some(cache_dir().join(format!("released/fencepost-{release}"))),
+        overrides: overrides.iter().map(|it| (*it).to_owned()).collect(),
+        ..GatewayOptions::default()
+    };
+    let current = GatewayOptions {
+        args: ["--broker-id", "1"].map(str::to_owned).into(),
+        ..GatewayOptions::default()
+    };
+    [released, current].map(|it| Gateway::start(data, &it).unwrap())
+}
+
 #[tokio::test]
 async fn share_format_1_opens() {
     let (gateway, _dir) = open_fixture("share-1", consume_partly).await;
@@ -83,18 +98,8 @@ async fn share_format_1_opens() {
 #[ignore = "stage upgrade: needs the released binary"]
 async fn groups_wait_for_the_upgrade_and_survive_a_rollback() {
     let dir = tempfile::tempdir().unwrap();
-    let data = dir.path().join("data");
-    let released = GatewayOptions {
-        binary: Some(cache_dir().join("released/fencepost-48de67d")),
-        overrides: vec!["offsets.retention.check.interval.ms=10".to_owned()],
-        ..GatewayOptions::default()
-    };
-    let current = GatewayOptions {
-        args: ["--broker-id", "1"].map(str::to_owned).into(),
-        ..GatewayOptions::default()
-    };
-    let mut old = Gateway::start(&data, &released).unwrap();
-    let mut new = Gateway::start(&data, &current).unwrap();
+    let overrides = ["offsets.retention.check.interval.ms=10"];
+    let [mut old, mut new] = old_and_new(&dir.path().join("data"), "48de67d", &overrides);
     let mut group = group_on(&new).await;
     group.client = blackbox::raw::RawClient::connect(new.address())
         .await

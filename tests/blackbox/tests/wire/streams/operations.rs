@@ -2,9 +2,8 @@
 
 use blackbox::cluster::TOKEN;
 use blackbox::console::Console;
-use blackbox::gatewayproc::{Gateway, GatewayOptions, binary};
+use blackbox::gatewayproc::{Gateway, binary};
 use blackbox::http;
-use blackbox::process::cache_dir;
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, ops, txn};
 use blackbox::wallclock::{eventually, wait_briefly};
@@ -13,7 +12,7 @@ use super::{Group, Member, SETTINGS, member, shared, statuses};
 use crate::groups::connect;
 use crate::kit::{P, Target, codes, skipped_on_kafka};
 use crate::security::{CREATE, DESCRIBE, GROUP, READ, TOPIC, allow, start};
-use crate::share::releases::open_fixture;
+use crate::share::releases::{old_and_new, open_fixture};
 use crate::txn_apis;
 
 #[tokio::test]
@@ -186,16 +185,7 @@ async fn streams_format_1_opens() {
 async fn streams_groups_wait_for_the_upgrade_and_survive_a_rollback() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    let released = GatewayOptions {
-        binary: Some(cache_dir().join("released/fencepost-95c3fd0c")),
-        ..GatewayOptions::default()
-    };
-    let current = GatewayOptions {
-        args: ["--broker-id", "1"].map(str::to_owned).into(),
-        ..GatewayOptions::default()
-    };
-    let mut old = Gateway::start(&data, &released).unwrap();
-    let mut new = Gateway::start(&data, &current).unwrap();
+    let [mut old, mut new] = old_and_new(&data, "95c3fd0c", &[]);
     let mut group = group_on(&new).await;
     group.client = RawClient::connect(new.address()).await.unwrap();
     assert_eq!(
