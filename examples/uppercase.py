@@ -13,6 +13,7 @@ from typing import Any
 
 from confluent_kafka import (  # type: ignore[import-not-found]
     Consumer,
+    KafkaError,
     KafkaException,
     Producer,
 )
@@ -51,6 +52,10 @@ def read(consumer: Any) -> list[Any]:
         end = time.monotonic() + 2
         while time.monotonic() < end:
             records += consumer.consume(500, 0.1)
+    for error in filter(None, (record.error() for record in records)):
+        # After a fatal error, as when another instance has taken its id, it never reads again.
+        if error.code() == KafkaError._FATAL:
+            raise KafkaException(error)
     return [record for record in records if not record.error()]
 
 
