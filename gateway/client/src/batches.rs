@@ -147,6 +147,18 @@ pub(crate) fn split_unchecked(rest: &mut Bytes) -> Result<Option<(BatchHeader, B
     Ok((len <= rest.len()).then(|| (header, rest.split_to(len))))
 }
 
+/// Whether the batches lack an offset from `position` on, as after compaction.
+pub fn has_gap(mut rest: Bytes, mut position: i64) -> bool {
+    while let Ok(Some((header, _))) = split_unchecked(&mut rest) {
+        let is_sparse = header.records_count <= header.last_offset_delta;
+        if header.last_offset() >= position && (is_sparse || header.base_offset > position) {
+            return true;
+        }
+        position = position.max(header.last_offset().saturating_add(1));
+    }
+    false
+}
+
 /// Producer id and first offset of the aborted transactions of a response, in order of offsets.
 pub fn aborted_transactions(data: &PartitionData) -> Vec<(i64, i64)> {
     let aborted = data.aborted_transactions.iter().flatten();

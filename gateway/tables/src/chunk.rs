@@ -63,6 +63,8 @@ pub(super) struct Chunk {
     entries: Vec<Entry>,
     /// The offsets after it, which may be past markers and aborted records.
     pub(super) ends: Offsets,
+    /// A partition that lacks offsets in or just after it.
+    pub(super) partition_with_gap: Option<i32>,
 }
 
 impl Chunk {

@@ -53,6 +53,7 @@ pub(super) fn offsets(bounds: &[(i32, Bounds)], bound: fn(&Bounds) -> i64) -> Of
 }
 
 /// Fetches the next chunk while `each` handles one. It also gets the records before a failure.
+/// Without `ends`, it gets an empty chunk every few seconds while the topic is idle.
 pub(super) async fn read<E: From<Failure>>(
     remote: &ClusterClient,
     topic: &str,
@@ -115,6 +116,9 @@ impl Reader<'_> {
                     return changed("has new partitions");
                 }
                 next_refresh = client.monotonic() + REFRESH_INTERVAL;
+                if self.ends.is_none() {
+                    self.chunks.try_send(Chunk::default()).ok();
+                }
             }
             let wanted: BTreeMap<_, _> = (self.offsets.iter())
                 .filter(|(partition, offset)| **offset < self.end(**partition))
@@ -160,6 +164,9 @@ impl Reader<'_> {
         chunk: &mut Chunk,
     ) -> Result<i64, Failure> {
         let (topic, partition) = (self.topic, data.partition_index);
+        if batches::has_gap(data.records.clone().unwrap_or_default(), position) {
+            chunk.partition_with_gap = Some(partition);
+        }
         let mut options = ReadOptions {
             position,
             end_offset: self.end(partition),

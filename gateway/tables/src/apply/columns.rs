@@ -26,6 +26,7 @@ const TYPES: &str = "WITH RECURSIVE node (path, name, type, modifier) AS (
         CASE type WHEN 'money'::regtype THEN 0.5::money::text ~ ',5'
             ELSE current_setting('timezone') !~* '^(etc/)?(utc|uct|gmt|zulu)$' END AS is_regional,
         attnotnull, coalesce(attnum = ANY (conkey), false) AS is_key,
+        typoutput::text ~ 'citextout$' AS ignores_case,
         attgenerated <> '' AS is_generated, attidentity = 'a' AS is_identity
     FROM node JOIN pg_type t ON t.oid = type
     JOIN pg_attribute ON attrelid = $1 AND attnum = path[1]
@@ -40,6 +41,8 @@ pub(super) struct Column {
     pub(super) sql_type: String,
     pub(super) of: Type,
     pub(super) is_key: bool,
+    /// Its type is `citext`.
+    pub(super) ignores_case: bool,
     pub(super) is_generated: bool,
     /// `GENERATED ALWAYS AS IDENTITY`, which can be inserted but not updated.
     pub(super) is_identity: bool,
@@ -86,6 +89,7 @@ pub(super) async fn columns(db: &Session, table: &Table) -> Result<Vec<Column>, 
         of,
         is_required: row.get("attnotnull"),
         is_key: row.get("is_key"),
+        ignores_case: row.get("ignores_case"),
         is_generated: row.get("is_generated"),
         is_identity: row.get("is_identity"),
         source_form: None,

@@ -20,11 +20,9 @@ fn checksum(record: &Record<'_>) -> i64 {
 }
 
 impl Positions<'_> {
-    /// Whether the table has the columns of format 2, which only its owner can add.
+    /// Whether the table has the columns of format 2.
     pub(super) async fn have_history(self) -> Result<bool, Failure> {
-        let sql = "SELECT FROM pg_attribute \
-            WHERE attrelid = 'fencepost_apply.positions'::regclass AND attname = 'last_checksum'";
-        Ok(self.db.execute(sql, &[]).await? > 0)
+        self.have_column("last_checksum").await
     }
 
     /// Saves each partition's last record in the open transaction.

@@ -15,6 +15,7 @@ mod shape;
 mod sql;
 mod status;
 mod tangle;
+mod tombstones;
 mod upsert;
 mod values;
 mod writer;
@@ -37,12 +38,13 @@ pub(super) use self::compare::{Reading, compare};
 use self::positions::Positions;
 use self::schemas::Schemas;
 pub(super) use self::status::statuses;
+use self::tombstones::{Snapshot, Tombstones};
 pub(super) use self::values::ValueArgs;
 use self::writer::{WriteError, Writer};
 use super::database::{ParseUrl, Table};
 use super::job::{Job, JobArgs, keep_alive, take_over};
 use crate::chunk::Offsets;
-use crate::reader::{bounds, read};
+use crate::reader::{bounds, offsets, read};
 
 const COLUMN_TYPES: [&str; 3] = ["bytea", "text", "jsonb"];
 
@@ -75,7 +77,8 @@ pub(super) struct Apply {
     /// The group that shows the lag [default: fencepost-apply-DATABASE.SCHEMA.TABLE]
     #[arg(long, value_name = "ID")]
     group: Option<String>,
-    /// Continue from the earliest record of a partition whose saved offset no longer exists
+    /// Continue from the earliest record of a partition whose saved offset no longer exists, or
+    /// although tombstones may be lost
     #[arg(long)]
     reset: bool,
     /// If the table has no saved offsets, start at those of this group, such as a stopped sink's
@@ -124,6 +127,7 @@ impl Apply {
         monitor: Monitor,
     ) -> Result<Applier<'_>, Failure> {
         let mut remote = ClusterClient::open(&connect.options()).await?;
+        let at_ms = remote.client.now_ms();
         let bounds = bounds(&mut remote, &self.topic).await?;
         let columns = (!self.upsert).then(|| log::definition(&self.key_type, &self.value_type));
         let table = Table::open(db, &self.table, columns.as_deref()).await?;
@@ -165,7 +169,10 @@ impl Apply {
             table,
             dead_letters: self.job.dead_letters(db).await?,
             group: self.group.clone().unwrap_or(group),
-            ends: (self.job.once).then(|| bounds.iter().map(|it| (it.0, it.1.end)).collect()),
+            startup: Snapshot {
+                at_ms,
+                ends: offsets(&bounds, |it| it.end),
+            },
             resets: Cell::new(self.reset),
             applied: RefCell::default(),
             records: Cell::new(0),
@@ -183,8 +190,7 @@ struct Applier<'a> {
     table: Table,
     dead_letters: Option<Table>,
     group: String,
-    /// Where `--once` stops.
-    ends: Option<Offsets>,
+    startup: Snapshot,
     /// Whether `--reset` has yet to be applied.
     resets: Cell<bool>,
     /// The offsets that are committed in the database.
@@ -195,6 +201,11 @@ struct Applier<'a> {
 }
 
 impl Applier<'_> {
+    /// Where `--once` stops.
+    fn ends(&self) -> Option<&Offsets> {
+        self.args.job.once.then_some(&self.startup.ends)
+    }
+
     /// The offsets of `--from-group`, unless the table has its own.
     async fn initial_offsets(&self, positions: Positions<'_>) -> Result<Offsets, Failure> {
         let (Some(group), topic) = (&self.args.from_group, positions.topic) else {
@@ -256,9 +267,10 @@ impl Applier<'_> {
         positions: Positions<'_>,
         mut remote: ClusterClient,
         partitions: usize,
+        resets: bool,
     ) -> Result<(), Failure> {
         let Positions { table, topic, .. } = positions;
-        let ends = self.ends.as_ref();
+        let ends = self.ends();
         let keeps_history = positions.have_history().await?;
         if keeps_history {
             positions.forget_pending().await?;
@@ -276,19 +288,25 @@ impl Applier<'_> {
             conflicts_until: Offsets::new(),
         };
         writer.check_table().await?;
+        let mut tombstones = Tombstones::load(self, positions, remote.fork(), resets).await?;
         print_diagnostic(&format!("applying topic {topic} to {}", table.name));
         self.monitor.set_failing(self.schemas.is_unavailable.get());
         let write = async {
             loop {
+                tombstones.note_progress().await?;
                 let from = self.applied.borrow().clone();
                 match read(&remote, topic, from, ends, async |chunk| {
-                    writer.write(chunk).await
+                    if !chunk.ends.is_empty() {
+                        tombstones.check(chunk.partition_with_gap).await?;
+                        writer.write(chunk).await?;
+                    }
+                    Ok(tombstones.note_progress().await?)
                 })
                 .await
                 {
                     Ok(()) => return Ok(()),
                     Err(WriteError::Other(failure)) => return Err(failure),
-                    Err(_) => Box::pin(writer.untangle(&mut remote)).await?,
+                    Err(_) => Box::pin(writer.untangle(&mut remote, &mut tombstones)).await?,
                 }
             }
         };
@@ -308,7 +326,7 @@ impl Job for Applier<'_> {
             .await?;
         let table = &self.table;
         let topic = self.args.topic.as_str();
-        let ends = self.ends.as_ref();
+        let ends = self.ends();
         let positions = Positions { db, table, topic };
         let id_at_startup = self.remote.cluster.topic_id(topic);
         let is_done = async || {
@@ -331,12 +349,12 @@ impl Job for Applier<'_> {
         let offsets = positions
             .resume(&remote, &bounds, &initial, self.resets.get())
             .await?;
-        self.resets.set(false);
+        let resets = self.resets.take();
         if is_new {
             self.first_offsets = Some(offsets.clone());
         }
         self.applied.replace(offsets);
-        let outcome = Box::pin(self.apply(positions, remote, bounds.len())).await;
+        let outcome = Box::pin(self.apply(positions, remote, bounds.len(), resets)).await;
         if outcome.as_ref().is_err_and(|it| !it.is_transient()) && self.has_applied_nothing() {
             // The topic may be the wrong one, and its position would count as a problem.
             db.batch_execute("ROLLBACK").await?;

@@ -23,19 +23,13 @@ const INSTALL: &str = "DO $$ BEGIN
                 relation regclass, topic text, partition integer, topic_id uuid NOT NULL,
                 next_offset bigint NOT NULL, PRIMARY KEY (relation, topic, partition));
         END IF;
-        IF NOT EXISTS (SELECT FROM pg_attribute WHERE attname = 'last_checksum'
+        IF NOT EXISTS (SELECT FROM pg_attribute WHERE attname = 'complete_ms'
                 AND attrelid = 'fencepost_apply.positions'::regclass) THEN
             BEGIN
                 ALTER TABLE fencepost_apply.positions
-                    ADD last_offset bigint, ADD last_checksum bigint;
-            EXCEPTION WHEN insufficient_privilege OR lock_not_available THEN NULL;
-            END;
-        END IF;
-        IF NOT EXISTS (SELECT FROM pg_attribute WHERE attname = 'forms'
-                AND attrelid = 'fencepost_apply.positions'::regclass) THEN
-            BEGIN
-                ALTER TABLE fencepost_apply.positions
-                    ADD IF NOT EXISTS stray_offset bigint, ADD forms text[];
+                    ADD IF NOT EXISTS last_offset bigint, ADD IF NOT EXISTS last_checksum bigint,
+                    ADD IF NOT EXISTS stray_offset bigint, ADD IF NOT EXISTS forms text[],
+                    ADD complete_ms bigint, ADD retention_ms bigint;
             EXCEPTION WHEN insufficient_privilege OR lock_not_available THEN NULL;
             END;
         END IF;
@@ -116,6 +110,13 @@ impl Positions<'_> {
         let rows = self.db.query(sql, &[&self.table.oid, &self.topic]).await?;
         let offsets = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
         Ok((offsets, rows.first().map(|it| it.get(2))))
+    }
+
+    /// Only the table's owner can add the columns of later formats.
+    pub(super) async fn have_column(self, name: &str) -> Result<bool, Failure> {
+        let sql = "SELECT FROM pg_attribute \
+            WHERE attrelid = 'fencepost_apply.positions'::regclass AND attname = $1";
+        Ok(self.db.execute(sql, &[&name]).await? > 0)
     }
 
     /// Whether the saved offsets belong to this topic, and have reached its `ends`.

@@ -229,17 +229,24 @@ pub(super) fn conversion_sql(column: &Column) -> String {
     )
 }
 
+/// The same for all spellings that identify a row.
 fn key_json(key: &[&Column]) -> String {
+    let parts = key.iter().map(|it| match quote(&it.name) {
+        name if it.ignores_case => format!(r#"lower({name}::text COLLATE "default") AS {name}"#),
+        name => name,
+    });
     format!(
         "(SELECT row_to_json(k.*)::text FROM (SELECT {}) k)",
-        names(key)
+        joined(parts, ", ")
     )
 }
 
 /// Selects a row's key, and a hash for each column. It is zero unless `fields` would set that.
 pub(super) fn key_and_hashes(columns: &[Column], fields: &[bool]) -> String {
     let hashes = columns.iter().zip(fields).map(|(it, has_field)| {
-        if *has_field && !it.is_generated && !(it.is_identity && it.allows_loss) {
+        // An update keeps the first spelling of a key.
+        let may_differ = (it.is_identity && it.allows_loss) || (it.is_key && it.ignores_case);
+        if *has_field && !it.is_generated && !may_differ {
             format!(
                 "int8send(hashtextextended(ROW({})::text, 0))",
                 quote(&it.name)

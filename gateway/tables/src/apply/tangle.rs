@@ -7,6 +7,7 @@ use gateway_commands::output::Failure;
 use super::columns::columns;
 use super::positions::Positions;
 use super::sql::move_sql;
+use super::tombstones::Tombstones;
 use super::writer::{WriteError, Writer};
 use crate::chunk::Offsets;
 use crate::reader::{bounds, offsets, read};
@@ -15,9 +16,20 @@ const STAGING: &str = "pg_temp.fencepost_staging";
 /// The ends of several partitions may cut through a Kafka transaction, so later ones are tried too.
 const ATTEMPTS: usize = 3;
 
+/// What an attempt has read.
+#[derive(Debug, Default)]
+struct Seen {
+    count: u64,
+    partition_with_gap: Option<i32>,
+}
+
 impl Writer<'_> {
     /// Changes nothing if the conflict remains.
-    pub(super) async fn untangle(&mut self, remote: &mut ClusterClient) -> Result<(), Failure> {
+    pub(super) async fn untangle(
+        &mut self,
+        remote: &mut ClusterClient,
+        tombstones: &mut Tombstones<'_>,
+    ) -> Result<(), Failure> {
         let Positions { db, topic, .. } = self.positions;
         for _ in 0..ATTEMPTS {
             let mut ends = offsets(&bounds(remote, topic).await?, |it| it.stable);
@@ -25,18 +37,21 @@ impl Writer<'_> {
             if ends == self.conflicts_until {
                 break;
             }
-            let mut count = 0;
-            match self
-                .transact(&ends, self.insert_together(remote, &ends, &mut count))
-                .await
-            {
+            let mut seen = Seen::default();
+            let insert = async {
+                self.insert_together(remote, &ends, &mut seen).await?;
+                Ok(tombstones.check(seen.partition_with_gap).await?)
+            };
+            match self.transact(&ends, insert).await {
                 Ok(()) => {
-                    self.applier.records.update(|it| it + count);
+                    self.applier.records.update(|it| it + seen.count);
                     break;
                 }
                 Err(WriteError::Other(failure)) if failure.is_transient() => return Err(failure),
                 Err(_) => db.batch_execute("ROLLBACK").await?,
             }
+            // A lost tombstone may be the cause of the conflict.
+            tombstones.check(seen.partition_with_gap).await?;
             self.conflicts_until = ends;
         }
         Ok(())
@@ -46,7 +61,7 @@ impl Writer<'_> {
         &self,
         remote: &ClusterClient,
         ends: &Offsets,
-        count: &mut u64,
+        seen: &mut Seen,
     ) -> Result<(), WriteError> {
         let Positions { db, table, topic } = self.positions;
         // For a constraint that cannot be deferred, the rows leave the table meanwhile. A trigger
@@ -74,7 +89,8 @@ impl Writer<'_> {
         let (from, staging) = (self.applier.applied.borrow().clone(), key.map(|_| STAGING));
         read(remote, topic, from, Some(ends), async |chunk| {
             let records = chunk.records();
-            *count += records.len() as u64;
+            seen.count += records.len() as u64;
+            seen.partition_with_gap = seen.partition_with_gap.or(chunk.partition_with_gap);
             let decoder = self.applier.schemas.look_up(&records).await?;
             self.insert(&decoder, &records, staging).await
         })

@@ -1,8 +1,9 @@
 //! A topic as a table.
 
 use blackbox::fixture;
-use blackbox::migration::Log;
+use blackbox::migration::{Log, expect};
 use blackbox::raw::{RawClient, group};
+use blackbox::wallclock::eventually;
 
 use super::{APPEND, Shop, UPSERT, start};
 
@@ -101,6 +102,78 @@ fn apply_format_4_remembers_the_forms() {
         it.once(&format!("{UPSERT} {flags}"));
         assert_eq!(it.sql("SELECT count(*) FROM replica"), "2");
     });
+}
+
+/// Sends `filler` until compaction has removed every record with the key.
+fn compact(it: &Shop, filler: &str, key: &str) {
+    let run = |line: &str| expect(0, &format!("{line} -b {}", it.bootstrap));
+    run(
+        "topic alter orders --set cleanup.policy=compact --set segment.ms=1 \
+         --set min.cleanable.dirty.ratio=0 --set delete.retention.ms=1",
+    );
+    eventually("the compaction", || {
+        it.send("orders", filler);
+        !run("consume orders -o beginning -e -f <%k>").contains(&format!("<{key}>"))
+    });
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn apply_format_5_stops_where_compaction_may_have_removed_a_tombstone() {
+    continue_fixture(5, r#"1={"id":1}"#, "", r#"1= 2={"id":2}"#, |it| {
+        compact(it, r#"2={"id":2}"#, "1");
+        it.rejects(UPSERT, &["orders-0", "may keep deleted rows", "--reset"]);
+        assert_eq!(it.sql("SELECT id FROM replica"), "1");
+        let alter = "topic alter orders --set cleanup.policy=delete";
+        expect(0, &format!("{alter} -b {}", it.bootstrap));
+        it.rejects(UPSERT, &["may keep deleted rows"]);
+
+        it.spawn(&format!("{UPSERT} --once --reset"))
+            .exits(0, &["warning", "table check"]);
+        it.spawn("check --table replica")
+            .exits(1, &["1}  only-in-table"]);
+        it.send("orders", r#"3={"id":3}"#);
+        it.once(UPSERT);
+    });
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn a_gap_stops_a_table_that_another_sink_filled_but_not_an_empty_one() {
+    let (it, broker) = start();
+    broker.command("topic create orders -p 1", "").unwrap();
+    it.send("orders", r#"1={"id":1}"#);
+    let reset = "group reset-offsets sink --topic orders --to-latest --execute";
+    broker.command(reset, "").unwrap();
+    it.send("orders", "1=");
+    compact(&it, r#"2={"id":2}"#, "1");
+    let alter = "topic alter orders --set delete.retention.ms=86400000";
+    broker.command(alter, "").unwrap();
+    let taken_over = format!("{UPSERT} --from-group sink");
+    it.rejects(&taken_over, &["may keep deleted rows"]);
+
+    compact(&it, r#"2={"id":2}"#, "1");
+    it.once(UPSERT);
+    assert_eq!(it.sql("SELECT id FROM replica"), "2");
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn an_idle_topic_does_not_count_as_a_backlog() {
+    let (it, broker) = start();
+    broker.command("topic create orders -p 1", "").unwrap();
+    it.send("orders", r#"1={"id":1}"#);
+    it.once(UPSERT);
+    let complete_ms = || it.sql("SELECT complete_ms FROM fencepost_apply.positions");
+    let first = complete_ms();
+    it.once(UPSERT);
+    let second = complete_ms();
+    assert!(second > first, "{second} after {first}");
+
+    let _running = it.spawn(UPSERT);
+    eventually("the start", || complete_ms() > second);
+    let at_start = complete_ms();
+    eventually("a later snapshot", || complete_ms() > at_start);
 }
 
 #[tokio::test]
@@ -237,6 +310,20 @@ fn cascades_and_caseless_keys_lose_no_row() {
         "apply --topic wide --table names --upsert",
         &["ignores case"],
     );
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn check_takes_two_spellings_of_a_citext_key_for_one_row() {
+    let (it, broker) = start();
+    it.sql("CREATE EXTENSION citext; CREATE TABLE names (k citext PRIMARY KEY, v integer)");
+    broker.command("topic create names -p 1", "").unwrap();
+    it.send("names", r#"Ann={"v":1} aNN={"v":2} Bob={"v":3}"#);
+    it.send("names", "BOB=");
+    it.once("apply --topic names --table names --upsert");
+    it.spawn("check --table names").exits(0, &["equal rows: 1"]);
+    it.sql("UPDATE names SET v = 1");
+    it.spawn("check --table names").exits(1, &["differ: 1"]);
 }
 
 #[test]

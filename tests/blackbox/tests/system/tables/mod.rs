@@ -137,7 +137,9 @@ impl Shop {
 
     fn use_new_broker(&mut self, name: &str) -> Gateway {
         let options = GatewayOptions {
-            overrides: vec!["enable.faults=true".to_owned()],
+            overrides: ["enable.faults=true", "log.cleaner.backoff.ms=100"]
+                .map(str::to_owned)
+                .into(),
             ..GatewayOptions::default()
         };
         let broker = Gateway::start(&self.server.path(name), &options).unwrap();

@@ -1,0 +1,180 @@
+//! Stops `--upsert` at a gap that may have held a tombstone, whose row would stay in the table.
+//!
+//! Compaction keeps a tombstone for `delete.retention.ms` after it has become stable. A gap is
+//! therefore harmless if the table has had all stable records at some time within that period.
+
+use gateway_client::configs;
+use gateway_client::remote::ClusterClient;
+use gateway_commands::output::{Failure, print_diagnostic};
+
+use super::Applier;
+use super::positions::Positions;
+use crate::chunk::{Offsets, has_reached};
+use crate::reader::{bounds, offsets};
+
+const SNAPSHOT_INTERVAL_MS: i64 = 10_000;
+/// Kafka's default, for a topic whose configs the client may not read.
+const DEFAULT_RETENTION_MS: i64 = 86_400_000;
+
+/// The topic had no stable records after `ends` at this time.
+#[derive(Debug, Clone)]
+pub(super) struct Snapshot {
+    pub(super) at_ms: i64,
+    pub(super) ends: Offsets,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OnLoss {
+    Stop,
+    /// `--reset`, until the table has caught up.
+    Warn,
+    Warned,
+}
+
+#[derive(Debug)]
+pub(super) struct Tombstones<'a> {
+    applier: &'a Applier<'a>,
+    positions: Positions<'a>,
+    remote: ClusterClient,
+    is_enabled: bool,
+    /// The time of the newest snapshot that the table has reached, or 0 if that is unknown.
+    complete_ms: i64,
+    /// The lowest `delete.retention.ms` seen since then. Raising it brings no tombstone back.
+    retention_ms: i64,
+    awaited: Option<Snapshot>,
+    on_loss: OnLoss,
+}
+
+impl<'a> Tombstones<'a> {
+    pub(super) async fn load(
+        applier: &'a Applier<'a>,
+        positions: Positions<'a>,
+        remote: ClusterClient,
+        resets: bool,
+    ) -> Result<Self, Failure> {
+        let mut loaded = Self {
+            applier,
+            positions,
+            remote,
+            is_enabled: applier.args.upsert && positions.have_column("complete_ms").await?,
+            complete_ms: 0,
+            retention_ms: i64::MAX,
+            awaited: Some(applier.startup.clone()),
+            on_loss: if resets { OnLoss::Warn } else { OnLoss::Stop },
+        };
+        if loaded.is_enabled {
+            loaded.resume().await?;
+        } else if applier.args.upsert {
+            print_diagnostic(
+                &"warning: failed to upgrade fencepost_apply.positions, so this command cannot \
+                  detect lost tombstones; start it once as that table's owner",
+            );
+        }
+        Ok(loaded)
+    }
+
+    async fn resume(&mut self) -> Result<(), Failure> {
+        let sql = "SELECT coalesce(max(complete_ms), 0), min(retention_ms) \
+            FROM fencepost_apply.positions WHERE relation = $1::oid AND topic = $2";
+        let Positions { db, table, topic } = self.positions;
+        let saved = db.query_one(sql, &[&table.oid, &topic]).await?;
+        self.complete_ms = saved.get(0);
+        self.retention_ms = saved.get::<_, Option<i64>>(1).unwrap_or(i64::MAX);
+        if self.has_no_rows() {
+            self.complete_ms = self.applier.startup.at_ms;
+        }
+        if !self.note_retention().await? {
+            print_diagnostic(&format!(
+                "warning: failed to read the configs of topic {topic}, so delete.retention.ms \
+                 counts as one day; allow DescribeConfigs"
+            ));
+        }
+        self.save().await
+    }
+
+    /// Whether no record of the topic can be in the table yet.
+    fn has_no_rows(&self) -> bool {
+        self.applier.has_applied_nothing() && self.applier.args.from_group.is_none()
+    }
+
+    async fn save(&self) -> Result<(), Failure> {
+        let sql = "UPDATE fencepost_apply.positions SET complete_ms = $3, retention_ms = $4 \
+            WHERE relation = $1::oid AND topic = $2";
+        let Positions { db, table, topic } = self.positions;
+        db.execute(
+            sql,
+            &[&table.oid, &topic, &self.complete_ms, &self.retention_ms],
+        )
+        .await?;
+        Ok(())
+    }
+
+    /// Lowers `retention_ms` to the topic's. Returns whether its configs were readable.
+    async fn note_retention(&mut self) -> Result<bool, Failure> {
+        let topic = [self.positions.topic.to_owned()];
+        let mut found = configs::by_topic(&mut self.remote.client, &topic).await?;
+        let all = found.pop_first().and_then(|it| it.1.ok());
+        let retention_ms = match &all {
+            Some(all) if !configs::is_compacted(all) => Some(i64::MAX),
+            Some(all) => configs::value(all, "delete.retention.ms").and_then(|it| it.parse().ok()),
+            None => None,
+        };
+        self.retention_ms = (self.retention_ms).min(retention_ms.unwrap_or(DEFAULT_RETENTION_MS));
+        Ok(all.is_some())
+    }
+
+    /// Call it before the records around a gap in this partition are committed.
+    pub(super) async fn check(&mut self, partition_with_gap: Option<i32>) -> Result<(), Failure> {
+        let Some(partition) = partition_with_gap.filter(|_| self.is_enabled) else {
+            return Ok(());
+        };
+        if self.on_loss == OnLoss::Warned || self.has_no_rows() {
+            return Ok(());
+        }
+        self.note_retention().await?;
+        if self.remote.client.now_ms() - self.complete_ms <= self.retention_ms {
+            return Ok(());
+        }
+        let Positions { table, topic, .. } = self.positions;
+        let problem = format!(
+            "{topic}-{partition} was compacted while {} may have been behind for longer than \
+             delete.retention.ms ({}), so it may keep deleted rows",
+            table.name, self.retention_ms
+        );
+        if self.on_loss == OnLoss::Stop {
+            self.save().await?;
+            return Err(Failure::Rejected(format!(
+                "{problem}. Create the table again, or pass --reset and then run `table check`"
+            )));
+        }
+        print_diagnostic(&format!("warning: {problem}; run `table check`"));
+        self.on_loss = OnLoss::Warned;
+        Ok(())
+    }
+
+    /// Call it between transactions, also while the topic is idle.
+    pub(super) async fn note_progress(&mut self) -> Result<(), Failure> {
+        if !self.is_enabled {
+            return Ok(());
+        }
+        let at_ms = self.remote.client.now_ms();
+        if self.awaited.is_none() && at_ms - self.complete_ms >= SNAPSHOT_INTERVAL_MS {
+            let bounds = bounds(&mut self.remote, self.positions.topic).await?;
+            let ends = offsets(&bounds, |it| it.stable);
+            self.awaited = Some(Snapshot { at_ms, ends });
+        }
+        let applied = &self.applier.applied;
+        let is_reached = |it: &mut Snapshot| has_reached(&applied.borrow(), Some(&it.ends));
+        let Some(reached) = self.awaited.take_if(is_reached) else {
+            return Ok(());
+        };
+        self.on_loss = OnLoss::Stop;
+        if reached.at_ms > self.complete_ms {
+            self.complete_ms = reached.at_ms;
+            self.retention_ms = i64::MAX;
+            self.note_retention().await?;
+            self.save().await?;
+        }
+        Ok(())
+    }
+}
