@@ -172,9 +172,6 @@ fn disk_ratios(results: &Results, runs: &[Vec<(&str, f64)>]) -> String {
     )
 }
 
-/// The page with the measurements that `docs/performance.md` leaves out.
-pub(super) const APPENDIX: &str = "docs/measurements.md";
-
 /// Replaces a table in `docs/performance.md`.
 pub(super) fn write_into_docs(marker: &str, report: &str) -> Result<()> {
     write_into("docs/performance.md", marker, report)

@@ -164,7 +164,7 @@ fn the_mechanisms_page_names_tests_that_exist() {
 #[test]
 fn the_first_pages_stay_short() {
     assert!(page("CONTRIBUTING.md").split_whitespace().count() < 1_000);
-    assert!(page("README.md").split_whitespace().count() <= 1_100);
+    assert!(page("README.md").split_whitespace().count() < 700);
     assert!(page("CHANGELOG.md").split_whitespace().count() <= 1_200);
 }
 
