@@ -80,7 +80,7 @@ impl<'a> Tombstones<'a> {
         let saved = db.query_one(sql, &[&table.oid, &topic]).await?;
         self.complete_ms = saved.get(0);
         self.retention_ms = saved.get::<_, Option<i64>>(1).unwrap_or(i64::MAX);
-        if self.has_no_rows() {
+        if self.is_table_empty().await? {
             self.complete_ms = self.applier.startup.at_ms;
         }
         if !self.note_retention().await? {
@@ -92,9 +92,9 @@ impl<'a> Tombstones<'a> {
         self.save().await
     }
 
-    /// Whether no record of the topic can be in the table yet.
-    fn has_no_rows(&self) -> bool {
-        self.applier.has_applied_nothing() && self.applier.args.from_group.is_none()
+    async fn is_table_empty(&self) -> Result<bool, Failure> {
+        let sql = format!("SELECT FROM {} LIMIT 1", self.positions.table.name);
+        Ok(self.positions.db.execute(&sql, &[]).await? == 0)
     }
 
     async fn save(&self) -> Result<(), Failure> {
@@ -128,11 +128,12 @@ impl<'a> Tombstones<'a> {
         let Some(partition) = partition_with_gap.filter(|_| self.is_enabled) else {
             return Ok(());
         };
-        if self.on_loss == OnLoss::Warned || self.has_no_rows() {
+        if self.on_loss == OnLoss::Warned {
             return Ok(());
         }
         self.note_retention().await?;
-        if self.remote.client.now_ms() - self.complete_ms <= self.retention_ms {
+        let behind_ms = self.remote.client.now_ms() - self.complete_ms;
+        if behind_ms <= self.retention_ms || self.is_table_empty().await? {
             return Ok(());
         }
         let Positions { table, topic, .. } = self.positions;

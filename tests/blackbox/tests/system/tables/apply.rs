@@ -149,9 +149,12 @@ fn a_gap_stops_a_table_that_another_sink_filled_but_not_an_empty_one() {
     compact(&it, r#"2={"id":2}"#, "1");
     let alter = "topic alter orders --set delete.retention.ms=86400000";
     broker.command(alter, "").unwrap();
-    let taken_over = format!("{UPSERT} --from-group sink");
-    it.rejects(&taken_over, &["may keep deleted rows"]);
+    it.sql("INSERT INTO replica (id) VALUES (1)");
+    for flags in ["--from-group sink", ""] {
+        it.rejects(&format!("{UPSERT} {flags}"), &["may keep deleted rows"]);
+    }
 
+    it.sql("DELETE FROM replica");
     compact(&it, r#"2={"id":2}"#, "1");
     it.once(UPSERT);
     assert_eq!(it.sql("SELECT id FROM replica"), "2");
