@@ -222,10 +222,11 @@ async fn configs_that_affect_delivery_must_be_equal() {
     expect_text(0, mirror, &["topic failed is neither selected nor on"]);
     expect(0, verify);
 
-    let without = &crate::kit::Target::start(&[("share.version", "1")]);
+    let mut without = Node::start();
+    without.restart_with(["share.version=1".to_owned()]);
     let promote = format!(
         "mirror --promote --quiet-time 0 --from {from} --to {}",
-        without.address()
+        without.address
     );
     expect_text(
         1,
