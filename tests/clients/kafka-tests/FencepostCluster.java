@@ -75,6 +75,9 @@ final class FencepostCluster implements ClusterInstance {
         settings.put("offsets.topic.enable", String.valueOf(name.matches(USES_OFFSETS_TOPIC)));
         // A busy machine must not cause a failover.
         settings.put("broker.session.timeout.ms", "30000");
+        // A client sends its last heartbeat only once. If the coordinator has just moved, it
+        // stays a member. Kafka would first rebalance after five minutes, long after a test.
+        settings.put("auto.leader.rebalance.enable", "false");
         if (protocol == SecurityProtocol.SSL) {
             var tls = new SslManager();
             tls.createSslConfig().forEach((key, value) -> {
