@@ -288,9 +288,9 @@ impl Applier<'_> {
             conflicts_until: Offsets::new(),
         };
         writer.check_table().await?;
-        let mut tombstones = Tombstones::load(self, positions, remote.fork(), resets).await?;
         print_diagnostic(&format!("applying topic {topic} to {}", table.name));
         self.monitor.set_failing(self.schemas.is_unavailable.get());
+        let mut tombstones = Tombstones::load(self, positions, remote.fork(), resets).await?;
         let write = async {
             loop {
                 tombstones.note_progress().await?;
