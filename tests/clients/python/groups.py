@@ -70,7 +70,9 @@ def kafka_python(bootstrap, topic, group, strategy):
 
     class Listener(ConsumerRebalanceListener):
         def on_partitions_revoked(self, revoked):
-            pass
+            # kafka-python 3.0 keeps its position in a partition that it gets back, even if it has
+            # missed a generation in which another member read on.
+            consumer._subscription.assign_from_subscribed([])
 
         def on_partitions_assigned(self, assigned):
             # kafka-python 3.0 keeps the response to an OffsetFetch that outlasted a poll, and may
