@@ -53,7 +53,11 @@ impl Server {
 
     /// Creates the store without connecting. With `must_exist`, attaching fails if the server holds
     /// no store yet, instead of creating one.
-    #[allow(unused_variables, reason = "it depends on the features")]
+    #[allow(
+        unused_variables,
+        clippy::needless_pass_by_value,
+        reason = "it depends on the features"
+    )]
     pub fn store(&self, env: Env, must_exist: bool) -> Result<RemoteStore, StoreError> {
         match *self {
             #[cfg(feature = "postgres")]
@@ -89,7 +93,11 @@ impl Server {
     }
 
     /// Connects to the volume on this server. Only a process that will write needs the primary.
-    #[allow(unused_variables, reason = "it depends on the features")]
+    #[allow(
+        unused_variables,
+        clippy::unused_async,
+        reason = "it depends on the features"
+    )]
     pub async fn volume(
         &self,
         env: Env,
