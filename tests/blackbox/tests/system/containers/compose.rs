@@ -90,10 +90,10 @@ fn the_stateless_brokers_need_only_the_database() {
     assert_eq!(engine.transact(9192), 5);
 }
 
-fn records_outlive_the_containers(up: &str, port: u16) {
+fn records_outlive_the_containers(up: &str, containers: usize, port: u16) {
     let engine = Engine::start();
     for records in [1, 2] {
-        engine.serve(up, 2);
+        engine.serve(up, containers);
         assert_eq!(engine.transact(port), records);
         engine.run("docker compose --profile '*' down");
     }
@@ -103,20 +103,20 @@ fn records_outlive_the_containers(up: &str, port: u16) {
 #[ignore = "stage containers: needs root and Podman"]
 fn the_postgres_profile_keeps_its_records() {
     let up = quoted("docs/postgres.md", "docker compose up on-postgres");
-    records_outlive_the_containers(up, 9097);
+    records_outlive_the_containers(up, 2, 9097);
 }
 
 #[test]
 #[ignore = "stage containers: needs root and Podman"]
 fn the_archive_profile_keeps_its_records() {
     let up = quoted("docs/archive.md", "docker compose up with-archive");
-    records_outlive_the_containers(up, 9101);
+    records_outlive_the_containers(up, 3, 9101);
 }
 
 #[test]
 #[ignore = "stage containers: needs root and Podman"]
 fn the_s3_profile_keeps_its_records() {
-    records_outlive_the_containers(quoted("docs/s3.md", "docker compose up on-s3"), 9098);
+    records_outlive_the_containers(quoted("docs/s3.md", "docker compose up on-s3"), 2, 9098);
 }
 
 #[test]
