@@ -39,7 +39,7 @@ impl Session {
             let partition = group.partitions.get_mut(&key)?;
             let (_, window) = partition.open.as_mut()?;
             partition.used_ms = now.mono_ms;
-            window.advance(log_start);
+            window.follow_log_start(log_start, &self.rules);
             window.available(from, &self.rules)
         })?;
         (free.start < log.readable_end(self.isolation())).then_some(free.start)

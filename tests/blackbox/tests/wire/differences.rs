@@ -189,6 +189,12 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
          STREAMS_INVALID_TOPOLOGY (130). Kafka accepts it or fails with UNKNOWN_SERVER_ERROR (-1).",
     ),
     (
+        "dead-letters-confirmed",
+        "With a dead-letter topic, a held record can be rejected even after its deletion, and an \
+         acknowledgement of a finished record gets INVALID_RECORD_STATE (121). Below the start \
+         offset, Kafka confirms a rejection but writes no dead letter.",
+    ),
+    (
         "dead-letters-wait",
         "If a dead letter cannot be written, the share group keeps it and tries again, and pauses \
          once too many are pending. Kafka drops it after five attempts.",

@@ -1,9 +1,6 @@
 //! The deliveries and acknowledgements that members have seen.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-use store_adapter::testing::World;
 
 use super::DELIVERY_LIMIT;
 use super::dead_letters::Letters;
@@ -29,20 +26,6 @@ pub(super) struct Held {
     pub(super) offset: i64,
     pub(super) count: i16,
     pub(super) ack: Ack,
-    /// Its lock cannot expire before this time.
-    pub(super) locked_until: Duration,
-}
-
-impl Held {
-    /// Whether a dead letter follows; `None` if the acknowledgement does not finish the record.
-    fn is_due(&self) -> Option<bool> {
-        match self.ack {
-            Ack::Accept => Some(false),
-            Ack::Reject => Some(true),
-            Ack::Release if self.count == DELIVERY_LIMIT => Some(true),
-            _ => None,
-        }
-    }
 }
 
 #[derive(Debug, Default)]
@@ -52,9 +35,6 @@ struct Record {
     finishes: u32,
     /// Confirmed acknowledgements, each with the scheduling step at which the response arrived.
     confirmed: Vec<(u64, Held)>,
-    /// Whether it needs a dead letter, if an acknowledgement has finished it within its lock. As in
-    /// Kafka, a later one succeeds without effect once the record is below the start offset.
-    is_due: Option<bool>,
 }
 
 /// The history of each delivered offset.
@@ -106,24 +86,13 @@ impl ShareLedger {
         }
     }
 
-    /// Records the response to acknowledgements, which has just arrived.
-    pub(super) fn responded(
-        &mut self,
-        tp: TopicPartition,
-        acks: &[Held],
-        code: i16,
-        world: &World,
-    ) {
+    /// Records the response to acknowledgements, which arrived at step `now`.
+    pub(super) fn responded(&mut self, tp: TopicPartition, acks: &[Held], code: i16, now: u64) {
         for held in acks {
             *self.outcomes.entry((held.ack, code)).or_default() += 1;
             let record = self.records.entry((tp, held.offset)).or_default();
             match (code, held.ack) {
-                (0, _) => {
-                    record.confirmed.push((world.steps(), *held));
-                    if world.now() < held.locked_until {
-                        record.is_due = record.is_due.or(held.is_due());
-                    }
-                }
+                (0, _) => record.confirmed.push((now, *held)),
                 // NOT_LEADER_OR_FOLLOWER (6) leaves the outcome unknown.
                 (_, Ack::Accept | Ack::Reject) if code != 6 => record.finishes -= 1,
                 _ => {}
@@ -135,7 +104,16 @@ impl ShareLedger {
     /// that was accepted has none.
     pub(super) fn compare_letters(&self, letters: &Letters) -> Result<(), Failure> {
         for (key, record) in &self.records {
-            match (record.is_due, letters.contains(key)) {
+            let is_due = record
+                .confirmed
+                .iter()
+                .find_map(|(_, held)| match held.ack {
+                    Ack::Accept => Some(false),
+                    Ack::Reject => Some(true),
+                    Ack::Release if held.count == DELIVERY_LIMIT => Some(true),
+                    _ => None,
+                });
+            match (is_due, letters.contains(key)) {
                 (Some(true), false) => {
                     return Err(format!("{key:?} has no dead letter: {record:?}"));
                 }

@@ -2,7 +2,6 @@
 //! locks, and vanishes. Once faults have ended, it accepts everything.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use gateway::wire::segment::Segment;
 use gateway::wire::share::{AckRequest, FetchRequest};
@@ -12,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 
 use super::ledger::{Ack, Held};
-use super::{GROUP, LOCK_DURATION, ShareGroup};
+use super::{GROUP, ShareGroup};
 use crate::raw::ops::topic_name;
 use crate::sim::check::Failure;
 use crate::sim::clients::read_batches;
@@ -219,7 +218,6 @@ impl Session<'_> {
             (topic.topic_id, topic.partitions) = (tp.0, vec![tp.1]);
         }
         let began = world.steps();
-        let locked_until = world.now() + LOCK_DURATION;
         let response = call!(group.client, &self.connection, ShareFetch, 2, request);
         group.succeeded("ShareFetch", response.error_code, &SESSION_LOST)?;
         for topic in &response.responses {
@@ -231,7 +229,7 @@ impl Session<'_> {
                     .is_none()
                 {
                     self.held.remove(&tp);
-                } else if let Err(why) = self.on_records(tp, it, began, locked_until) {
+                } else if let Err(why) = self.on_records(tp, it, began) {
                     let server = self.connection.server;
                     group
                         .client
@@ -268,7 +266,7 @@ impl Session<'_> {
         if !NOT_HELD.contains(&code) {
             group.succeeded("an acknowledgement", code, &UNAVAILABLE);
         }
-        group.ledger.lock().responded(tp, held, code, world);
+        group.ledger.lock().responded(tp, held, code, world.steps());
         held.retain(|it| code == 0 && it.ack == Ack::Renew);
         for it in held {
             it.ack = group.choose_ack(it.offset);
@@ -280,7 +278,6 @@ impl Session<'_> {
         tp: TopicPartition,
         data: &PartitionData,
         began: u64,
-        locked_until: Duration,
     ) -> Result<(), Failure> {
         let (group, client) = (self.group, &self.group.client);
         let mut sent = BTreeSet::new();
@@ -303,12 +300,7 @@ impl Session<'_> {
                 let ack = sent
                     .get(&offset)
                     .map_or(Ack::Gap, |it| group.choose_ack(*it));
-                let held = Held {
-                    offset,
-                    count,
-                    ack,
-                    locked_until,
-                };
+                let held = Held { offset, count, ack };
                 group.ledger.lock().delivered(tp, held, began)?;
                 self.held.entry(tp).or_default().push(held);
             }

@@ -18,7 +18,6 @@ mod ledger;
 mod member;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use gateway::wire::share::OffsetsRequest;
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, IncrementalAlterConfigsRequest};
@@ -47,8 +46,6 @@ pub(crate) const SETTINGS: [(&str, &str); 8] = [
 ];
 /// As in [`SETTINGS`].
 const DELIVERY_LIMIT: i16 = 10;
-/// As in [`SETTINGS`].
-const LOCK_DURATION: Duration = Duration::from_secs(1);
 
 /// What the group's members and its administrator share.
 #[derive(Clone)]

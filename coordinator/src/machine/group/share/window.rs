@@ -288,7 +288,8 @@ impl Window {
             .ok_or(AckError::Invalid)
     }
 
-    /// Applies validated acknowledgements. Those below the start offset are ignored.
+    /// Applies validated acknowledgements. Those below the start offset are ignored, unless the
+    /// group has dead letters: success would then misreport which records get one.
     pub fn acknowledge(
         &mut self,
         member: &str,
@@ -301,7 +302,9 @@ impl Window {
                 return Err(AckError::Invalid);
             }
             let is_allowed = rules.may_renew || !types.contains(&RENEW);
-            if *last >= self.end || !is_allowed || !self.holds(member, *first..last + 1) {
+            let is_late = rules.has_dead_letters && *first < self.start();
+            if *last >= self.end || is_late || !is_allowed || !self.holds(member, *first..last + 1)
+            {
                 return Err(AckError::NotHeld);
             }
         }
@@ -352,6 +355,17 @@ impl Window {
     /// Archives the records that were deleted from the log, unless they await a dead letter.
     pub fn advance(&mut self, log_start: i64) {
         self.archive(0..log_start, |it| it.deliveries > FINISHED);
+    }
+
+    /// Internal: like [`Self::advance`], but a group with dead letters keeps its locks, because
+    /// their members may yet reject the records.
+    #[doc(hidden)]
+    pub fn follow_log_start(&mut self, log_start: i64, rules: &Rules) {
+        if rules.has_dead_letters {
+            self.archive(0..log_start, State::is_available);
+        } else {
+            self.advance(log_start);
+        }
     }
 
     fn start(&self) -> i64 {

@@ -165,6 +165,46 @@ async fn a_copy_has_the_key_and_value_unless_it_is_too_large() {
 }
 
 #[tokio::test]
+async fn a_held_record_that_is_deleted_can_still_be_rejected() {
+    let target = shared();
+    let mut group = Group::new(&target, "overtaken", &[3]).await;
+    group.create_target(1, &[OPT_IN]).await;
+    group.use_target().await;
+    let mut a = group.consumer("a").await;
+    assert_eq!(a.take(3).await, [(0, 2, 1)]);
+    group.produce(&[1]).await;
+    group.produce(&[1]).await;
+    let trim = ops::trim_request(group.name, &[(0, 4)]);
+    assert_eq!(group.code(&trim, 2).await, 0);
+    assert_eq!(a.take(1).await, [(4, 4, 1)]);
+    assert_eq!(a.acks(&[(0, 2, &[ACCEPT, REJECT, RELEASE])]).await, 0);
+    assert_eq!(a.ack(4, 4, REJECT).await, 0);
+    let offsets = differs("dead-letters-confirmed", &[4][..], &[1, 4]).iter();
+    let expected = offsets.map(|it| group.letter("null null", *it, 1, REJECTED));
+    group.await_letters(0, &expected.collect::<Vec<_>>()).await;
+    assert_eq!(a.take(0).await, []);
+    group.await_lag(0).await;
+}
+
+#[tokio::test]
+async fn a_rejection_that_comes_too_late_for_a_dead_letter_fails() {
+    let target = shared();
+    let mut group = Group::new(&target, "belated", &[1]).await;
+    group.create_target(1, &[OPT_IN]).await;
+    group.use_target().await;
+    group.set(LOCK, "1000").await;
+    let mut a = group.consumer("a").await;
+    assert_eq!(a.take(1).await, [(0, 0, 1)]);
+    group.set(LOCK, "30000").await;
+    let mut b = group.consumer("b").await;
+    assert_eq!(b.take(1).await, [(0, 0, 2)]);
+    assert_eq!(b.ack(0, 0, ACCEPT).await, 0);
+    let code = differs("dead-letters-confirmed", 0, 121);
+    assert_eq!(a.ack(0, 0, REJECT).await, code);
+    assert_eq!(group.letters(0).await, [""; 0]);
+}
+
+#[tokio::test]
 async fn a_topic_is_created_only_if_the_broker_allows_it() {
     let target = start(&[("errors.deadletterqueue.auto.create.topics.enable", "true")]);
     let mut group = Group::new(&target, "created", &[1]).await;
