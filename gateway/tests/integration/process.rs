@@ -42,9 +42,29 @@ async fn get(address: &str, path: &str) -> (u16, String) {
     tokio::task::spawn_blocking(call).await.unwrap()
 }
 
+/// Whether this process runs only the calling test. If not, it runs the test in such a process.
+/// A child that another test is spawning keeps all of this process's sockets open until its exec.
+fn is_alone() -> bool {
+    const ALONE: &str = "FENCEPOST_TEST_ALONE";
+    if std::env::var_os(ALONE).is_some() {
+        return true;
+    }
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", std::thread::current().name().unwrap()])
+        .env(ALONE, "1")
+        .output()
+        .unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("ok. 1 passed"), "{report}");
+    false
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(target_os = "linux"), ignore = "binds 127.0.0.77")]
 async fn embedded_broker_serves_and_shuts_down() {
+    if !is_alone() {
+        return;
+    }
     // A separate loopback address keeps other tests from reusing the ports after shutdown.
     let builder = Gateway::builder()
         .ephemeral()
