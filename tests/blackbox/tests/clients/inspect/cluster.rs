@@ -14,7 +14,7 @@ use blackbox::secured::{PASSWORD, Secured, certificates};
 use blackbox::wallclock::eventually;
 use tempfile::TempDir;
 
-use super::{metadata, start_console};
+use super::{await_joined, metadata, start_console};
 
 const USERS: [&str; 4] = ["console", "no-ids", "denied", "no-read"];
 const TOPICS: &str = "orders payments refunds events busy";
@@ -42,11 +42,7 @@ impl Cluster {
         });
         let settings = listeners.each_ref().map(|it| it.settings.clone());
         let brokers = start_cluster(version, &settings).unwrap();
-        eventually("all brokers have joined", || {
-            brokers
-                .iter()
-                .all(|it| metadata(&it.address()).brokers.len() == 3)
-        });
+        await_joined(&brokers);
         let cluster = Self {
             address: brokers[0].address(),
             brokers,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use blackbox::console::Console;
 use blackbox::gatewayproc::binary;
 use blackbox::http::Response;
-use blackbox::oracle::{KAFKA_VERSION, start_cluster};
+use blackbox::oracle::{KAFKA_VERSION, KafkaNode, start_cluster};
 use blackbox::producer::{Producer, VERIFICATION, block_on};
 use blackbox::raw::txn::Dialect;
 use blackbox::raw::{RawClient, ops};
@@ -28,6 +28,13 @@ fn start_console(arguments: &str) -> Console {
 fn metadata(address: &str) -> MetadataResponse {
     let mut client = block_on(RawClient::connect(address)).unwrap();
     block_on(client.call(&MetadataRequest::default().with_topics(None), 12)).unwrap()
+}
+
+/// A broker can open its port before it has registered with the controller.
+fn await_joined(brokers: &[KafkaNode]) {
+    eventually("all brokers have joined", || {
+        (brokers.iter()).all(|it| metadata(&it.address()).brokers.len() == brokers.len())
+    });
 }
 
 /// Objects may have further fields, and null matches an absent one. Arrays may be in any order.

@@ -17,7 +17,7 @@ use blackbox::secured::certificates;
 use blackbox::wallclock::eventually;
 use serde_json::json;
 
-use super::await_finding;
+use super::{await_finding, await_joined};
 use crate::migration::kcat;
 
 const TOPICS: [&str; 5] = ["codecs", "compacted", "orders", "payments", "shipments"];
@@ -45,7 +45,9 @@ fn start(version: &str, brokers: usize) -> Vec<KafkaNode> {
         ("metadata.log.max.record.bytes.between.snapshots", "4096"),
     ];
     let settings = settings.map(|it| (it.0.to_owned(), it.1.to_owned()));
-    start_cluster(version, &vec![settings.to_vec(); brokers]).unwrap()
+    let kafka = start_cluster(version, &vec![settings.to_vec(); brokers]).unwrap();
+    await_joined(&kafka);
+    kafka
 }
 
 fn produce(address: &str, arguments: &str, lines: &str) {
