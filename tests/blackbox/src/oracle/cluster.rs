@@ -3,15 +3,20 @@
 use std::fmt::Write as _;
 
 use anyhow::Result;
+use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 
 use super::install::release_class_path;
 use super::{FIXED_PROPERTIES, KafkaNode, LOG4J2, cluster_id, create, launch, tool};
 use crate::process::{Port, free_port, output};
+use crate::producer::block_on;
+use crate::raw::RawClient;
+use crate::wallclock::eventually;
 
 const JVM: [&str; 3] = ["-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 
 /// Starts a broker for each list of properties, with ids from 1. The first is also the only
-/// controller. `{listeners}` in a value expands to the default listeners.
+/// controller. `{listeners}` in a value expands to the default listeners. Returns when each broker
+/// knows all the others.
 pub fn start_cluster(version: &str, brokers: &[Vec<(String, String)>]) -> Result<Vec<KafkaNode>> {
     let ports = brokers.iter().map(|_| Ok([free_port()?, free_port()?]));
     let ports = ports.collect::<Result<Vec<_>>>()?;
@@ -21,13 +26,27 @@ pub fn start_cluster(version: &str, brokers: &[Vec<(String, String)>]) -> Result
         controller: format!("127.0.0.1:{}", ports[0][1].number()),
         size: brokers.len(),
     };
-    std::thread::scope(|scope| {
+    let nodes: Vec<_> = std::thread::scope(|scope| {
         let nodes = (1..).zip(ports).zip(brokers);
         let starting: Vec<_> = nodes
             .map(|((id, ports), extra)| scope.spawn(move || cluster.start(id, ports, extra)))
             .collect();
-        starting.into_iter().map(|it| it.join().unwrap()).collect()
-    })
+        let started = starting.into_iter().map(|it| it.join().unwrap());
+        started.collect::<Result<_>>()
+    })?;
+    // A broker can open its port before it has registered with the controller.
+    eventually("all brokers have joined", || {
+        (nodes.iter()).all(|it| it.metadata().brokers.len() == nodes.len())
+    });
+    Ok(nodes)
+}
+
+impl KafkaNode {
+    /// Returns the brokers and topics that this broker knows.
+    pub fn metadata(&self) -> MetadataResponse {
+        let mut client = block_on(RawClient::connect(&self.address())).unwrap();
+        block_on(client.call(&MetadataRequest::default().with_topics(None), 12)).unwrap()
+    }
 }
 
 struct Cluster {

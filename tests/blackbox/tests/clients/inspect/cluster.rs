@@ -14,7 +14,7 @@ use blackbox::secured::{PASSWORD, Secured, certificates};
 use blackbox::wallclock::eventually;
 use tempfile::TempDir;
 
-use super::{await_joined, metadata, start_console};
+use super::start_console;
 
 const USERS: [&str; 4] = ["console", "no-ids", "denied", "no-read"];
 const TOPICS: &str = "orders payments refunds events busy";
@@ -42,7 +42,6 @@ impl Cluster {
         });
         let settings = listeners.each_ref().map(|it| it.settings.clone());
         let brokers = start_cluster(version, &settings).unwrap();
-        await_joined(&brokers);
         let cluster = Self {
             address: brokers[0].address(),
             brokers,
@@ -58,7 +57,7 @@ impl Cluster {
         cluster.run("topic create unreplicated -p 3 -r 1");
         // A broker that has the topics also has the ACLs, which precede them in the metadata log.
         eventually("all brokers have the topics", || {
-            (cluster.brokers.iter()).all(|it| metadata(&it.address()).topics.len() == 6)
+            (cluster.brokers.iter()).all(|it| it.metadata().topics.len() == 6)
         });
         cluster
     }

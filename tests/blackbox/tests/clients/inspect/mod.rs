@@ -10,12 +10,12 @@ use std::time::Duration;
 use blackbox::console::Console;
 use blackbox::gatewayproc::binary;
 use blackbox::http::Response;
-use blackbox::oracle::{KAFKA_VERSION, KafkaNode, start_cluster};
+use blackbox::oracle::{KAFKA_VERSION, start_cluster};
 use blackbox::producer::{Producer, VERIFICATION, block_on};
 use blackbox::raw::txn::Dialect;
 use blackbox::raw::{RawClient, ops};
 use blackbox::wallclock::{eventually, poll_until};
-use kafka_protocol::messages::{ListGroupsRequest, MetadataRequest, MetadataResponse};
+use kafka_protocol::messages::ListGroupsRequest;
 use serde_json::{Value, json};
 
 const STUCK: &str = "stuck?min_age_ms=0";
@@ -23,18 +23,6 @@ const ALL_CLEAR: &str = "No stuck consumers.";
 
 fn start_console(arguments: &str) -> Console {
     Console::start(&binary().unwrap(), arguments).unwrap()
-}
-
-fn metadata(address: &str) -> MetadataResponse {
-    let mut client = block_on(RawClient::connect(address)).unwrap();
-    block_on(client.call(&MetadataRequest::default().with_topics(None), 12)).unwrap()
-}
-
-/// A broker can open its port before it has registered with the controller.
-fn await_joined(brokers: &[KafkaNode]) {
-    eventually("all brokers have joined", || {
-        (brokers.iter()).all(|it| metadata(&it.address()).brokers.len() == brokers.len())
-    });
 }
 
 /// Objects may have further fields, and null matches an absent one. Arrays may be in any order.
@@ -133,7 +121,7 @@ fn console_changes_kafka_only_when_actions_are_allowed() {
     for topic in ["slow", "hanging"] {
         block_on(ops::create_topic(client, topic, 1, &[])).unwrap();
     }
-    let topics = metadata(address).topics;
+    let topics = kafka[0].metadata().topics;
     assert_eq!(topics.len(), 2, "{topics:?}");
 
     let mut producer = Producer::slow(address, "slow-1", "slow", Dialect::V2);

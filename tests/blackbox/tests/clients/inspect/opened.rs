@@ -17,7 +17,7 @@ use blackbox::secured::certificates;
 use blackbox::wallclock::eventually;
 use serde_json::json;
 
-use super::{await_finding, await_joined};
+use super::await_finding;
 use crate::migration::kcat;
 
 const TOPICS: [&str; 5] = ["codecs", "compacted", "orders", "payments", "shipments"];
@@ -45,9 +45,7 @@ fn start(version: &str, brokers: usize) -> Vec<KafkaNode> {
         ("metadata.log.max.record.bytes.between.snapshots", "4096"),
     ];
     let settings = settings.map(|it| (it.0.to_owned(), it.1.to_owned()));
-    let kafka = start_cluster(version, &vec![settings.to_vec(); brokers]).unwrap();
-    await_joined(&kafka);
-    kafka
+    start_cluster(version, &vec![settings.to_vec(); brokers]).unwrap()
 }
 
 fn produce(address: &str, arguments: &str, lines: &str) {

@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 use super::{
     ALL_CLEAR, STUCK, abort_by_fencing, abort_by_marker, assert_matches, await_all_clear,
-    await_finding, await_match, await_route, block_on, expect_status, includes, metadata,
+    await_finding, await_match, await_route, block_on, expect_status, includes,
 };
 use crate::console::browse;
 
@@ -457,7 +457,7 @@ fn stopped_brokers_are_reported(kafka: &mut Cluster, console: &Console) {
     await_route(console, STUCK, |it| it["unavailable"].is_array());
     // Kafka then drops the broker from its metadata, and only a leaderless partition remains.
     eventually("broker 3 is fenced", || {
-        metadata(&kafka.address).brokers.len() == 2
+        kafka.brokers[0].metadata().brokers.len() == 2
     });
     assert_no_all_clear(kafka, console, "console", "unreplicated");
     kafka.brokers.clear();

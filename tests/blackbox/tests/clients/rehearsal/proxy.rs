@@ -113,9 +113,6 @@ fn pipelines_stay_exactly_once_and_on_the_proxy_while_a_broker_restarts() {
     let settings = listeners.each_ref().map(|it| it.settings.clone());
     let mut brokers = start_cluster(KAFKA_VERSION, &settings).unwrap();
     let direct = brokers[0].address();
-    eventually("three brokers", || {
-        kcat(&direct, "-L -m 60", "").contains("3 brokers")
-    });
     expect(
         0,
         &format!("topic create in java librdkafka franz-go --timeout 60000 -b {direct}"),
