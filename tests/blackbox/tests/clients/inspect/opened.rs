@@ -220,7 +220,7 @@ fn run_pipeline(address: &str, count: usize) -> Process {
             .spawn()
             .unwrap(),
     );
-    eventually("the pipeline advances", || {
+    eventually(&format!("the pipeline has moved {count} records"), || {
         read(address, "out", "read_committed").lines().count() >= count
     });
     pipe
@@ -229,12 +229,14 @@ fn run_pipeline(address: &str, count: usize) -> Process {
 #[test]
 #[ignore = "stage kafka: needs Apache Kafka"]
 fn a_pipeline_of_a_killed_kafka_resumes_exactly_once_on_its_import() {
-    let mut kafka = start(KAFKA_VERSION, 1).remove(0);
-    let address = &kafka.address();
-    expect(0, &format!("topic create in out -p 1 -b {address}"));
     let input: Vec<_> = (0..3000).map(|it| format!("{it}\n")).collect();
-    produce(address, "in", &input.concat());
     for round in 1..=3 {
+        // A new Kafka each time. After a kill in PrepareCommit, a restarted Kafka 4.4 can complete
+        // the commit without a marker in `__consumer_offsets`, which blocks the group for good.
+        let mut kafka = start(KAFKA_VERSION, 1).remove(0);
+        let address = &kafka.address();
+        expect(0, &format!("topic create in out -p 1 -b {address}"));
+        produce(address, "in", &input.concat());
         let pipe = run_pipeline(address, round * 100);
         kafka.process().kill().unwrap();
         drop(pipe);
@@ -247,7 +249,6 @@ fn a_pipeline_of_a_killed_kafka_resumes_exactly_once_on_its_import() {
         assert!(done < input.len(), "the pipeline had finished");
         let _resumed = run_pipeline(to, input.len());
         assert!(read(to, "out", "read_committed") == input.concat());
-        kafka.restart().unwrap();
     }
 }
 
