@@ -165,11 +165,13 @@ fn equals_kafka(version: &str, brokers: usize) {
     fill(&kafka);
     let running = format!("open {} --port 0", kafka[0].data_dir().display());
     expect_text(1, &running, &["a running broker"]);
-    // Kafka saves log starts once a minute.
-    let starts = kafka[0].data_dir().join("log-start-offset-checkpoint");
-    eventually("the start is saved", || {
-        std::fs::read_to_string(&starts).unwrap().contains("codecs")
-    });
+    // Each broker saves log starts once a minute, and any of them may lead after the restart.
+    for node in &kafka {
+        let starts = node.data_dir().join("log-start-offset-checkpoint");
+        eventually("the start is saved", || {
+            std::fs::read_to_string(&starts).unwrap().contains("codecs")
+        });
+    }
     let copies = tempfile::tempdir().unwrap();
     for node in &mut kafka {
         node.process().kill().unwrap();
