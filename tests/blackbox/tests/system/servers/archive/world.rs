@@ -8,7 +8,7 @@ use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http;
 use blackbox::migration::command;
-use blackbox::process::output;
+use blackbox::process::{Port, free_port, output};
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, ops, txn};
@@ -43,6 +43,7 @@ pub(super) struct World<'a> {
     pub(super) aborted: Records,
     producers: [Producer; 2],
     written: usize,
+    _peer: Port,
 }
 
 /// Repeats a request while a move or a restart makes it fail.
@@ -63,10 +64,8 @@ async fn call<T: Debug>(
 
 impl<'a> World<'a> {
     pub(super) fn new(it: &'a Archived) -> Self {
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let peer = free.local_addr().unwrap();
-        drop(free);
-        let links = [it.setup.server.port(), it.bucket.port(), peer.port()].map(|port| {
+        let peer = free_port().unwrap();
+        let links = [it.setup.server.port(), it.bucket.port(), peer.number()].map(|port| {
             Relay::start(([127, 0, 0, 1], port).into(), std::time::Duration::ZERO).unwrap()
         });
         let options = |id| {
@@ -74,7 +73,7 @@ impl<'a> World<'a> {
             let name = &it.setup.name;
             options.overrides.extend(match id {
                 0 => [
-                    format!("peer.listen={peer}"),
+                    format!("peer.listen=127.0.0.1:{}", peer.number()),
                     format!("peer.advertised=127.0.0.1:{}", links[2].port()),
                 ],
                 _ => [
@@ -104,6 +103,7 @@ impl<'a> World<'a> {
             aborted: Records::new(),
             producers: Default::default(),
             written: 0,
+            _peer: peer,
         }
     }
 
