@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinator::machine::group::offsets::TOMBSTONE_MS;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
@@ -150,7 +151,11 @@ fn describe(broker: &Broker, requested: &RequestedResource) -> Result<Vec<Config
     }
     match config_resource::find(broker, requested.kind, &requested.name)? {
         Resource::Topic(name) if broker.is_offsets_topic(&name) => {
-            let configs = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
+            let configs = [
+                ("cleanup.policy".to_owned(), "compact".to_owned()),
+                ("delete.retention.ms".to_owned(), TOMBSTONE_MS.to_string()),
+            ]
+            .into();
             Ok(TOPIC_KEYS
                 .iter()
                 .map(|key| topic_config(broker, &configs, key))

@@ -105,9 +105,10 @@ impl GroupCell {
 
 impl CellState {
     /// Whether the cell can be dropped without losing state. That includes the recorded outcomes of
-    /// transactions (decisions), which are needed to reject late offset commits.
+    /// transactions (decisions), which are needed to reject late offset commits, and tombstones.
     pub fn is_idle(&self) -> bool {
-        self.is_unused() && !self.offsets.book.has_decisions()
+        let book = &self.offsets.book;
+        self.is_unused() && !book.has_decisions() && !book.has_tombstones()
     }
 
     /// Schedules the removal of a deleted group's file, if the group is idle.

@@ -120,6 +120,7 @@ impl Housekeeper {
             // Transaction outcomes are kept to reject late commits, until the producer ID expires.
             let cutoff_ms = now_ms.saturating_sub(config.producer_id_expiration_ms);
             state.offsets.book.forget_decisions(cutoff_ms);
+            log_deferred(state.offsets.book.expire_tombstones(now_ms).err());
             if state.is_unused() {
                 unused.push(Arc::clone(group));
             }

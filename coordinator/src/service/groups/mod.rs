@@ -306,8 +306,8 @@ impl Groups {
     }
 
     /// Unloads a group without members or offsets, and returns whether it did. If the group still
-    /// records the outcomes of transactions, which it needs to reject late offset commits, it keeps
-    /// its cell and only its membership is reset.
+    /// has tombstones or the outcomes of transactions, it keeps its cell and only its membership is
+    /// reset.
     pub fn unload_if_idle(&self, group: &str) -> bool {
         let idle = |state: &CellState| {
             let idle = state.is_idle();
@@ -352,14 +352,19 @@ impl Groups {
     /// Unloads an idle group that never existed or was deleted, even if no caller is still waiting
     /// for the deletion.
     fn unload_if_missing(&self, group: &str) {
+        let mut keeps_tombstones = false;
         let missing = |state: &CellState| {
             let deleted = state.offsets.book.durable().is_deleted();
+            keeps_tombstones = deleted && state.offsets.book.has_tombstones();
             let missing = state.is_idle() && (state.is_missing() || deleted);
             missing.then_some(()).ok_or(GroupError::NonEmptyGroup)
         };
         let pending_error = GroupError::CoordinatorNotAvailable;
         if self.drop_cell(group, pending_error, missing).is_ok() {
             tracing::debug!(group, "unloaded a deleted or nonexistent group");
+        } else if keeps_tombstones {
+            // Its former generation would keep it listed.
+            self.unload_if_idle(group);
         }
     }
 

@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use super::Groups;
 use super::offsets::is_topic_deleted;
 use crate::machine::group::GroupError;
-use crate::machine::group::offsets::{OffsetLog, OffsetTable};
-use crate::service::metadata::view::{Assignment, ClusterView, Ownership};
+use crate::machine::group::offsets::{CommittedOffset, Key, OffsetLog, OffsetTable};
+use crate::service::metadata::view::{Assignment, ClusterView, Ownership, TopicIndex};
 
 /// Internal: the name of the topic.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -96,6 +96,20 @@ fn base(cluster: &ClusterView) -> i64 {
     version.saturating_mul(POSITIONS_PER_VERSION)
 }
 
+/// A table's offsets in the topics that exist, or else in those that were deleted.
+fn offsets<'a>(
+    table: &'a OffsetTable,
+    topics: &'a TopicIndex,
+    of_deleted: bool,
+) -> impl Iterator<Item = (Key, &'a CommittedOffset)> {
+    let chosen = table.committed().iter().filter(move |(name, _)| {
+        is_topic_deleted(topics, name, table.topic_ids().get(*name).copied()) == of_deleted
+    });
+    chosen.flat_map(|(name, partitions)| {
+        (partitions.iter()).map(|(number, it)| (Some((name.clone(), *number)), it))
+    })
+}
+
 /// Whether an earlier process may have served the slot.
 fn has_predecessor(assignment: &Assignment, owner: Ownership) -> bool {
     let mut brokers = assignment.brokers.iter();
@@ -144,7 +158,9 @@ impl Groups {
             changes: Changes::new(),
         };
         let before = view.inbox.lock().replace(inbox);
-        let changes = if let Some(inbox) = before.filter(|it| it.epoch == epoch) {
+        let before = before.filter(|it| it.epoch == epoch);
+        let is_rebuilt = before.is_none();
+        let changes = if let Some(inbox) = before {
             inbox.changes
         } else {
             // A reader that outlives a restore finds the same version, but a later time.
@@ -158,15 +174,13 @@ impl Groups {
             if was_deleted {
                 log.delete(&group, now.wall_ms);
             }
-            let topics = table.committed().iter().filter(|(name, _)| {
-                !is_topic_deleted(&cluster.topics, name, table.topic_ids().get(*name).copied())
-            });
-            let offsets = topics.flat_map(|(name, partitions)| {
-                partitions
-                    .iter()
-                    .map(|(number, it)| (Some((name.clone(), *number)), it))
-            });
-            log.update(&group, offsets, now.wall_ms);
+            if is_rebuilt {
+                let unpurged = offsets(&table, &cluster.topics, true).map(|it| it.0);
+                // The group's own tombstone comes last.
+                let stored = table.tombstones().keys().rev().cloned();
+                log.repeat(&group, unpurged.chain(stored), now.wall_ms);
+            }
+            log.update(&group, offsets(&table, &cluster.topics, false), now.wall_ms);
         }
         log.keep_end(now.wall_ms);
         // The next owner could repeat further positions.

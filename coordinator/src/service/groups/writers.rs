@@ -169,8 +169,12 @@ impl Writer {
             self.groups.unload_moved_group(&cell);
             return;
         };
-        let work =
-            |state: &mut CellState| (!state.is_unloaded).then(|| state.offsets.next_operation())?;
+        let has_readers = self.groups.consumer_config().has_offsets_topic;
+        let now_ms = self.groups.now().wall_ms;
+        let work = |state: &mut CellState| {
+            state.offsets.book.update_tombstones(now_ms, has_readers);
+            (!state.is_unloaded).then(|| state.offsets.next_operation())?
+        };
         let Some(work) = work(&mut cell.lock()) else {
             return;
         };

@@ -14,16 +14,19 @@ use super::{Extra, Format, FormatError, generation, roster};
 use crate::machine::group::consumer::streams::STREAMS;
 use crate::machine::group::offsets::{
     BYTES_MAX, CommittedOffset, LastDecision, OffsetTable, StagedOffset, StagedTxn, TableParts,
-    TxnNumber,
+    Tombstones, TxnNumber,
 };
 use crate::machine::group::share::ShareGroup;
 
 const SHARE_FIELD: &str = "shareGroup";
+const TOMBSTONES_FIELD: &str = "tombstones";
+/// The key of the group's own tombstone.
+const GROUP_KEY: &str = "group";
 
 /// A map by `topic/partition`. A topic's name may hold no `/`; keys are split from the right.
 type ByKey<T> = BTreeMap<String, T>;
 
-/// A group's file. A deleted group leaves a tombstone with only `group` and `deleted`.
+/// A group's file. A deleted group leaves a tombstone with `group` and `deleted`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupOffsetsFile {
@@ -77,7 +80,8 @@ pub struct GroupOffsetsFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_since_ms: Option<i64>,
     /// The membership, in `generation` (classic) or `consumerGroup` (the KIP-848 roster of
-    /// members) or `streamsGroup`, a share group in `shareGroup`, and unknown fields.
+    /// members) or `streamsGroup`, a share group in `shareGroup`, `tombstones`, and unknown
+    /// fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -146,7 +150,23 @@ impl GroupOffsetsFile {
         self.extra.insert(SHARE_FIELD.to_owned(), value);
     }
 
+    /// `None` if the field is malformed.
+    fn tombstones(&self) -> Option<Tombstones> {
+        let Some(stored) = self.extra.get(TOMBSTONES_FIELD) else {
+            return Some(Tombstones::new());
+        };
+        let mut names = NameInterner::default();
+        let all = stored.as_object()?.iter().map(|(key, at)| {
+            let offset = split(key).map(|(topic, partition)| (names.get(topic), partition));
+            (offset.is_some() || key == GROUP_KEY).then_some((offset, at.as_i64()?))
+        });
+        all.collect()
+    }
+
     fn inconsistency(&self) -> Option<String> {
+        if self.tombstones().is_none() {
+            return Some(format!("{TOMBSTONES_FIELD} is malformed"));
+        }
         if self.extra.contains_key(SHARE_FIELD) && self.share_group().is_none() {
             return Some(format!("{SHARE_FIELD} is malformed"));
         }
@@ -246,6 +266,13 @@ impl GroupOffsetsFile {
             extra: preserved.extra.clone(),
             ..Self::default()
         };
+        if !table.tombstones().is_empty() {
+            let all = table.tombstones().iter().map(|(offset, at)| {
+                let offset = offset.as_ref().map(|it| key(&it.0, it.1));
+                (offset.unwrap_or_else(|| GROUP_KEY.to_owned()), *at)
+            });
+            (file.extra).insert(TOMBSTONES_FIELD.to_owned(), all.collect());
+        }
         if file.deleted {
             return file;
         }
@@ -300,6 +327,7 @@ impl GroupOffsetsFile {
     /// gets `now_ms` (ms since the Unix epoch), so it never expires early.
     pub fn into_table(self, now_ms: i64) -> (OffsetTable, PreservedFields) {
         let share_group = self.share_group();
+        let tombstones = self.tombstones();
         let ids = self.applied_txn.keys();
         let decisions: Vec<(String, LastDecision)> = ids
             .filter_map(|id| Some((id.clone(), self.last_decision(id, now_ms)?)))
@@ -344,6 +372,8 @@ impl GroupOffsetsFile {
             extra: self.extra,
         };
         let mut table = OffsetTable::from(parts);
+        preserved.extra.remove(TOMBSTONES_FIELD);
+        table.set_tombstones(tombstones.unwrap_or_default());
         let stored = preserved.extra.remove(generation::FIELD);
         table.generation = stored
             .as_ref()

@@ -1,8 +1,10 @@
 //! `__consumer_offsets` as a view of the groups' offsets. These tests run on Fencepost only.
 
+use blackbox::fixture;
+use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::raw::route::{self, Role};
 use blackbox::raw::{RawClient, fetch, group, ops};
-use blackbox::wallclock::retry;
+use blackbox::wallclock::{eventually, retry};
 use bytes::Buf as _;
 use kafka_protocol::records::RecordBatchDecoder;
 
@@ -28,9 +30,9 @@ async fn commit(client: &mut RawClient, offsets: &[(i32, i64)]) {
         .unwrap();
 }
 
-async fn fetch_from(target: &Target, position: i64, wait_ms: i32) -> fetch::Fetched {
+async fn fetch_from(address: &str, position: i64, wait_ms: i32) -> fetch::Fetched {
     let fetch = async || {
-        let leader = &mut route::connect(target.address(), Role::Partition(TOPIC, SLOT))
+        let leader = &mut route::connect(address, Role::Partition(TOPIC, SLOT))
             .await
             .unwrap();
         fetch::fetch(leader, TOPIC, &[(SLOT, position)], wait_ms, 1 << 20)
@@ -42,8 +44,8 @@ async fn fetch_from(target: &Target, position: i64, wait_ms: i32) -> fetch::Fetc
 }
 
 /// The new records as `PARTITION=OFFSET`, `PARTITION` for a tombstone, and the name for a group's.
-async fn read(target: &Target, position: &mut i64) -> Vec<String> {
-    let fetched = fetch_from(target, *position, 0).await;
+async fn read(address: &str, position: &mut i64) -> Vec<String> {
+    let fetched = fetch_from(address, *position, 0).await;
     assert_eq!((fetched.error_code, fetched.log_start_offset), (0, 0));
     let batches = RecordBatchDecoder::decode_all(&mut fetched.records.clone()).unwrap();
     let records = batches.into_iter().flat_map(|it| it.records).map(|it| {
@@ -71,14 +73,14 @@ async fn a_reader_sees_commits_and_deletions_through_a_restart() {
     }
     let (target, mut client) = start().await;
     let position = &mut 0;
-    assert_eq!(read(&target, position).await, [""; 0]);
+    assert_eq!(read(target.address(), position).await, [""; 0]);
     commit(&mut client, &[(0, 1), (1, 1)]).await;
     commit(&mut client, &[(0, 2)]).await;
-    assert_eq!(read(&target, position).await, ["0=2", "1=1"]);
-    let waiting = fetch_from(&target, *position, 60_000);
+    assert_eq!(read(target.address(), position).await, ["0=2", "1=1"]);
+    let waiting = fetch_from(target.address(), *position, 60_000);
     let (woken, ()) = tokio::join!(waiting, commit(&mut client, &[(1, 1)]));
     assert_eq!(woken.high_watermark, *position + 1);
-    assert_eq!(read(&target, position).await, ["1=1"]);
+    assert_eq!(read(target.address(), position).await, ["1=1"]);
 
     for (offset, commits, expected) in [(7, false, &[][..]), (8, true, &["0=8"])] {
         let coordinator = &mut route::connect(target.address(), Role::Txn("txn"))
@@ -89,7 +91,7 @@ async fn a_reader_sees_commits_and_deletions_through_a_restart() {
             producer_id = session.0.into(), producer_epoch = session.1, generation_id = -1,
             topics[name = n("t"), partitions[committed_offset = offset]]);
         assert_eq!(codes(&client.call(&stage, 5).await.unwrap()), [0_i16; 0]);
-        assert_eq!(read(&target, position).await, [""; 0]);
+        assert_eq!(read(target.address(), position).await, [""; 0]);
         assert_eq!(
             txn_apis::end(coordinator, "txn", session, commits, 5)
                 .await
@@ -97,25 +99,104 @@ async fn a_reader_sees_commits_and_deletions_through_a_restart() {
             0
         );
         if commits {
-            fetch_from(&target, *position, 60_000).await;
+            fetch_from(target.address(), *position, 60_000).await;
         }
-        assert_eq!(read(&target, position).await, expected);
+        assert_eq!(read(target.address(), position).await, expected);
     }
 
     target.kill_and_restart();
     let mut client = connect(&target, "g").await;
-    assert_eq!(read(&target, position).await, ["0=8", "1=1"]);
+    assert_eq!(read(target.address(), position).await, ["0=8", "1=1"]);
     let delete = request!(DeleteGroupsRequest: groups_names = vec![n("g")]);
     assert_eq!(codes(&client.call(&delete, 2).await.unwrap()), [0_i16; 0]);
     commit(&mut client, &[(1, 3)]).await;
-    assert_eq!(read(&target, position).await, ["0", "g", "1=3"]);
+    assert_eq!(read(target.address(), position).await, ["0", "g", "1=3"]);
     ops::delete_topic(&mut client, "t").await.unwrap();
-    fetch_from(&target, *position, 60_000).await;
-    assert_eq!(read(&target, position).await, ["1"]);
+    fetch_from(target.address(), *position, 60_000).await;
+    assert_eq!(read(target.address(), position).await, ["1"]);
     target.kill_and_restart();
-    assert_eq!(read(&target, position).await, ["__fencepost_placeholder"]);
-    assert_eq!(fetch_from(&target, *position + 5, 0).await.error_code, 0);
-    assert_eq!(fetch_from(&target, i64::MAX, 0).await.error_code, 1);
+    assert_eq!(read(target.address(), position).await, ["1", "0", "g"]);
+    assert_eq!(
+        fetch_from(target.address(), *position + 5, 0)
+            .await
+            .error_code,
+        0
+    );
+    assert_eq!(
+        fetch_from(target.address(), i64::MAX, 0).await.error_code,
+        1
+    );
+}
+
+#[tokio::test]
+async fn a_deletion_that_was_not_read_before_a_crash_is_read_after_it() {
+    if skipped_on_kafka() {
+        return;
+    }
+    let (target, mut client) = start().await;
+    let position = &mut 0;
+    let joined = group::join(&mut client, "g", "", "t", 60_000)
+        .await
+        .unwrap();
+    group::sync(&mut client, "g", &joined, &[]).await.unwrap();
+    group::leave(&mut client, "g", &joined.member_id)
+        .await
+        .unwrap();
+    commit(&mut client, &[(0, 1), (1, 1)]).await;
+    assert_eq!(read(target.address(), position).await, ["0=1", "1=1"]);
+
+    let delete = request!(OffsetDeleteRequest: group_id = n("g"),
+        topics[name = n("t"), partitions[partition_index = 1]]);
+    assert_eq!(codes(&client.call(&delete, 0).await.unwrap()), [0_i16; 0]);
+    target.kill_and_restart();
+    let mut client = connect(&target, "g").await;
+    assert_eq!(read(target.address(), position).await, ["1", "0=1"]);
+
+    let delete = request!(DeleteGroupsRequest: groups_names = vec![n("g")]);
+    assert_eq!(codes(&client.call(&delete, 2).await.unwrap()), [0_i16; 0]);
+    assert_eq!(codes(&client.call(&delete, 2).await.unwrap()), [69]);
+    target.kill_and_restart();
+    let mut client = connect(&target, "g").await;
+    assert_eq!(read(target.address(), position).await, ["1", "0", "g"]);
+    assert_eq!(codes(&client.call(&delete, 2).await.unwrap()), [69]);
+}
+
+#[tokio::test]
+async fn tombstones_format_1_opens_and_expires() {
+    let archive = "tombstones-1/journal.tar.gz";
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let start = |check_interval_ms: u32| {
+        let interval = format!("offsets.retention.check.interval.ms={check_interval_ms}");
+        let options = GatewayOptions {
+            overrides: vec!["offsets.topic.enable=true".to_owned(), interval],
+            ..GatewayOptions::default()
+        };
+        Gateway::start(&data, &options).unwrap()
+    };
+    if fixture::is_updating() {
+        let mut gateway = start(600_000);
+        let reset = "group reset-offsets g --topic t --to-latest --execute";
+        for command in ["topic create t -p 1", reset, "group delete g"] {
+            gateway.command(command, "").unwrap();
+        }
+        gateway.stop().unwrap();
+        fixture::pack(archive, dir.path(), &["data"]).unwrap();
+    }
+    fixture::unpack(archive, dir.path()).unwrap();
+    let position = &mut 0;
+    let mut gateway = start(600_000);
+    assert_eq!(read(&gateway.address(), position).await, ["0", "g"]);
+    gateway.stop().unwrap();
+
+    let file = data.join("__cluster/__consumer_offsets/g.json");
+    assert!(file.exists());
+    let old = r#"{"group":"g","deleted":true,"tombstones":{"group":1,"t/0":1}}"#;
+    std::fs::write(&file, old).unwrap();
+    let gateway = start(10);
+    eventually("the file's removal", || !file.exists());
+    let records = read(&gateway.address(), position).await;
+    assert_eq!(records, ["__fencepost_placeholder"]);
 }
 
 #[tokio::test]
@@ -219,7 +300,7 @@ async fn a_broker_without_the_setting_fails_a_fetch_and_names_it() {
     let client = &mut target.connect().await;
     let fetched = fetch::fetch(client, TOPIC, &[(SLOT, 0)], 0, 1 << 20).await;
     assert_eq!(fetched.unwrap()[0].error_code, 3);
-    blackbox::wallclock::eventually("the warning", || {
+    eventually("the warning", || {
         let log = target.gateway(|it, _| it.log()).unwrap();
         log.contains("offsets.topic.enable=true on every broker")
     });

@@ -4,16 +4,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::CommittedOffset;
+use super::tombstones::is_expired;
+use super::{CommittedOffset, Key};
 
-/// Tombstones are kept for this long, and up to this many.
-const TOMBSTONE_MS: i64 = 3_600_000;
-const TOMBSTONES_MAX: usize = 65_536;
 /// The group whose tombstone marks the end of an otherwise empty log.
 const PLACEHOLDER: &str = "__fencepost_placeholder";
-
-/// A topic and partition. `None` stands for the group itself.
-type Key = Option<(Arc<str>, i32)>;
 
 /// Internal: a record of `__consumer_offsets`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,6 +103,16 @@ impl OffsetLog {
         }
     }
 
+    /// Appends tombstones that a reader of an earlier log may have missed.
+    pub(crate) fn repeat(
+        &mut self,
+        group: &Arc<str>,
+        keys: impl Iterator<Item = Key>,
+        now_ms: i64,
+    ) {
+        keys.for_each(|key| self.append(group, key, None, now_ms));
+    }
+
     fn append(&mut self, group: &Arc<str>, key: Key, value: Option<CommittedOffset>, now_ms: i64) {
         let positions = self.groups.entry(group.clone()).or_default();
         if let Some(replaced) = positions.insert(key.clone(), self.next) {
@@ -128,8 +133,7 @@ impl OffsetLog {
     pub(crate) fn expire(&mut self, now_ms: i64) {
         while let Some(&at) = self.tombstones.front()
             && at + 1 < self.next
-            && (self.tombstones.len() > TOMBSTONES_MAX
-                || (self.records.get(&at)).is_none_or(|it| it.timestamp_ms + TOMBSTONE_MS < now_ms))
+            && (self.records.get(&at)).is_none_or(|it| is_expired(it.timestamp_ms, now_ms))
         {
             self.tombstones.pop_front();
             if let Some(record) = self.records.remove(&at)
@@ -145,6 +149,7 @@ impl OffsetLog {
 
 #[cfg(test)]
 mod tests {
+    use super::super::TOMBSTONE_MS;
     use super::*;
 
     /// A reader that misses changes, but no hour's worth, ends with the groups' offsets.

@@ -14,6 +14,7 @@ mod members;
 mod retention;
 mod size;
 mod table;
+mod tombstones;
 mod txn;
 
 #[cfg(test)]
@@ -33,6 +34,9 @@ pub(crate) use size::text as json_len;
 pub use table::{
     CommittedOffset, LastDecision, NewOffset, OffsetTable, StagedOffset, StagedTxn, TableParts,
 };
+#[doc(hidden)]
+pub use tombstones::TOMBSTONE_MS;
+pub(crate) use tombstones::{Key, Tombstones};
 pub use txn::{DecisionOutcome, NewTxn, StageError, TxnEnd, TxnNumber};
 
 // Former names, kept for compatibility.

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use super::Tombstones;
 use super::table::{NewOffset, OffsetTable, StagedTxn};
 
 /// Maximum size of a table in its file, in bytes.
@@ -64,6 +65,12 @@ pub(super) fn of_topic_id(topic: &str) -> usize {
     text(topic) + 48
 }
 
+/// That of the group itself fits in [`EMPTY`].
+pub(super) fn of_tombstones(tombstones: &Tombstones) -> usize {
+    let offsets = tombstones.keys().flatten();
+    offsets.map(|(topic, _)| text(topic) + 48).sum()
+}
+
 pub(super) fn of_protocol_type(protocol_type: Option<&str>) -> usize {
     protocol_type.map_or(0, text)
 }
@@ -94,6 +101,7 @@ pub(super) fn of_table(table: &OffsetTable) -> usize {
         + committed.sum::<usize>()
         + table.staged.values().map(of_txn).sum::<usize>()
         + table.last_decisions.len() * DECISION
+        + of_tombstones(&table.tombstones)
         + table
             .topic_ids
             .keys()

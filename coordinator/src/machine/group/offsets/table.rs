@@ -10,8 +10,8 @@ use std::sync::Arc;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 use uuid::Uuid;
 
-use super::size;
 use super::txn::TxnNumber;
+use super::{Tombstones, size};
 use crate::machine::group::classic::Generation;
 use crate::machine::group::consumer::Roster;
 use crate::machine::group::share::ShareGroup;
@@ -123,7 +123,8 @@ pub struct OffsetTable {
     /// The whole state of a share group, which has no offsets, and its size.
     pub(crate) share: Option<Arc<ShareGroup>>,
     pub(crate) share_bytes: usize,
-    /// The group was deleted, and all other fields are empty.
+    pub(super) tombstones: Tombstones,
+    /// The group was deleted, and all other fields but `tombstones` are empty.
     pub(super) deleted: bool,
     /// Upper bound of the file's length, bytes.
     pub(super) bytes: usize,
@@ -170,6 +171,7 @@ impl From<TableParts> for OffsetTable {
             roster: None,
             share: None,
             share_bytes: 0,
+            tombstones: Tombstones::new(),
             deleted: parts.deleted,
             bytes: 0,
         };
