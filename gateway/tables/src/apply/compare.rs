@@ -13,17 +13,17 @@ use store_adapter::postgres::Session;
 use tokio_postgres::Row;
 
 use super::columns::{Column, columns};
-use super::log;
 use super::positions::{Positions, applied, lag};
 use super::schemas::Schemas;
 use super::sql::{key_and_hashes, run_hashes_sql};
 use super::upsert::{Invalid, Rules, Stray, runs};
 use super::values::ValueArgs;
 use super::writer::{WriteError, query_run};
+use super::{Applier, log};
 use crate::check::await_backlog;
 use crate::chunk::{Offsets, Record};
 use crate::database::Table;
-use crate::ledger::{Ledger, Origin};
+use crate::ledger::{BUCKETS, Ledger, Origin};
 use crate::reader::{Tail, bounds};
 
 /// How the records are to be read.
@@ -80,10 +80,55 @@ pub(crate) async fn compare(
         Ok(lag(&positions.load().await?.0, &ends))
     })
     .await?;
+    enter(
+        positions,
+        &mut remote,
+        &schemas,
+        columns,
+        reading.values,
+        ledger,
+    )
+    .await
+}
+
+/// The number of rows whose key has no record in the topic.
+pub(super) async fn count_orphans(
+    applier: &Applier<'_>,
+    positions: Positions<'_>,
+) -> Result<u64, Failure> {
+    let args = &applier.args.values;
+    let schemas = &applier.schemas;
+    let mut columns = columns(positions.db, positions.table).await?;
+    args.annotate(&mut columns)?;
+    let mut remote = applier.remote.fork();
+    let mut ledger = Ledger::new()?;
+    enter(positions, &mut remote, schemas, columns, args, &mut ledger).await?;
+    let mut count = 0;
+    for bucket in 0..BUCKETS {
+        ledger.visit(bucket, |lines| {
+            count += u64::from(lines.iter().all(|it| it.origin == Origin::Row));
+        })?;
+        // The session's pings share this task.
+        tokio::task::yield_now().await;
+    }
+    Ok(count)
+}
+
+/// Enters the rows, and then the records.
+async fn enter(
+    positions: Positions<'_>,
+    remote: &mut ClusterClient,
+    schemas: &Schemas,
+    columns: Vec<Column>,
+    args: &ValueArgs,
+    ledger: &mut Ledger,
+) -> Result<(), Failure> {
+    let Positions { db, table, topic } = positions;
     let began = positions.load().await?.0;
     let sql = format!(
-        "SELECT {} FROM {name}",
-        key_and_hashes(&columns, &vec![true; columns.len()])
+        "SELECT {} FROM {}",
+        key_and_hashes(&columns, &vec![true; columns.len()]),
+        table.name
     );
     let mut rows = pin!(db.query_raw(&sql, [0; 0]).await?);
     while let Some(row) = rows.try_next().await? {
@@ -92,13 +137,13 @@ pub(crate) async fn compare(
     let mut converter = Converter {
         db,
         columns,
-        args: reading.values,
+        args,
         stray: None,
         has_rejected: false,
         began,
         ledger,
     };
-    Tail::read_all(&mut remote, topic, async |chunk| {
+    Tail::read_all(remote, topic, async |chunk| {
         let records = chunk.records();
         converter
             .enter(&schemas.look_up(&records).await?, &records)

@@ -23,13 +23,14 @@ const INSTALL: &str = "DO $$ BEGIN
                 relation regclass, topic text, partition integer, topic_id uuid NOT NULL,
                 next_offset bigint NOT NULL, PRIMARY KEY (relation, topic, partition));
         END IF;
-        IF NOT EXISTS (SELECT FROM pg_attribute WHERE attname = 'complete_ms'
+        IF NOT EXISTS (SELECT FROM pg_attribute WHERE attname = 'has_unchecked_gap'
                 AND attrelid = 'fencepost_apply.positions'::regclass) THEN
             BEGIN
                 ALTER TABLE fencepost_apply.positions
                     ADD IF NOT EXISTS last_offset bigint, ADD IF NOT EXISTS last_checksum bigint,
                     ADD IF NOT EXISTS stray_offset bigint, ADD IF NOT EXISTS forms text[],
-                    ADD complete_ms bigint, ADD retention_ms bigint;
+                    ADD IF NOT EXISTS complete_ms bigint, ADD IF NOT EXISTS retention_ms bigint,
+                    ADD has_unchecked_gap boolean;
             EXCEPTION WHEN insufficient_privilege OR lock_not_available THEN NULL;
             END;
         END IF;

@@ -2,17 +2,25 @@
 //!
 //! Compaction keeps a tombstone for `delete.retention.ms` after it has become stable. A gap is
 //! therefore harmless if the table has had all stable records at some time within that period.
+//!
+//! That config may have been lower while nobody was reading it. A gap from such a time is
+//! *unchecked* until the table has caught up, and the topic has proved to have every row's key.
+
+use std::ops::Range;
 
 use gateway_client::configs;
 use gateway_client::remote::ClusterClient;
 use gateway_commands::output::{Failure, print_diagnostic};
 
 use super::Applier;
-use super::positions::Positions;
+use super::compare::count_orphans;
+use super::positions::{Positions, applied};
 use crate::chunk::{Offsets, has_reached};
 use crate::reader::{bounds, offsets};
 
 const SNAPSHOT_INTERVAL_MS: i64 = 10_000;
+/// A longer pause between two reads of the topic's configs counts as an outage.
+const PAUSE_MAX_MS: i64 = 3 * SNAPSHOT_INTERVAL_MS;
 /// Kafka's default, for a topic whose configs the client may not read.
 const DEFAULT_RETENTION_MS: i64 = 86_400_000;
 
@@ -41,6 +49,9 @@ pub(super) struct Tombstones<'a> {
     complete_ms: i64,
     /// The lowest `delete.retention.ms` seen since then. Raising it brings no tombstone back.
     retention_ms: i64,
+    /// When the configs have been read without an outage.
+    watched_ms: Range<i64>,
+    has_unchecked_gap: bool,
     awaited: Option<Snapshot>,
     on_loss: OnLoss,
 }
@@ -56,9 +67,11 @@ impl<'a> Tombstones<'a> {
             applier,
             positions,
             remote,
-            is_enabled: applier.args.upsert && positions.have_column("complete_ms").await?,
+            is_enabled: applier.args.upsert && positions.have_column("has_unchecked_gap").await?,
             complete_ms: 0,
             retention_ms: i64::MAX,
+            watched_ms: applier.startup.at_ms..applier.startup.at_ms,
+            has_unchecked_gap: false,
             awaited: Some(applier.startup.clone()),
             on_loss: if resets { OnLoss::Warn } else { OnLoss::Stop },
         };
@@ -74,12 +87,14 @@ impl<'a> Tombstones<'a> {
     }
 
     async fn resume(&mut self) -> Result<(), Failure> {
-        let sql = "SELECT coalesce(max(complete_ms), 0), min(retention_ms) \
+        let sql = "SELECT coalesce(max(complete_ms), 0), min(retention_ms), \
+                coalesce(bool_or(has_unchecked_gap), false) \
             FROM fencepost_apply.positions WHERE relation = $1::oid AND topic = $2";
         let Positions { db, table, topic } = self.positions;
         let saved = db.query_one(sql, &[&table.oid, &topic]).await?;
         self.complete_ms = saved.get(0);
         self.retention_ms = saved.get::<_, Option<i64>>(1).unwrap_or(i64::MAX);
+        self.has_unchecked_gap = saved.get(2);
         if self.is_table_empty().await? {
             self.complete_ms = self.applier.startup.at_ms;
         }
@@ -98,12 +113,19 @@ impl<'a> Tombstones<'a> {
     }
 
     async fn save(&self) -> Result<(), Failure> {
-        let sql = "UPDATE fencepost_apply.positions SET complete_ms = $3, retention_ms = $4 \
+        let sql = "UPDATE fencepost_apply.positions \
+            SET complete_ms = $3, retention_ms = $4, has_unchecked_gap = $5 \
             WHERE relation = $1::oid AND topic = $2";
         let Positions { db, table, topic } = self.positions;
         db.execute(
             sql,
-            &[&table.oid, &topic, &self.complete_ms, &self.retention_ms],
+            &[
+                &table.oid,
+                &topic,
+                &self.complete_ms,
+                &self.retention_ms,
+                &self.has_unchecked_gap,
+            ],
         )
         .await?;
         Ok(())
@@ -120,6 +142,11 @@ impl<'a> Tombstones<'a> {
             None => None,
         };
         self.retention_ms = (self.retention_ms).min(retention_ms.unwrap_or(DEFAULT_RETENTION_MS));
+        let now_ms = self.remote.client.now_ms();
+        if now_ms - self.watched_ms.end > PAUSE_MAX_MS {
+            self.watched_ms.start = now_ms;
+        }
+        self.watched_ms.end = now_ms;
         Ok(all.is_some())
     }
 
@@ -133,7 +160,14 @@ impl<'a> Tombstones<'a> {
         }
         self.note_retention().await?;
         let behind_ms = self.remote.client.now_ms() - self.complete_ms;
-        if behind_ms <= self.retention_ms || self.is_table_empty().await? {
+        if behind_ms <= self.retention_ms {
+            if self.complete_ms < self.watched_ms.start {
+                self.has_unchecked_gap = true;
+                self.save().await?;
+            }
+            return Ok(());
+        }
+        if self.is_table_empty().await? {
             return Ok(());
         }
         let Positions { table, topic, .. } = self.positions;
@@ -142,15 +176,48 @@ impl<'a> Tombstones<'a> {
              delete.retention.ms ({}), so it may keep deleted rows",
             table.name, self.retention_ms
         );
-        if self.on_loss == OnLoss::Stop {
-            self.save().await?;
-            return Err(Failure::Rejected(format!(
-                "{problem}. Create the table again, or pass --reset and then run `table check`"
-            )));
-        }
-        print_diagnostic(&format!("warning: {problem}; run `table check`"));
+        self.save().await?;
+        report(&problem, self.on_loss == OnLoss::Stop)?;
         self.on_loss = OnLoss::Warned;
         Ok(())
+    }
+
+    /// A lost tombstone leaves a row whose key the topic lacks.
+    async fn check_keys(&mut self) -> Result<(), Failure> {
+        let Positions { table, topic, .. } = self.positions;
+        let problem = format!("{topic} was compacted during an outage");
+        let name = &table.name;
+        if self.on_loss != OnLoss::Stop {
+            return report(
+                &format!("{problem}, so {name} may keep deleted rows"),
+                false,
+            );
+        }
+        print_diagnostic(&format!(
+            "{problem}; comparing its keys with those of {name}"
+        ));
+        let count = Box::pin(count_orphans(self.applier, self.positions)).await?;
+        if count == 0 {
+            return Ok(());
+        }
+        let rows = if count == 1 { "row" } else { "rows" };
+        let problem = format!(
+            "{problem}, and lacks the keys of {count} {rows}, so {name} may keep deleted rows"
+        );
+        report(&problem, !self.expects_orphans().await?)
+    }
+
+    /// Whether rows can lack a record although no tombstone was lost: if they come from another
+    /// topic, if keys are not primary keys, or if retention has removed records.
+    async fn expects_orphans(&mut self) -> Result<bool, Failure> {
+        let Positions { db, table, topic } = self.positions;
+        let sources = applied(db).await?;
+        let bounds = bounds(&mut self.remote, topic).await?;
+        Ok(sources
+            .iter()
+            .any(|it| it.0.oid == table.oid && it.1 != topic)
+            || self.positions.stray().await?.is_some()
+            || bounds.iter().any(|it| it.1.start > 0))
     }
 
     /// Call it between transactions, also while the topic is idle.
@@ -159,6 +226,9 @@ impl<'a> Tombstones<'a> {
             return Ok(());
         }
         let at_ms = self.remote.client.now_ms();
+        if at_ms - self.watched_ms.end >= SNAPSHOT_INTERVAL_MS {
+            self.note_retention().await?;
+        }
         if self.awaited.is_none() && at_ms - self.complete_ms >= SNAPSHOT_INTERVAL_MS {
             let bounds = bounds(&mut self.remote, self.positions.topic).await?;
             let ends = offsets(&bounds, |it| it.stable);
@@ -169,6 +239,11 @@ impl<'a> Tombstones<'a> {
         let Some(reached) = self.awaited.take_if(is_reached) else {
             return Ok(());
         };
+        if self.has_unchecked_gap {
+            self.check_keys().await?;
+            self.has_unchecked_gap = false;
+            self.save().await?;
+        }
         self.on_loss = OnLoss::Stop;
         if reached.at_ms > self.complete_ms {
             self.complete_ms = reached.at_ms;
@@ -178,4 +253,14 @@ impl<'a> Tombstones<'a> {
         }
         Ok(())
     }
+}
+
+fn report(problem: &str, stops: bool) -> Result<(), Failure> {
+    if stops {
+        return Err(Failure::Rejected(format!(
+            "{problem}. Create the table again, or pass --reset and then run `table check`"
+        )));
+    }
+    print_diagnostic(&format!("warning: {problem}; run `table check`"));
+    Ok(())
 }

@@ -137,6 +137,76 @@ fn apply_format_5_stops_where_compaction_may_have_removed_a_tombstone() {
     });
 }
 
+/// As `compact`, but the topic then has the default `delete.retention.ms` again.
+fn compact_unseen(it: &Shop, filler: &str, key: &str) {
+    compact(it, filler, key);
+    let alter = "topic alter orders --set delete.retention.ms=86400000";
+    expect(0, &format!("{alter} -b {}", it.bootstrap));
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn apply_format_6_compares_the_keys_after_a_gap_from_an_outage() {
+    continue_fixture(6, r#"1={"id":1} 4={"id":4}"#, "", "1=", |it| {
+        it.sql(
+            "UPDATE fencepost_apply.positions SET complete_ms = 1000 * extract(epoch FROM now())",
+        );
+        compact_unseen(it, r#"2={"id":2}"#, "1");
+        for _ in 0..2 {
+            it.rejects(UPSERT, &["the keys of 1 row", "--reset"]);
+        }
+        it.sql("DELETE FROM replica WHERE id = 1");
+        it.spawn(&format!("{UPSERT} --once"))
+            .exits(0, &["comparing"]);
+        it.spawn("check --table replica")
+            .exits(0, &["equal rows: 2"]);
+    });
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn rows_without_a_record_only_warn_after_a_reset_or_retention() {
+    let (it, broker) = start();
+    broker.command("topic create orders -p 1", "").unwrap();
+    it.send("orders", "1={} 2={} 3={}");
+    it.once(UPSERT);
+    it.send("orders", "2=");
+    compact_unseen(&it, "4={}", "2");
+    it.rejects(UPSERT, &["may keep deleted rows"]);
+    it.spawn(&format!("{UPSERT} --once --reset"))
+        .exits(0, &["warning", "table check"]);
+    it.once(UPSERT);
+
+    it.send("orders", "3=");
+    compact_unseen(&it, "4={}", "3");
+    let policy = "topic alter orders --set cleanup.policy=delete";
+    for command in [policy, "topic delete-records orders -p 0 --before 1"] {
+        broker.command(command, "").unwrap();
+    }
+    it.spawn(&format!("{UPSERT} --once"))
+        .exits(0, &["warning", "the keys of 3 rows"]);
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn a_conflict_with_a_deleted_row_is_no_dead_letter() {
+    let (it, broker) = start();
+    broker.command("topic create orders -p 1", "").unwrap();
+    it.sql("ALTER TABLE replica ADD place int UNIQUE");
+    it.send("orders", r#"1={"place":1}"#);
+    it.once(UPSERT);
+    // The gap must lie beyond the fetch that has the conflict.
+    let large = (3..20).map(|id| format!(r#"{id}={{"v":"{}"}}"#, "v".repeat(500_000)));
+    let large = large.collect::<Vec<_>>().join(" ");
+    it.send("orders", &format!(r#"2={{"place":1}} {large} 1="#));
+    compact(&it, "20={}", "1");
+    it.rejects(
+        &format!("{UPSERT} --dead-letter dead"),
+        &["may keep deleted rows"],
+    );
+    assert_eq!(it.sql("SELECT count(*) FROM dead"), "0");
+}
+
 #[test]
 #[ignore = "stage tables: needs PostgreSQL"]
 fn a_gap_stops_a_table_that_another_sink_filled_but_not_an_empty_one() {
@@ -146,9 +216,7 @@ fn a_gap_stops_a_table_that_another_sink_filled_but_not_an_empty_one() {
     let reset = "group reset-offsets sink --topic orders --to-latest --execute";
     broker.command(reset, "").unwrap();
     it.send("orders", "1=");
-    compact(&it, r#"2={"id":2}"#, "1");
-    let alter = "topic alter orders --set delete.retention.ms=86400000";
-    broker.command(alter, "").unwrap();
+    compact_unseen(&it, r#"2={"id":2}"#, "1");
     it.sql("INSERT INTO replica (id) VALUES (1)");
     for flags in ["--from-group sink", ""] {
         it.rejects(&format!("{UPSERT} {flags}"), &["may keep deleted rows"]);

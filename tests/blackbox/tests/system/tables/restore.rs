@@ -80,7 +80,8 @@ fn a_role_that_cannot_upgrade_the_positions_continues_with_a_warning() {
     it.once(UPSERT);
     it.sql(
         "ALTER TABLE fencepost_apply.positions DROP last_offset, DROP last_checksum,
-             DROP stray_offset, DROP forms, DROP complete_ms, DROP retention_ms;
+             DROP stray_offset, DROP forms, DROP complete_ms, DROP retention_ms,
+             DROP has_unchecked_gap;
          GRANT USAGE ON SCHEMA fencepost_apply TO app;
          GRANT ALL ON fencepost_apply.positions, replica TO app",
     );
