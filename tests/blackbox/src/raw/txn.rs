@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
-    ProduceRequest, ProducerId, TransactionalId,
+    ProduceRequest, ProduceResponse, ProducerId, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -91,6 +91,18 @@ pub fn add_request(
 /// A Produce request of one transactional batch.
 pub fn produce_request(id: &str, topic: &str, partition: i32, batch: Bytes) -> ProduceRequest {
     ops::produce_request(topic, partition, batch).with_transactional_id(Some(id_of(id)))
+}
+
+/// Sends a Produce v12 for one partition. Like a client, it repeats the request while the leader
+/// times out on the coordinator, for which a slow disk is enough.
+pub async fn produce(client: &mut RawClient, request: &ProduceRequest) -> Result<()> {
+    let code = |it: &ProduceResponse| it.responses[0].partition_responses[0].error_code;
+    let is_final = |it: &ProduceResponse| !matches!(code(it), 19 | CONCURRENT);
+    let version = Dialect::V2.produce_version();
+    check(
+        code(&client.call_until(request, version, is_final).await),
+        "Produce",
+    )
 }
 
 /// An EndTxn, for either dialect.

@@ -370,20 +370,10 @@ async fn abort_one(address: &str, topic: &str) {
         timestamp_ms: now_ms(),
         records: vec![Record::value("never seen")],
     };
-    let batch = batch.build();
+    let request = txn::produce_request(&ids[0], topic, 0, batch.build());
+    txn::produce(&mut client, &request).await.unwrap();
     let mut ticker = tokio::time::interval(std::time::Duration::from_millis(50));
     // A coordinator with a slow disk returns retriable errors.
-    loop {
-        let request = txn::produce_request(&ids[0], topic, 0, batch.clone());
-        let version = Dialect::V2.produce_version();
-        let response = client.call(&request, version).await.unwrap();
-        match response.responses[0].partition_responses[0].error_code {
-            0 => break,
-            19 | txn::CONCURRENT => {}
-            code => ops::check(code, "Produce").unwrap(),
-        }
-        ticker.tick().await;
-    }
     loop {
         let request = txn::end_request(&ids[0], session, false);
         let response = client.call(&request, Dialect::V2.end_version()).await;

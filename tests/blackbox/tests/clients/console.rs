@@ -11,7 +11,7 @@ use blackbox::http;
 use blackbox::process::{Process, cache_dir, free_port, repository};
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::route::{self, Role};
-use blackbox::raw::{RawClient, group, ops, txn};
+use blackbox::raw::{RawClient, group, txn};
 use blackbox::wallclock::eventually;
 use serde_json::Value;
 
@@ -74,12 +74,7 @@ async fn open_blocking_transaction(broker: &Gateway) {
             .await
             .unwrap();
         let request = txn::produce_request(id, "t", partition, batch.build());
-        let response = leader.call(&request, 12).await.unwrap();
-        ops::check(
-            response.responses[0].partition_responses[0].error_code,
-            "Produce",
-        )
-        .unwrap();
+        txn::produce(&mut leader, &request).await.unwrap();
         broker.command(&produce, "after\nafter\n").unwrap();
     }
 }

@@ -38,11 +38,8 @@ async fn begin(client: &mut RawClient, id: &str) -> (i64, i16) {
         attributes: txn::TRANSACTIONAL,
         ..blackbox::migration::spec(&format!("k={id}"))
     };
-    let response = client
-        .call(&txn::produce_request(id, "txns", 0, batch.build()), 12)
-        .await
-        .unwrap();
-    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    let request = txn::produce_request(id, "txns", 0, batch.build());
+    txn::produce(client, &request).await.unwrap();
     session
 }
 

@@ -59,8 +59,7 @@ async fn leave_open(broker: &Gateway) -> i64 {
         ..blackbox::migration::spec("k=open")
     };
     let request = txn::produce_request(&ids[0], "t", 0, batch.build());
-    let response = client.call(&request, 12).await.unwrap();
-    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    txn::produce(&mut client, &request).await.unwrap();
     id
 }
 

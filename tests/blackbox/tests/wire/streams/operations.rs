@@ -10,7 +10,7 @@ use blackbox::wallclock::{eventually, wait_briefly};
 
 use super::{Group, Member, SETTINGS, member, shared, statuses};
 use crate::groups::connect;
-use crate::kit::{P, Target, codes, skipped_on_kafka};
+use crate::kit::{P, Target, skipped_on_kafka};
 use crate::security::{CREATE, DESCRIBE, GROUP, READ, TOPIC, allow, start};
 use crate::share::releases::{old_and_new, open_fixture};
 use crate::txn_apis;
@@ -110,7 +110,7 @@ async fn commands_and_the_console_show_members_and_tasks() {
     spec.attributes = txn::TRANSACTIONAL;
     spec.records[0].key = Some("key".into());
     let request = txn::produce_request(id, changelog, 1, spec.build());
-    assert_eq!(codes(&client.call(&request, 12).await.unwrap()), [0]);
+    txn::produce(client, &request).await.unwrap();
     let flags = format!("-b {} --poll-interval-ms 100", target.address());
     let console = Console::start(&binary().unwrap(), &flags).unwrap();
     for site in [
