@@ -2,7 +2,7 @@
 //! older one is, its logs are offline until it is restored.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use bytes::Bytes;
 use store_adapter::journal::MemoryIndex;
@@ -12,7 +12,7 @@ use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, Ste
 use store_adapter::volume::{Volume, VolumePath};
 
 use crate::support::{
-    EPOCH, add_log, files, io, log, open, read_all, store_on, submit, submit_sized,
+    EPOCH, add_log, files, io, log, open, read_all, store_on, submit, submit_sized, volume_from,
 };
 
 fn empty_index() -> Arc<MemoryIndex> {
@@ -186,5 +186,74 @@ async fn restoring_a_file_restores_no_failed_commit() {
         write(&volume, &path, bytes).await;
         open(&store, 3).await.unwrap();
         assert!(read_all(&store, 0).await.unwrap() == sent, "{name}");
+    }
+}
+
+/// Deletes a file after a number of steps.
+#[derive(Debug)]
+struct RemoveAt {
+    volume: MemoryVolume,
+    path: VolumePath,
+    left: AtomicI64,
+}
+
+impl StepHook for RemoveAt {
+    fn before(&self, _: &Step) -> BoxFuture<'static, StepOutcome> {
+        let is_due = self.left.fetch_sub(1, Ordering::SeqCst) == 0;
+        let volume = self.volume.clone();
+        let path = self.path.clone();
+        Box::pin(async move {
+            if is_due {
+                // The new owner may have deleted it.
+                drop(volume.remove(&path).await);
+            }
+            StepOutcome::Proceed
+        })
+    }
+}
+
+/// A previous owner has started a file, in a roll or in its own recovery. It fails to record the
+/// file in `newest.json`, and deletes it at some step of the next owner's recovery.
+#[tokio::test(flavor = "multi_thread")]
+async fn file_abandoned_during_recovery_loses_nothing() {
+    for rolls in [false, true] {
+        let volume = MemoryVolume::new();
+        let first = store_on(&volume, &empty_index());
+        open(&first, 1).await.unwrap();
+        add_log(&first, 0).await;
+        submit(&first, 0, 0, 1).await.unwrap();
+        let is_record = |it: &(VolumePath, _)| it.0.file_name() == "newest.json";
+        let recorded = files(&volume).await.into_iter().find(is_record);
+        let end = if rolls {
+            submit_sized(&first, 0, 1, 1, 300_000).await.unwrap();
+            first.close().await.unwrap();
+            2
+        } else {
+            open(&store_on(&volume, &empty_index()), 2).await.unwrap();
+            1
+        };
+        let (path, _) = newest(&volume).await;
+        let mut left = files(&volume).await;
+        left.retain(|it| !is_record(it));
+        left.extend(recorded);
+        for steps in 0.. {
+            let volume = volume_from(&left).await;
+            let hook = Arc::new(RemoveAt {
+                volume: volume.clone(),
+                path: path.clone(),
+                left: steps.into(),
+            });
+            let store = store_on(&volume.mount(hook.clone(), None), &empty_index());
+            open(&store, 3).await.unwrap();
+            let is_removed = hook.left.load(Ordering::SeqCst) < 0;
+            let next = store_on(&volume, &empty_index());
+            let found = read_all(&store, 0).await.map(|it| it.len());
+            assert_eq!(found, Ok(end), "rolls {rolls}, step {steps}");
+            assert_eq!(open(&next, 4).await.unwrap().damaged, []);
+            assert_eq!(read_all(&next, 0).await.unwrap().len(), end);
+            if !is_removed {
+                break;
+            }
+        }
     }
 }

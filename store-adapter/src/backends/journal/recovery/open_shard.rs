@@ -121,12 +121,18 @@ pub(crate) async fn open(request: &OpenRequest<'_>) -> Result<RecoveredShard, St
     };
     let area = Area::Shard(request.shard);
     let claim = request.owned_files.take_over(area, owner).await;
-    let claim = claim.map_err(|error| owned_error(&error))?;
+    let claim = Arc::new(claim.map_err(|error| owned_error(&error))?);
     let dir = journal_dir(request.shard);
     let created = volume.create_dir_all(&dir).await;
     created.map_err(|error| volume_error(&error))?;
     let (id, file) = create_active(volume, request.shard, request.owner).await?;
-    match recover(request, claim, id, &file).await {
+    let outcome = loop {
+        if let Some(outcome) = recover(request, &claim, id, &file).await.transpose() {
+            break outcome;
+        }
+        request.files.remove_shard(request.shard);
+    };
+    match outcome {
         Ok(recovered) => {
             // Keep the file even if this step fails: `newest.json` may already name it.
             let recorded = newest_file::record(&recovered.claim, id).await;
@@ -202,24 +208,26 @@ async fn create_active(
     ))
 }
 
+/// Returns `None` if it must start again, because the file where replay starts has been deleted. A
+/// previous owner deletes a new file that it fails to finish or to record in `newest.json`.
 async fn recover(
     request: &OpenRequest<'_>,
-    claim: Claim,
+    claim: &Arc<Claim>,
     new_id: FileId,
     file: &Arc<dyn VolumeFile>,
-) -> Result<RecoveredShard, StoreError> {
+) -> Result<Option<RecoveredShard>, StoreError> {
     let (volume, local_index) = (request.files.volume(), request.files.local_index());
     let ids = list(volume, request.shard).await?;
     if ids.iter().any(|id| id.epoch > new_id.epoch) {
         return Err(StoreError::Fenced);
     }
     let ids: Vec<FileId> = ids.into_iter().filter(|id| *id != new_id).collect();
-    let seals = read_seals(&claim, request.shard).await?;
+    let seals = read_seals(claim, request.shard).await?;
     let sources = open_sources(volume, &ids, &seals, request.committed_lens).await?;
     // Replay starts at the newest file with a usable checkpoint of the catalogue.
     let base = base_file::find(&sources, load_hint(request)).await?;
     // Fail if the file that `newest.json` names as the journal's last is lost.
-    let newest = newest_file::reject_missing(&claim, request.shard, &sources, base.file).await?;
+    let newest = newest_file::reject_missing(claim, request.shard, &sources, base.file).await?;
     // A file rewritten to reclaim space lacks trims and deletions, so it cannot be replayed.
     base_file::reject_rewritten(&sources, &base, newest)?;
     let mut replay = Replay::new();
@@ -245,18 +253,22 @@ async fn recover(
                 scan.register(request.files, &mut indexes);
                 scans.push(scan);
             }
-            Err(_) if source.has_vanished().await => {}
+            Err(_) if source.has_vanished().await => {
+                if base.file == Some(source.id) {
+                    return Ok(None);
+                }
+            }
             Err(error) => return Err(error),
         }
     }
     make_durable(volume, request.shard, &scans).await?;
     let mut catalogue = replay.finish();
     let (files, shard) = (request.files, request.shard);
-    let moved = Compacted::read(&claim, shard).await?;
+    let moved = Compacted::read(claim, shard).await?;
     let refs = index_logs(files, shard, &moved, &mut catalogue, &scans, &mut indexes);
     let new_seals = seals::compute(&seals, new_id, (&sources, &scans), &catalogue);
     if new_seals != seals {
-        write_seals(&claim, request.shard, &new_seals).await?;
+        write_seals(claim, request.shard, &new_seals).await?;
     }
     let active = init_active(request, new_id, file, &catalogue, &scans).await?;
     claim.check().await.map_err(|error| owned_error(&error))?;
@@ -271,8 +283,8 @@ async fn recover(
         }
     }
     request.files.add_handle(new_id, Arc::clone(file));
-    Ok(RecoveredShard {
-        claim: Arc::new(claim),
+    Ok(Some(RecoveredShard {
+        claim: Arc::clone(claim),
         catalogue,
         indexes,
         active,
@@ -280,7 +292,7 @@ async fn recover(
         unused_files,
         footerless,
         info,
-    })
+    }))
 }
 
 /// Marks the corrupt files, and summarizes the corrupt logs and dropped tail bytes.

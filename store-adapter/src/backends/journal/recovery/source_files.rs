@@ -50,7 +50,7 @@ pub(crate) struct SourceFile {
 }
 
 /// Opens the sorted `ids`, reads their headers and collects their known lengths. Skips files that
-/// are deleted meanwhile, because only obsolete files are ever deleted.
+/// are deleted meanwhile, because only obsolete and abandoned files are ever deleted.
 pub(crate) async fn open_sources(
     volume: &Arc<dyn Volume>,
     ids: &[FileId],
@@ -163,7 +163,7 @@ impl SourceFile {
             || (self.id.is_compacted() && !has_flaw(Flaw::CompactedFileDropped))
     }
 
-    /// Whether the file is gone. The previous process may still be deleting obsolete files.
+    /// Whether the file is gone. A previous owner may still delete obsolete and abandoned files.
     pub(crate) async fn has_vanished(&self) -> bool {
         let opened = self.volume.open(&path(self.id)).await;
         opened.is_err_and(|error| error.is_not_found())
