@@ -3,10 +3,8 @@
 //! Compaction keeps a tombstone for `delete.retention.ms` after it has become stable. A gap is
 //! therefore harmless if the table has had all stable records at some time within that period.
 //!
-//! That config may have been lower while nobody was reading it. A gap from such a time is
-//! *unchecked* until the table has caught up, and the topic has proved to have every row's key.
-
-use std::ops::Range;
+//! That config may have been lower between two reads of it, so such a gap stays *unchecked* until
+//! the table has caught up, and the topic has proved to have every row's key.
 
 use gateway_client::configs;
 use gateway_client::remote::ClusterClient;
@@ -19,8 +17,6 @@ use crate::chunk::{Offsets, has_reached};
 use crate::reader::{bounds, offsets};
 
 const SNAPSHOT_INTERVAL_MS: i64 = 10_000;
-/// A longer pause between two reads of the topic's configs counts as an outage.
-const PAUSE_MAX_MS: i64 = 3 * SNAPSHOT_INTERVAL_MS;
 /// Kafka's default, for a topic whose configs the client may not read.
 const DEFAULT_RETENTION_MS: i64 = 86_400_000;
 
@@ -49,8 +45,6 @@ pub(super) struct Tombstones<'a> {
     complete_ms: i64,
     /// The lowest `delete.retention.ms` seen since then. Raising it brings no tombstone back.
     retention_ms: i64,
-    /// When the configs have been read without an outage.
-    watched_ms: Range<i64>,
     has_unchecked_gap: bool,
     awaited: Option<Snapshot>,
     on_loss: OnLoss,
@@ -70,7 +64,6 @@ impl<'a> Tombstones<'a> {
             is_enabled: applier.args.upsert && positions.have_column("has_unchecked_gap").await?,
             complete_ms: 0,
             retention_ms: i64::MAX,
-            watched_ms: applier.startup.at_ms..applier.startup.at_ms,
             has_unchecked_gap: false,
             awaited: Some(applier.startup.clone()),
             on_loss: if resets { OnLoss::Warn } else { OnLoss::Stop },
@@ -142,11 +135,6 @@ impl<'a> Tombstones<'a> {
             None => None,
         };
         self.retention_ms = (self.retention_ms).min(retention_ms.unwrap_or(DEFAULT_RETENTION_MS));
-        let now_ms = self.remote.client.now_ms();
-        if now_ms - self.watched_ms.end > PAUSE_MAX_MS {
-            self.watched_ms.start = now_ms;
-        }
-        self.watched_ms.end = now_ms;
         Ok(all.is_some())
     }
 
@@ -155,20 +143,15 @@ impl<'a> Tombstones<'a> {
         let Some(partition) = partition_with_gap.filter(|_| self.is_enabled) else {
             return Ok(());
         };
-        if self.on_loss == OnLoss::Warned {
+        if self.on_loss == OnLoss::Warned || self.is_table_empty().await? {
             return Ok(());
         }
         self.note_retention().await?;
         let behind_ms = self.remote.client.now_ms() - self.complete_ms;
         if behind_ms <= self.retention_ms {
-            if self.complete_ms < self.watched_ms.start {
-                self.has_unchecked_gap = true;
-                self.save().await?;
-            }
-            return Ok(());
-        }
-        if self.is_table_empty().await? {
-            return Ok(());
+            // An earlier save may have been rolled back with its transaction.
+            self.has_unchecked_gap = true;
+            return self.save().await;
         }
         let Positions { table, topic, .. } = self.positions;
         let problem = format!(
@@ -185,7 +168,7 @@ impl<'a> Tombstones<'a> {
     /// A lost tombstone leaves a row whose key the topic lacks.
     async fn check_keys(&mut self) -> Result<(), Failure> {
         let Positions { table, topic, .. } = self.positions;
-        let problem = format!("{topic} was compacted during an outage");
+        let problem = format!("{topic} was compacted while the table was behind");
         let name = &table.name;
         if self.on_loss != OnLoss::Stop {
             return report(
@@ -226,9 +209,6 @@ impl<'a> Tombstones<'a> {
             return Ok(());
         }
         let at_ms = self.remote.client.now_ms();
-        if at_ms - self.watched_ms.end >= SNAPSHOT_INTERVAL_MS {
-            self.note_retention().await?;
-        }
         if self.awaited.is_none() && at_ms - self.complete_ms >= SNAPSHOT_INTERVAL_MS {
             let bounds = bounds(&mut self.remote, self.positions.topic).await?;
             let ends = offsets(&bounds, |it| it.stable);

@@ -4,6 +4,7 @@ use blackbox::fixture;
 use blackbox::migration::{Log, expect};
 use blackbox::raw::{RawClient, group};
 use blackbox::wallclock::eventually;
+use rustix::process::Signal;
 
 use super::{APPEND, Shop, UPSERT, start};
 
@@ -161,6 +162,24 @@ fn apply_format_6_compares_the_keys_after_a_gap_from_an_outage() {
         it.spawn("check --table replica")
             .exits(0, &["equal rows: 2"]);
     });
+}
+
+#[test]
+#[ignore = "stage tables: needs PostgreSQL"]
+fn a_running_apply_compares_the_keys_after_a_gap() {
+    let (it, broker) = start();
+    broker.command("topic create orders -p 1", "").unwrap();
+    it.send("orders", "1={}");
+    let running = it.spawn(UPSERT);
+    eventually("the row", || it.sql("SELECT id FROM replica") == "1");
+    running.process.signal(Signal::STOP).unwrap();
+    // The first record ends the Fetch that is waiting.
+    for record in ["2={}", "1="] {
+        it.send("orders", record);
+    }
+    compact_unseen(&it, "2={}", "1");
+    running.process.signal(Signal::CONT).unwrap();
+    running.exits(1, &["the keys of 1 row"]);
 }
 
 #[test]
