@@ -72,6 +72,14 @@ impl Proxied {
     }
 }
 
+impl Drop for Proxied {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.broker.log().unwrap_or_default());
+        }
+    }
+}
+
 #[test]
 #[ignore = "stage servers: needs MinIO"]
 fn s3_is_checked_at_startup_and_by_store_check() {

@@ -1,7 +1,8 @@
 //! Downloads that hang or fail.
 
-use std::sync::atomic::AtomicU64;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -17,15 +18,28 @@ use crate::servers::budgets::{at, consume, fill};
 type Rule = Box<dyn FnMut(&str) -> Action + Send>;
 
 /// A restarted broker with two large batches in each partition of `t`.
+///
+/// The response to its next commit is lost, as after a timeout. The retry then finds the object,
+/// and reads it to learn who wrote it. The rule does not apply to such new objects.
 async fn cold(partitions: i32) -> (Proxied, RawClient, Arc<Mutex<Rule>>) {
     let rule: Arc<Mutex<Rule>> = Arc::new(Mutex::new(Box::new(|_| Action::Forward)));
     let shared = Arc::clone(&rule);
+    let is_ready = Arc::new(AtomicBool::new(false));
+    let was_ready = Arc::clone(&is_ready);
+    let mut new_objects = BTreeSet::new();
     let mut it = Proxied::start(move |request| {
-        if request.is("GET", "/log/") && !request.target.contains('?') {
-            shared.lock()(&request.target)
-        } else {
-            Action::Forward
+        let object = &request.target;
+        if request.is("PUT", "/log/") && was_ready.load(SeqCst) {
+            if new_objects.insert(object.clone()) && new_objects.len() == 1 {
+                return Action::Replace(500, String::new());
+            }
+        } else if request.is("GET", "/log/")
+            && !object.contains('?')
+            && !new_objects.contains(object)
+        {
+            return shared.lock()(object);
         }
+        Action::Forward
     });
     let client = &mut RawClient::connect(&it.broker.address()).await.unwrap();
     ops::create_topic(client, "t", partitions, &[])
@@ -51,6 +65,7 @@ async fn cold(partitions: i32) -> (Proxied, RawClient, Arc<Mutex<Rule>>) {
     it.eventually("the first sweep ends", || {
         metrics().contains(r#"limit="index_size""#)
     });
+    is_ready.store(true, SeqCst);
     let client = RawClient::connect(&it.broker.address()).await.unwrap();
     (it, client, rule)
 }
