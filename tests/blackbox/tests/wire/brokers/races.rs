@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use blackbox::raw::route::Role;
 use blackbox::raw::{fetch, group, ops};
-use blackbox::wallclock::eventually;
+use blackbox::wallclock::{eventually, retry};
 
 use super::ThreeBrokers;
 use crate::kit::P;
@@ -61,7 +61,10 @@ async fn a_recreated_topic_inherits_no_marker() {
     assert_eq!(txn_apis::end(&mut client, &id, session, true, 5).await.0, 0);
     ops::delete_topic(&mut client, "t").await.unwrap();
     three.cluster.kill(controller).unwrap();
-    ops::create_topic(&mut client, "t", 3, &[]).await.unwrap();
+    // It times out if it is forwarded to the dead controller, or if the election is slow.
+    let create = async || ops::create_topic(&mut client, "t", 3, &[]).await;
+    let is_final = |it: &anyhow::Result<_>| !format!("{it:?}").contains("RequestTimedOut");
+    retry(create, is_final).await.unwrap();
     three.cluster.heal().unwrap();
     three.cluster.await_takeover().unwrap();
     let state = || three.get(lagging, &format!("transactions/{id}"))["state"].take();

@@ -90,7 +90,8 @@ async fn a_download_equals_what_a_consumer_prints() {
         let fewer = site.get("/api/v1/topics/t/records/download?ranges=0-0-1&expect=3");
         assert_eq!(fewer.status, 409);
         let both = site.get("/api/v1/topics/t/records/download?ranges=0-0-9.1-0-9.1-0-9");
-        assert!(both.status == 400 && both.body.contains("16 MiB"));
+        assert_eq!(both.status, 400, "{}", both.body);
+        assert!(both.body.contains("16 MiB"));
     }
     assert_eq!(site.json("audit")["entries"][0]["outcome"], "1 record");
     expect(
