@@ -45,6 +45,8 @@ pub(super) struct Tombstones<'a> {
     complete_ms: i64,
     /// The lowest `delete.retention.ms` seen since then. Raising it brings no tombstone back.
     retention_ms: i64,
+    /// When the topic's configs were last read.
+    retention_read_ms: i64,
     has_unchecked_gap: bool,
     awaited: Option<Snapshot>,
     on_loss: OnLoss,
@@ -64,6 +66,7 @@ impl<'a> Tombstones<'a> {
             is_enabled: applier.args.upsert && positions.have_column("has_unchecked_gap").await?,
             complete_ms: 0,
             retention_ms: i64::MAX,
+            retention_read_ms: 0,
             has_unchecked_gap: false,
             awaited: Some(applier.startup.clone()),
             on_loss: if resets { OnLoss::Warn } else { OnLoss::Stop },
@@ -135,6 +138,7 @@ impl<'a> Tombstones<'a> {
             None => None,
         };
         self.retention_ms = (self.retention_ms).min(retention_ms.unwrap_or(DEFAULT_RETENTION_MS));
+        self.retention_read_ms = self.remote.client.now_ms();
         Ok(all.is_some())
     }
 
@@ -209,6 +213,10 @@ impl<'a> Tombstones<'a> {
             return Ok(());
         }
         let at_ms = self.remote.client.now_ms();
+        // Where rows without a record are normal, comparing the keys proves no loss.
+        if at_ms - self.retention_read_ms >= SNAPSHOT_INTERVAL_MS {
+            self.note_retention().await?;
+        }
         if self.awaited.is_none() && at_ms - self.complete_ms >= SNAPSHOT_INTERVAL_MS {
             let bounds = bounds(&mut self.remote, self.positions.topic).await?;
             let ends = offsets(&bounds, |it| it.stable);
