@@ -137,15 +137,15 @@ impl Gateway {
         self.addresses.admin.clone()
     }
 
-    /// The sum of a counter of `/metrics` over all its labels; `name` as it is shown, with
-    /// `_total`.
+    /// A counter of `/metrics`; `name` as it is shown, with `_total`. A name without labels gives
+    /// the sum over all of them.
     pub fn counter(&self, name: &str) -> Result<u64> {
         let mut sum = None;
         for line in self.get("/metrics")?.lines() {
             let Some((labelled, value)) = line.rsplit_once(' ') else {
                 continue;
             };
-            if labelled.split('{').next() == Some(name) {
+            if labelled == name || labelled.split('{').next() == Some(name) {
                 sum = Some(sum.unwrap_or(0) + value.parse::<u64>().context(labelled.to_owned())?);
             }
         }

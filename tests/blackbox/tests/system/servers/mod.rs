@@ -18,6 +18,12 @@ use blackbox::servers::{PASSWORD, Product, Server, credentials};
 use blackbox::wallclock::eventually;
 use tempfile::TempDir;
 
+/// The number of this operation's requests to the store's server that have failed.
+fn store_failures(broker: &Gateway, operation: &str) -> u64 {
+    let name = format!(r#"fencepost_store_requests_failed_total{{operation="{operation}"}}"#);
+    broker.counter(&name).unwrap()
+}
+
 struct Setup {
     server: Arc<Server>,
     dir: TempDir,

@@ -11,6 +11,7 @@ use blackbox::servers::{PASSWORD, Product, USER};
 use blackbox::wallclock::eventually;
 
 use super::{Setup, await_sql, produce_once, with_topic};
+use crate::servers::store_failures;
 
 /// Two sessions are fewer than the broker may open. PgBouncer makes further clients wait.
 #[test]
@@ -272,13 +273,12 @@ fn one_timeout_drops_all_silent_sessions() {
     it.server.relay.set_delay(Duration::ZERO);
     let sessions = "FROM pg_stat_activity WHERE application_name LIKE 'fencepost%'";
     await_sql(&it.server, &format!("count(*) > 2 {sessions}"));
-    let failures = || (broker.counter("fencepost_store_requests_failed_total")).unwrap_or(0);
     it.server.relay.silence_connections();
     broker.command("produce t", "b\n").unwrap();
-    let after_first = failures();
     assert_eq!(broker.command("consume t -e", "").unwrap(), "a\nb\n");
-    assert!(
-        after_first <= 2 && failures() == after_first,
-        "{after_first}"
-    );
+    assert_eq!(store_failures(&broker, "commit"), 1);
+    assert_eq!(store_failures(&broker, "fetch"), 0);
+    // The other is garbage collection, which times out before or after the commit.
+    let all = broker.counter("fencepost_store_requests_failed_total");
+    assert!(matches!(all, Ok(1 | 2)), "{all:?}");
 }

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::Proxied;
 use crate::servers::budgets::{at, consume, fill};
+use crate::servers::store_failures;
 
 /// How the proxy handles a download of this object.
 type Rule = Box<dyn FnMut(&str) -> Action + Send>;
@@ -110,11 +111,7 @@ async fn downloads_are_bounded_and_do_not_hold_up_commits() {
     let (it, mut client, rule) = cold(160).await;
     // Neighbors would share a request.
     let apart: Vec<_> = at(160, ops::EARLIEST).into_iter().step_by(2).collect();
-    let failures = || {
-        it.broker
-            .counter("fencepost_store_requests_failed_total")
-            .unwrap()
-    };
+    let failures = || store_failures(&it.broker, "get");
     let (sent, failed_before) = (Arc::new(AtomicU64::new(0)), failures());
     let counter = Arc::clone(&sent);
     *rule.lock() = Box::new(move |_| {
