@@ -36,7 +36,7 @@ pub const EARLIEST: i64 = -2;
 pub fn check(code: i16, what: &str) -> Result<()> {
     match ResponseError::try_from_code(code) {
         None => Ok(()),
-        Some(error) => bail!("{what}: {code} ({error:?})"),
+        Some(error) => Err(error).context(format!("{what}: {code} ({error:?})")),
     }
 }
 

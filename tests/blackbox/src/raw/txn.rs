@@ -25,6 +25,9 @@ pub const INIT_VERSION: i16 = 4;
 pub const ADD_VERSION: i16 = 3;
 /// CONCURRENT_TRANSACTIONS: the previous transaction is still completing.
 pub const CONCURRENT: i16 = 51;
+/// Retriable errors of a transactional Produce, which the leader verifies with the coordinator:
+/// NOT_ENOUGH_REPLICAS and CONCURRENT_TRANSACTIONS.
+pub const PRODUCE_RETRIABLE: [i16; 2] = [19, CONCURRENT];
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, and
 /// CONCURRENT_TRANSACTIONS.
 const RETRIABLE: [i16; 4] = [14, 15, 16, CONCURRENT];
@@ -97,7 +100,7 @@ pub fn produce_request(id: &str, topic: &str, partition: i32, batch: Bytes) -> P
 /// times out on the coordinator, for which a slow disk is enough.
 pub async fn produce(client: &mut RawClient, request: &ProduceRequest) -> Result<()> {
     let code = |it: &ProduceResponse| it.responses[0].partition_responses[0].error_code;
-    let is_final = |it: &ProduceResponse| !matches!(code(it), 19 | CONCURRENT);
+    let is_final = |it: &ProduceResponse| !PRODUCE_RETRIABLE.contains(&code(it));
     let version = Dialect::V2.produce_version();
     check(
         code(&client.call_until(request, version, is_final).await),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use blackbox::raw::route::Role;
 use blackbox::raw::{fetch, group, ops};
 use blackbox::wallclock::{eventually, retry};
+use kafka_protocol::error::ResponseError;
 
 use super::ThreeBrokers;
 use crate::kit::P;
@@ -63,8 +64,9 @@ async fn a_recreated_topic_inherits_no_marker() {
     three.cluster.kill(controller).unwrap();
     // It times out if it is forwarded to the dead controller, or if the election is slow.
     let create = async || ops::create_topic(&mut client, "t", 3, &[]).await;
-    let is_final = |it: &anyhow::Result<_>| !format!("{it:?}").contains("RequestTimedOut");
-    retry(create, is_final).await.unwrap();
+    let timed_out = |it: &anyhow::Error| it.downcast_ref() == Some(&ResponseError::RequestTimedOut);
+    let created = retry(create, |it| !it.as_ref().is_err_and(timed_out)).await;
+    created.unwrap();
     three.cluster.heal().unwrap();
     three.cluster.await_takeover().unwrap();
     let state = || three.get(lagging, &format!("transactions/{id}"))["state"].take();

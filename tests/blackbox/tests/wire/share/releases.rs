@@ -1,10 +1,10 @@
 //! The stored format, and clusters with a release that lacks share groups.
 
 use std::path::Path;
-use std::process::Command;
 
+use blackbox::fixture;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
-use blackbox::process::{cache_dir, output, repository};
+use blackbox::process::cache_dir;
 use blackbox::raw::route::{self, Role};
 use blackbox::wallclock::wait_briefly;
 use tempfile::TempDir;
@@ -60,17 +60,14 @@ async fn consume_the_rest(gateway: &Gateway) {
 pub(crate) async fn open_fixture(name: &str, write: impl AsyncFn(&Gateway)) -> (Gateway, TempDir) {
     let (dir, options) = (tempfile::tempdir().unwrap(), GatewayOptions::default());
     let data = dir.path().join("data");
-    let archive = repository().join(format!("tests/fixtures/{name}/journal.tar.gz"));
-    let mut tar = Command::new("tar");
-    if std::env::var_os("UPDATE_FIXTURE").is_some() {
+    let archive = format!("{name}/journal.tar.gz");
+    if fixture::is_updating() {
         let mut gateway = Gateway::start(&data, &options).unwrap();
         write(&gateway).await;
         gateway.stop().unwrap();
-        tar.arg("-czf");
-    } else {
-        tar.arg("-xzf");
+        fixture::pack(&archive, dir.path(), &["data"]).unwrap();
     }
-    output(tar.arg(archive).arg("data").current_dir(&dir)).unwrap();
+    fixture::unpack(&archive, dir.path()).unwrap();
     (Gateway::start(&data, &options).unwrap(), dir)
 }
 

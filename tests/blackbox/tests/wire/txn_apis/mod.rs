@@ -11,7 +11,7 @@ mod timeouts;
 mod tools;
 mod txn_offset_commit;
 
-pub(crate) use blackbox::raw::txn::end_request;
+pub(crate) use blackbox::raw::txn::{PRODUCE_RETRIABLE, end_request};
 use blackbox::raw::{RawClient, ops};
 use blackbox::wallclock::retry;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -28,9 +28,6 @@ use crate::kit::{Target, partition_responses, text};
 /// Retriable coordinator errors: `COORDINATOR_LOAD_IN_PROGRESS (14)`, `COORDINATOR_NOT_AVAILABLE
 /// (15)`, `NOT_COORDINATOR (16)` and `CONCURRENT_TRANSACTIONS (51)`.
 const RETRIABLE: [i16; 4] = [14, 15, 16, 51];
-/// Retriable errors of a transactional Produce, which the leader verifies with the coordinator:
-/// `NOT_ENOUGH_REPLICAS (19)` and `CONCURRENT_TRANSACTIONS (51)`.
-pub(crate) const PRODUCE_RETRIABLE: [i16; 2] = [19, 51];
 
 /// A producer id and epoch.
 pub(crate) type Session = (i64, i16);
