@@ -147,6 +147,13 @@ fn newest(sent: &[KeyedRecord]) -> Vec<KeyedRecord> {
     newest
 }
 
+/// Creates a topic that can still become compacted, however long it takes to fill it. Archived
+/// records would prevent that.
+async fn local_topic(target: &Target, topic: &str, configs: &[(&str, &str)]) -> RawClient {
+    let configs = [configs, &[("remote.storage.enable", "false")]].concat();
+    target.with_configs(topic, 1, &configs).await
+}
+
 /// Fills a new topic, then enables compaction on it.
 async fn filled_topic(
     target: &Target,
@@ -154,7 +161,7 @@ async fn filled_topic(
     configs: &[(&str, &str)],
 ) -> (RawClient, Vec<KeyedRecord>) {
     let configs: Vec<_> = EAGER_COMPACTION.iter().chain(configs).copied().collect();
-    let mut client = target.with_configs(topic, 1, &configs).await;
+    let mut client = local_topic(target, topic, &configs).await;
     let sent = fill(&mut client, topic).await;
     set_config(&mut client, topic, "cleanup.policy", "compact").await;
     (client, sent)
@@ -163,7 +170,7 @@ async fn filled_topic(
 #[tokio::test]
 async fn the_newest_record_of_every_key_keeps_its_offset() {
     let target = Target::start(&FAST_CLEANER);
-    let mut client = target.with_configs("newest", 1, &EAGER_COMPACTION).await;
+    let mut client = local_topic(&target, "newest", &EAGER_COMPACTION).await;
     let (id, epoch) = ops::init_producer_id(&mut client).await.unwrap();
     let own = keyed(P(id, epoch, 0, 0), now_ms(), &[("k0", Some("mine"))]);
     assert_eq!(produce(&mut client, "newest", own.clone()).await, (0, 0));
@@ -228,7 +235,7 @@ async fn tombstone_is_removed_from_an_idle_partition() {
     }
     let target = Target::start(&FAST_CLEANER);
     let configs = [EAGER_COMPACTION[0], ("delete.retention.ms", "500")];
-    let mut client = target.with_configs("idle", 1, &configs).await;
+    let mut client = local_topic(&target, "idle", &configs).await;
     for record in [("k", Some("v")), ("k", None), (TICK_KEY, Some("x"))] {
         let batch = keyed(NO_PRODUCER, now_ms(), &[record]);
         assert_eq!(produce(&mut client, "idle", batch).await.0, 0);
@@ -265,7 +272,7 @@ async fn compaction_respects_lags_and_dirty_ratio() {
     let target = Target::start(&FAST_CLEANER);
     let never = ("min.cleanable.dirty.ratio", "1.0");
     let with = async |topic: &str, configs: &[(&str, &str)]| {
-        let mut client = target.with_configs(topic, 1, &[EAGER_COMPACTION[0]]).await;
+        let mut client = local_topic(&target, topic, &[EAGER_COMPACTION[0]]).await;
         let sent = fill(&mut client, topic).await;
         for (key, value) in configs {
             set_config(&mut client, topic, key, value).await;

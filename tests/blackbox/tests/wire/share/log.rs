@@ -104,6 +104,9 @@ async fn read_committed_waits_for_open_transactions_and_skips_aborted_ones() {
 async fn compacted_offsets_do_not_hold_back_the_start_offset() {
     let target = shared();
     let mut group = Group::new(&target, "compacted", &[]).await;
+    // Archived records would prevent the change of the policy.
+    let archives = "remote.storage.enable";
+    set_config(&mut group.client, group.name, archives, "false").await;
     for key in ["x", "y", "x", "x", "x"] {
         group.produce_key(key, 0).await;
     }
