@@ -27,6 +27,8 @@ async fn acls_configs_and_deletions() {
         &[
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users=User:ANONYMOUS",
+            // Heartbeats and the polls between them count too, for as long as a request takes.
+            "broker.heartbeat.interval.ms=20000",
         ],
     );
     let client = &mut site.client().await;
