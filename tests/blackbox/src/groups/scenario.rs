@@ -92,11 +92,7 @@ fn plan(kills: usize, changes: &[Event], rng: &mut fastrand::Rng) -> Vec<(usize,
 pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report> {
     let flights = Flights::load(&cache_dir())?;
     let values: Vec<&[u8]> = flights.values().collect();
-    // The batches have timestamps from 2023, so retention is disabled.
-    let settings = [
-        ("group.initial.rebalance.delay.ms", "100"),
-        ("log.retention.ms", "-1"),
-    ];
+    let settings = [("group.initial.rebalance.delay.ms", "100")];
     let broker = Broker::start_with(kind, dir, &[&settings[..], &CONSUMER_TIMING].concat())?;
     let mut run = Run {
         scenario,

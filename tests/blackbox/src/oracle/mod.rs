@@ -196,7 +196,8 @@ fn server_properties(
     lines.join("\n") + "\n"
 }
 
-/// One node that is its own controller, with small internal topics.
+/// One node that is its own controller, with small internal topics. Test records have arbitrary
+/// timestamps, so tests that need time-based retention enable it.
 const FIXED_PROPERTIES: &str = "
 process.roles=broker,controller
 node.id=1
@@ -212,6 +213,7 @@ share.coordinator.state.topic.replication.factor=1
 share.coordinator.state.topic.min.isr=1
 share.coordinator.state.topic.num.partitions=5
 group.initial.rebalance.delay.ms=0
+log.retention.ms=-1
 num.partitions=4
 auto.create.topics.enable=true
 num.network.threads=2

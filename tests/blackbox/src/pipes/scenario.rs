@@ -120,11 +120,7 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
     let values: Vec<&[u8]> = flights.values().take(scenario.records).collect();
     ensure!(values.len() == scenario.records, "so many flights");
     let version = scenario.version.to_string();
-    // The batches have timestamps from 2023, so retention is disabled.
-    let mut settings = vec![
-        ("group.initial.rebalance.delay.ms", "100"),
-        ("log.retention.ms", "-1"),
-    ];
+    let mut settings = vec![("group.initial.rebalance.delay.ms", "100")];
     settings.extend(CONSUMER_TIMING);
     if kind != Kind::Kafka {
         settings.push(("transaction.version", &version));

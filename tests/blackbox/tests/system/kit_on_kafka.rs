@@ -20,7 +20,16 @@ fn load(address: &str, command: &str) -> anyhow::Result<Report> {
 #[test]
 #[ignore = "stage kafka: needs a JVM"]
 fn apache_kafka_accepts_the_load_and_survives_a_kill() {
-    let mut node = KafkaNode::start(&OracleOptions::default()).unwrap();
+    // Retention must remove nothing, whenever it is checked.
+    let checks = [
+        "log.initial.task.delay.ms",
+        "log.retention.check.interval.ms",
+    ];
+    let options = OracleOptions {
+        properties: checks.map(|key| (key.into(), "100".into())).into(),
+        ..OracleOptions::default()
+    };
+    let mut node = KafkaNode::start(&options).unwrap();
     let address = node.address();
 
     let wrote = load(
