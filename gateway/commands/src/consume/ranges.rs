@@ -117,7 +117,11 @@ pub(super) async fn resolve(
     let mut retry = client.retry_past_timeout();
     loop {
         let cluster = Cluster::load_checked(client, Some(&[topic.to_owned()])).await?;
-        match try_ranges(client, &cluster.leaders(), partitions, span, isolation).await {
+        let leaders = cluster.leaders();
+        if partitions.iter().any(|tp| !leaders.contains_key(tp)) && retry.again().await {
+            continue;
+        }
+        match try_ranges(client, &leaders, partitions, span, isolation).await {
             Ok(Ok(ranges)) => return Ok(ranges),
             Ok(Err((tp, code))) if !is_retriable(code) || !retry.again().await => {
                 check(code, || tp.to_string())?;

@@ -9,8 +9,10 @@ use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{command, expect, expect_text};
 use blackbox::process::Process;
+use kafka_protocol::messages::MetadataRequest;
 
 use crate::kit::skipped_on_kafka;
+use crate::migration::proxy::Proxy;
 
 fn spawn(arguments: &str) -> Process {
     let mut command = command(arguments);
@@ -30,6 +32,28 @@ fn corrupt(data_dir: &Path, needle: &[u8]) {
         }
     }
     panic!("the journal does not have the record");
+}
+
+#[test]
+fn consume_waits_for_a_leader_when_it_starts() {
+    if skipped_on_kafka() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = Gateway::start(&dir.path().join("data"), &GatewayOptions::default()).unwrap();
+    gateway.command("produce t", "a\n").unwrap();
+    let proxy = Proxy::start(&gateway.address());
+    let mut during_election = 0..5;
+    proxy.rewrite(move |_: &MetadataRequest, response| {
+        if during_election.next().is_some() {
+            for partition in response.topics.iter_mut().flat_map(|it| &mut it.partitions) {
+                partition.error_code = 5;
+                partition.leader_id = (-1).into();
+            }
+        }
+    });
+    let consume = format!("consume t -e --timeout 60000 -b {}", proxy.address);
+    assert_eq!(expect(0, &consume), "a\n");
 }
 
 #[test]
