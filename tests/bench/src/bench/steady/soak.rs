@@ -6,6 +6,8 @@ use anyhow::{Result, ensure};
 use blackbox::loadgen::churn::{self, Kind};
 use blackbox::raw::{RawClient, ops};
 use blackbox::wallclock::now;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::DeleteRecordsResponse;
 use tokio::runtime::Runtime;
 
 use super::load::{Load, Second, disk_per_live_byte, mean};
@@ -59,9 +61,13 @@ const GAUGES: [Gauge; 5] = [
 async fn create_lazy_files(address: &str) -> Result<()> {
     let offsets: Vec<_> = (0..16).map(|partition| (partition, 1)).collect();
     let mut client = RawClient::connect(address).await?;
-    let response = client
-        .call(&ops::trim_request("lasting", &offsets), 2)
-        .await?;
+    // A partition may not have its first record yet.
+    let has_records = |response: &DeleteRecordsResponse| {
+        let mut partitions = response.topics[0].partitions.iter();
+        partitions.all(|it| it.error_code != ResponseError::OffsetOutOfRange.code())
+    };
+    let request = ops::trim_request("lasting", &offsets);
+    let response = client.call_until(&request, 2, has_records).await;
     for partition in &response.topics[0].partitions {
         ops::check(partition.error_code, "DeleteRecords")?;
     }
