@@ -18,6 +18,8 @@ use super::start_console;
 
 const USERS: [&str; 4] = ["console", "no-ids", "denied", "no-read"];
 const TOPICS: &str = "orders payments refunds events busy";
+/// The brokers' default: a century, so that records with old timestamps stay.
+pub(super) const RETENTION_MS: &str = "3153600000000";
 
 pub(super) struct Cluster {
     pub(super) brokers: Vec<KafkaNode>,
@@ -38,7 +40,7 @@ impl Cluster {
             let secured = Secured::new(&["SASL_SSL"], &USERS).with_keys(dir.path());
             secured
                 .with(VERIFICATION, "false")
-                .with("log.retention.hours", "48")
+                .with("log.retention.ms", RETENTION_MS)
         });
         let settings = listeners.each_ref().map(|it| it.settings.clone());
         let brokers = start_cluster(version, &settings).unwrap();

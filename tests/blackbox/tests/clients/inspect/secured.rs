@@ -24,7 +24,7 @@ use blackbox::txn_tools::{TRANSACTIONS, parse_kafka_table};
 use blackbox::wallclock::{eventually, now_ms, pause};
 use serde_json::{Value, json};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, RETENTION_MS};
 use super::{
     ALL_CLEAR, STUCK, abort_by_fencing, abort_by_marker, assert_matches, await_all_clear,
     await_finding, await_match, await_route, block_on, expect_status, includes,
@@ -364,7 +364,7 @@ fn records_are_searched_across_partitions(kafka: &Cluster, console: &Console) {
 fn topic_has_size_and_retention(_: &Cluster, console: &Console) {
     let size = blackbox::migration::spec("k=orphaned").build().len();
     let retention = json!({
-        "cleanup.policy": "delete", "retention.ms": "172800000", "retention.bytes": "1000000000",
+        "cleanup.policy": "delete", "retention.ms": RETENTION_MS, "retention.bytes": "1000000000",
     });
     let expected = json!({ "sizeBytes": size, "retention": retention });
     assert_matches(&console.api("topics/refunds"), &expected);
