@@ -109,8 +109,6 @@ impl Broker {
     /// Starts a broker with one ACL for the load, and `others` ACLs for other users and topics.
     fn start(subject: Subject, dir: &std::path::Path, others: u32, run: Duration) -> Result<Self> {
         let secured = Secured::new(&["SASL_SSL"], &["load"]).with_keys(dir);
-        // The records have no timestamp.
-        let secured = secured.with("log.retention.ms", "-1");
         let running = Running::with(subject, dir, &secured.pairs())?;
         let acl = |name: String, user: String, pattern| {
             let acl = AclCreation::default()

@@ -16,12 +16,10 @@ pub(super) enum Setting {
 }
 
 /// Settings of every broker, by Kafka's names.
-const SHARED: [(&str, &str); 4] = [
+const SHARED: [(&str, &str); 3] = [
     ("node.id", "1"),
     ("num.partitions", "4"),
     ("group.initial.rebalance.delay.ms", "0"),
-    // Retention must not delete the records with deliberately old timestamps.
-    ("log.retention.ms", "-1"),
 ];
 
 const SHORT_EXPIRY: [(&str, &str); 3] = [

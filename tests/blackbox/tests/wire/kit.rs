@@ -21,11 +21,9 @@ use tempfile::TempDir;
 use crate::differences::KNOWN_DIFFERENCES;
 
 /// Settings of every broker of the suite, by Kafka's names.
-const SETTINGS: [(&str, &str); 3] = [
+const SETTINGS: [(&str, &str); 2] = [
     ("num.partitions", "4"),
     ("group.initial.rebalance.delay.ms", "0"),
-    // Some records here are meant to be older than a week.
-    ("log.retention.ms", "-1"),
 ];
 
 /// A running broker.

@@ -72,7 +72,6 @@ fn kafka_behind(
         ("log.retention.bytes", "67108864"),
         ("log.segment.bytes", "67108864"),
         ("log.segment.delete.delay.ms", "0"),
-        ("log.retention.ms", "-1"),
     ];
     KafkaNode::start(&OracleOptions {
         properties: properties

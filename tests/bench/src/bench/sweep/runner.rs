@@ -31,8 +31,7 @@ pub(super) struct Runner {
 
 impl Runner {
     pub(super) fn start(subject: Subject, dir: &Path, megabytes: u64, quick: bool) -> Result<Self> {
-        // The transactions' records have old timestamps.
-        let mut keys = vec![("log.retention.ms", "-1")];
+        let mut keys = Vec::new();
         if subject == Subject::Fencepost {
             keys.extend([(PACK_KEY, "false"), ("log.initial.task.delay.ms", "0")]);
         }

@@ -73,7 +73,6 @@ fn count(kind: Kind, [version, protocol]: [&str; 2], duration: Duration) -> anyh
             ("group.streams.num.standby.replicas", "1"),
             ("log.cleaner.backoff.ms", "200"),
             ("log.cleaner.min.cleanable.ratio", "0"),
-            ("log.retention.ms", "-1"),
         ],
     )?;
     for topic in ["words", "counts"] {

@@ -542,8 +542,6 @@ fn kafka_consumer_groups_agrees_with_fencepost_group() {
 fn fencepost_group_works_against_apache_kafka() {
     let options = OracleOptions {
         heap_mib: 512,
-        // Records two hours old must not be deleted meanwhile.
-        properties: vec![("log.retention.ms".into(), "-1".into())],
         ..OracleOptions::default()
     };
     let node = KafkaNode::start(&options).unwrap();

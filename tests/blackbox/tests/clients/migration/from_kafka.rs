@@ -88,10 +88,7 @@ fn fill(from: &str) {
 #[tokio::test]
 #[ignore = "stage kafka: needs Apache Kafka and kcat"]
 async fn kafka_is_mirrored_into_three_brokers_through_kills() {
-    let source = kafka(&[
-        ("log.cleaner.backoff.ms", "100"),
-        ("log.retention.ms", "-1"),
-    ]);
+    let source = kafka(&[("log.cleaner.backoff.ms", "100")]);
     let (dir, from) = (tempfile::tempdir().unwrap(), &source.address());
     fill(from);
     expect(0, &format!("topic create txns -p 1 -b {from}"));
