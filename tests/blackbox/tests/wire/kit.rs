@@ -64,6 +64,11 @@ pub(crate) fn txn_version() -> u8 {
     }
 }
 
+/// Whether the brokers of the suite move batches to an archive, a second after their append.
+pub(crate) fn has_archive() -> bool {
+    std::env::var("FENCEPOST_WIRE_STORE").is_ok_and(|store| store == "archive:")
+}
+
 /// The `--store` argument, if `FENCEPOST_WIRE_STORE` selects an embedded store.
 fn store_arguments() -> Vec<String> {
     let store = std::env::var("FENCEPOST_WIRE_STORE").ok();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use blackbox::raw::batch::Record;
+use blackbox::raw::fetch::batches;
 pub(crate) use blackbox::raw::ops::list_request;
 use blackbox::raw::{RawClient, decode_response, encode_request, ops};
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest};
 use uuid::Uuid;
 
 use crate::idempotence::topic_id;
-use crate::kit::{P, Target, differs, on_kafka, plain, produce};
+use crate::kit::{P, Target, differs, has_archive, on_kafka, plain, produce};
 
 const VERSION: i16 = 12;
 
@@ -31,18 +32,50 @@ pub(crate) fn records(partition: &PartitionData) -> Bytes {
     partition.records.clone().unwrap_or_default()
 }
 
+async fn fetch_once(client: &mut RawClient, request: &FetchRequest) -> PartitionData {
+    let response = client.call(request, VERSION).await.unwrap();
+    let partition = partitions(&response).remove(0);
+    assert_eq!(partition.error_code, 0);
+    partition
+}
+
+/// Fetches one partition. A response may end with the last archived batch, so with an archive this
+/// reads to the end and joins the responses.
+pub(crate) async fn fetch(client: &mut RawClient, request: &FetchRequest) -> PartitionData {
+    let mut all = fetch_once(client, request).await;
+    let mut request = request.clone();
+    let mut newest = records(&all);
+    while has_archive()
+        && let Some(batch) = batches(&newest).unwrap().pop()
+    {
+        request.topics[0].partitions[0].fetch_offset = batch.last + 1;
+        let next = fetch_once(client, &request).await;
+        newest = records(&next);
+        all.records = Some([records(&all), newest.clone()].concat().into());
+        for aborted in next.aborted_transactions.into_iter().flatten() {
+            let listed = all.aborted_transactions.as_mut().unwrap();
+            if !listed.contains(&aborted) {
+                listed.push(aborted);
+            }
+        }
+    }
+    all
+}
+
 /// The stored bytes of partition 0 from `offset` on.
 pub(crate) async fn fetch_batch(client: &mut RawClient, topic: &str, offset: i64) -> Bytes {
-    let request = fetch_request(topic, &[(0, offset)]);
-    let response = client.call(&request, VERSION).await.unwrap();
-    let result = &partitions(&response)[0];
-    assert_eq!(result.error_code, 0);
-    records(result)
+    records(&fetch(client, &fetch_request(topic, &[(0, offset)])).await)
+}
+
+/// Creates a topic that is not archived during a test, which would change its tiered offsets.
+async fn local_topic(target: &Target, topic: &str, count: i32) -> RawClient {
+    let config = has_archive().then_some(("local.retention.ms", "3600000"));
+    target.with_configs(topic, count, config.as_slice()).await
 }
 
 /// A topic with ten records in partition 0, in batches of three, three and four.
 async fn topic_with_ten_records(target: &Target, topic: &str) -> RawClient {
-    let mut client = target.with_topic(topic, 2).await;
+    let mut client = local_topic(target, topic, 2).await;
     for (sequence, count) in [(0, 3), (3, 3), (6, 4)] {
         let (code, _) = produce(&mut client, topic, P(7, 0, sequence, count).batch()).await;
         assert_eq!(code, 0);
@@ -324,7 +357,7 @@ async fn stale_leader_epoch_gets_the_current_leader() {
 #[tokio::test]
 async fn list_offsets_by_timestamp() {
     let target = Target::shared();
-    let mut client = target.with_topic("times", 1).await;
+    let mut client = local_topic(&target, "times", 1).await;
     let stamp = P(7, 0, 0, 1).spec().timestamp_ms;
     for (sequence, time_delta) in [(0, 0), (1, 1000), (2, 500)] {
         let mut spec = P(7, 0, sequence, 1).spec();

@@ -11,6 +11,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 
 use super::{Node, source_and_target};
 use crate::kit::{self, P};
+use crate::reading::fetch_batch;
 use crate::txn_apis;
 
 impl Node {
@@ -94,10 +95,7 @@ async fn imported_batches_belong_to_no_leader_epoch() {
     log.create(&target.address, "t", "").await;
     target.restart_without_snapshots("t");
     let client = &mut target.connect().await;
-    let fetched = fetch::fetch(client, "t", &[(0, 0)], 0, 1 << 20)
-        .await
-        .unwrap();
-    let batches = fetch::batches(&fetched[0].records).unwrap();
+    let batches = fetch::batches(&fetch_batch(client, "t", 0).await).unwrap();
     let found: Vec<_> = batches
         .iter()
         .map(|it| (it.base, &it.bytes[12..16]))
@@ -130,10 +128,7 @@ async fn a_producer_with_an_imported_id_starts_afresh() {
     expect_text(0, &format!("{mirror} --detach"), &["detached"]);
     target.restart_without_snapshots("t");
     let client = &mut target.connect().await;
-    let fetched = fetch::fetch(client, "t", &[(0, 0)], 0, 1 << 20)
-        .await
-        .unwrap();
-    let batches = fetch::batches(&fetched[0].records).unwrap();
+    let batches = fetch::batches(&fetch_batch(client, "t", 0).await).unwrap();
     for (offset, batch) in (3..).zip(batches.iter().filter(|batch| !batch.control)) {
         let id = i64::from_be_bytes(batch.bytes[43..51].try_into().unwrap());
         assert_eq!(

@@ -3,12 +3,12 @@
 use blackbox::raw::ops;
 use blackbox::wallclock::eventually;
 
-use super::reading::{aborted, base_offsets, fetch, latest_offset, open_txn, read_committed};
+use super::reading::{aborted, base_offsets, latest_offset, open_txn, read_committed};
 use super::{TV1, batch, finish, send};
 use crate::kit::{
     P, Target, differs, end_offset, now_ms, on_kafka, produce_request, skipped_on_kafka,
 };
-use crate::reading::partitions;
+use crate::reading::{fetch, partitions};
 use crate::txn_apis::{
     add, await_state, connect, describe, end, id_of, init_request, init_with, new_session, produce,
 };

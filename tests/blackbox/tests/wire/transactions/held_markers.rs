@@ -6,10 +6,10 @@ use blackbox::raw::RawClient;
 use blackbox::wallclock::{await_eq, retry};
 use kafka_protocol::messages::EndTxnResponse;
 
-use super::reading::{aborted, base_offsets, fetch, latest_offset, read_committed};
+use super::reading::{aborted, base_offsets, latest_offset, read_committed};
 use super::{TV1, send};
 use crate::kit::{P, Target, differs, skipped_on_kafka};
-use crate::reading::fetch_request;
+use crate::reading::{fetch, fetch_request};
 use crate::txn_apis::{
     Session, add, add_group_once, add_once, await_state, connect, describe, end, end_request,
     init_request, new_session, partitions_of,

@@ -8,7 +8,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 
 use super::{TV1, finish, send};
 use crate::kit::{P, Target, plain, produce};
-use crate::reading::{fetch_request, partitions, records};
+use crate::reading::{fetch, fetch_request, partitions, records};
 use crate::txn_apis::{Session, add, connect, new_session};
 
 const VERSION: i16 = 12;
@@ -30,13 +30,6 @@ async fn add_partition(client: &mut RawClient, id: &str, session: Session) {
 
 pub(super) fn read_committed(topic: &str, offset: i64) -> FetchRequest {
     fetch_request(topic, &[(0, offset)]).with_isolation_level(1)
-}
-
-pub(super) async fn fetch(client: &mut RawClient, request: &FetchRequest) -> PartitionData {
-    let response = client.call(request, VERSION).await.unwrap();
-    let partition = partitions(&response).remove(0);
-    assert_eq!(partition.error_code, 0);
-    partition
 }
 
 /// The base offsets of the fetched batches.
