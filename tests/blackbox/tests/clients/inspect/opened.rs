@@ -211,11 +211,11 @@ fn the_directories_of_three_killed_kafka_3_brokers_read_as_they_do() {
     equals_kafka("3.3.2", 3);
 }
 
-/// Copies `in` to `out` until it has at least `count` records.
-fn run_pipeline(address: &str, count: usize) -> Process {
+/// Copies `in` to `out`, `batch` records per transaction, until it has at least `count` records.
+fn run_pipeline(address: &str, batch: usize, count: usize) -> Process {
     let mut pipe = Client::FranzGo.program().unwrap();
     pipe.args([address, "in", "pipe", "out", "pipe-1"]);
-    pipe.env("FENCEPOST_PIPES_BATCH", "3");
+    pipe.env("FENCEPOST_PIPES_BATCH", batch.to_string());
     let pipe = Process::new(
         pipe.stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -239,7 +239,8 @@ fn a_pipeline_of_a_killed_kafka_resumes_exactly_once_on_its_import() {
         let address = &kafka.address();
         expect(0, &format!("topic create in out -p 1 -b {address}"));
         produce(address, "in", &input.concat());
-        let pipe = run_pipeline(address, round * 100);
+        // In small transactions, so that the kill comes long before the end.
+        let pipe = run_pipeline(address, 3, round * 100);
         kafka.process().kill().unwrap();
         drop(pipe);
         let it = open(&[&kafka.data_dir()]);
@@ -249,7 +250,7 @@ fn a_pipeline_of_a_killed_kafka_resumes_exactly_once_on_its_import() {
         expect(0, &format!("mirror --from {} --to {to} --detach", it.kafka));
         let done = read(to, "out", "read_committed").lines().count();
         assert!(done < input.len(), "the pipeline had finished");
-        let _resumed = run_pipeline(to, input.len());
+        let _resumed = run_pipeline(to, 100, input.len());
         assert!(read(to, "out", "read_committed") == input.concat());
     }
 }
