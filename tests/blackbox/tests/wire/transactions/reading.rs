@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use blackbox::raw::fetch::batches;
 use blackbox::raw::{RawClient, ops};
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -34,14 +35,8 @@ pub(super) fn read_committed(topic: &str, offset: i64) -> FetchRequest {
 
 /// The base offsets of the fetched batches.
 pub(super) fn base_offsets(partition: &PartitionData) -> Vec<i64> {
-    let (bytes, mut rest) = (records(partition), 0);
-    let mut bases = Vec::new();
-    while let Some(head) = bytes.get(rest..rest + 12) {
-        bases.push(i64::from_be_bytes(head[..8].try_into().unwrap()));
-        let length = i32::from_be_bytes(head[8..].try_into().unwrap());
-        rest += 12 + usize::try_from(length).unwrap();
-    }
-    bases
+    let batches = batches(&records(partition)).unwrap();
+    batches.iter().map(|batch| batch.base).collect()
 }
 
 /// The producer ID and first offset of each aborted transaction in the response.
